@@ -1,4 +1,4 @@
-//! The codec of all gRPC streams. It checks a message's memory use before decoding it. Buffers
+//! The codec of tonic's streams. It checks a message's memory use before decoding it. Buffers
 //! start small, because most streams are long-lived and nearly idle, and an emulator holds tens of
 //! thousands.
 

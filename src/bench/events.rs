@@ -219,8 +219,7 @@ async fn subscribe(api: &ClusterApi, leader: &str) -> std::io::Result<TcpStream>
 async fn listen(mut stream: TcpStream, subscriber: Arc<Subscriber>, is_sampling: bool) {
     let mut partial = Vec::new();
     while stream.readable().await.is_ok() {
-        // A fresh buffer reuses memory that is in the CPU cache; a thousand kept ones would not
-        // fit.
+        // Allocate per read: the allocator returns memory that is still in the CPU cache.
         let mut bytes = Vec::with_capacity(partial.len() + READ_BYTES);
         bytes.append(&mut partial);
         let Ok(1..) = stream.read_buf(&mut bytes).await else { return };

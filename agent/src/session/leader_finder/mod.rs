@@ -50,7 +50,7 @@ const RESPONSE_MAX: Duration = Duration::from_secs(5);
 /// Minimum response timeout for a leader reached by redirect. It is known to be alive, and if it is
 /// slow, that is from load, which a retry would only increase.
 const RESPONSE_REDIRECTED_MIN: Duration = Duration::from_secs(4);
-/// Minimum time from opening the stream until the master must answer the registration.
+/// The registration timeout, to which the reconnect delay (by default up to 12.5 s) is added.
 const WELCOME_MIN: Duration = Duration::from_secs(5);
 
 /// The outcome of a connection attempt.

@@ -47,7 +47,8 @@ impl Framing {
         }
     }
 
-    /// Builds a response from already framed records, which may be split or joined anywhere.
+    /// Builds a response from already framed records, which may be split or joined anywhere. It
+    /// must pass through `ChunkWriter::divert`, or hyper would chunk it a second time.
     pub(crate) fn respond(self, pieces: impl Stream<Item = Bytes> + Send + 'static) -> Response {
         let pieces = pieces.filter(|piece| std::future::ready(!piece.is_empty()));
         let mut response = respond(pieces);

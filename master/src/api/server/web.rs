@@ -12,7 +12,8 @@ use crate::api::request::error::{ApiError, ErrorFormat};
 use crate::api::{finish, handle_request};
 use crate::state::command::SourceAddr;
 
-/// This master's public HTTP API, called in process on behalf of one client.
+/// This master's public HTTP API, called in process on behalf of one client. It does not
+/// support SUBSCRIBE, whose body needs the chunk writer.
 pub type LocalApi = Arc<dyn Fn(Request) -> BoxFuture<'static, Response> + Send + Sync>;
 
 /// The handler of `/` and `/ui/`. Its only access to the master is the public API.

@@ -2,7 +2,7 @@
 //! the message.
 //!
 //! No buffer is retained between messages. tonic's streams keep the largest buffer they ever needed
-//! in each direction, which is too much with one stream per agent.
+//! in each direction, which adds about 0.5 GiB to a leader of 50,000 busy agents.
 
 use std::convert::Infallible;
 use std::pin::Pin;

@@ -92,7 +92,8 @@ pub(crate) struct LiveWindow {
 
 /// The result of one read of the window.
 pub(crate) struct FeedRead {
-    /// The subscriber's records from each batch, possibly empty.
+    /// One element per batch read, even if all its events were filtered out. An empty list thus
+    /// means that the subscriber has caught up.
     pub(crate) records: Vec<Bytes>,
     /// Every event up to this cursor is included or filtered out.
     pub(crate) upto: EventCursor,
@@ -153,13 +154,13 @@ impl LiveWindow {
             if bytes >= READ_BYTES_MAX || result.records.len() == READ_BATCHES_MAX {
                 return Ok(result);
             }
-            let text = if cursor < *first {
+            let records = if cursor < *first {
                 batch.encoded(audience)
             } else {
                 batch.encoded_after(cursor, audience)
             };
-            (bytes, result.upto) = (bytes + text.len(), *last);
-            result.records.push(text);
+            (bytes, result.upto) = (bytes + records.len(), *last);
+            result.records.push(records);
         }
         Ok(FeedRead { upto: upto.max(cursor), is_caught_up: true, ..result })
     }
