@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::adapter::types::{Membership, StoredMembership};
-use crate::network::{AckTracker, Confirmations, RoundTrips};
+use crate::network::{AckTracker, Confirmations, RoundTrips, TieBreak};
 
 /// Store ids by node id.
 pub(crate) type StoreIds = BTreeMap<u64, u64>;
@@ -29,6 +29,7 @@ pub(crate) struct Members {
     pub(crate) acknowledged: AckTracker,
     pub(crate) confirmations: Confirmations,
     pub(crate) round_trips: RoundTrips,
+    pub(crate) tie_break: TieBreak,
 }
 
 #[derive(Debug, Default)]

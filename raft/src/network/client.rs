@@ -379,10 +379,13 @@ impl<M: Machine> NetVote<Types<M>> for Connection<M> {
         request: VoteRequest<Types<M>>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types<M>>, RpcError<M>> {
+        let (term, sent_at) = (request.vote.leader_id().term(), Instant::now());
         // Spawned, so that the round trip is measured even on a link too slow for elections.
         let (peer, deadline) = (self.detached(), option.soft_ttl());
         let call = tokio::spawn(async move { peer.request_vote(&request, deadline, true).await });
-        call.await.map_err(|error| unreachable(&error))?
+        let mut response = call.await.map_err(|error| unreachable(&error))??;
+        response.vote_granted &= !self.shared.members.tie_break.has_yielded(term, sent_at);
+        Ok(response)
     }
 }
 

@@ -9,6 +9,7 @@
 //! - `confirmations.rs`: proof of leadership for linearizable reads
 //! - `acknowledged.rs`: detects followers that lost acknowledged entries
 //! - `round_trips.rs`: round-trip times
+//! - `tie_break.rs`: lets only one of two simultaneous candidates pass the pre-vote
 //! - `commits.rs`: merges commit notifications into later appends
 //! - `transfer.rs`: resumable snapshot transfer
 //! - `digests.rs`: calls for divergence detection and repair
@@ -26,6 +27,7 @@ mod identify;
 mod round_trips;
 mod server;
 mod socket;
+mod tie_break;
 mod transfer;
 
 use std::time::Duration;
@@ -38,6 +40,7 @@ pub(crate) use hello::Handshake;
 pub(crate) use identify::{IdentifyError, greet, identify};
 pub(crate) use round_trips::RoundTrips;
 pub(crate) use server::{PeerService, serve};
+pub(crate) use tie_break::TieBreak;
 
 /// Connect timeout, which must cover two round trips with TLS.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);

@@ -265,8 +265,13 @@ impl<M: Machine> RaftService for PeerService<M> {
         if let Some(response) = self.failover.grant_early(&request).await {
             return Ok(self.respond(codec::vote_response_to_wire::<M>(&response)));
         }
-        self.failover.before_vote(request.vote.leader_id().term()).await;
+        let candidate = *request.vote.leader_id();
+        self.failover.before_vote(candidate.term()).await;
         let response = self.raft.pre_vote(request).await.map_err(stopped)?;
+        if response.vote_granted && *candidate.node_id() < self.failover.id {
+            // Time for three attempts, of which the first may only open connections.
+            self.members.tie_break.record_grant(candidate.term(), self.failover.timeout * 3);
+        }
         Ok(self.respond(codec::vote_response_to_wire::<M>(&response)))
     }
 

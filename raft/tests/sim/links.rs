@@ -105,6 +105,42 @@ fn leaders_are_elected_over_slow_links() {
     }
 }
 
+/// A round trip is longer than the random part of the election timeout, so candidates overlap.
+#[test]
+fn slow_links_do_not_split_the_vote() {
+    let mut splits = Vec::new();
+    for seed in 850..866 {
+        let mut world = World::of_size(seed, if seed % 4 < 2 { 3 } else { 5 });
+        let (old, term) = world.settle();
+        world.set_round_trip(Duration::from_millis(250));
+        world.run(SECOND);
+        if seed % 2 == 0 {
+            world.isolate(old);
+        } else {
+            world.kill(old);
+        }
+        let (_, next) = world.until(60 * SECOND, |world| world.leader_without(Some(old)));
+        splits.push(next.0 - term.0 - 1);
+    }
+    assert_eq!(splits, [0; 16]);
+}
+
+/// Only the highest id reaches a majority, and the others' pre-votes keep overlapping its own.
+#[test]
+fn candidates_without_a_majority_do_not_block_an_election() {
+    for seed in 870..874 {
+        let mut world = World::of_size(seed, 5);
+        let (old, _) = world.settle();
+        world.set_round_trip(Duration::from_millis(250));
+        world.run(SECOND);
+        let others: Vec<u64> = (1..=5).filter(|id| *id != old).collect();
+        let hub = others[3];
+        world.keep_only(&[(hub, others[0]), (hub, others[1]), (hub, others[2])]);
+        let (next, _) = world.until(5 * SECOND, |world| world.leader_without(Some(old)));
+        assert_eq!(next, hub, "seed {seed}");
+    }
+}
+
 #[test]
 fn link_too_slow_for_an_election_is_measured() {
     let mut world = World::new(840);
