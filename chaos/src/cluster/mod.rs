@@ -285,9 +285,10 @@ impl Cluster {
             return known.is_some();
         }
         let arguments = process::arguments(pid);
-        // A process started by hand has no recorded start time, so its arguments decide. An exiting
-        // process has no arguments, so its start time decides.
-        (arguments.is_empty() && known.is_some()) || arguments == self.argv(member)
+        // A process started by hand has no recorded start time, so its arguments decide. Those of
+        // an exiting process end early, so its start time decides.
+        let expected = self.argv(member);
+        if known.is_some() { expected.starts_with(&arguments) } else { expected == arguments }
     }
 
     /// Returns whether the process has been killed but has not finished exiting.
@@ -477,6 +478,23 @@ mod tests {
         assert!(cluster.is_alive(Member::Agent(0)), "the same arguments, start time not recorded");
         cluster.start_times.insert(std::process::id(), 1);
         assert!(!cluster.is_alive(Member::Agent(0)), "started at another time");
+    }
+
+    /// If a dying process counted as dead and then as alive again, a drill would not restart it.
+    #[test]
+    fn killed_process_is_alive_until_it_has_exited() {
+        let (folder, member) = (tempfile::tempdir().unwrap(), Member::Agent(0));
+        let mut parent = cluster(folder.path());
+        // Reading this many arguments takes several system calls.
+        parent.layout.agents[0].argv.extend(vec!["1".to_owned(); 2_000]);
+        for _ in 0..100 {
+            parent.start(member).unwrap();
+            let (observer, pid) = (Cluster::open(folder.path()).unwrap(), parent.pid(member));
+            while process::arguments(pid) != parent.argv(member) {}
+            observer.signal(member, Signal::KILL).unwrap();
+            while observer.is_alive(member) {}
+            assert_eq!(process::start_time(pid), None);
+        }
     }
 
     #[test]

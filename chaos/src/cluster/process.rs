@@ -56,7 +56,8 @@ pub fn is_stopped(pid: u32) -> bool {
     stat(pid).is_some_and(|stat| stat.state == 'T')
 }
 
-/// Returns the arguments of process `pid`, or none if it is gone or exiting.
+/// Returns the arguments of process `pid`, or none if it is gone or exiting. If it exits during
+/// the call, the list may end early.
 #[must_use]
 pub fn arguments(pid: u32) -> Vec<String> {
     // `procfs` would drop empty arguments.
