@@ -127,12 +127,12 @@ impl fmt::Display for Origin {
             | Self::Scheduler(request_id)
             | Self::Accept(request_id) => request_id.fmt(f),
             Self::Suppress(request_id, _) => request_id.fmt(f),
-            Self::Disconnects => f.write_str("departures"),
-            Self::MarkAway => f.write_str("absences"),
+            Self::Disconnects => f.write_str("disconnected frameworks"),
+            Self::MarkAway => f.write_str("disconnected agents"),
             Self::Presence(agent_id) => write!(f, "the presence of {agent_id}"),
-            Self::Unregister(session_id) => write!(f, "the farewell of {session_id}"),
+            Self::Unregister(session_id) => write!(f, "the unregistration of {session_id}"),
             Self::Removal(framework_id) => write!(f, "the removal of {framework_id}"),
-            Self::Internal | Self::TermStart => f.write_str("nobody"),
+            Self::Internal | Self::TermStart => f.write_str("the leader"),
         }
     }
 }
