@@ -41,6 +41,8 @@ pub(super) enum BadFrame {
     Compressed,
     #[error("a message has {bytes} bytes, more than {MESSAGE_BYTES_MAX}")]
     TooLong { bytes: usize },
+    #[error("the stream ended in the middle of a message")]
+    Truncated,
 }
 
 impl From<BadFrame> for Status {
@@ -48,6 +50,7 @@ impl From<BadFrame> for Status {
         match bad {
             BadFrame::Compressed => Self::unimplemented(bad.to_string()),
             BadFrame::TooLong { .. } => Self::resource_exhausted(bad.to_string()),
+            BadFrame::Truncated => Self::internal(bad.to_string()),
         }
     }
 }
@@ -78,6 +81,11 @@ impl Inbound {
             self.buffer = BytesMut::new();
         }
         Ok(Some(message))
+    }
+
+    /// Checks that the stream has ended between two messages.
+    pub(super) fn finish(&self) -> Result<(), BadFrame> {
+        if self.buffer.is_empty() { Ok(()) } else { Err(BadFrame::Truncated) }
     }
 }
 
@@ -187,6 +195,18 @@ mod tests {
         assert_eq!(read(&[1, 0, 0, 0, 9], 1).1, Some(BadFrame::Compressed));
         assert_eq!(read(&[0, 1, 0, 0, 1], 1).1, Some(BadFrame::TooLong { bytes: (16 << 20) + 1 }));
         assert_eq!(read(&[0, 1, 0, 0, 0], 1), (Vec::new(), None));
+    }
+
+    #[test]
+    fn stream_must_end_between_messages() {
+        let mut stream = Vec::new();
+        append(&"text".to_owned(), &mut stream);
+        for end in 1..=stream.len() {
+            let mut inbound = Inbound::default();
+            inbound.push(&stream[..end]);
+            inbound.pop().unwrap();
+            assert_eq!(inbound.finish().err(), (end < stream.len()).then_some(BadFrame::Truncated));
+        }
     }
 
     #[test]

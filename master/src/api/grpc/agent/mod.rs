@@ -184,9 +184,12 @@ impl Reader {
                 return Poll::Ready(Some(popped.map_err(Status::from)));
             }
             let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
-            match frame.and_then(|frame| frame.map_err(log_stream_error).ok()?.into_data().ok()) {
+            let Ok(frame) = frame.transpose().map_err(log_stream_error) else {
+                return Poll::Ready(None);
+            };
+            match frame.and_then(|frame| frame.into_data().ok()) {
                 Some(data) => self.inbound.push(&data),
-                None => return Poll::Ready(None),
+                None => return Poll::Ready(self.inbound.finish().err().map(|bad| Err(bad.into()))),
             }
         }
     }
