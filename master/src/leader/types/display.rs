@@ -128,7 +128,7 @@ impl fmt::Display for Origin {
             | Self::Accept(request_id) => request_id.fmt(f),
             Self::Suppress(request_id, _) => request_id.fmt(f),
             Self::Disconnects => f.write_str("disconnected frameworks"),
-            Self::MarkAway => f.write_str("disconnected agents"),
+            Self::MarkAway => f.write_str("silent agents"),
             Self::Presence(agent_id) => write!(f, "the presence of {agent_id}"),
             Self::Unregister(session_id) => write!(f, "the unregistration of {session_id}"),
             Self::Removal(framework_id) => write!(f, "the removal of {framework_id}"),
