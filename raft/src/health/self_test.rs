@@ -6,7 +6,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::adapter::env::{Disk, Environment, OpenError};
@@ -64,11 +63,8 @@ fn adapt_timing(heartbeat: Duration, election_timeout: Duration, sync_p99: Durat
 }
 
 async fn measure_in_background(environment: &Environment, path: &Path) -> io::Result<Duration> {
-    let (done, result) = oneshot::channel();
     let (disk, path) = (environment.disk.clone(), path.to_owned());
-    let job = Box::new(move || drop(done.send(measure(&disk, &path))));
-    environment.executor.blocking(job).await;
-    result.await.map_err(|_| io::Error::other("the measurement was cancelled"))?
+    environment.executor.run(move || measure(&disk, &path)).await?
 }
 
 fn measure(disk: &Arc<dyn Disk>, path: &Path) -> io::Result<Duration> {

@@ -28,7 +28,7 @@ use crate::leadership::quorum_loss::QuorumLoss;
 use crate::leadership::{LeaderContact, Leadership, LeadershipWatcher};
 use crate::lifecycle::background::Maintenance;
 use crate::lifecycle::bootstrap;
-use crate::lifecycle::bootstrap::{Files, StartMode};
+use crate::lifecycle::bootstrap::{Files, LoadedState, StartMode};
 use crate::lifecycle::supervisor::Supervisor;
 use crate::log::store::LogStore;
 use crate::machine::Machine;
@@ -95,10 +95,11 @@ impl<M: Machine> Node<M> {
         let disk_reserve =
             Arc::new(DiskReserve::new(environment.disk.clone(), config.work_dir.clone()));
         disk_reserve.check();
-        let log = LogStore::<M>::open(&environment, &files.log, &config.limits)?;
-        let started =
-            Self::start_with_log(log.clone(), disk_reserve, mode, config, &environment, &files)
-                .await;
+        let (log, loaded) = files.open::<M>(&environment, &config).await?;
+        let started = async {
+            Self::start_loaded(log.clone(), loaded?, disk_reserve, mode, config, &environment).await
+        };
+        let started = started.await;
         if started.is_err() {
             // Release the file lock before returning. The startup error matters more than one from
             // closing.
@@ -107,22 +108,20 @@ impl<M: Machine> Node<M> {
         started
     }
 
-    async fn start_with_log(
+    async fn start_loaded(
         log: LogStore<M>,
+        LoadedState { snapshots, audit_log, state }: LoadedState<M>,
         disk_reserve: Arc<DiskReserve>,
         mode: StartMode,
         config: NodeConfig,
         environment: &Environment,
-        files: &Files,
     ) -> Result<Self, StartError> {
+        let files = &Files::in_dir(&config.work_dir);
         let timing = self_test::timing(environment, &config).await?;
         let (heartbeat, election_timeout) = (timing.heartbeat, timing.election_timeout);
         let config = NodeConfig { heartbeat, election_timeout, ..config };
-        let snapshots = Arc::new(SnapshotStore::open(environment, &files.snapshot)?);
         files.check_snapshot_covers_purged(&log, &snapshots)?;
         let download = open_download(environment, &config.work_dir, &snapshots)?;
-        let audit_log = AuditLog::new(environment, &config.work_dir, config.limits.audit_log_bytes);
-        let state = StateMachine::<M>::open(environment, snapshots.clone(), audit_log.clone())?;
         let (identity, store) =
             bootstrap::load_or_create_identity(&log, &snapshots, &config, mode, files).await?;
         let members = Arc::new(members(store, &config, &log, &snapshots));

@@ -15,9 +15,8 @@ use crate::log::store::LogStore;
 use crate::machine::Machine;
 use crate::snapshot::store::SnapshotStore;
 
-/// The log may grow to this multiple of the snapshot threshold. The surplus serves slightly lagging
-/// followers.
-const LOG_SIZE_FACTOR: u64 = 4;
+/// A purge keeps this multiple of the snapshot threshold. The surplus serves lagging followers.
+const KEPT_FACTOR: u64 = 2;
 
 pub(crate) struct Maintenance<M: Machine> {
     pub(crate) raft: Raft<M>,
@@ -82,9 +81,10 @@ impl<M: Machine> Maintenance<M> {
             *requested_at = applied;
             self.raft.trigger().snapshot().await?;
         }
-        if self.log.bytes_after(None) > size_limit * LOG_SIZE_FACTOR
-            && let (Some(purge_index), Some(snapshot)) =
-                (self.log.purge_index_for(size_limit * LOG_SIZE_FACTOR / 2), snapshot)
+        // Purge in small steps, because a restart reads the whole log.
+        let kept = size_limit * KEPT_FACTOR;
+        if self.log.bytes_after(None) > kept + kept / 8
+            && let (Some(purge_index), Some(snapshot)) = (self.log.purge_index_for(kept), snapshot)
         {
             self.raft.trigger().purge_log(purge_index.min(snapshot)).await?;
         }

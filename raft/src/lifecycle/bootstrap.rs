@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use futures::future::join;
 use openraft::errors::{InitializeError, RaftError};
 use proto::holdfast::raft as wire;
 use resources::types::id::MasterId;
@@ -11,6 +13,8 @@ use resources::types::id::MasterId;
 use crate::adapter::env::Environment;
 use crate::adapter::types::{Peer, Raft};
 use crate::adapter::{codec, runtime};
+use crate::apply::audit_log::AuditLog;
+use crate::apply::state_machine::StateMachine;
 use crate::config::NodeConfig;
 use crate::error::StartError;
 use crate::log::database::corrupt;
@@ -52,6 +56,28 @@ impl Files {
         Ok(())
     }
 
+    /// Opens the log and loads the snapshot. Each reads a whole file, so they run in parallel. The
+    /// caller must close the log even if loading has failed.
+    pub(crate) async fn open<M: Machine>(
+        &self,
+        environment: &Environment,
+        config: &NodeConfig,
+    ) -> Result<(LogStore<M>, Result<LoadedState<M>, StartError>), StartError> {
+        let io = |source| StartError::Io { path: self.snapshot.clone(), source };
+        let open_log = || LogStore::open(environment, &self.log, &config.limits);
+        let load = {
+            let (environment, config) = (environment.clone(), config.clone());
+            let path = self.snapshot.clone();
+            move || LoadedState::load(&environment, &config, &path)
+        };
+        // In a new directory, the log must be created first.
+        if !environment.disk.has_content(&self.snapshot).map_err(io)? {
+            return Ok((open_log()?, load()));
+        }
+        let (loaded, log) = join(environment.executor.run(load), async { open_log() }).await;
+        Ok((log?, loaded.unwrap_or_else(|error| Err(io(error)))))
+    }
+
     /// Checks that the snapshot covers all purged entries. Otherwise state has been lost.
     pub(crate) fn check_snapshot_covers_purged<M: Machine>(
         &self,
@@ -66,6 +92,26 @@ impl Files {
             return Err(corrupt(&self.snapshot, reason));
         }
         Ok(())
+    }
+}
+
+/// The state machine as of the snapshot, with the stores that it writes to.
+pub(crate) struct LoadedState<M: Machine> {
+    pub(crate) snapshots: Arc<SnapshotStore>,
+    pub(crate) audit_log: AuditLog,
+    pub(crate) state: StateMachine<M>,
+}
+
+impl<M: Machine> LoadedState<M> {
+    fn load(
+        environment: &Environment,
+        config: &NodeConfig,
+        path: &Path,
+    ) -> Result<Self, StartError> {
+        let snapshots = Arc::new(SnapshotStore::open(environment, path)?);
+        let audit_log = AuditLog::new(environment, &config.work_dir, config.limits.audit_log_bytes);
+        let state = StateMachine::open(environment, snapshots.clone(), audit_log.clone())?;
+        Ok(Self { snapshots, audit_log, state })
     }
 }
 

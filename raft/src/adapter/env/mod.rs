@@ -200,6 +200,18 @@ pub trait Executor: Send + Sync + 'static {
     fn blocking(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;
 }
 
+impl dyn Executor {
+    /// Runs a job that may take long, and returns its result.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let (done, result) = tokio::sync::oneshot::channel();
+        self.blocking(Box::new(move || drop(done.send(job())))).await;
+        result.await.map_err(|_| io::Error::other("the job was cancelled"))
+    }
+}
+
 /// Handles errors after which the node cannot continue safely.
 pub trait FatalHook: Send + Sync + 'static {
     /// Reports a fatal error. The production hook does not return. If a hook does, the node fails

@@ -199,11 +199,8 @@ impl Shared {
         &self,
         job: impl FnOnce(&mut Files) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let (done, result) = tokio::sync::oneshot::channel();
         let files = self.files.clone();
-        let job = Box::new(move || drop(done.send(job(&mut files.lock()))));
-        self.executor.blocking(job).await;
-        result.await.map_err(|_| io::Error::other("the job was cancelled"))?
+        self.executor.run(move || job(&mut files.lock())).await?
     }
 }
 

@@ -12,7 +12,7 @@ use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 
 use resources::types::id::LogIndex;
 
@@ -283,10 +283,7 @@ impl<M: Machine> StateMachine<M> {
         &self,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
-        let (done, result) = oneshot::channel();
-        let job = Box::new(move || drop(done.send(job())));
-        self.shared.executor.blocking(job).await;
-        result.await.map_err(|_| io::Error::other("the job was cancelled"))
+        self.shared.executor.run(job).await
     }
 }
 

@@ -183,10 +183,8 @@ impl<M: Machine> LogStore<M> {
         if range.is_empty() {
             return Ok(Vec::new());
         }
-        let (rows, (done, read)) = (self.shared.rows.clone(), oneshot::channel());
-        let job = Box::new(move || drop(done.send(rows.entries::<M>(range, bytes))));
-        self.shared.executor.blocking(job).await;
-        read.await.map_err(|_| stopped())?
+        let rows = self.shared.rows.clone();
+        self.shared.executor.run(move || rows.entries::<M>(range, bytes)).await?
     }
 
     async fn permit(&self, bytes: usize) -> io::Result<OwnedSemaphorePermit> {
