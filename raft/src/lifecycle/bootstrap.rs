@@ -17,7 +17,7 @@ use crate::apply::audit_log::AuditLog;
 use crate::apply::state_machine::StateMachine;
 use crate::config::NodeConfig;
 use crate::error::StartError;
-use crate::log::database::corrupt;
+use crate::log::database::{corrupt, open_file};
 use crate::log::rows::IDENTITY_VERSION;
 use crate::log::store::LogStore;
 use crate::machine::Machine;
@@ -74,6 +74,8 @@ impl Files {
         if !environment.disk.has_content(&self.snapshot).map_err(io)? {
             return Ok((open_log()?, load()));
         }
+        // Leave the snapshot alone if another process has locked the log.
+        drop(open_file(environment.disk.as_ref(), &self.log)?);
         let (loaded, log) = join(environment.executor.run(load), async { open_log() }).await;
         Ok((log?, loaded.unwrap_or_else(|error| Err(io(error)))))
     }
