@@ -270,7 +270,12 @@ impl<M: Machine> RaftService for PeerService<M> {
         let response = self.raft.pre_vote(request).await.map_err(stopped)?;
         if response.vote_granted && *candidate.node_id() < self.failover.id {
             // Time for three attempts, of which the first may only open connections.
-            self.members.tie_break.record_grant(candidate.term(), self.failover.timeout * 3);
+            let limit = self.failover.timeout * 3;
+            self.members.tie_break.record_grant(
+                candidate.term(),
+                tokio::time::Instant::now(),
+                limit,
+            );
         }
         Ok(self.respond(codec::vote_response_to_wire::<M>(&response)))
     }

@@ -1,5 +1,5 @@
 //! Schedules elections after the leader's death. Candidates campaign one at a time in order of id,
-//! because two at once would both win the pre-vote and split the vote.
+//! because two at once can split the vote.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
