@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! state COMMAND…                     applies a state-script command and drops its effects
+//! restored                           marks the state as restored from a backup
 //! lead TERM · lost                   this master gains or loses leadership
 //! call C AGENT VERB LIST [as=PRINCIPAL] [key=KEY] [if=AGENT:VERSION]
 //! rule C quota … (or weigh, maintain, down, up) [as=PRINCIPAL] [key=KEY]
@@ -93,6 +94,10 @@ impl Runner {
                 let weight = line.named.get("weight").map(|text| text.parse().unwrap());
                 let weights = weight.map(|it| ("ads".parse().unwrap(), it)).into_iter().collect();
                 self.core = Core::new(Settings { removal, agent_gc, weights, ..settings });
+                return Vec::new();
+            }
+            "restored" => {
+                self.state.mark_restored();
                 return Vec::new();
             }
             "offers" => {
