@@ -80,7 +80,7 @@ use self::reservations::ownership::purges::{Purge, PurgeId};
 use self::services::Service;
 
 /// The highest feature level that this build supports.
-pub const LEVEL: u32 = level::DOMAINS;
+pub const LEVEL: u32 = level::DISRUPTION_BUDGET;
 
 /// The log position and time at which a command is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

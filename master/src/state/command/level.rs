@@ -44,3 +44,8 @@ pub const MOVES: u32 = 12;
 pub const MESOS_IMPORT: u32 = 13;
 /// Fault domains of agents.
 pub const DOMAINS: u32 = MESOS_IMPORT;
+/// The disruption budget of services, and drains that move volumes.
+pub const DISRUPTION_BUDGET: u32 = 14;
+
+/// Holds on deletions and starts after a restore or recovery of the masters.
+pub const RESTORE_HOLDS: u32 = DISRUPTION_BUDGET;
