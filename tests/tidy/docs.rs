@@ -11,7 +11,10 @@ use serde_json::Value;
 
 use super::{assert_none, root};
 
-const RELEASED_FLAGS: &str = include_str!("../data/release-28d7c57/flags.txt");
+const RELEASED_FLAGS: &str = concat!(
+    include_str!("../data/release-28d7c57/flags.txt"),
+    include_str!("../data/release-604c3a8e/flags.txt")
+);
 const GUIDE: &str = "docs/operations.md";
 const RULES: &str = "packaging/prometheus/alerts.yml";
 const CASES: &str = "packaging/prometheus/alerts.test.yml";

@@ -1,5 +1,5 @@
-//! Checks that the current build opens the data of release 28d7c57 and returns the same responses.
-//! `tests/data/release-28d7c57/README.md` describes the data.
+//! Checks that the current build opens the data of releases 28d7c57 and 604c3a8e. The READMEs in
+//! `tests/data/` describe the data.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -13,8 +13,7 @@ use serde_json::Value;
 use crate::support::harness::{DEADLINE, DevCluster, assert_success, holdfast, reserved, volume};
 
 const ARCHIVE: &[u8] = include_bytes!("../../data/release-28d7c57/cluster.tar.gz");
-/// The masters' peer addresses, which are part of the stored log.
-const PEERS: [&str; 3] = ["127.0.0.1:8450", "127.0.0.1:8451", "127.0.0.1:8452"];
+const SERVICES_ARCHIVE: &[u8] = include_bytes!("../../data/release-604c3a8e/cluster.tar.gz");
 const ROLES: [&str; 2] = ["in-snapshot", "in-log"];
 /// Keys whose values depend on the agent's current port or on sessions, which only a leader knows.
 const VOLATILE: [&str; 5] = ["pid", "port", "reregistered_time", "active", "recovered_slaves"];
@@ -23,17 +22,18 @@ const COUNTDOWNS: [&str; 2] = ["expires_in", "restorable_for"];
 
 /// Returns a stopped cluster with the release's work directories, and the recorded responses.
 async fn unpack_release() -> (DevCluster, Value) {
-    let mut dev = DevCluster::start_with(
-        3,
-        1,
-        &["--agent-flag=hostname=release-agent", "--master-flag=audit-trail-mb=64"],
-    );
+    let flags = ["--agent-flag=hostname=release-agent", "--master-flag=audit-trail-mb=64"];
+    unpack(ARCHIVE, DevCluster::start_with(3, 1, &flags)).await
+}
+
+/// Stops `dev` and replaces its work directories with those of an archive.
+async fn unpack(archive: &[u8], mut dev: DevCluster) -> (DevCluster, Value) {
     let members: Vec<Member> = dev.cluster.members().collect();
     dev.cluster.stop_members(&members).await.unwrap();
-    for name in ["master1", "master2", "master3", "agent1"] {
-        fs::remove_dir_all(dev.dir().join(name)).unwrap();
+    for member in members {
+        fs::remove_dir_all(dev.cluster.log(member).with_extension("")).unwrap();
     }
-    tar::Archive::new(GzDecoder::new(ARCHIVE)).unpack(dev.dir()).unwrap();
+    tar::Archive::new(GzDecoder::new(archive)).unpack(dev.dir()).unwrap();
     let responses = fs::read(dev.dir().join("answers.json")).unwrap();
     let responses: Value = serde_json::from_slice(&responses).unwrap();
     // Unpacked directories have new inodes; as after any restore, their stamps identify them.
@@ -131,25 +131,24 @@ async fn assert_intact(dev: &mut DevCluster, responses: &Value) {
     dev.assert_no_errors();
 }
 
-#[tokio::test]
-async fn opens_work_directories_of_the_release() {
-    // Other test runs on this machine need the same peer ports.
-    let ports = File::create(std::env::temp_dir().join("holdfast-test-ports-release")).unwrap();
-    ports.lock().unwrap();
-    let (mut dev, responses) = unpack_release().await;
-    let peers: Vec<String> = (1..).zip(PEERS).map(|(id, peer)| format!("{id}={peer}")).collect();
-    for (place, peer) in PEERS.into_iter().enumerate() {
-        dev.cluster.set_flag(Member::Master(place), "peer-listen", peer);
+/// Starts the masters on the peer ports that their log names. Returns a lock, because other test
+/// runs on this machine need the same ports.
+fn resume_on_ports(dev: &mut DevCluster, first: u16) -> File {
+    let lock = std::env::temp_dir().join(format!("holdfast-test-ports-{first}"));
+    let lock = File::create(lock).unwrap();
+    lock.lock().unwrap();
+    let addresses = [0, 1, 2].map(|offset| format!("127.0.0.1:{}", first + offset));
+    let peers: Vec<String> = (1..).zip(&addresses).map(|(id, it)| format!("{id}={it}")).collect();
+    for (place, address) in addresses.iter().enumerate() {
+        dev.cluster.set_flag(Member::Master(place), "peer-listen", address);
         dev.cluster.set_flag(Member::Master(place), "peers", &peers.join(","));
     }
     dev.cluster.save().unwrap();
     assert_success(&dev.resume());
-    assert_intact(&mut dev, &responses).await;
+    lock
 }
 
-#[tokio::test]
-async fn restores_backup_of_the_release() {
-    let (mut dev, responses) = unpack_release().await;
+fn resume_from_backup(dev: &mut DevCluster) {
     let backup = dev.dir().join("backup");
     let backup = backup.to_str().unwrap();
     assert_success(&holdfast(&["snapshot", "verify", backup]));
@@ -162,5 +161,68 @@ async fn restores_backup_of_the_release() {
         assert_success(&holdfast(&[&["snapshot", "restore", backup], &place[..]].concat()));
     }
     assert_success(&dev.resume());
+}
+
+/// Asserts that the interrupted move finishes, and that the service and the trash keep their data.
+async fn assert_move_finishes(dev: &DevCluster, responses: &Value) {
+    let (before, job) = (&responses["service"], &responses["move"]);
+    assert_eq!(job["state"], "COPYING");
+    let service = wait::until("the moved instance", DEADLINE, async || {
+        let (service, now) =
+            (dev.read("/api/v1/services/db").await, dev.read("/api/v1/moves/1").await);
+        let has_moved =
+            now["state"] == "FINISHED" && service["instances"][0]["agent_id"] == job["to"];
+        if has_moved && service["state"] == "ready" {
+            Ok(service)
+        } else {
+            Err(format!("{now} {service}"))
+        }
+    });
+    let service = service.await.unwrap();
+    for key in ["/definition", "/revision", "/framework_id", "/instances/0/ports"] {
+        assert_eq!(service.pointer(key), before.pointer(key), "{key}");
+    }
+    let masters = dev.cluster.masters().join(",");
+    let cli = |line: &str| {
+        let output = holdfast(&[vec!["--master", &masters], line.split(' ').collect()].concat());
+        assert_success(&output);
+        output.stdout
+    };
+    let rows: String = (0..4096).map(|number| format!("{number:01023}\n")).collect();
+    assert!(cli("task exec db-0 -- cat data/rows") == rows.as_bytes(), "the moved data differs");
+    cli("volume restore trashed");
+    let agent = usize::from(!dev.agent_id(0).await.ends_with("S0"));
+    let restored = fs::read(dev.work_dir(agent).join("volumes/roles/db/trashed/rows")).unwrap();
+    assert!(restored == rows.as_bytes(), "the restored data differs");
+    dev.assert_no_errors();
+}
+
+#[tokio::test]
+async fn opens_work_directories_of_the_release() {
+    let (mut dev, responses) = unpack_release().await;
+    let _ports = resume_on_ports(&mut dev, 8450);
     assert_intact(&mut dev, &responses).await;
+    drop(dev);
+}
+
+#[tokio::test]
+async fn restores_backup_of_the_release() {
+    let (mut dev, responses) = unpack_release().await;
+    resume_from_backup(&mut dev);
+    assert_intact(&mut dev, &responses).await;
+}
+
+#[tokio::test]
+async fn finishes_a_move_from_work_directories_of_the_release() {
+    let (mut dev, responses) = unpack(SERVICES_ARCHIVE, DevCluster::start(3, 2)).await;
+    let _ports = resume_on_ports(&mut dev, 8470);
+    assert_move_finishes(&dev, &responses).await;
+    drop(dev);
+}
+
+#[tokio::test]
+async fn finishes_a_move_from_a_backup_of_the_release() {
+    let (mut dev, responses) = unpack(SERVICES_ARCHIVE, DevCluster::start(3, 2)).await;
+    resume_from_backup(&mut dev);
+    assert_move_finishes(&dev, &responses).await;
 }
