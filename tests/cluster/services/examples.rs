@@ -9,7 +9,7 @@ use crate::containers::support::CgroupRoot;
 use crate::support::harness::{DevCluster, free_port};
 
 /// Returns whether all of these paths exist, and skips the test if not.
-fn is_installed(paths: &[&str]) -> bool {
+pub(super) fn is_installed(paths: &[&str]) -> bool {
     let missing = paths.iter().find(|path| !Path::new(path).exists());
     missing.inspect(|path| test_support::skip(format!("needs {path}"))).is_none()
 }

@@ -4,10 +4,12 @@
 //! - `cli.rs`: `holdfast service`
 //! - `bad_input.rs`: invalid definitions
 //! - `examples.rs`: the files in `examples/`
+//! - `hosts.rs`: overlapping drains and updates on separate hosts
 //! - `readme.rs`: the README's example
 
 mod bad_input;
 mod cli;
 mod examples;
+mod hosts;
 mod lifecycle;
 mod readme;

@@ -222,7 +222,7 @@ impl Drop for DevCluster {
 }
 
 /// Returns the logs of all processes in the cluster.
-fn logs(cluster: &Cluster) -> String {
+pub(super) fn logs(cluster: &Cluster) -> String {
     let log = |member: Member| {
         let bytes = std::fs::read(cluster.log(member)).unwrap_or_default();
         format!("--- {}\n{}", cluster.name(member), String::from_utf8_lossy(&bytes))
