@@ -214,4 +214,6 @@ async fn patroni_keeps_its_rows_through_drains_an_update_and_leader_kills() {
     assert_takes_writes(&hosts).await;
     assert!(checked_stops(&hosts) >= stops + 3, "{:?}", lines(&hosts, "events"));
     eprintln!("doctor afterwards: {}", hosts.until("doctor", Value::is_object).await["findings"]);
+    // Patroni uses etcd while it stops.
+    hosts.text("service delete db --wait");
 }

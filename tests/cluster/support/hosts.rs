@@ -173,8 +173,12 @@ impl Hosts {
 impl Drop for Hosts {
     fn drop(&mut self) {
         let output = self.program(PROGRAM).args(["dev", "stop", "--dir=cluster"]).output().unwrap();
+        // If `dev stop` fails at an agent, it leaves the masters running.
+        for member in self.cluster.members() {
+            let _killed = self.cluster.signal(member, Signal::KILL);
+        }
         if std::thread::panicking() {
-            eprintln!("{}", logs(&self.cluster));
+            eprintln!("{}{}", logs(&self.cluster), stderr_of(&output));
         } else {
             assert_success(&output);
         }
