@@ -29,8 +29,12 @@ use crate::storage::failpoint;
 pub(crate) const IMAGE: &str = "volume.ext4";
 /// An image that is being built or resized.
 const DRAFT: &str = "volume.ext4.draft";
+/// Holds the reason why an automatic repair of the image has failed.
+const DAMAGE: &str = "volume.ext4.damage";
 /// The directory in the image that tasks use.
 const DATA: &str = "data";
+/// The offset of the superblock.
+const SUPERBLOCK: u64 = 1_024;
 const BLOCK_BYTES: u64 = 4_096;
 /// A smaller ext4 file system has no journal.
 const BYTES_MIN: u64 = 8 * MEGABYTE;
@@ -39,9 +43,13 @@ const OWN_INODES: u64 = 12;
 /// Free space that an image must leave on its disk, for the checkpoint and logs.
 const MARGIN_BYTES: u64 = 8 * MEGABYTE;
 /// Without `noinit_itable` the kernel zeroes inode tables, which punches holes into the image.
-const MOUNT_OPTIONS: &str = "loop,nosuid,nodev,noinit_itable";
+const MOUNT_OPTIONS: &str = "loop,nosuid,nodev,noinit_itable,errors=remount-ro";
+const AWAITS_REPAIR: &str =
+    "its file system has errors; stop any task that uses it, so that the agent can repair it";
 /// Time for the last users of an image to close it.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The part of a repair's output that is logged.
+const REPORT_CHARS_MAX: usize = 8_192;
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Checks that this process can create, mount and resize images.
@@ -152,8 +160,8 @@ impl Image {
         remove_file(&self.draft()).and(remove_file(&self.path()))
     }
 
-    /// Mounts the image unless it is mounted, and returns its loop device. The kernel replays the
-    /// journal after a crash.
+    /// Checks and mounts the image unless it is mounted, and returns its loop device. Fails if the
+    /// file system is damaged.
     pub(crate) fn mount(&self) -> Result<PathBuf, String> {
         let path = self.path();
         remove_file(&self.draft())?;
@@ -162,6 +170,7 @@ impl Image {
             None => {
                 let file = open_file(&path)?;
                 unmount(&self.mount_point, UnmountFlags::DETACH)?;
+                self.check()?;
                 let device = self.mount_file(&path)?;
                 // A resize, a restore or `fstrim` may have left holes.
                 let reserved = file.metadata().and_then(|found| allocate(&file, found.len()));
@@ -171,10 +180,52 @@ impl Image {
                 device
             }
         };
+        // Unlike the file, the device shows the superblock as the kernel has it.
+        if has_errors(&device)? {
+            // A later call repairs it, so that the volume is reported as unavailable meanwhile.
+            if let Err(reason) = unmount(&self.mount_point, UnmountFlags::empty()) {
+                debug!(reason, "a damaged image stays mounted");
+            }
+            return Err(AWAITS_REPAIR.to_owned());
+        }
         if !self.mount_point.join(DATA).is_dir() {
             return Err(format!("{} has no directory '{DATA}'", path.display()));
         }
         Ok(device)
+    }
+
+    /// Replays the journal of the unmounted image. If the file system has recorded an error, checks
+    /// all of it and makes the repairs that need no operator.
+    fn check(&self) -> Result<(), String> {
+        let (path, damage) = (self.path(), self.directory.path.join(DAMAGE));
+        // A task's mount namespace may keep the file system active, and e2fsck would corrupt it.
+        let devices = self.directory.run("losetup", &[&"-nlO", &"NAME", &"--associated", &path])?;
+        if let Some(device) = devices.split_whitespace().next() {
+            // The device may be detaching, and is then empty.
+            let has_errors = has_errors(device.as_ref()).or_else(|_| has_errors(&path))?;
+            return if has_errors { Err(AWAITS_REPAIR.to_owned()) } else { Ok(()) };
+        }
+        let had_errors = has_errors(&path)?;
+        // Another attempt would fail too, and could run at the same time as the operator's e2fsck.
+        if had_errors && let Ok(reason) = fs::read_to_string(&damage) {
+            return Err(needs_operator(&path, &reason));
+        }
+        // Exit codes 1 to 3 mean that errors were corrected.
+        match self.directory.run_accepting(&[0, 1, 2, 3], "e2fsck", &[&"-p", &IMAGE]) {
+            Ok(report) => {
+                if had_errors || report.contains("with errors") {
+                    let report = format!("{report:.REPORT_CHARS_MAX$}");
+                    warn!(path = %path.display(), report, "repaired an image; verify its data");
+                }
+                remove_file(&damage)
+            }
+            Err(reason) => {
+                if let Err(error) = fs::write(&damage, &reason) {
+                    warn!(path = %damage.display(), %error, "cannot record a failed repair");
+                }
+                Err(needs_operator(&path, &reason))
+            }
+        }
     }
 
     fn mount_file(&self, path: &Path) -> Result<PathBuf, String> {
@@ -338,9 +389,27 @@ fn whole_blocks(size: u64) -> Result<u64, String> {
     Ok(size - size % BLOCK_BYTES)
 }
 
+/// Returns whether the superblock in an image or device is destroyed, or has the error flag.
+fn has_errors(path: &Path) -> Result<bool, String> {
+    const MAGIC_AND_STATE: u64 = SUPERBLOCK + 0x38;
+    const MAGIC: [u8; 2] = [0x53, 0xef];
+    const ERROR_FLAG: u8 = 2;
+    let mut bytes = [0; 3];
+    let read = File::open(path).and_then(|file| file.read_exact_at(&mut bytes, MAGIC_AND_STATE));
+    read.map_err(failure("read", path))?;
+    let [magic @ .., state] = bytes;
+    Ok(magic != MAGIC || state & ERROR_FLAG != 0)
+}
+
+fn needs_operator(image: &Path, reason: &str) -> String {
+    format!(
+        "its file system is damaged; save a copy of the image, then run `e2fsck -f {}` ({reason})",
+        image.display()
+    )
+}
+
 /// Reads the size of an unmounted ext4 file system from its superblock.
 fn file_system_bytes(image: &File) -> std::io::Result<u64> {
-    const SUPERBLOCK: u64 = 1_024;
     const BLOCKS_COUNT_LO: u64 = SUPERBLOCK + 0x4;
     const BLOCKS_COUNT_HI: u64 = SUPERBLOCK + 0x150;
     let word = |offset| {

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
+use std::process::Command;
+use std::time::{Duration, Instant};
 
 use rustix::mount::UnmountFlags;
 
@@ -11,6 +13,7 @@ use resources::cluster::message::Order;
 use resources::cluster::usage::MEGABYTE;
 
 use super::image::{self, IMAGE};
+use super::tools::find_tool;
 use crate::storage::volumes::enforcement::possible_paths;
 use crate::tests::harness::{Agent, DiskKind, Fixture};
 
@@ -70,6 +73,31 @@ impl Images {
         }
         self.0.run_until_killed(kill_at.div_ceil(2), passed, |_| ());
         first.is_none()
+    }
+
+    /// Runs a tool of e2fsprogs on the image of `v1`, and returns its exit code.
+    fn run_tool(&self, tool: &str, arguments: &[&str]) -> Option<i32> {
+        let mut command = Command::new(find_tool(tool).unwrap());
+        command.args(arguments).arg(self.0.directory("v1").join(IMAGE));
+        command.output().unwrap().status.code()
+    }
+
+    /// Damages `v1` with a request to debugfs, and sets the error flag as the kernel would.
+    fn damage(&self, request: &str) {
+        self.reboot();
+        self.wait_until_detached();
+        for request in [request, "set_super_value state 3"] {
+            assert_eq!(self.run_tool("debugfs", &["-wR", request]), Some(0));
+        }
+    }
+
+    fn wait_until_detached(&self) {
+        let mut list = Command::new(find_tool("losetup").unwrap());
+        list.arg("--associated").arg(self.0.directory("v1").join(IMAGE));
+        let deadline = Instant::now() + Duration::from_secs(120);
+        while !list.output().unwrap().stdout.is_empty() {
+            assert!(Instant::now() < deadline, "the image still has a loop device");
+        }
     }
 
     /// Asserts that `v1` is an image of `size` MB that holds its file of `mb` MB.
@@ -203,6 +231,59 @@ fn an_image_that_cannot_be_mounted_is_unavailable_until_it_can() {
     fs::rename(&saved, &path).unwrap();
     agent.check_volumes();
     images.assert_intact(&agent, 16, 1);
+}
+
+#[test]
+fn a_damaged_image_is_repaired_before_it_is_mounted() {
+    let Some(images) = Images::with_volume(16, 1) else { return };
+    images.damage("set_inode_field /data/file links_count 7");
+    let agent = images.0.start();
+    images.assert_intact(&agent, 16, 1);
+    assert_eq!(fs::metadata(data(&agent, "v1").unwrap().join("file")).unwrap().nlink(), 1);
+}
+
+#[test]
+fn an_image_that_needs_an_operator_is_unavailable_and_left_alone() {
+    let Some(images) = Images::with_volume(16, 1) else { return };
+    fs::create_dir(data(&images.0.start(), "v1").unwrap().join("lost")).unwrap();
+    images.damage("unlink /data/lost");
+    let mut agent = images.0.start();
+    let image = File::open(images.0.directory("v1").join(IMAGE)).unwrap();
+    image.set_modified(std::time::UNIX_EPOCH).unwrap();
+    agent.check_volumes();
+    assert!(agent.unavailable()[0].contains("run `e2fsck -f /"), "{:?}", agent.unavailable());
+    assert!(data(&agent, "v1").unwrap_err().contains("not mounted"));
+    assert_eq!(image.metadata().unwrap().mtime(), 0);
+
+    assert_eq!(images.run_tool("e2fsck", &["-fy"]), Some(1));
+    agent.check_volumes();
+    images.assert_intact(&agent, 16, 1);
+}
+
+#[test]
+fn an_error_in_a_mounted_image_stops_writes_until_it_is_unused_and_repaired() {
+    let Some(images) = Images::with_volume(16, 1) else { return };
+    fs::write(data(&images.0.start(), "v1").unwrap().join("lost"), "x").unwrap();
+    images.damage("clri /data/lost");
+    assert_eq!(images.run_tool("debugfs", &["-wR", "set_super_value state 1"]), Some(0));
+    let mut agent = images.0.start();
+    let root = data(&agent, "v1").unwrap();
+    let open = File::open(root.join("file")).unwrap();
+    fs::read(root.join("lost")).unwrap_err();
+    let refused = fs::write(root.join("new"), "x").unwrap_err();
+    assert_eq!(refused.kind(), std::io::ErrorKind::ReadOnlyFilesystem);
+    // First the mount is busy. Then it is out of sight, like one in the namespace of a task.
+    for _ in 0..2 {
+        agent.check_volumes();
+        assert!(agent.unavailable()[0].contains("has errors"), "{:?}", agent.unavailable());
+        images.reboot();
+    }
+
+    drop(open);
+    images.wait_until_detached();
+    agent.check_volumes();
+    images.assert_intact(&agent, 16, 1);
+    fs::write(root.join("new"), "x").unwrap();
 }
 
 #[test]
