@@ -67,7 +67,17 @@ fn respond(mut stream: TcpStream, log: &Mutex<Vec<String>>) -> io::Result<()> {
     let head: Vec<String> = head.collect();
     let path = head[0].split([' ', '?']).nth(1).unwrap_or_default();
     log.lock().push(path.to_owned());
+    let has = |name: &str| head.iter().any(|line| line.to_lowercase().starts_with(name));
     let (status, body) = match path {
+        // As a proxy, the server answers for two hosts, of which only the first has a password.
+        _ if path.starts_with("http:") && !has("proxy-authorization:") => ("407 No", Vec::new()),
+        _ if path.starts_with("http://a.invalid") != has("authorization:") => {
+            ("401 No", Vec::new())
+        }
+        "http://a.invalid/file" => ("302 Found\r\nlocation: http://b.invalid/1", Vec::new()),
+        "http://b.invalid/1" => ("307 Temporary Redirect\r\nlocation: /2", Vec::new()),
+        "http://b.invalid/2" => ("303 See Other\r\nlocation: http://a.invalid/3", Vec::new()),
+        "http://a.invalid/3" => ("200 OK", b"private".to_vec()),
         "/hello" => ("200 OK", b"#!/bin/sh\necho hello\n".to_vec()),
         "/app.tgz" => ("200 OK", tarball("app/version", b"1.4\n")),
         "/escape.tgz" => ("200 OK", tarball("../escaped", b"x")),
@@ -142,6 +152,16 @@ async fn files_are_downloaded_as_the_user_and_cached_for_each_user() {
     other["command"]["user"] = json!("daemon");
     assert_eq!(agent.output_of(other).await, "1.4\nhello\n");
     assert_eq!(server.count("/app.tgz"), before + 2);
+}
+
+#[tokio::test]
+async fn after_redirects_each_password_goes_only_to_its_server() {
+    let proxy = format!("http://agent:one@{}", WebServer::start().address);
+    let environment =
+        [("http_proxy", proxy.as_str()), ("HTTP_PROXY", proxy.as_str()), ("NO_PROXY", "127.0.0.1")];
+    let Some(mut agent) = Isolated::start_with_env(&environment, &[]).await else { return };
+    let uris = [json!({"value": "http://task:two@a.invalid/file"})];
+    assert_eq!(agent.output_of(fetching("t", "cat file", &uris)).await, "private");
 }
 
 #[tokio::test]

@@ -5,8 +5,10 @@ use std::fs::File;
 use std::io;
 use std::time::Duration;
 
+use percent_encoding::{CONTROLS, percent_encode};
+use reqwest::header::LOCATION;
 use reqwest::redirect::Policy;
-use reqwest::{Certificate, Client, StatusCode};
+use reqwest::{Certificate, Client, Response, StatusCode, Url};
 use tokio::time::{interval, timeout};
 
 use super::budget::Budget;
@@ -29,9 +31,7 @@ impl<'a> Downloader<'a> {
     pub(super) fn new(plan: &'a FilePlan, cancel: &'a Cancel) -> io::Result<Self> {
         let mut builder = Client::builder()
             .user_agent(concat!("holdfast/", env!("CARGO_PKG_VERSION")))
-            .redirect(Policy::limited(REDIRECTS_MAX))
-            // The referrer would pass a signed query on to the next host.
-            .referer(false)
+            .redirect(Policy::none())
             .connect_timeout(CONNECT_TIMEOUT);
         for root in rustls_native_certs::load_native_certs().certs {
             // One unusable certificate in the host's store would make the client fail to build.
@@ -65,7 +65,7 @@ impl<'a> Downloader<'a> {
     }
 
     async fn transfer(&self, file: &mut File) -> io::Result<()> {
-        let mut response = self.unless_stalled(self.client.get(&self.plan.source).send()).await?;
+        let mut response = self.follow_redirects().await?;
         let status = response.status();
         if status != StatusCode::OK {
             let last = redacted(response.url().as_str());
@@ -81,6 +81,22 @@ impl<'a> Downloader<'a> {
         Ok(())
     }
 
+    /// Sends a new request per redirect. The library would reuse the headers of the first, which
+    /// passes its password to other servers and loses that of the proxy.
+    async fn follow_redirects(&self) -> io::Result<Response> {
+        let first = Url::parse(&self.plan.source).map_err(io::Error::other)?;
+        let mut url = first.clone();
+        for _ in 0..=REDIRECTS_MAX {
+            let response = self.unless_stalled(self.client.get(url.clone()).send()).await?;
+            let is_redirect = response.status().is_redirection();
+            match response.headers().get(LOCATION).filter(|_| is_redirect) {
+                Some(location) => url = redirect_target(&first, &url, location.as_bytes())?,
+                None => return Ok(response),
+            }
+        }
+        Err(io::Error::other(format!("too many redirects; the limit is {REDIRECTS_MAX}")))
+    }
+
     async fn unless_stalled<T>(
         &self,
         step: impl Future<Output = reqwest::Result<T>>,
@@ -91,6 +107,24 @@ impl<'a> Downloader<'a> {
         };
         timeout(limit, step).await.map_err(stalled)?.map_err(describe)
     }
+}
+
+/// Resolves a redirect. As in curl, the user and password of the first URL go only to its scheme,
+/// host and port.
+pub(super) fn redirect_target(first: &Url, current: &Url, location: &[u8]) -> io::Result<Url> {
+    let next = current.join(&percent_encode(location, CONTROLS).to_string());
+    let next = next.map_err(|error| io::Error::other(format!("invalid redirect: {error}")))?;
+    if !matches!(next.scheme(), "http" | "https") {
+        let scheme = next.scheme();
+        return Err(io::Error::other(format!("a redirect to '{scheme:.20}' is not supported")));
+    }
+    if next.origin() != first.origin() || !next.username().is_empty() || next.password().is_some() {
+        return Ok(next);
+    }
+    let mut authorized = first.clone();
+    authorized.set_path(next.path());
+    authorized.set_query(next.query());
+    Ok(authorized)
 }
 
 /// Joins an error with its causes, of which the last is usually the informative one.

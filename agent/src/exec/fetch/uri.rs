@@ -102,9 +102,12 @@ fn locate(value: &str, config: &FetcherConfig) -> Result<(String, String), Strin
             }
             path.to_owned()
         }
-        Some((scheme, _)) if scheme == "http" || scheme == "https" => {
+        Some((scheme, rest)) if scheme == "http" || scheme == "https" => {
             let url = Url::parse(value).map_err(|error| format!("invalid URL: {error}"))?;
-            return Ok((url.to_string(), url.path().to_owned()));
+            // The parsed path is percent-encoded, but the task expects the name that it wrote.
+            let rest = rest.trim_end().split(['?', '#']).next().unwrap_or_default();
+            let path = rest.split_once('/').map_or("", |(_, path)| path);
+            return Ok((url.to_string(), path.to_owned()));
         }
         Some((scheme, _)) => {
             let scheme = truncate::text(&scheme);
