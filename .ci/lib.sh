@@ -45,6 +45,8 @@ install_tools() {
   cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
   install_packages bsdutils chromium curl e2fsprogs iproute2 jq libnss-wrapper nftables openssl \
     prometheus python3-venv shellcheck unzip xz-utils
+  # Archives that volumes and the fetcher must read.
+  install_packages libarchive-tools zstd
   # Containers, and the databases that the examples run.
   install_packages attr busybox-static catatonit docker-registry runc skopeo umoci \
     etcd-server mariadb-server postgresql redis-server

@@ -28,6 +28,9 @@ use crate::storage::archive;
 const SHORT_ROUND: Duration = Duration::from_secs(1);
 /// Rounds of such a pass, for a task that writes about as fast as the copy runs.
 const ROUNDS_MAX: u32 = 5;
+/// Repetitions of a copy that did not fit. One follows the attempt that freed outdated data. The
+/// other is for a file that was sent under two names, because a task renamed it during the copy.
+const SHORTAGES_MAX: u32 = 2;
 /// The first and the longest delay between attempts.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(20);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
@@ -54,9 +57,14 @@ pub(super) fn run(transfers: &Transfers, job: &Job) {
 
 /// Returns whether the volume was copied.
 fn copy_with_retries(transfers: &Transfers, job: &Job, index: usize) -> bool {
-    let mut delay = RETRY_DELAY_MIN;
+    let (mut delay, mut shortages) = (RETRY_DELAY_MIN, 0);
     loop {
         let Err(error) = copy(transfers, job, index) else { return true };
+        if archive::is_lack_of_space(&error) && shortages < SHORTAGES_MAX {
+            info!(transfer = %job.transfer, %error, "copying again without the outdated data");
+            shortages += 1;
+            continue;
+        }
         // The leader assigns a pass to both agents at once, so the first request may be too early.
         let is_early = delay == RETRY_DELAY_MIN && error.kind() == ErrorKind::ConnectionAborted;
         if !(is_early || job.record_error(index, &error)) || job.sleep(delay).is_err() {

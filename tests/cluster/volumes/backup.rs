@@ -80,6 +80,11 @@ fn export_destroy_create_and_import_give_an_identical_tree() {
     assert_eq!(fs::metadata(&file).unwrap().mode() & 0o777, 0o600);
     assert!(cli.run("volume export v1 -f -").stdout == fs::read(&file).unwrap());
     cli.fails(&format!("volume import v1 -f {file}"), "the volume is not empty");
+    cli.fails(&format!("volume export v1 -f {file}.zip"), "a tar archive, not zip");
+    let file = format!("{file}.gz");
+    let exported = cli.json(&format!("volume export v1 -f {file}"));
+    assert_eq!(exported["bytes"], fs::metadata(&file).unwrap().len());
+    assert!(fs::read(&file).unwrap().starts_with(b"\x1f\x8b"));
     cli.text("volume destroy v1 --yes --wait");
     assert!(is_empty(&create(&dev, "", "v1", 8)));
     assert_eq!(cli.json(&format!("volume import v1 -f {file}"))["entries"], 6);
@@ -104,7 +109,7 @@ fn a_bad_archive_gives_a_clear_error_and_leaves_the_volume_empty() {
         (tar(source, &["small"])[..4_000].to_vec(), "the archive is truncated"),
         (tar(source, &["-P", "--transform=s,^,../,", "small"]), "contains '..'"),
         (tar(source, &["small", "large"]), "but the volume has 2 MB"),
-        (tar(source, &["-z", "small"]), "compressed with gzip"),
+        (tar(source, &["-z", "small"])[..60].to_vec(), "the gzip stream is truncated"),
         (tar(source, &["small", "external"]), "can point outside the volume"),
     ] {
         fs::write(&file, archive).unwrap();

@@ -1,34 +1,25 @@
-//! Extracts the formats that Mesos extracts: tar (plain, gzip, bzip2 or xz), zip and gzip.
+//! Extracts tar, zip and gzip files into a sandbox.
 
 use std::cell::Cell;
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read, Seek, SeekFrom};
 use std::path::Path;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use bzip2::bufread::BzDecoder;
-use flate2::bufread::GzDecoder;
-use lzma_rust2::XzReader;
 use resources::types::truncate;
-use tar::EntryType;
 use zip::ZipArchive;
 use zip::result::ZipError;
 
 use super::budget::Budget;
 use super::destination::Destination;
 use super::{EXECUTABLE_MODE, FILE_MODE};
+use crate::storage::archive::compression::gunzip;
+use crate::storage::archive::{Kind, Member, TarReader};
 
-const TAR_EXTENSIONS: [&str; 7] =
-    [".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz"];
-const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
-/// Limit for the headers of one tar entry, which the `tar` crate reads into memory.
-const HEADER_BYTES_MAX: u64 = 1 << 20;
+const TAR_EXTENSIONS: [&str; 9] =
+    [".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz", ".tar.zst", ".tzst"];
 /// Limit for the central directory of a zip file, which the `zip` crate reads into memory.
 const DIRECTORY_BYTES_MAX: u64 = 128 << 20;
-/// The amount of padding after a tar archive that is read to reach the checksum.
-const PADDING_BYTES_MAX: u64 = 16 << 20;
-/// Memory limit of the xz decoder. `xz -9` needs 65 MB.
-const XZ_KILOBYTES_MAX: u32 = 256 << 10;
 /// Linux's `PATH_MAX`.
 const LINK_BYTES_MAX: u64 = 4096;
 
@@ -69,7 +60,7 @@ pub(super) fn extract(
     }
     let mut extractor = Extractor { destination: Destination::new(directory)?, budget };
     match format {
-        Format::Tar => extractor.tar(decompress(input)?)?,
+        Format::Tar => extractor.tar(input)?,
         Format::Zip => extractor.zip(input)?,
         Format::Gzip(name) => {
             let mut file = extractor.destination.file(Path::new(name), FILE_MODE)?;
@@ -79,83 +70,46 @@ pub(super) fn extract(
     extractor.destination.commit()
 }
 
-/// Detects the compression from the content, as tar does: extensions are often wrong.
-fn decompress(mut input: Input) -> io::Result<Box<dyn Read>> {
-    let start = input.fill_buf()?;
-    Ok(if start.starts_with(GZIP_MAGIC) {
-        Box::new(gunzip(input))
-    } else if start.starts_with(b"BZh") && start.get(4..10) == Some(b"1AY&SY".as_slice()) {
-        Box::new(Members::new(input, BzDecoder::new, BzDecoder::into_inner))
-    } else if start.starts_with(b"\xfd7zXZ\0") {
-        Box::new(XzReader::new_mem_limit(input, true, XZ_KILOBYTES_MAX))
-    } else if start.starts_with(b"\x28\xb5\x2f\xfd") {
-        return Err(io::Error::other("zstd is not supported; use gzip, bzip2 or xz"));
-    } else {
-        Box::new(input)
-    })
-}
-
-fn gunzip(input: Input) -> impl Read {
-    Members::new(input, GzDecoder::new, GzDecoder::into_inner)
-}
-
 struct Extractor<'a> {
     destination: Destination,
     budget: Budget<'a>,
 }
 
 impl Extractor<'_> {
-    fn tar(&mut self, input: Box<dyn Read>) -> io::Result<()> {
-        let allowance = Cell::new(HEADER_BYTES_MAX);
-        let mut archive = tar::Archive::new(Limited {
-            input,
-            allowance: &allowance,
-            error: "a header exceeds 1MB",
-        });
-        for entry in archive.entries()? {
-            let mut entry = entry.map_err(|error| {
-                // The message may quote a whole header.
-                let text = error.to_string().replace(char::is_control, "");
-                let cause = text.split(": ").next().unwrap_or_default();
-                io::Error::other(format!("it is damaged or not a tar archive: {cause}"))
-            })?;
-            let name = entry.path()?.into_owned();
-            allowance.set(u64::MAX);
-            self.tar_entry(&name, &mut entry).map_err(in_entry(&name))?;
-            allowance.set(HEADER_BYTES_MAX);
+    fn tar(&mut self, input: Input) -> io::Result<()> {
+        let mut reader = TarReader::new(input)?;
+        while let Some(member) = reader.next_member()? {
+            self.tar_entry(&mut reader, &member).map_err(in_entry(&member.path))?;
         }
-        // The checksum of the compressed stream comes after the end of the archive.
-        let mut padding = archive.into_inner().input.take(PADDING_BYTES_MAX);
-        io::copy(&mut padding, &mut io::sink()).map(drop)
+        // As in GNU tar, the end marker may be missing, or be followed by other data.
+        reader.read_trailer().map(drop)
     }
 
-    fn tar_entry(&mut self, name: &Path, entry: &mut tar::Entry<'_, impl Read>) -> io::Result<()> {
-        let size = entry.size();
-        self.budget.check(size)?;
-        let kind = entry.header().entry_type();
-        let mode = entry.header().mode().unwrap_or(FILE_MODE);
-        // Old archives mark a directory only by its name.
-        if kind.is_dir() || (kind.is_file() && entry.path_bytes().ends_with(b"/")) {
-            return self.destination.directory(name, mode);
-        }
-        let target = entry.link_name()?.unwrap_or_default().into_owned();
-        match kind {
-            EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
-                refuse_pax_sparse(entry)?;
+    fn tar_entry(&mut self, reader: &mut TarReader<'_>, member: &Member) -> io::Result<()> {
+        self.budget.check(member.data_bytes())?;
+        let (name, mode) = (&member.path, member.mode().unwrap_or(FILE_MODE));
+        match &member.kind {
+            Kind::File(size) => {
                 let mut file = self.destination.file(name, mode)?;
-                if self.budget.copy(entry, &mut file)? != size {
-                    return Err(io::Error::other("the archive is truncated"));
-                }
-                let seconds = entry.header().mtime().ok().map(Duration::from_secs);
-                let modified = seconds.and_then(|seconds| UNIX_EPOCH.checked_add(seconds));
-                modified.map_or(Ok(()), |time| file.set_modified(time))
+                let mut end = 0;
+                reader.read_data(member, |offset, data| {
+                    self.budget.skip(&mut file, end..offset)?;
+                    end = offset + data.len() as u64;
+                    self.budget.write(&mut file, data)
+                })?;
+                file.set_len(*size)?;
+                let modified = member.mtime().ok().and_then(system_time);
+                return modified.map_or(Ok(()), |time| file.set_modified(time));
             }
-            EntryType::Symlink => self.destination.symlink(name, &target),
-            EntryType::Link => self.destination.hard_link(name, &target),
-            EntryType::Fifo => self.destination.fifo(name, mode),
-            EntryType::XGlobalHeader => Ok(()),
-            other => Err(io::Error::other(format!("the type {other:?} is not supported"))),
+            Kind::Directory => self.destination.directory(name, mode)?,
+            Kind::Symlink(target) => self.destination.symlink(name, target.as_ref())?,
+            Kind::HardLink(target) => self.destination.hard_link(name, target.as_ref())?,
+            Kind::Fifo => self.destination.fifo(name, mode)?,
+            Kind::CharDevice(..) | Kind::BlockDevice(..) | Kind::Socket => {
+                return Err(io::Error::other("a device is not allowed in a sandbox"));
+            }
         }
+        reader.read_data(member, |_, _| self.budget.check(0))
     }
 
     fn zip(&mut self, input: Input) -> io::Result<()> {
@@ -191,14 +145,10 @@ impl Extractor<'_> {
     }
 }
 
-/// The `tar` crate would return the map of such a file as part of its content.
-fn refuse_pax_sparse(entry: &mut tar::Entry<'_, impl Read>) -> io::Result<()> {
-    let mut extensions = entry.pax_extensions()?.into_iter().flatten().flatten();
-    if extensions.any(|extension| extension.key_bytes().starts_with(b"GNU.sparse.")) {
-        let text = "sparse files in the pax format are not supported; use tar --format=gnu";
-        return Err(io::Error::other(text));
-    }
-    Ok(())
+fn system_time((seconds, nanos): (i64, u32)) -> Option<SystemTime> {
+    let shift = if seconds < 0 { SystemTime::checked_sub } else { SystemTime::checked_add };
+    shift(&UNIX_EPOCH, Duration::from_secs(seconds.unsigned_abs()))?
+        .checked_add(Duration::from_nanos(nanos.into()))
 }
 
 fn describe_zip_error(error: ZipError) -> io::Error {
@@ -235,36 +185,5 @@ impl<R: Read> Read for Limited<'_, R> {
         let left = self.allowance.get().checked_sub(count as u64);
         self.allowance.set(left.ok_or_else(|| io::Error::other(self.error))?);
         Ok(count)
-    }
-}
-
-/// Decodes concatenated gzip or bzip2 streams. Unlike the libraries' own decoders for those, it
-/// accepts the zeros with which BSD tar pads its output.
-struct Members<D> {
-    decoder: Option<D>,
-    start: fn(Input) -> D,
-    finish: fn(D) -> Input,
-}
-
-impl<D> Members<D> {
-    fn new(input: Input, start: fn(Input) -> D, finish: fn(D) -> Input) -> Self {
-        Self { decoder: Some(start(input)), start, finish }
-    }
-}
-
-impl<D: Read> Read for Members<D> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while let Some(decoder) = &mut self.decoder {
-            let count = decoder.read(buffer)?;
-            if count > 0 || buffer.is_empty() {
-                return Ok(count);
-            }
-            if let Some(mut input) = self.decoder.take().map(self.finish)
-                && input.fill_buf()?.first().is_some_and(|byte| *byte != 0)
-            {
-                self.decoder = Some((self.start)(input));
-            }
-        }
-        Ok(0)
     }
 }

@@ -1,7 +1,8 @@
 //! Limits the bytes that one download or extraction writes.
 
 use std::fs::File;
-use std::io::{self, Read, Write as _};
+use std::io::{self, Read, Seek as _, SeekFrom, Write as _};
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +13,7 @@ use crate::config::fetcher::format_size;
 const FREE_BYTES_MIN: u64 = 256 << 20;
 /// The bytes written between checks of the free space.
 const CHECK_INTERVAL_BYTES: u64 = 16 << 20;
+const DISK_BLOCK_BYTES: u64 = 4_096;
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// A size limit and its origin.
@@ -60,6 +62,16 @@ impl<'a> Budget<'a> {
             check_free_space(file)?;
         }
         file.write_all(bytes)
+    }
+
+    /// Leaves a hole in a file. Only the parts that share a disk block with data count.
+    pub(super) fn skip(&mut self, file: &mut File, hole: Range<u64>) -> io::Result<()> {
+        if hole.is_empty() {
+            return Ok(());
+        }
+        let edges = hole.start.wrapping_neg() % DISK_BLOCK_BYTES + hole.end % DISK_BLOCK_BYTES;
+        self.used += edges.min(hole.end - hole.start);
+        file.seek(SeekFrom::Start(hole.end)).map(drop)
     }
 
     /// Copies a stream to its end and returns its length.

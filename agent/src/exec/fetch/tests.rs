@@ -1,7 +1,7 @@
 //! Tests plans, archives and the cache. `tests/cluster/containers/fetcher.rs` tests downloads.
 
 use std::io::Write as _;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{FileExt as _, symlink};
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
@@ -10,6 +10,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use proptest::prelude::*;
 use proto::mesos::v1::command_info::Uri;
+use rustix::fs::XattrFlags;
 use tar::EntryType;
 use tempfile::TempDir;
 use zip::ZipWriter;
@@ -73,6 +74,7 @@ fn tar(entries: &[(EntryType, &str, &str)]) -> Vec<u8> {
         let content = if is_link { "" } else { text };
         header.set_entry_type(*kind);
         header.set_mode(0o4755);
+        header.set_device_major(1).and(header.set_device_minor(3)).unwrap();
         header.set_size(content.len() as u64);
         header.set_cksum();
         builder.append(&header, content.as_bytes()).unwrap();
@@ -101,6 +103,8 @@ fn a_uri_gives_a_source_and_a_name() {
     let cases = [
         ("file:///a/b.tgz", None, "/a/b.tgz", "b.tgz"),
         ("file://localhost/a", Some("bin/b"), "/a", "bin/b"),
+        ("http://h/é {1}.txt#a/b", None, "http://h/%C3%A9%20%7B1%7D.txt#a/b", "é {1}.txt"),
+        ("http://h/a%2Fb%20c", None, "http://h/a%2Fb%20c", "a%2Fb%20c"),
         ("a/b", None, "/home/a/b", "b"),
         ("HTTPS://h/a.zip?key=1/2", None, "https://h/a.zip?key=1/2", "a.zip"),
     ];
@@ -138,6 +142,8 @@ fn every_format_is_extracted_into_the_sandbox() {
     let xz = Command::new("xz").arg("-c").arg(scratch.path()).output().unwrap().stdout;
     let cases = [
         ("a.tar", plain.clone()),
+        ("unterminated.tar", plain[..1_024].to_vec()),
+        ("signed.tar", [&plain[..], b"signature"].concat()),
         ("a.tgz", gzip(&plain)),
         ("padded.tar.gz", [gzip(&plain[..100]), gzip(&plain[100..]), vec![0; 500]].concat()),
         ("uncompressed.tar.gz", plain.clone()),
@@ -154,6 +160,46 @@ fn every_format_is_extracted_into_the_sandbox() {
         assert_eq!(fs::metadata(run).unwrap().mode() & 0o7777, 0o755, "{name}");
         assert_eq!(scene.names("sandbox/downloads"), [name]);
     }
+}
+
+#[test]
+fn labels_listings_long_names_and_holes_of_gnu_tar_are_extracted() {
+    let name = "n".repeat(120);
+    for flags in ["-V label", "-G", "--xattrs", "-Hposix --sparse-version=0.0"] {
+        let scene = Scene::new();
+        let source = scene.path("source").join(&name);
+        fs::create_dir(scene.path("source")).unwrap();
+        let file = File::create(&source).unwrap();
+        file.write_all_at(b"data", 1 << 20).unwrap();
+        file.set_len(2 << 20).unwrap();
+        rustix::fs::fsetxattr(&file, "user.lines", b"1\n\n2", XattrFlags::empty()).unwrap();
+        let mut tar = Command::new("tar");
+        tar.current_dir(scene.path("source")).args(flags.split(' ')).args(["-Scf", "-", "."]);
+        scene.fetch("a.tar", &tar.output().unwrap().stdout, None).unwrap();
+        assert_eq!(scene.names("sandbox"), ["a.tar", &name], "{flags}");
+        assert!(fs::read(scene.path("sandbox").join(&name)).unwrap() == fs::read(source).unwrap());
+    }
+}
+
+#[test]
+fn a_redirect_has_the_password_only_at_the_first_origin() {
+    let first = reqwest::Url::parse("https://me:p%40ss@a/0?key=1").unwrap();
+    let hops = [
+        ("é", "https://me:p%40ss@a/%C3%A9"),
+        ("//b/1", "https://b/1"),
+        ("/2", "https://b/2"),
+        ("https://a:443/3?x", "https://me:p%40ss@a/3?x"),
+        ("http://a:443/4", "http://a:443/4"),
+        ("https://a:444/5", "https://a:444/5"),
+        ("https://you:own@a/6", "https://you:own@a/6"),
+    ];
+    let mut url = first.clone();
+    for (location, expected) in hops {
+        url = download::redirect_target(&first, &url, location.as_bytes()).unwrap();
+        assert_eq!(url.as_str(), expected);
+    }
+    let error = download::redirect_target(&first, &url, b"file:///a").unwrap_err();
+    assert_eq!(error.to_string(), "a redirect to 'file' is not supported");
 }
 
 #[test]
@@ -185,12 +231,12 @@ fn a_bad_archive_fails_with_the_cause_and_leaves_nothing() {
         ("a.tar", tar(&[good, link, (Regular, "link/victim", "x")]), "inside the sandbox"),
         ("a.tar", tar(&[link, (Link, "hard", "link/victim")]), "inside the sandbox"),
         ("a.tar", tar(&[(Link, "hard", "../outside/victim")]), "could leave the sandbox"),
-        ("a.tar", tar(&[(Char, "null", "")]), "entry 'null': the type Char"),
+        ("a.tar", tar(&[(Char, "null", "")]), "entry 'null': a device"),
         ("a.zip", zip(&[("good", "x"), ("../outside/new", "x")]), "could leave the sandbox"),
         ("a.tgz", gzip(&tar(&[(Regular, "a", &large), (Regular, "b", &large)])), "limit of 1MB"),
         ("a.zip", zip(&[("a", &large), ("b", &large)]), "limit of 1MB"),
         ("a.gz", gzip(large.repeat(2).as_bytes()), "limit of 1MB (--fetcher-max-size)"),
-        ("a.tgz", gzip(&tar(&[(GNULongName, "n", &large.repeat(2)), good])), "header exceeds"),
+        ("a.tgz", gzip(&tar(&[(GNULongName, "n", &large.repeat(2)), good])), "limit is 1 MiB"),
         ("a.tar", tar(&[(Regular, "a", &large)])[..9_000].to_vec(), "truncated"),
         ("a.tgz", wrong_checksum, "checksum"),
         ("a.tgz", "<html>".repeat(200).into_bytes(), "not a tar archive"),

@@ -30,9 +30,12 @@ pub(super) async fn respond(admitted: Admitted, mut body: BodyDataStream) -> Res
             Ok(summary) => {
                 let (entries, bytes) = (summary.entries, summary.bytes);
                 info!(volume = %key, entries, bytes, "import finished");
-                json_response(
-                    &json!({"entries": entries, "bytes": bytes, "unowned": summary.unowned}),
-                )
+                json_response(&json!({
+                    "entries": entries,
+                    "bytes": bytes,
+                    "unowned": summary.unowned,
+                    "skipped_attributes": summary.skipped_attributes,
+                }))
             }
             Err(error) => {
                 warn!(volume = %key, %error, "import failed");

@@ -17,7 +17,7 @@ use rustix::io::Errno;
 use rustix::process::{getegid, geteuid};
 
 use super::entry::{Attributes, Entry, Inode, Kind, failure};
-use super::walk::{check_length, file_type, first_extent, open_directory};
+use super::walk::{SECTOR_BYTES, check_length, file_type, first_extent, open_directory};
 use super::{BLOCK_BYTES, Summary, at, invalid};
 use crate::storage::volumes::directory;
 
@@ -25,6 +25,8 @@ use crate::storage::volumes::directory;
 const ENTRY_BYTES_MIN: u64 = 256;
 /// A large file's writeback starts after this many bytes, so that the final sync is short.
 const WRITEBACK_BYTES: u64 = 16 << 20;
+/// The largest block size that is assumed. ZFS and NFS report larger ones than they allocate.
+const DISK_BLOCK_BYTES_MAX: u64 = 4_096;
 const PRIVATE_FILE: Mode = Mode::RUSR.union(Mode::WUSR);
 
 /// Limits on the content of a stream.
@@ -36,14 +38,25 @@ pub(crate) struct Limits {
     pub(crate) allows_external_links: bool,
 }
 
+struct OpenDirectory {
+    descriptor: OwnedFd,
+    attributes: Attributes,
+    /// The part of its disk space that has been counted.
+    allocated: u64,
+}
+
 pub(super) struct Builder {
     /// The root, then one directory for each component of `path`. Their attributes are set when
     /// they are left, because adding an entry changes the time and may need more permissions.
-    open: Vec<(OwnedFd, Attributes)>,
+    open: Vec<OpenDirectory>,
     path: PathBuf,
     limits: Limits,
     /// The bytes that count towards the limit.
     used: u64,
+    /// The file system's block size, if the limit also applies to disk space.
+    block_bytes: Option<u64>,
+    /// The disk space taken so far, as `du` counts it.
+    allocated: u64,
     pub(super) summary: Summary,
 }
 
@@ -55,8 +68,45 @@ impl Builder {
             fs::fchown(root, Some(geteuid()), Some(getegid()))?;
         }
         fs::fchmod(root, Mode::RWXU)?;
-        let open = vec![(root.try_clone()?, attributes)];
-        Ok(Self { open, path: PathBuf::new(), limits, used: 0, summary: Summary::default() })
+        let allocated = allocated_bytes(inode)?;
+        Ok(Self {
+            open: vec![OpenDirectory { descriptor: root.try_clone()?, attributes, allocated }],
+            path: PathBuf::new(),
+            limits,
+            used: 0,
+            block_bytes: None,
+            allocated: 0,
+            summary: Summary::default(),
+        })
+    }
+
+    /// Applies the limit to disk space too, which for small files is many times their data. A move
+    /// does not, because its files are already in a volume of that size.
+    pub(super) fn limiting_allocation(self) -> io::Result<Self> {
+        let block_bytes = fs::fstatvfs(self.current())?.f_frsize.clamp(1, DISK_BLOCK_BYTES_MAX);
+        Ok(Self { block_bytes: Some(block_bytes), ..self })
+    }
+
+    /// Counts the disk blocks that these ascending ranges of a file will take.
+    pub(super) fn allocate_extents(&mut self, extents: &[Range<u64>]) -> io::Result<()> {
+        let Some(unit) = self.block_bytes else { return Ok(()) };
+        let (mut blocks, mut end) = (0, 0);
+        for extent in extents.iter().filter(|extent| !extent.is_empty()) {
+            let start = (extent.start / unit).max(end);
+            end = extent.end.div_ceil(unit);
+            blocks += end - start;
+        }
+        self.allocate(u64::saturating_mul(blocks, unit))
+    }
+
+    /// Returns the disk space of an entry, or zero if it is not limited.
+    fn measure(&self, inode: Inode<'_>) -> io::Result<u64> {
+        self.block_bytes.map_or(Ok(0), |_| allocated_bytes(inode))
+    }
+
+    fn allocate(&mut self, bytes: u64) -> io::Result<()> {
+        self.allocated = self.allocated.saturating_add(bytes);
+        self.check_fits(self.allocated)
     }
 
     /// Counts an entry. Its first `ENTRY_BYTES_MIN` bytes of data are then paid for.
@@ -72,14 +122,19 @@ impl Builder {
         Ok(())
     }
 
-    fn reserve(&mut self, bytes: u64) -> io::Result<()> {
+    /// Counts bytes of the stream towards the limit.
+    pub(super) fn reserve(&mut self, bytes: u64) -> io::Result<()> {
         self.used = self.used.saturating_add(bytes);
-        if self.used <= self.limits.bytes_max {
+        self.check_fits(self.used)
+    }
+
+    fn check_fits(&self, bytes: u64) -> io::Result<()> {
+        if bytes <= self.limits.bytes_max {
             return Ok(());
         }
         let message = format!(
             "the data needs at least {} MB, but the volume has {} MB; grow the volume first",
-            self.used.div_ceil(1 << 20),
+            bytes.div_ceil(1 << 20),
             self.limits.bytes_max >> 20
         );
         Err(io::Error::new(io::ErrorKind::FileTooLarge, message))
@@ -120,6 +175,8 @@ impl Builder {
             Kind::Directory => unreachable!("handled above"),
         }
         let is_owned = Inode::Named(parent, name).set_attributes(&entry.attributes, &entry.kind)?;
+        let allocated = self.measure(Inode::Named(parent, name))?;
+        self.allocate(allocated)?;
         self.summary.unowned += u64::from(!is_owned);
         Ok(None)
     }
@@ -144,8 +201,10 @@ impl Builder {
             writer.skip_hole(size)?;
         }
         let inode = Inode::Open(writer.file.as_fd());
+        let before = self.measure(inode)?;
         self.summary.unowned += u64::from(!inode.set_attributes(&entry.attributes, &entry.kind)?);
-        Ok(())
+        // Extended attributes that do not fit into the inode take blocks of their own.
+        self.allocate(self.measure(inode)?.saturating_sub(before))
     }
 
     /// Removes an entry with everything below it.
@@ -172,8 +231,8 @@ impl Builder {
             }
         }
         self.enter(entry.path())?;
-        if let Some((_, attributes)) = self.open.last_mut() {
-            attributes.clone_from(&entry.attributes);
+        if let Some(directory) = self.open.last_mut() {
+            directory.attributes.clone_from(&entry.attributes);
         }
         Ok(())
     }
@@ -182,7 +241,7 @@ impl Builder {
         let (parent, name) = (self.current(), split(entry.path())?.1);
         let find = || {
             let (directories, first_name) = split(first)?;
-            let mut directory = self.open[0].0.try_clone()?;
+            let mut directory = self.open[0].descriptor.try_clone()?;
             for name in directories {
                 directory = open_directory(&directory, name)?;
             }
@@ -219,7 +278,7 @@ impl Builder {
     }
 
     fn current(&self) -> BorrowedFd<'_> {
-        self.open.last().expect("only `finish` leaves the root").0.as_fd()
+        self.open.last().expect("only `finish` leaves the root").descriptor.as_fd()
     }
 
     /// Validates a path, enters its directory and returns its last component.
@@ -236,12 +295,12 @@ impl Builder {
         }
         for name in path.iter().skip(self.open.len() - 1) {
             let inode = Inode::Named(self.current(), name);
-            let stat = match inode.stat() {
+            let (stat, is_new) = match inode.stat() {
                 Err(Errno::NOENT) => {
                     fs::mkdirat(self.current(), name, Mode::from_raw_mode(0o755))?;
-                    inode.stat()?
+                    (inode.stat()?, true)
                 }
-                stat => stat?,
+                stat => (stat?, false),
             };
             if file_type(&stat) != FileType::Directory {
                 let link = self.path.join(name);
@@ -252,20 +311,26 @@ impl Builder {
             }
             let directory = open_directory(self.current(), name)?;
             let attributes = Inode::Open(directory.as_fd()).attributes(&stat)?;
-            self.open.push((directory, attributes));
+            let allocated = if is_new { 0 } else { self.measure(inode)? };
+            self.open.push(OpenDirectory { descriptor: directory, attributes, allocated });
             self.path.push(name);
         }
         Ok(())
     }
 
     fn leave(&mut self) -> io::Result<()> {
-        if let Some((directory, attributes)) = self.open.pop() {
-            let set = Inode::Open(directory.as_fd()).set_attributes(&attributes, &Kind::Directory);
-            self.summary.unowned += u64::from(!set.map_err(at(&self.path))?);
-        }
+        let Some(directory) = self.open.pop() else { return Ok(()) };
+        let inode = Inode::Open(directory.descriptor.as_fd());
+        let set = inode.set_attributes(&directory.attributes, &Kind::Directory);
+        let set = set.map_err(at(&self.path));
         self.path.pop();
-        Ok(())
+        self.summary.unowned += u64::from(!set?);
+        self.allocate(self.measure(inode)?.saturating_sub(directory.allocated))
     }
+}
+
+fn allocated_bytes(inode: Inode<'_>) -> io::Result<u64> {
+    Ok(inode.stat()?.stx_blocks * SECTOR_BYTES)
 }
 
 /// Writes a file from front to back. The ranges that are neither written nor kept become holes.

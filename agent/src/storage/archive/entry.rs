@@ -37,7 +37,7 @@ impl Entry {
 
 /// The type of an entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Directory,
     /// A regular file with this length, including holes.
     File(u64),
@@ -195,10 +195,16 @@ impl Inode<'_> {
     }
 }
 
-/// Returns false for attributes that belong to the place and not to the data: a volume's stamp,
+/// Returns false for attributes that belong to the place and not to the data: a volume's marks,
 /// and the label that the host's security policy assigns.
 fn is_portable(name: &[u8]) -> bool {
-    !matches!(name, b"trusted.holdfast.made" | b"user.holdfast.made" | b"security.selinux")
+    !matches!(
+        name,
+        b"trusted.holdfast.made"
+            | b"trusted.holdfast.given"
+            | b"user.holdfast.made"
+            | b"security.selinux"
+    )
 }
 
 /// The calls for extended attributes have no `*at` form, so this path names the directory.

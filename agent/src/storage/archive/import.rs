@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 use resources::types::id::Seq;
 use ring::digest::{SHA256, digest};
 
-use super::builder::{Limits, remove};
-use super::entry::{Attributes, Inode, Kind};
+use super::builder::{Builder, Limits, remove};
+use super::entry::{Attributes, Entry, Inode, Kind};
 use super::receive::{Draft, sync_parent};
 use super::walk::{LOST_AND_FOUND, is_mount_root, open_directory, root_names, sorted_names};
-use super::{Summary, tar_reader};
+use super::{Member, Summary, TarReader, at, unsupported};
 use crate::core::event::VolumeKey;
 use crate::storage::failpoint;
 
@@ -51,7 +51,7 @@ impl ImportMarker {
         }
         self.create(root)?;
         failpoint::pass("an import is marked");
-        let imported = tar_reader::extract(root, archive, limits).and_then(|summary| {
+        let imported = extract(root, archive, limits).and_then(|summary| {
             failpoint::pass("an archive is extracted");
             self.remove().map(|()| summary)
         });
@@ -97,6 +97,54 @@ impl ImportMarker {
         fs::remove_file(&self.0)?;
         sync_parent(&self.0)
     }
+}
+
+/// Extracts an archive into a directory and makes it durable. After an error, a part remains.
+fn extract(root: &OwnedFd, archive: impl Read, limits: Limits) -> io::Result<Summary> {
+    let mut reader = TarReader::new(archive)?;
+    let mut builder = Builder::new(root, limits)?.limiting_allocation()?;
+    while let Some(member) = reader.next_member()? {
+        extract_member(&mut reader, &member, &mut builder).map_err(at(&member.path))?;
+    }
+    reader.check_trailer()?;
+    builder.finish()
+}
+
+fn extract_member(
+    reader: &mut TarReader<'_>,
+    member: &Member,
+    builder: &mut Builder,
+) -> io::Result<()> {
+    let (attributes, skipped) = member.attributes()?;
+    let mut entry =
+        Entry { path: member.path.clone().into(), kind: member.kind.clone(), attributes };
+    if entry.path.is_empty() {
+        // A volume is closed to other users, whichever directory the archive was made from.
+        entry.attributes.mode &= !0o007;
+    }
+    builder.summary.skipped_attributes += skipped;
+    builder.count_entry(&entry)?;
+    let Some(mut writer) = builder.create(&entry)? else {
+        builder.reserve(member.data_bytes())?;
+        return check_listing(reader, member);
+    };
+    builder.count_data(0, member.data_bytes())?;
+    builder.allocate_extents(&member.extents)?;
+    builder.summary.copied_bytes += member.data_bytes();
+    reader.read_data(member, |offset, data| writer.write(offset, data))?;
+    builder.finish_file(writer, &entry)
+}
+
+/// Refuses an incremental archive that needs an earlier one. In the listing of a directory, each
+/// name ends with a zero, and starts with `N` if the file was left out.
+fn check_listing(reader: &mut TarReader<'_>, member: &Member) -> io::Result<()> {
+    let mut previous = 0;
+    reader.read_data(member, |_, data| {
+        if data.iter().any(|byte| std::mem::replace(&mut previous, *byte) == 0 && *byte == b'N') {
+            return Err(unsupported("the incremental archive omits files; import a full one"));
+        }
+        Ok(())
+    })
 }
 
 /// Removes all markers except these. The others belong to volumes that were destroyed.

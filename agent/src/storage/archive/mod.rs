@@ -5,15 +5,19 @@
 //! - `entry.rs`: an entry of a tree, and its attributes
 //! - `walk.rs`: reads a tree
 //! - `builder.rs`: writes a tree from untrusted entries
-//! - `tar_writer.rs`, `tar_reader.rs`, `pax.rs`: the tar format
-//! - `import.rs`: makes an extraction all or nothing
+//! - `tar_writer.rs`, `tar_reader.rs`, `pax.rs`, `acl.rs`: the tar format. The fetcher uses the
+//!   same reader.
+//! - `compression.rs`: recognizes and decodes compressed archives
+//! - `import.rs`: extracts an archive into a volume, all or nothing
 //! - `send.rs`, `receive.rs`, `records.rs`: copies that send only what the receiver lacks
 //! - `pipe.rs`: connects these blocking functions to HTTP bodies
 //!
 //! Below the root, no symbolic link is followed and no other file system is entered. Memory does
 //! not depend on the amount of data, only on the size of a directory and the number of hard links.
 
+mod acl;
 mod builder;
+pub(crate) mod compression;
 mod entry;
 pub(crate) mod import;
 mod pax;
@@ -32,8 +36,10 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::builder::Limits;
-pub(crate) use self::receive::{receive, write_inventory};
+pub(crate) use self::entry::Kind;
+pub(crate) use self::receive::{is_lack_of_space, receive, write_inventory};
 pub(crate) use self::send::{send, send_final};
+pub(crate) use self::tar_reader::{Member, TarReader};
 pub(crate) use self::tar_writer::{estimate_tar_bytes, write_tar};
 
 /// The maximum number of components in a path. Each holds a file descriptor.
@@ -58,6 +64,8 @@ pub(crate) struct Summary {
     pub(crate) unstable: u64,
     /// The entries whose owner could not be set, because the agent is not root.
     pub(crate) unowned: u64,
+    /// The attributes of other operating systems that were left out.
+    pub(crate) skipped_attributes: u64,
 }
 
 /// Returns the error for a damaged or unsafe stream.

@@ -1,27 +1,34 @@
-//! The extended headers of the POSIX tar format (pax), with the keywords of GNU tar for extended
-//! attributes and sparse files. The `tar` crate parses them by line, which breaks binary values.
+//! The extended headers of the POSIX tar format (pax), with the keywords of GNU tar and bsdtar for
+//! extended attributes and sparse files. The `tar` crate parses them by line, which breaks binary
+//! values.
 
 use std::collections::BTreeMap;
 use std::io;
 
-use super::invalid;
+use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine as _};
+use percent_encoding::percent_decode;
+
+use super::{invalid, unsupported};
 
 /// The size of a header, and the unit to which data is padded.
 pub(super) const TAR_BLOCK_BYTES: usize = 512;
 /// The maximum number of data ranges in a sparse file.
 pub(super) const EXTENTS_MAX: usize = 1 << 20;
 const XATTR_PREFIX: &[u8] = b"SCHILY.xattr.";
+/// The prefix under which bsdtar stores an extended attribute in Base64.
+const BSD_XATTR_PREFIX: &[u8] = b"LIBARCHIVE.xattr.";
+/// The offsets and lengths of a file in sparse format 0.1, separated by commas.
+pub(super) const SPARSE_MAP: &str = "GNU.sparse.map";
 const NANOS: i128 = 1_000_000_000;
 
 /// The keywords and values of one extended header.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Pax(BTreeMap<Vec<u8>, Vec<u8>>);
 
 impl Pax {
     /// Parses records of the form `LENGTH KEYWORD=VALUE\n`, whose length includes itself.
-    pub(super) fn parse(mut bytes: &[u8]) -> io::Result<Self> {
-        let mut pax = Self::default();
-        while !bytes.is_empty() {
+    pub(super) fn extend(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        while bytes.first().is_some_and(|byte| *byte != 0) {
             let mut next = || {
                 let digits = bytes.iter().position(|byte| *byte == b' ')?;
                 let (record, rest) = bytes.split_at_checked(parse_number(&bytes[..digits])?)?;
@@ -31,9 +38,28 @@ impl Pax {
                 Some((keyword.to_vec(), value[1..].to_vec()))
             };
             let (keyword, value) = next().ok_or_else(|| invalid("malformed pax header"))?;
-            pax.0.insert(keyword, value);
+            // Sparse format 0.0 repeats these keywords. Together they are the map of format 0.1.
+            if matches!(&keyword[..], b"GNU.sparse.offset" | b"GNU.sparse.numbytes") {
+                self.0.entry(SPARSE_MAP.into()).or_default().extend(value.iter().chain(b","));
+            } else {
+                self.0.insert(keyword, value);
+            }
         }
-        Ok(pax)
+        Ok(())
+    }
+
+    /// Parses a global header, and keeps its defaults for the entries that follow.
+    pub(super) fn extend_global(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.extend(bytes)?;
+        if self.get("GNU.volume.filename").is_some() {
+            return Err(unsupported("multi-volume archives are not supported"));
+        }
+        if let Some(keyword) = ["path", "linkpath", "size"].iter().find(|it| self.get(it).is_some())
+        {
+            return Err(unsupported(format!("the global keyword {keyword:?} is unsupported")));
+        }
+        self.0.retain(|keyword, _| matches!(&keyword[..], b"uid" | b"gid" | b"mtime"));
+        Ok(())
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
@@ -51,17 +77,22 @@ impl Pax {
         self.0.insert(keyword.into(), value.into());
     }
 
+    /// Sets a path. Without the marker, bsdtar fails on one that is not UTF-8.
+    pub(super) fn set_path(&mut self, keyword: &str, path: &[u8]) {
+        if str::from_utf8(path).is_err() {
+            self.set("hdrcharset", "BINARY");
+        }
+        self.set(keyword, path);
+    }
+
+    /// An empty value means that the keyword is not set.
     pub(super) fn get(&self, keyword: &str) -> Option<&[u8]> {
-        self.0.get(keyword.as_bytes()).map(Vec::as_slice)
+        self.0.get(keyword.as_bytes()).map(Vec::as_slice).filter(|value| !value.is_empty())
     }
 
     pub(super) fn number(&self, keyword: &str) -> io::Result<Option<u64>> {
         let parse = |text| parse_number(text).ok_or_else(|| malformed(keyword, text));
         self.get(keyword).map(parse).transpose()
-    }
-
-    pub(super) fn keywords(&self) -> impl Iterator<Item = String> {
-        self.0.keys().map(|keyword| String::from_utf8_lossy(keyword).into_owned())
     }
 
     pub(super) fn set_mtime(&mut self, (seconds, nanos): (i64, u32)) {
@@ -84,24 +115,28 @@ impl Pax {
                 _ => keyword.push(*byte),
             }
         }
+        // bsdtar decodes a name only under its own prefix, about which GNU tar warns.
+        let encoded = &keyword[XATTR_PREFIX.len()..];
+        if encoded != name {
+            let value = BASE64_STANDARD_NO_PAD.encode(value);
+            self.0.insert([BSD_XATTR_PREFIX, encoded].concat(), value.into());
+        }
         self.0.insert(keyword, value.to_vec());
     }
 
-    pub(super) fn xattrs(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
-        let xattr = |(keyword, value): (&Vec<u8>, &Vec<u8>)| {
-            let (mut rest, mut name) = (keyword.strip_prefix(XATTR_PREFIX)?, Vec::new());
-            loop {
-                let byte;
-                (byte, rest) = match rest {
-                    [b'%', b'2', b'5', rest @ ..] => (b'%', rest),
-                    [b'%', b'3', b'D', rest @ ..] => (b'=', rest),
-                    [byte, rest @ ..] => (*byte, rest),
-                    [] => return Some((name, value.clone())),
-                };
-                name.push(byte);
+    pub(super) fn xattrs(&self) -> io::Result<BTreeMap<Vec<u8>, Vec<u8>>> {
+        let mut xattrs = BTreeMap::new();
+        for (keyword, value) in &self.0 {
+            if let Some(name) = keyword.strip_prefix(XATTR_PREFIX) {
+                xattrs.insert(percent_decode(name).collect(), value.clone());
+            } else if let Some(name) = keyword.strip_prefix(BSD_XATTR_PREFIX) {
+                let unpadded = value.split(|byte| *byte == b'=').next().unwrap_or_default();
+                let decoded = BASE64_STANDARD_NO_PAD.decode(unpadded);
+                let decoded = decoded.map_err(|_| malformed("LIBARCHIVE.xattr", value))?;
+                xattrs.insert(percent_decode(name).collect(), decoded);
             }
-        };
-        self.0.iter().filter_map(xattr).collect()
+        }
+        Ok(xattrs)
     }
 }
 

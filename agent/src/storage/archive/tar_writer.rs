@@ -11,7 +11,7 @@ use tar::{EntryType, Header};
 use super::entry::{Entry, Kind};
 use super::pax::{EXTENTS_MAX, Pax, TAR_BLOCK_BYTES, padding};
 use super::walk::{Contents, Node, walk};
-use super::{BLOCK_BYTES, BUFFER_BYTES, Summary};
+use super::{BLOCK_BYTES, BUFFER_BYTES, Summary, acl};
 
 /// The size of the name and link fields of a header.
 const NAME_BYTES: usize = 100;
@@ -104,7 +104,7 @@ impl<W: Write> TarWriter<W> {
         } else {
             pax.set("GNU.sparse.major", "1");
             pax.set("GNU.sparse.minor", "0");
-            pax.set("GNU.sparse.name", archived_name(entry));
+            pax.set_path("GNU.sparse.name", &archived_name(entry));
             pax.set("GNU.sparse.realsize", size.to_string());
             // A reader that does not know the format extracts the raw data under this name.
             let name = format!("./GNUSparseFile.0/{}", self.summary.entries);
@@ -149,6 +149,7 @@ fn describe(entry: &Entry, header: &mut Header, pax: &mut Pax) -> io::Result<()>
     header.set_mtime(attributes.mtime.0.try_into().unwrap_or_default());
     pax.set_mtime(attributes.mtime);
     attributes.xattrs.iter().for_each(|(name, value)| pax.set_xattr(name, value));
+    acl::write(attributes, pax);
     let target = match &entry.kind {
         Kind::Symlink(target) => target.as_bytes().to_vec(),
         Kind::HardLink(first) => [b"./", first.as_bytes()].concat(),
@@ -176,7 +177,7 @@ fn set_text(text: &[u8], field: &mut [u8; NAME_BYTES], keyword: &str, pax: &mut 
     let length = text.len().min(NAME_BYTES);
     field[..length].copy_from_slice(&text[..length]);
     if length < text.len() {
-        pax.set(keyword, text);
+        pax.set_path(keyword, text);
     }
 }
 

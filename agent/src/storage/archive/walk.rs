@@ -22,7 +22,7 @@ const NAMES_MAX: usize = 10_000_000;
 /// The maximum number of files with several names.
 const LINKED_FILES_MAX: usize = 10_000_000;
 /// No file system has a hole in a file of up to this size, unless it is all hole.
-const SECTOR_BYTES: u64 = 512;
+pub(super) const SECTOR_BYTES: u64 = 512;
 pub(super) const LOST_AND_FOUND: &str = "lost+found";
 
 /// An entry of which only the status has been read.

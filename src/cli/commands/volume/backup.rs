@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
+use super::compression::Filter;
 use crate::cli::client::Client;
 use crate::cli::client::agent::{AgentClient, streamed_body};
 use crate::cli::client::call::{Key, MutatingCall, query};
@@ -37,7 +38,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) struct Export {
     #[command(flatten)]
     which: VolumeSelector,
-    /// Tar file to write, or - for standard output
+    /// Tar file to write, compressed if named like .tar.gz or .tar.zst, or - for standard output
     #[arg(short, long, value_name = "FILE")]
     file: PathBuf,
     /// Pause the tasks that use the volume while it is read, for a crash-consistent copy
@@ -50,7 +51,7 @@ pub(crate) struct Export {
 pub(crate) struct Import {
     #[command(flatten)]
     which: VolumeSelector,
-    /// Uncompressed tar file to read, or - for standard input
+    /// Tar file to read, which may be compressed, or - for standard input
     #[arg(short, long, value_name = "FILE")]
     file: PathBuf,
     /// Accept symbolic links that point outside the volume; the import never follows them
@@ -63,12 +64,22 @@ impl Export {
         let volume = self.which.find(client).await?;
         let mut destination = Destination::create(&self.file)?;
         let has_temporary_file = destination.paths.is_some();
-        let bytes = tokio::select! {
-            bytes = self.download(client, &volume, &mut destination.file) => bytes?,
+        let mut filter = Filter::compress(&self.file, &destination.file)
+            .map_err(|error| Failure::Usage(format!("{}: {error}", self.file.display())))?;
+        let out: &mut (dyn Write + Send) = match &mut filter {
+            Some(filter) => filter,
+            None => &mut destination.file,
+        };
+        let mut bytes = tokio::select! {
+            bytes = self.download(client, &volume, out) => bytes?,
             Ok(()) = interrupted(), if has_temporary_file => {
                 return Err(Failure::Refused("interrupted; the export is incomplete".to_owned()));
             }
         };
+        if let Some(filter) = &mut filter {
+            filter.finish().map_err(|error| self.write_failure(&error))?;
+            bytes = size_of_file(&destination.file).unwrap_or(bytes);
+        }
         destination.commit().map_err(|error| self.write_failure(&error))?;
         if is_standard_stream(&self.file) {
             Ok(())
@@ -85,7 +96,7 @@ impl Export {
         &self,
         client: &mut Client,
         volume: &Volume,
-        file: &mut File,
+        file: &mut (dyn Write + Send),
     ) -> Result<u64, Failure> {
         let (agent, request) = begin(client, volume, "export", ("freeze", self.freeze)).await?;
         let mut meter = Meter::start(format!("exporting {}", volume.id), None);
@@ -115,14 +126,19 @@ impl Import {
     pub(super) async fn run(self, client: &mut Client, output: Output) -> Result<(), Failure> {
         let unreadable = |error| format!("cannot read {}: {error}", self.file.display());
         let file = self.open().map_err(|error| Failure::Usage(unreadable(error)))?;
-        let size = file.metadata().ok().filter(fs::Metadata::is_file).map(|found| found.len());
+        let filter =
+            Filter::decompress(&file).map_err(|error| Failure::Usage(unreadable(error)))?;
+        let size = size_of_file(&file).filter(|_| filter.is_none());
         let volume = self.which.find(client).await?;
         let option = ("allow_external_links", self.allow_external_links);
         let (agent, request) = begin(client, &volume, "import", option).await?;
         let ((chunks, body), sent) = (streamed_body(), Arc::<AtomicU64>::default());
         // A blocking task of the runtime would delay the exit while standard input is idle.
         let counter = Arc::clone(&sent);
-        let reader = std::thread::spawn(move || upload(file, &chunks, &counter));
+        let reader = std::thread::spawn(move || match filter {
+            Some(filter) => upload(filter, &chunks, &counter),
+            None => upload(file, &chunks, &counter),
+        });
         let meter = Meter::start(format!("importing {}", volume.id), size);
         let mut sending = std::pin::pin!(request.body(body).send());
         let response = loop {
@@ -204,7 +220,7 @@ fn lost(failure: &Failure) -> Failure {
 
 /// Sends a file until it ends or the request is over.
 fn upload(
-    mut file: File,
+    mut file: impl Read,
     chunks: &mpsc::Sender<io::Result<Bytes>>,
     sent: &AtomicU64,
 ) -> io::Result<()> {
@@ -231,16 +247,23 @@ fn print_summary(output: Output, volume: &Volume, mut summary: Value) -> Result<
         summary["id"] = json!(volume.id);
         return print_data(output, &summary);
     }
-    let [entries, bytes, unowned] =
-        ["entries", "bytes", "unowned"].map(|key| summary[key].as_u64().unwrap_or_default());
+    let [entries, bytes, unowned, skipped] = ["entries", "bytes", "unowned", "skipped_attributes"]
+        .map(|key| summary[key].as_u64().unwrap_or_default());
     let size = HumanBytes(bytes);
     print_line(&format!("imported {entries} entries ({size}) into volume {}", volume.id))?;
+    if skipped > 0 {
+        print_line(&format!("left out {skipped} attributes of macOS or BSD that Linux lacks"))?;
+    }
     if unowned > 0 {
         print_line(&format!(
             "{unowned} entries now belong to the agent's user, which is not root"
         ))?;
     }
     Ok(())
+}
+
+fn size_of_file(file: &File) -> Option<u64> {
+    file.metadata().ok().filter(fs::Metadata::is_file).map(|found| found.len())
 }
 
 fn is_standard_stream(path: &Path) -> bool {

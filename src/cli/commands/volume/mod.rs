@@ -1,10 +1,12 @@
 //! `holdfast volume`: lists, inspects, destroys and resizes volumes.
 //!
 //! - `backup.rs`: `volume export` and `volume import`
+//! - `compression.rs`: compresses and decompresses their archives
 //! - `create.rs`: `volume create`
 //! - `safeguard.rs`: protection and the trash
 
 mod backup;
+mod compression;
 mod create;
 pub(crate) mod moves;
 mod safeguard;

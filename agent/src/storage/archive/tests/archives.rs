@@ -1,4 +1,4 @@
-//! Tar archives: round trips, GNU tar as the other side, and archives that must be refused.
+//! Tar archives: round trips, GNU tar and bsdtar as the other side, and bad archives.
 
 use std::io;
 use std::process::Command;
@@ -110,6 +110,141 @@ fn archives_of_gnu_tar_are_imported() {
     fixture.gnu_tar(&["--compare", "-f", "a.tar", "-C", "target"]);
 }
 
+fn has_tools() -> bool {
+    let is_missing = |tool: &&str| Command::new(tool).arg("--version").output().is_err();
+    let missing = ["bsdtar", "zstd"].into_iter().find(is_missing);
+    missing.inspect(|tool| test_support::skip(format!("{tool} is not installed"))).is_none()
+}
+
+#[test]
+fn every_format_and_compression_is_imported() {
+    if !has_tools() {
+        return;
+    }
+    let gnu = "-Hv7 -Hustar -SHoldgnu -Vlabel -Hposix,-Vlabel -gsnapshot -Hposix,-gsnapshot \
+               -SHposix,--sparse-version=0.0 -SHposix,--sparse-version=0.1 \
+               -Hposix,--pax-option=vendor.note=x -z -J --zstd -Ipzstd";
+    let bsd = "--format=v7 --format=gnutar --format=pax -z -j -J --zstd --lzma --lzip";
+    for (tool, variants) in [("tar", gnu), ("bsdtar", bsd)] {
+        for flags in variants.split(' ').map(|flags| flags.replace(',', " ")) {
+            let fixture = Fixture::new();
+            let archive = fixture.shell(&format!(
+                "mkdir source/BZh; truncate -s 20K source/BZh/f; seq 999 >>source/BZh/f
+                 truncate -s 40K source/BZh/f; {tool} {flags} -cf - -C source BZh"
+            ));
+            fixture.import(&archive).unwrap_or_else(|error| panic!("{tool} {flags}: {error}"));
+            fixture.shell("diff -r source target");
+        }
+    }
+}
+
+#[test]
+fn a_damaged_compressed_archive_is_refused() {
+    if !has_tools() {
+        return;
+    }
+    let fixture = Fixture::new();
+    fs::write(fixture.source.join("file"), noise(300_000)).unwrap();
+    for flag in ["-z", "-J", "--zstd"] {
+        let mut archive = fixture.gnu_tar(&[flag, "-cf", "-", "-C", "source", "."]);
+        let error = fixture.refusal(&archive[..archive.len() - 2]);
+        assert!(error.ends_with("stream is truncated"), "{flag}: {error}");
+        archive[200_000] ^= 1;
+        let error = fixture.refusal(&archive);
+        assert!(error.contains("cannot decode"), "{flag}: {error}");
+    }
+}
+
+#[test]
+fn an_incremental_archive_that_omits_files_is_refused() {
+    let fixture = Fixture::new();
+    // A second run of tar would mark the file as unchanged only once the clock has advanced.
+    let archive = fixture.shell("touch source/old; tar -Gcf - -C source . | sed s/Yold/Nold/");
+    assert!(fixture.refusal(&archive).contains("omits files"));
+}
+
+/// Returns a fixture with ACLs, and long names that are not UTF-8.
+fn with_acls_and_latin1() -> Fixture {
+    let fixture = Fixture::new();
+    let name = |last: u8| PathBuf::from(OsStr::from_bytes(&[&[0xe9; 120][..], &[last]].concat()));
+    let path = |last| fixture.source.join(name(last));
+    fs::create_dir(path(b'd')).unwrap();
+    fs::write(path(b'f'), "text").unwrap();
+    symlink(name(b'f'), fixture.source.join("link")).unwrap();
+    File::create(path(b's')).unwrap().write_all_at(b"end", 1 << 20).unwrap();
+    // user::rwx, user:root:rw-, group::r--, group:54321:r-x, mask::rwx, other::---
+    let rules = [(1, 7, !0), (2, 6, 0), (4, 4, !0), (8, 5, 54_321), (16, 7, !0), (32, 0, !0)];
+    let rules = rules.map(|(tag, bits, id)| [[tag, 0, bits, 0], u32::to_le_bytes(id)].concat());
+    let acl = [vec![2, 0, 0, 0], rules.concat()].concat();
+    set_xattr(&path(b'f'), "system.posix_acl_access", &acl);
+    set_xattr(&path(b'd'), "system.posix_acl_default", &acl);
+    fixture
+}
+
+#[test]
+fn bsdtar_extracts_an_export() {
+    if !has_tools() {
+        return;
+    }
+    let fixture = with_acls_and_latin1();
+    fs::write(fixture.folder.path().join("a.tar"), fixture.export()).unwrap();
+    fixture.shell("bsdtar -xpf a.tar -C target; touch -r source target");
+    fixture.assert_identical();
+}
+
+#[test]
+fn encoded_attributes_and_acls_in_text_are_imported() {
+    if !has_tools() {
+        return;
+    }
+    for header in ["ALL", "SCHILY", "LIBARCHIVE"] {
+        let fixture = with_acls_and_latin1();
+        set_xattr(&fixture.source, "user.é a=%41", b"\0\n");
+        let create =
+            format!("bsdtar --format=pax --options xattrheader={header} -cf - -C source .");
+        fixture.import(&fixture.shell(&create)).unwrap();
+        fixture.assert_identical();
+    }
+    let fixture = with_acls_and_latin1();
+    fixture.import(&fixture.shell("tar --acls -Scf - -C source .")).unwrap();
+    fixture.assert_identical();
+}
+
+#[test]
+fn attributes_of_macos_are_counted_and_left_out() {
+    let fixture = Fixture::new();
+    let options = "SCHILY.xattr.com.apple.quarantine:=1,SCHILY.xattr.user.kept:=2";
+    let create = format!("touch source/f; tar -Hposix --pax-option={options} -cf - -C source f");
+    assert_eq!(fixture.import(&fixture.shell(&create)).unwrap().skipped_attributes, 1);
+    assert_eq!(xattrs(&fixture.target.join("f")), [("user.kept".into(), b"2".into())].into());
+}
+
+#[test]
+fn an_import_succeeds_exactly_if_its_disk_space_fits() {
+    let makers: [fn(&Path); 5] = [
+        |path| fs::write(path, "x").unwrap(),
+        |path| fs::write(path, [1; 4_097]).unwrap(),
+        |path| fs::create_dir_all(path.join("a/b")).unwrap(),
+        |path| symlink("t".repeat(200), path).unwrap(),
+        |path| {
+            fs::write(path, "").unwrap();
+            set_xattr(path, "user.large", &[1; 900]);
+        },
+    ];
+    for make in makers {
+        let fixture = Fixture::new();
+        fs::write(fixture.source.join("data"), noise(4_100)).unwrap();
+        (0..3).for_each(|index| make(&fixture.source.join(index.to_string())));
+        let needed = crate::storage::usage::walk(&fixture.source).bytes;
+        let import = |bytes_max| {
+            let limits = Limits { bytes_max, ..LIMITS };
+            fixture.marker().import(&open(&fixture.target), &fixture.export()[..], limits)
+        };
+        assert_eq!(import(needed - 1).unwrap_err().kind(), io::ErrorKind::FileTooLarge);
+        import(needed).unwrap();
+    }
+}
+
 #[test]
 fn the_stamp_of_a_volume_is_neither_exported_nor_replaced() {
     let fixture = Fixture::new();
@@ -131,7 +266,8 @@ fn an_archive_that_is_cut_anywhere_is_refused() {
     }
     assert!(fixture.refusal(&archive.repeat(2)).contains("concatenated"));
     assert_eq!(fixture.refusal(b""), "the archive is empty");
-    assert!(fixture.refusal(b"\x1f\x8b\x08").contains("gzip -dc"));
+    assert!(fixture.refusal(b"\x1f\x8b\x08").contains("gzip stream is truncated"));
+    assert!(fixture.refusal(b"\x04\x22\x4d\x18").contains("lz4 -dc"));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Tests on real directories.
 //!
-//! - `archives.rs`: tar archives, also against GNU tar, and imports that fail
+//! - `archives.rs`: tar archives, also against GNU tar and bsdtar, and imports that fail
 //! - `passes.rs`: copies in several passes
 
 mod archives;
@@ -69,6 +69,15 @@ impl Fixture {
         let before_1970 = UNIX_EPOCH - Duration::new(86_400, 250_000_000);
         File::open(path("empty")).unwrap().set_modified(before_1970).unwrap();
         fixture
+    }
+
+    /// Runs a script next to the source and the target, and returns its output.
+    fn shell(&self, script: &str) -> Vec<u8> {
+        let mut command = std::process::Command::new("sh");
+        command.current_dir(&self.folder).env("LC_ALL", "C.UTF-8").args(["-ec", script]);
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+        output.stdout
     }
 
     fn assert_identical(&self) {

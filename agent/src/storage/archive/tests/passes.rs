@@ -120,6 +120,52 @@ fn damage_and_excess_data_are_detected() {
     assert_eq!(error.unwrap_err().kind(), io::ErrorKind::FileTooLarge);
 }
 
+/// A small file system, which is unmounted on drop.
+struct SmallDisk<'a>(&'a Path);
+
+impl Drop for SmallDisk<'_> {
+    fn drop(&mut self) {
+        rustix::mount::unmount(self.0, rustix::mount::UnmountFlags::DETACH).unwrap();
+    }
+}
+
+#[test]
+fn a_pass_that_runs_out_of_space_makes_room_for_the_next() {
+    let cases = [
+        ("fill z", "mv z a"),
+        ("mkdir z; fill z/f", "mv z a"),
+        ("fill z", "fill a; truncate -s 1 z"),
+        ("fill z", "fill a; fallocate -p -l 600K z"),
+        ("fill z", "ln z a"),
+        ("fill z", "mv z a; ln -s a z"),
+        ("fill z", "mv z a; mkdir z"),
+        ("fill y; ln y z", "rm y z; fill a; touch y; ln y z"),
+        ("truncate -s 1M z; fill z", "rm z; fill z; truncate -s 2M z"),
+        ("mkdir z; cd z; touch $(seq 30)", "mv z a"),
+    ];
+    for (before, change) in cases {
+        let fixture = Fixture::new();
+        let (flags, options) = (rustix::mount::MountFlags::empty(), c"size=1200k,nr_inodes=50");
+        if let Err(errno) = rustix::mount::mount("tmpfs", &fixture.target, "tmpfs", flags, options)
+        {
+            return test_support::skip(format!("cannot mount a tmpfs: {errno}"));
+        }
+        let _disk = SmallDisk(&fixture.target);
+        let run = |script| {
+            fixture.shell(&format!(
+                "cd source; fill() {{ head -c 600K /dev/urandom >>$1; }}; {script}"
+            ))
+        };
+        fs::write(fixture.source.join("kept"), noise(200_000)).unwrap();
+        run(before);
+        fixture.pass();
+        run(change);
+        let error = fixture.receive(&fixture.difference()).expect_err(change);
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull, "{change}: {error}");
+        assert!(fixture.pass() < 300_000, "{change}: what has arrived is not sent again");
+    }
+}
+
 /// Few paths, so that changes meet. `a-` sorts before `a/a` as a string, but not as a path.
 const PATHS: &str = "[ab](/[ab])?|a-";
 
