@@ -1,4 +1,6 @@
-//! Long-running jobs: moves and purges.
+//! Long-running jobs: moves, drains and purges.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -91,6 +93,81 @@ string_enum! {
         Copying = "COPYING",
         Stopping = "STOPPING",
         Syncing = "SYNCING",
+        Finished = "FINISHED",
+        Cancelled = "CANCELLED",
+        Failed = "FAILED",
+    }
+}
+
+/// Drains an agent within the disruption budgets of its services.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StartDrain {
+    /// The agent.
+    pub agent_id: String,
+    /// Whether its instances first move to other agents with their volumes. The default is true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub move_volumes: Option<bool>,
+    /// A limit on the rate of each copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 65536)]
+    pub bytes_per_second: Option<u64>,
+    /// The time for which the agent's copies stay in the trash. The default is one day.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(examples("30s"))]
+    pub grace: Option<String>,
+    /// An upper limit on the kill grace period of the tasks that do not move.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(examples("30s"))]
+    pub max_grace_period: Option<String>,
+    /// Whether to remove the agent permanently once it is drained.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub mark_gone: bool,
+    /// Whether to override the disruption budgets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
+}
+
+/// The dry run of a drain that would be accepted.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct DrainPreview {
+    /// Always true.
+    pub dry_run: bool,
+    /// The target agent of each instance or volume that would move, for the first 64.
+    pub targets: BTreeMap<String, String>,
+}
+
+/// The latest drain of each agent.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct DrainList {
+    /// The drains.
+    pub drains: Vec<DrainStatus>,
+}
+
+/// The status of a drain.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct DrainStatus {
+    /// The agent.
+    pub agent_id: String,
+    /// The drain's phase.
+    pub state: DrainState,
+    /// What it waits for, or the cause of its failure.
+    pub reason: Option<String>,
+    /// Whether it waits for something other than its own copy or its own tasks.
+    pub blocked: bool,
+    /// The ids of the moves that it has started.
+    pub moves: Vec<u64>,
+    /// The instances and volumes that have yet to move or stop.
+    pub remaining: Vec<String>,
+    /// The start, in Unix seconds.
+    pub started_at: f64,
+}
+
+string_enum! {
+    /// The phases of a drain in order, and its three possible ends.
+    DrainState {
+        Moving = "MOVING",
+        Stopping = "STOPPING",
         Finished = "FINISHED",
         Cancelled = "CANCELLED",
         Failed = "FAILED",
