@@ -12,13 +12,16 @@ use crate::view::cell::{self, Cell, field};
 use crate::view::format::{self, Json as _};
 use crate::view::{Body, Notice, Page};
 
+fn service_name(entry: &Value) -> Option<&str> {
+    entry.list("labels").iter().find(|label| label["key"] == "holdfast.service")?["value"].as_str()
+}
+
 /// Returns the properties that reservations and volumes share.
 fn ownership(entry: &Value) -> Vec<(&'static str, Cell)> {
-    let service = entry.list("labels").iter().find(|label| label["key"] == "holdfast.service");
     vec![
         ("Role", cell::role(entry)),
         ("Agent", cell::agent(entry)),
-        ("Service", cell::pages(&["services"], &[service.map_or("", |it| it.str("value"))])),
+        ("Service", cell::pages(&["services"], &[service_name(entry).unwrap_or_default()])),
         ("Framework", cell::framework(entry)),
         ("Labels", cell::labels(entry)),
     ]
@@ -88,7 +91,11 @@ pub(super) async fn volume(
     for action in actions {
         let is_by_role = matches!(action, Action::Resize | Action::Move);
         let object = entry.str(if is_by_role { "role" } else { "creator" });
-        page.buttons.push(action.button(cx, &[("agent", agent), key[2], key[0]], object).await);
+        let mut button = action.button(cx, &[("agent", agent), key[2], key[0]], object).await;
+        if *action == Action::Resize && is_of_service(cx, &entry).await {
+            button.obstacle = "Change the size in the service's file, and apply it";
+        }
+        page.buttons.push(button);
     }
     let size = |key: &str| entry[key].as_f64().map(|it| format::amount("disk", it));
     let tiles = vec![
@@ -108,6 +115,15 @@ pub(super) async fn volume(
     ]);
     let page = page.section("", Body::Tiles(tiles)).section("", Body::facts(facts));
     Ok(page.with(tasks).with(operations))
+}
+
+/// Returns whether an instance uses the volume. One that a service has only kept can be resized.
+async fn is_of_service(cx: &Context, volume: &Value) -> bool {
+    let Some(name) = service_name(volume) else { return false };
+    let service = cx.get("services", name).await.unwrap_or_default();
+    service.list("instances").iter().any(|it| {
+        it["agent_id"] == volume["agent_id"] && it.list("volumes").contains(&volume["id"])
+    })
 }
 
 async fn notices(cx: &Context, volume: &Value) -> Vec<Notice> {

@@ -32,6 +32,7 @@ use crate::state::StateSnapshot;
 use crate::state::command::accept::{LaunchedTask, Step, TaskRefusal};
 use crate::state::command::level;
 use crate::state::reservations::safeguards::{VolumeName, volume_name};
+use crate::state::services::holdings::owner;
 
 /// Converts an ACCEPT into a request for the leader.
 pub(super) async fn to_request(
@@ -159,7 +160,7 @@ impl AcceptValidator<'_> {
         }
         let operation = operation.allocated_to(&self.target.role);
         let caller = FrameworkCaller {
-            principal: self.info.principal.as_ref(),
+            principal: self.info.principal.as_ref().filter(|_| !self.extends_volumes(&operation)),
             roles: &self.info.roles,
             allocation_role: &self.target.role,
             capabilities: &self.info.capabilities,
@@ -181,6 +182,20 @@ impl AcceptValidator<'_> {
             }
         }
         Ok(operation)
+    }
+
+    /// Returns whether a service names other principals in a RESERVE only to add disk to its own
+    /// volumes. A volume grows within its reservation, which names the service's first
+    /// principal. The ACLs are still checked for the current principal.
+    fn extends_volumes(&self, operation: &Operation) -> bool {
+        let Operation::Reserve { resources, .. } = operation else { return false };
+        let Some(service) = self.state.service_of(self.framework_id) else { return false };
+        let Some(agent) = self.state.agent(&self.target.agent_id) else { return false };
+        resources.iter().all(|it| {
+            it.reservations.last().is_some_and(|top| top.principal == self.info.principal)
+                || owner(it).is_some_and(|owner| owner.service == service.name())
+                    && agent.total.volumes().any(|volume| volume.reservations == it.reservations)
+        })
     }
 
     /// Returns the creator of the volume that a request refers to.

@@ -11,6 +11,7 @@ use super::definition::{DEFAULT_USER, DEFINITION_BYTES_MAX, Definition};
 use super::holdings::{Holdings, Site};
 use super::record::{Lifecycle, Rollout, Service};
 use super::{FAILOVER_TIMEOUT, Revised, framework_name};
+use crate::state::command::level;
 use crate::state::command::service::{ServiceChange, ServiceRefusal};
 use crate::state::command::{Effect, Response, Subscription};
 use crate::state::{Moment, State};
@@ -178,6 +179,10 @@ impl State {
         new: &Definition,
     ) -> Result<(), ServiceRefusal> {
         let Some(principal) = principal else { return Ok(()) };
+        // In a guarded role, the volume is not offered to another principal at all.
+        if self.level() >= level::GROWTH_BY_ANY_MANAGER && !self.guarded_roles.contains(&new.role) {
+            return Ok(());
+        }
         let sites = sites.iter().filter(|site| site.role == new.role);
         for (name, volume) in sites.flat_map(|site| service.volumes(self, site)) {
             let grows = new.volume(name).is_some_and(|it| it.size > volume.value.quantity());

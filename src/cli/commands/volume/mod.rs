@@ -25,7 +25,7 @@ use crate::cli::output::{Output, print, print_data, table, text};
 use crate::cli::resolve::volume::{PATH, Volume, VolumeSelector};
 use crate::cli::resource;
 use crate::cli::selection::{Fields, Labels};
-use crate::exit::Failure;
+use crate::exit::{DETAIL_INDENT, Failure};
 
 use self::create::Create;
 pub(crate) use self::create::VolumeSpec;
@@ -165,19 +165,14 @@ pub(crate) async fn run(
             mutation.execute(client, output, version, kind, body).await
         }
         Command::Grow(grow) => {
-            let Volume { agent_id: agent, reserved: volume, .. } = grow.which.find(client).await?;
-            let mut addition = volume.resource.clone();
-            addition.value = megabytes("--by", &grow.by)?;
-            addition.shared = false;
-            if let Some(disk) = addition.disk.as_mut().map(Arc::make_mut) {
-                (disk.persistence, disk.volume) = (None, None);
-            }
-            addition.disk = addition.disk.filter(|disk| disk.source.is_some());
-            let addition = &resource::to_json(&[addition])?[0];
+            let Volume { agent_id: agent, reserved: volume, entry, .. } =
+                grow.which.find(client).await?;
+            let addition = addition(&volume, &grow.by)?;
             let body = json!({
                 "agent_id": {"value": agent}, "volume": volume.json, "addition": addition,
             });
-            grow.mutation.execute(client, output, &grow.version, "GROW_VOLUME", body).await
+            let sent = grow.mutation.execute(client, output, &grow.version, "GROW_VOLUME", body);
+            sent.await.map_err(|failure| name_service(failure, &entry))
         }
         Command::Shrink(Shrink { resize: shrink, force }) => {
             let volume = shrink.which.find(client).await?;
@@ -189,8 +184,36 @@ pub(crate) async fn run(
                 "agent_id": {"value": volume.agent_id}, "volume": volume.reserved.json,
                 "subtract": subtract,
             });
-            shrink.mutation.execute(client, output, &shrink.version, "SHRINK_VOLUME", body).await
+            let sent =
+                shrink.mutation.execute(client, output, &shrink.version, "SHRINK_VOLUME", body);
+            sent.await.map_err(|failure| name_service(failure, &volume.entry))
         }
+    }
+}
+
+/// Returns the plain disk that makes a volume larger by `by` MB.
+fn addition(volume: &resource::ReservedResource, by: &str) -> Result<Value, Failure> {
+    let mut addition = volume.resource.clone();
+    addition.value = megabytes("--by", by)?;
+    addition.shared = false;
+    if let Some(disk) = addition.disk.as_mut().map(Arc::make_mut) {
+        (disk.persistence, disk.volume) = (None, None);
+    }
+    addition.disk = addition.disk.filter(|disk| disk.source.is_some());
+    Ok(resource::to_json(&[addition])?[0].clone())
+}
+
+/// Replaces the hint of a refused resize if the volume belongs to a service.
+fn name_service(failure: Failure, volume: &Value) -> Failure {
+    let mut labels = volume["labels"].as_array().into_iter().flatten();
+    match (failure, labels.find(|label| label["key"] == "holdfast.service")) {
+        (Failure::Conflict(message), Some(label)) => Failure::Conflict(format!(
+            "{}\n{DETAIL_INDENT}next: The volume belongs to service {}; change its size in the \
+             service file and run: holdfast service apply",
+            message.lines().next().unwrap_or_default(),
+            label["value"]
+        )),
+        (failure, _) => failure,
     }
 }
 
