@@ -120,7 +120,8 @@ fn master(argv: &[String]) -> Result<(), Failure> {
     let runtime = runtime(&mut Builder::new_multi_thread())?;
     runtime.spawn(verbosity.follow(move |level| filter.raise(level)));
     runtime.spawn(huge_pages::enable_when_grown());
-    let ui = has_ui.then(|| ui::handler(config.identities.public.clone(), cli::SHARED_WITH_UI));
+    let shared = ui::Shared { translate: cli::translate };
+    let ui = has_ui.then(|| ui::handler(config.identities.public.clone(), shared));
     runtime
         .block_on(master::run(config, ui))
         .map_err(|error| Failure::Refused(format!("master: {}", exit::error_chain(error))))

@@ -68,6 +68,16 @@ impl Client {
         self.get("/api/v1/server").await
     }
 
+    /// Lists the certificates of the first master that answers.
+    pub async fn certificates(&self) -> Result<Vec<Certificate>, Error> {
+        self.get("/api/v1/certificates").await
+    }
+
+    /// Reads the leader's knowledge of faults.
+    pub async fn diagnostics(&self) -> Result<Diagnostics, Error> {
+        self.get("/api/v1/diagnostics").await
+    }
+
     /// Lists the masters.
     pub async fn servers(&self) -> Result<Vec<Member>, Error> {
         self.get("/api/v1/servers").await

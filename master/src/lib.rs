@@ -14,6 +14,7 @@
 //! - [`api`]: HTTP, gRPC and ZooKeeper endpoints
 //! - [`config`]: flags and their validation
 //! - [`offline`]: backup, recovery and dumps of a stopped master
+//! - `diagnostics`: the faults that only the leader can see
 //! - `metrics`: metric names and values
 //! - `process`: threads, startup wiring and `--join`
 
@@ -23,6 +24,7 @@ extern crate self as master;
 
 pub mod allocator;
 pub mod config;
+mod diagnostics;
 pub mod history;
 pub mod leader;
 pub mod machine;

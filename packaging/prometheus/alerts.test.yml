@@ -246,3 +246,81 @@ tests:
             exp_annotations:
               summary: The disk of the work directory of agent a1:5051 is full.
       - {eval_time: 290m, alertname: HoldfastAgentDiskFull}
+  - interval: 1m
+    input_series:
+      - series: 'master_services_down{instance="m1:5050"}'
+        values: 0+0x119 2+0x59 0+0x119
+    alert_rule_test:
+      - {eval_time: 110m, alertname: HoldfastServicesDown}
+      - eval_time: 170m
+        alertname: HoldfastServicesDown
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: The cluster has 2 services without a healthy instance.
+      - {eval_time: 290m, alertname: HoldfastServicesDown}
+  - interval: 1m
+    input_series:
+      - series: 'master_service_instances_crashing{instance="m1:5050"}'
+        values: 0+0x119 2+0x59 0+0x119
+    alert_rule_test:
+      - {eval_time: 110m, alertname: HoldfastCrashLoop}
+      - eval_time: 170m
+        alertname: HoldfastCrashLoop
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: The cluster has 2 instances that keep exiting.
+      - {eval_time: 290m, alertname: HoldfastCrashLoop}
+  - interval: 1m
+    input_series:
+      - series: 'master_services_unauthorized{instance="m1:5050"}'
+        values: 0+0x119 2+0x59 0+0x119
+    alert_rule_test:
+      - {eval_time: 110m, alertname: HoldfastServicesUnauthorized}
+      - eval_time: 170m
+        alertname: HoldfastServicesUnauthorized
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: The ACLs keep 2 services from restarting their instances.
+      - {eval_time: 290m, alertname: HoldfastServicesUnauthorized}
+  - interval: 1m
+    input_series:
+      - series: 'master_agent_disk_used_ratio{instance="m1:5050",agent="c-S0",path="/ssd"}'
+        values: 0.5+0x119 0.95+0x59 0.5+0x119
+    alert_rule_test:
+      - {eval_time: 110m, alertname: HoldfastAgentDiskNearlyFull}
+      - eval_time: 170m
+        alertname: HoldfastAgentDiskNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: warning, agent: "c-S0", path: "/ssd"}
+            exp_annotations:
+              summary: The disk of /ssd on agent c-S0 is nearly full.
+      - {eval_time: 290m, alertname: HoldfastAgentDiskNearlyFull}
+  - interval: 1m
+    input_series:
+      - series: 'master_certificate_expiry_timestamp_seconds{instance="m1:5050",listener="peer"}'
+        values: 9000000+0x119 86400+0x59 9000000+0x119
+    alert_rule_test:
+      - {eval_time: 110m, alertname: HoldfastCertificateExpires}
+      - eval_time: 170m
+        alertname: HoldfastCertificateExpires
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: "m1:5050", listener: "peer"}
+            exp_annotations:
+              summary: A certificate of m1:5050 has less than 14 days left.
+      - {eval_time: 290m, alertname: HoldfastCertificateExpires}
+  - interval: 1m
+    input_series:
+      - series: 'master_certificate_wrong_host{instance="m1:5050",agent="c-S0"}'
+        values: 0+0x119 1+0x59 0+0x119
+    alert_rule_test:
+      - {eval_time: 110m, alertname: HoldfastCertificateWrongHost}
+      - eval_time: 170m
+        alertname: HoldfastCertificateWrongHost
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: "m1:5050", agent: "c-S0"}
+            exp_annotations:
+              summary: A certificate of c-S0 does not name its host.
+      - {eval_time: 290m, alertname: HoldfastCertificateWrongHost}

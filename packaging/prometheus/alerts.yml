@@ -122,3 +122,45 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The disk of the work directory of agent {{ $labels.instance }} is full.
+
+      - alert: HoldfastServicesDown
+        expr: sum(master_services_down) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The cluster has {{ $value }} services without a healthy instance.
+
+      - alert: HoldfastCrashLoop
+        expr: sum(master_service_instances_crashing) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster has {{ $value }} instances that keep exiting.
+
+      - alert: HoldfastServicesUnauthorized
+        expr: sum(master_services_unauthorized) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The ACLs keep {{ $value }} services from restarting their instances.
+
+      - alert: HoldfastAgentDiskNearlyFull
+        expr: max by (agent, path) (master_agent_disk_used_ratio) >= 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The disk of {{ $labels.path }} on agent {{ $labels.agent }} is nearly full.
+
+      - alert: HoldfastCertificateExpires
+        expr: master_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A certificate of {{ or $labels.agent $labels.instance }} has less than 14 days left.
+
+      - alert: HoldfastCertificateWrongHost
+        expr: master_certificate_wrong_host == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A certificate of {{ or $labels.agent $labels.instance }} does not name its host.

@@ -30,8 +30,8 @@ mod selection;
 mod watch;
 
 pub(crate) use commands::completion::{COMPLETE_COMMAND, complete};
-pub(crate) use commands::doctor::web::SHARED_WITH_UI;
 pub(crate) use listing::Listing;
+pub(crate) use output::human::translate;
 pub(crate) use output::{Output, print};
 
 use self::commands::agent;

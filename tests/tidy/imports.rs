@@ -12,7 +12,8 @@ use super::{Source, assert_none, root, sources};
 const LAYERS: [(&str, &str); 10] = [
     (
         "master/src",
-        "state moves allocator history machine leader services config metrics api process offline",
+        "state moves allocator history machine leader services config diagnostics metrics api \
+         process offline",
     ),
     (
         "master/src/api",

@@ -11,14 +11,15 @@ const FOLDER_ENTRIES_MAX: usize = 15;
 const LIST_FOLDERS: [&str; 2] = ["/commands", "/drills"];
 
 /// The folder of each library crate, and the workspace crates that it may depend on.
-pub(crate) const CRATES: [(&str, &[&str]); 11] = [
+pub(crate) const CRATES: [(&str, &[&str]); 12] = [
     ("common/resources", &[]),
     ("proto", &["resources"]),
     ("common/tls", &[]),
     ("common/schema", &[]),
     ("client", &["schema", "tls"]),
     ("common/edge", &["resources", "proto", "tls"]),
-    ("ui", &["resources", "tls"]),
+    ("common/doctor", &["schema"]),
+    ("ui", &["resources", "tls", "schema", "doctor"]),
     ("raft", &["resources", "proto", "tls"]),
     ("master", &["resources", "proto", "tls", "edge", "raft", "schema"]),
     ("agent", &["resources", "proto", "tls", "edge"]),

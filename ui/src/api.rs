@@ -105,13 +105,14 @@ impl Network {
     }
 }
 
-/// A GET, or with a body a POST.
+/// A GET, with a body a POST, or a DELETE.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Call<'a> {
     pub(crate) path: &'a str,
     pub(crate) body: Option<&'a str>,
     /// The idempotency key.
     pub(crate) key: Option<&'a str>,
+    pub(crate) is_delete: bool,
 }
 
 /// The API as one viewer sees it during one request.
@@ -164,6 +165,14 @@ impl Api {
             }
         }
         self.get_stale(path).await
+    }
+
+    /// Like `get`, for a part that the page can do without: a failure does not make it stale.
+    pub(crate) async fn get_optional(&self, path: &str) -> Result<Value, Error> {
+        if self.is_stale() {
+            return self.get_stale(path).await;
+        }
+        Ok(self.send(Call { path, ..Call::default() }).await?.1)
     }
 
     /// Reads this master's own state.
@@ -234,8 +243,13 @@ impl Api {
     }
 
     fn request(&self, origin: &str, call: Call<'_>) -> Result<http::Request<String>, Error> {
+        let method = match call.body {
+            _ if call.is_delete => Method::DELETE,
+            Some(_) => Method::POST,
+            None => Method::GET,
+        };
         let mut request = http::Request::builder()
-            .method(if call.body.is_some() { Method::POST } else { Method::GET })
+            .method(method)
             .uri(format!("{origin}{}", call.path))
             .header(CONTENT_TYPE, "application/json")
             .header(ACCEPT, "application/json")

@@ -16,6 +16,8 @@ mod api;
 mod context;
 mod layout;
 mod pages;
+#[cfg(test)]
+mod tests;
 mod url;
 mod view;
 
@@ -32,7 +34,6 @@ use http::{Method, StatusCode};
 pub use self::api::LocalApi;
 use self::api::{Api, Error, Network};
 use self::context::Context;
-pub use self::pages::doctor::{Finding, Probe, Survey};
 use self::url::Params;
 use self::view::Reply;
 
@@ -47,8 +48,6 @@ pub type Handler = Arc<dyn Fn(Request, LocalApi) -> BoxFuture<'static, Response>
 /// The functions that the UI shares with the command line.
 #[derive(Clone, Copy)]
 pub struct Shared {
-    /// The checks of `holdfast doctor`.
-    pub doctor: fn(Survey) -> Vec<Finding>,
     /// Rewrites Mesos' notation of resources in a message.
     pub translate: fn(&str) -> String,
 }

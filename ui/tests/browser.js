@@ -150,7 +150,7 @@ test("a volume on new disk is destroyed at once, and its disk unreserved", async
 
 test("a task's log is followed, and logs and files stay text", async () => {
   const feed = join(root, "feed");
-  writeFileSync(feed, "first line\n");
+  writeFileSync(feed, "\x1b[1;32mfirst\x1b[0m line\n");
   const service = {
     name: "feed",
     role: "db",
@@ -184,6 +184,10 @@ test("a service is restarted and scaled, and a pending instance is explained", a
   await see("section", /Why is this pending.*too little free/s);
   await click("Why no offer?");
   await see("section", "(role db)");
+  await page.goto("/ui/");
+  await see(".notice", /Service feed .*of 3 healthy/);
+  await click("View service");
+  await see("h1", "feed");
 });
 
 test("lists are searched, sorted and paged through their URL", async () => {

@@ -24,7 +24,7 @@ impl fmt::Display for MessageDisplay<'_> {
             }
             AgentMessage::Pong => f.write_str("pong"),
             AgentMessage::Unregister => f.write_str("unregister"),
-            AgentMessage::Usage(report) => write!(f, "usage of {} volumes", report.len()),
+            AgentMessage::Usage(report) => write!(f, "usage of {} volumes", report.volumes.len()),
             AgentMessage::Statuses(updates) => {
                 let updates =
                     updates.iter().map(|StatusUpdate { framework_id, status, latest }| {

@@ -9,6 +9,7 @@ use tracing::{debug, error};
 
 use proto::mesos::v1::executor::Event as ExecutorEvent;
 use resources::cluster::message::{AgentMessage, Fence, Instruction, MasterMessage, Order};
+use resources::cluster::usage::HostCondition;
 use resources::operation::Operation;
 use resources::task::ExecutorName;
 use resources::types::id::Seq;
@@ -60,6 +61,7 @@ pub(super) struct EventLoop {
     pub(super) alarm_at: Option<Instant>,
     pub(super) usage_monitor: UsageMonitor,
     pub(super) usage: watch::Receiver<Usage>,
+    pub(super) host: Option<HostCondition>,
     pub(super) sandbox_gc: SandboxGc,
     pub(super) volume_monitor: VolumeMonitor,
     /// Tasks whose terminal state has been logged.
@@ -90,17 +92,9 @@ impl EventLoop {
                     // An error means that the executor has disconnected.
                     let _ignored = reply.send(self.subscribe(*subscription));
                 }
-                Input::Call(name, event, reply) => {
-                    let result = self.find_executor(&name).and_then(|()| {
-                        let is_open = self.runner.has_stream(&name);
-                        if is_open { Ok(()) } else { Err(ExecutorCallError::NotSubscribed) }
-                    });
-                    if result.is_ok() {
-                        self.step(Event::Tasks(vec![event]));
-                    }
-                    let _ignored = reply.send(result);
-                }
+                Input::Call(name, event, reply) => drop(reply.send(self.call(&name, event))),
                 Input::UsageChanged => self.report_usage(),
+                Input::HostChanged(host) => self.set_host(host),
                 Input::Tick => {
                     self.alarm_at = None;
                     self.step(Event::Tasks(Vec::new()));
@@ -140,12 +134,23 @@ impl EventLoop {
         }
     }
 
+    /// Passes on the call of a subscribed executor.
+    fn call(&mut self, name: &ExecutorName, event: TaskEvent) -> Result<(), ExecutorCallError> {
+        self.find_executor(name)?;
+        if !self.runner.has_stream(name) {
+            return Err(ExecutorCallError::NotSubscribed);
+        }
+        self.step(Event::Tasks(vec![event]));
+        Ok(())
+    }
+
     /// Notifies the core when the disk becomes full or has space again.
     fn check_disk(&mut self) {
         let was_full = self.headroom.is_full();
         self.headroom.check();
         if self.headroom.is_full() != was_full {
             self.step(Event::DiskFull(!was_full));
+            self.report_usage();
         }
     }
 
@@ -264,9 +269,7 @@ impl EventLoop {
                 self.runner.set_agent_id(agent_id.as_str());
                 self.signal(Signal::Registered { agent_id, ping_interval });
                 // The leader keeps usage only as long as the session.
-                if !self.usage.borrow().is_empty() {
-                    self.report_usage();
-                }
+                self.report_usage();
             }
             Action::Masters(masters) => drop(self.masters.send_replace(masters)),
             Action::Transfers(all) => self.transfers.assign(all, &self.core.recorded_volumes()),
@@ -319,12 +322,23 @@ impl EventLoop {
         }
     }
 
-    /// Sends the latest usage of the volumes. If the queue is full the report is dropped, since
+    fn set_host(&mut self, host: HostCondition) {
+        self.host = Some(host);
+        self.report_usage();
+    }
+
+    /// Sends the latest measurements. If the queue is full the report is dropped, since
     /// the next message of the core closes the stream and a new session gets the report again.
     fn report_usage(&self) {
         let stream = self.stream.as_ref().filter(|it| it.accepts_usage && self.is_registered);
         if let Some(stream) = stream {
-            let report = usage::report(&self.usage.borrow());
+            let mut host = self.host.clone();
+            // Releasing the headroom frees some space, but new tasks are still refused.
+            let work_dir = host.as_mut().and_then(|host| host.disks.first_mut());
+            if let Some((_, percent)) = work_dir.filter(|_| self.headroom.is_full()) {
+                *percent = Some(100);
+            }
+            let report = usage::report(&self.usage.borrow(), host);
             drop(stream.outbox.try_send(AgentMessage::Usage(report)));
         }
     }

@@ -9,6 +9,7 @@ use tracing::debug;
 
 use proto::mesos::v1::executor::Event as ExecutorEvent;
 use resources::cluster::message::{AgentMessage, Fence, MasterMessage};
+use resources::cluster::usage::HostCondition;
 use resources::task::{ExecutorName, TaskStatus};
 use resources::types::id::{AgentId, TaskId};
 
@@ -107,6 +108,8 @@ pub(crate) enum Input {
     Call(ExecutorName, TaskEvent, ReplySender<()>),
     View(oneshot::Sender<View>),
     UsageChanged,
+    /// The usage of a disk or the certificate has changed.
+    HostChanged(HostCondition),
     Tick,
     Lock(VolumeKey, Activity, oneshot::Sender<Result<VolumeLock, String>>),
     Stop,

@@ -11,6 +11,7 @@
 //! - `agent_info.rs`: the `AgentInfo` message for executors and the HTTP API
 //! - `reporting.rs`, `counters.rs`: log and count checkpointed changes
 //! - `volume_locks.rs`: locks volumes for copies, and rolls back interrupted imports
+//! - `host_monitor.rs`: measures the disks and checks the certificate
 //! - `volume_monitor.rs`: checks the volumes periodically
 //!
 //! At most 1,024 inputs are queued. A storage failure aborts the process.
@@ -19,6 +20,7 @@ mod agent_info;
 mod counters;
 mod event_loop;
 mod handle;
+mod host_monitor;
 mod reporting;
 mod view;
 mod volume_locks;
@@ -70,6 +72,8 @@ impl Driver {
         let (masters_tx, masters) = watch::channel(Vec::new());
         let Recovered { tls, core, checkpoint, volumes, launch_context, gc_policy, started_at } =
             recovered;
+        let work_dir = &launch_context.work_dir;
+        host_monitor::start(work_dir, &core.identity().info, tls.clone(), inputs.clone())?;
         let reports = inputs.clone();
         let report = move |report| drop(reports.try_send(Input::Event(Event::Transfer(report))));
         let transfers = Transfers::new(&launch_context.work_dir, volumes.clone(), tls, report);
@@ -113,6 +117,7 @@ impl Driver {
             alarm_at: None,
             usage_monitor,
             usage,
+            host: None,
             sandbox_gc,
             volume_monitor: monitor,
             logged_ends: BTreeSet::new(),
@@ -126,11 +131,7 @@ impl Driver {
             event_loop.transfers.assign(Vec::new(), &[]);
             let (volumes, unused) = (event_loop.volumes.clone(), event_loop.core.unused_volumes());
             drop(event_loop);
-            for thread in [worker, trash_thread, timer_thread] {
-                if thread.join().is_err() {
-                    error!("a thread of the agent panicked");
-                }
-            }
+            [worker, trash_thread, timer_thread].into_iter().for_each(join);
             volumes.unmount_unused(&unused);
         })?;
         Ok(Self { thread, handle })
@@ -154,6 +155,12 @@ impl Driver {
 
 fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> std::io::Result<JoinHandle<()>> {
     thread::Builder::new().name(name.to_owned()).spawn(run)
+}
+
+fn join(thread: JoinHandle<()>) {
+    if thread.join().is_err() {
+        error!("a thread of the agent panicked");
+    }
 }
 
 /// Starts the thread that empties the trash up to each sequence number that it receives.

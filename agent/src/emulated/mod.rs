@@ -240,6 +240,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
             | Input::View(_)
             | Input::UsageChanged
             | Input::Lock(..)
+            | Input::HostChanged(_)
             | Input::Stop => {}
         }
     }

@@ -3,7 +3,7 @@
 //!
 //! - `resource.rs`, `outcome.rs`: resources, errors and dry runs, which many routes share
 //! - `servers.rs`, `agents.rs`, `inventory.rs`, `operations.rs`, `jobs.rs`, `services.rs`,
-//!   `security.rs`, `overview.rs`, `search.rs`: one group of routes each
+//!   `security.rs`, `overview.rs`, `search.rs`, `diagnostics.rs`: one group of routes each
 //! - `calls.rs`: Holdfast's calls on `POST /api/v1`
 //! - `filters.rs`: the fields that lists can be filtered by
 //! - `openapi/`: the routes and the document
@@ -27,6 +27,7 @@ macro_rules! string_enum {
 
 mod agents;
 mod calls;
+mod diagnostics;
 pub mod filters;
 mod inventory;
 mod jobs;
@@ -42,6 +43,7 @@ mod services;
 
 pub use crate::agents::*;
 pub use crate::calls::*;
+pub use crate::diagnostics::*;
 pub use crate::inventory::*;
 pub use crate::jobs::*;
 pub use crate::operations::*;

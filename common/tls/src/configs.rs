@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ClientCertVerifierBuilder, WebPkiClientVerifier};
-use rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use x509_parser::certificate::X509Certificate;
 
 use crate::files::{FileKind, Files, Identity, LoadError};
 
@@ -30,14 +30,38 @@ pub(crate) struct Configs {
     /// `None` if we have no certificate.
     pub(crate) server: Option<Arc<ServerConfig>>,
     pub(crate) client: Arc<ClientConfig>,
-    own: Option<OwnCertificate>,
+    pub(crate) own: Option<OwnCertificate>,
 }
 
-/// Our certificate chain, and a verifier that checks it as a peer would.
+/// The certificate that we present.
 #[derive(Debug)]
-struct OwnCertificate {
-    chain: Vec<CertificateDer<'static>>,
-    verifier: Arc<dyn ClientCertVerifier>,
+pub(crate) struct OwnCertificate {
+    pub(crate) leaf: CertificateDer<'static>,
+    /// The Unix time at which the first certificate from the leaf to its CA expires.
+    pub(crate) expires_at: u64,
+}
+
+impl OwnCertificate {
+    fn new(chain: &[CertificateDer<'static>], cas: &[CertificateDer<'static>]) -> Option<Self> {
+        let end = |it: &X509Certificate<'_>| it.validity().not_after.timestamp();
+        let leaf = chain.first()?;
+        let mut current = parse(leaf)?;
+        let mut expires_at = end(&current);
+        let mut issuers: Vec<_> = chain[1..].iter().chain(cas).filter_map(parse).collect();
+        // During a rotation the files hold a CA twice, and the newer one counts.
+        issuers.sort_by_key(end);
+        while current.issuer() != current.subject()
+            && let Some(at) = issuers.iter().rposition(|it| it.subject() == current.issuer())
+        {
+            current = issuers.remove(at);
+            expires_at = expires_at.min(end(&current));
+        }
+        Some(Self { leaf: leaf.clone(), expires_at: expires_at.try_into().unwrap_or(0) })
+    }
+}
+
+fn parse<'a>(der: &'a CertificateDer<'static>) -> Option<X509Certificate<'a>> {
+    x509_parser::parse_x509_certificate(der).ok().map(|(_, certificate)| certificate)
 }
 
 impl Configs {
@@ -47,14 +71,8 @@ impl Configs {
         let roots = Arc::new(roots(files, identity.as_ref(), authorities.as_deref())?);
         let verifier =
             || WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider());
-        let own = match &identity {
-            None => None,
-            Some(identity) => {
-                let verifier =
-                    verifier().build().map_err(|error| files.error(FileKind::Ca, error))?;
-                Some(OwnCertificate { chain: identity.chain.clone(), verifier })
-            }
-        };
+        let cas = authorities.as_deref().unwrap_or_default();
+        let own = identity.as_ref().and_then(|own| OwnCertificate::new(&own.chain, cas));
         let client_verifier = match (&authorities, client_auth) {
             (None, ClientAuth::Optional) => None,
             (_, ClientAuth::Required) => Some(verifier()),
@@ -68,24 +86,13 @@ impl Configs {
 
     /// Describes the expiry of our certificate if it is within `time`.
     pub(crate) fn expiry_within(&self, time: Duration) -> Option<String> {
-        let OwnCertificate { chain, verifier } = self.own.as_ref()?;
-        let (leaf, intermediates) = chain.split_first()?;
-        let now = Duration::from_secs(UnixTime::now().as_secs());
-        let deadline = UnixTime::since_unix_epoch(now + time);
-        match verifier.verify_client_cert(leaf, intermediates, deadline) {
-            Err(Error::InvalidCertificate(CertificateError::ExpiredContext {
-                not_after, ..
-            })) => {
-                let left = Duration::from_secs(not_after.as_secs()).checked_sub(now);
-                let left = left.map(|left| left.as_secs() / HOUR.as_secs());
-                Some(left.map_or_else(
-                    || "has expired".to_owned(),
-                    |hours| format!("expires in {} days and {} hours", hours / 24, hours % 24),
-                ))
-            }
-            // Other problems are reported by the peers that verify it.
-            Ok(_) | Err(_) => None,
-        }
+        let Some(left) = self.own.as_ref()?.expires_at.checked_sub(UnixTime::now().as_secs())
+        else {
+            return Some("has expired".to_owned());
+        };
+        let hours = left / HOUR.as_secs();
+        (left < time.as_secs())
+            .then(|| format!("expires in {} days and {} hours", hours / 24, hours % 24))
     }
 }
 

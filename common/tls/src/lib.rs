@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use rustls::client::verify_server_name;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
 use rustls::{ClientConfig, InvalidMessage};
 use tokio::io::AsyncWriteExt as _;
@@ -51,6 +51,11 @@ pub fn host(address: &str) -> &str {
     host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }
 
+fn names_host(certificate: &CertificateDer<'_>, host: &str) -> bool {
+    let parsed = ParsedCertificate::try_from(certificate).ok().zip(ServerName::try_from(host).ok());
+    parsed.is_some_and(|(certificate, name)| verify_server_name(&certificate, &name).is_ok())
+}
+
 /// A certificate, its key and the trusted CAs. Clones share reloads; open connections keep the
 /// certificate that they started with.
 #[derive(Debug, Clone)]
@@ -79,6 +84,19 @@ impl Tls {
         })))
     }
 
+    /// Returns the Unix time at which our certificate or one of its issuers expires, or `None` if
+    /// we have no certificate.
+    #[must_use]
+    pub fn expires_at(&self) -> Option<u64> {
+        self.0.current.read().own.as_ref().map(|own| own.expires_at)
+    }
+
+    /// Returns whether our certificate names `host`.
+    #[must_use]
+    pub fn names_host(&self, host: &str) -> bool {
+        self.0.current.read().own.as_ref().is_some_and(|own| names_host(&own.leaf, host))
+    }
+
     /// Runs the server side of a handshake. On failure, returns `None` and logs the reason, at most
     /// once a minute per address.
     pub async fn accept(&self, stream: TcpStream, peer: SocketAddr) -> Option<Stream> {
@@ -91,11 +109,9 @@ impl Tls {
     /// [`Self::accept`].
     #[must_use]
     pub fn verify_peer(&self, stream: &Stream, peer: SocketAddr, hosts: &[&str]) -> bool {
-        let certificate =
-            stream.certificate().and_then(|cert| ParsedCertificate::try_from(cert).ok());
-        let mut names = hosts.iter().filter_map(|host| ServerName::try_from(*host).ok());
-        let matches_host = certificate
-            .is_some_and(|cert| names.any(|name| verify_server_name(&cert, &name).is_ok()));
+        let matches_host = stream
+            .certificate()
+            .is_some_and(|cert| hosts.iter().any(|host| names_host(cert, host)));
         if !matches_host {
             let hosts = hosts.join(", ");
             let reason = format!("its certificate matches no known peer ({hosts})");

@@ -82,6 +82,25 @@ impl App {
         principal.map_err(|_| ApiError::Unauthenticated(realm))
     }
 
+    /// Describes the certificate of each listener that uses TLS.
+    pub(super) fn certificates(&self) -> Vec<schema::Certificate> {
+        let Config { id, identities, advertise, .. } = &*self.config;
+        let own = self.handle.members().into_iter().find(|member| member.id == *id);
+        let listeners = [
+            ("public", &identities.public, Some(advertise.to_string())),
+            ("peer", &identities.peer, own.map(|member| member.address)),
+        ];
+        let described = listeners.into_iter().filter_map(|(name, identity, address)| {
+            let (identity, host) = (identity.as_ref()?, address.as_deref().map(tls::host));
+            Some(schema::Certificate {
+                name: name.to_owned(),
+                expires_at: identity.expires_at()?,
+                uncertified_host: host.filter(|it| !identity.names_host(it)).map(str::to_owned),
+            })
+        });
+        described.collect()
+    }
+
     /// Returns the caller's read permissions.
     pub(super) fn viewer<'a>(&'a self, request: &'a ApiRequest) -> Viewer<'a> {
         Viewer::new(&self.config.authorizer, request.principal.as_ref())

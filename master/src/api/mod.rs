@@ -130,6 +130,7 @@ async fn dispatch_local(
         }
         Route::Server => agents::server(app, request),
         Route::Elections => respond::json(request, &app.elections.list()),
+        Route::Certificates => respond::json(request, &app.certificates()),
         Route::AuditVerify => audit::verify(app, request).await,
         Route::Logging => process::toggle(app, request),
         Route::Files(endpoint) => process::files(app, request, *endpoint).await,
@@ -193,6 +194,7 @@ async fn dispatch_leader(
         | Route::State
         | Route::StateSummary
         | Route::Overview
+        | Route::Diagnostics
         | Route::Frameworks
         | Route::Tasks
         | Route::Roles
@@ -224,6 +226,7 @@ async fn dispatch_leader(
         | Route::Redirect
         | Route::AuditVerify
         | Route::Elections
+        | Route::Certificates
         | Route::Logging
         | Route::Files(_)
         | Route::Server => unreachable!("served_by() serves these routes on any master"),
@@ -308,6 +311,7 @@ fn render_state(
     match route {
         Route::StateSummary => read::state_summary(app, context, request),
         Route::Overview => overview::read(app, context, request),
+        Route::Diagnostics => overview::diagnostics(app, context, request),
         Route::Tasks => read::tasks(context, request),
         Route::Roles => read::roles(app, context, request),
         Route::Agents => agents::agents(app, view, request),

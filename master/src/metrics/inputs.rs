@@ -34,6 +34,10 @@ pub(crate) struct MetricInputs {
     pub(crate) state: StateTotals,
     /// The fullest volumes. Empty on a follower.
     pub(crate) volumes: Vec<MeasuredVolume>,
+    /// This master's certificates.
+    pub(crate) certificates: Vec<schema::Certificate>,
+    /// The faults of agents and services. Empty on a follower.
+    pub(crate) diagnostics: schema::Diagnostics,
 }
 
 /// The Raft status of this master.

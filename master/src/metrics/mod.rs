@@ -9,11 +9,13 @@
 //! - `event_loop.rs`: the leader's messages, queues and allocation cycles
 //! - `volumes.rs`: the usage of volumes
 //! - `services.rs`: services and their instances
+//! - `diagnostics.rs`: certificates, the agents' disks, crash loops and lost permissions
 
 mod agents;
 mod amounts;
 mod consensus;
 mod counters;
+mod diagnostics;
 mod event_loop;
 mod frameworks;
 mod inputs;
@@ -91,6 +93,7 @@ pub(crate) fn samples(inputs: &MetricInputs, counters: &Counters) -> Vec<Sample>
     samples.extend(services::samples(&inputs.services));
     samples.extend(operations::samples(inputs));
     samples.extend(volumes::samples(inputs));
+    samples.extend(diagnostics::samples(inputs));
     samples.extend(counters.samples());
     samples.extend(consensus::samples(&inputs.raft));
     samples

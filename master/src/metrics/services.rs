@@ -37,5 +37,7 @@ pub(super) fn samples(counts: &ServiceCounts) -> Vec<Sample> {
     let healthy = gauge("master_service_instances_healthy", help, Some(&counts.healthy));
     let help = "Tasks of instances that ended without being asked to.";
     let failures = Sample::counter("master_service_failures_total", help, counts.failures);
-    services.into_iter().chain(instances).chain([healthy, failures]).collect()
+    let help = "Services that should run and have no healthy instance.";
+    let down = gauge("master_services_down", help, Some(&counts.down));
+    services.into_iter().chain(instances).chain([healthy, failures, down]).collect()
 }

@@ -29,6 +29,8 @@ pub struct ServiceCounts {
     pub services: BTreeMap<Condition, usize>,
     /// The number of instances in each state.
     pub instances: BTreeMap<Phase, usize>,
+    /// The number of services that should run and have no healthy instance.
+    pub down: usize,
     /// The number of healthy instances.
     pub healthy: usize,
     /// Tasks of instances that ended without being asked to, while this process led.
@@ -70,6 +72,8 @@ pub(super) fn count(context: &Context<'_>, instances: &[Instance<'_>], counts: &
     if context.service.lifecycle != Lifecycle::Deleted {
         *counts.services.entry(condition(context, instances).0).or_default() += 1;
     }
+    let has_healthy = instances.iter().any(|it| it.is_healthy);
+    counts.down += usize::from(context.service.desired() > 0 && !has_healthy);
     for instance in instances {
         *counts.instances.entry(instance.phase).or_default() += 1;
         counts.healthy += usize::from(instance.is_healthy);

@@ -17,12 +17,14 @@ use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
 use ::client::{Error, Method, Request, StatusCode};
+use doctor::ReadError;
 use serde_json::Value;
 use tls::Tls;
 
 pub(crate) use ::agent::config::Credential;
 
 use self::call::{Accepted, MutatingCall};
+use crate::cli::output::escape;
 use crate::exit::Failure;
 use crate::progress::{Progress, StderrWriter};
 
@@ -131,6 +133,9 @@ impl Client {
         call: &MutatingCall<'_>,
     ) -> Result<Accepted, Failure> {
         let response = self.run(self.api.clone().send(call.request(method))).await?;
+        if let Some(warning) = response.header("holdfast-warning") {
+            eprintln!("warning: {}", escape::line(warning));
+        }
         let operation_id = response.operation_id().map(str::to_owned);
         Ok(Accepted { operation_id, body: serde_json::from_slice(&response.body).ok() })
     }
@@ -192,6 +197,24 @@ impl Client {
             // A closed terminal is not an error.
             let _ = writeln!(StderrWriter, "{message}");
         }
+    }
+}
+
+impl doctor::Source for Client {
+    async fn read(&self, address: Option<&str>, path: &str) -> Result<Value, ReadError> {
+        let failed = |error: &dyn std::error::Error| ReadError::Failed(error.to_string());
+        let request = Request::get(path);
+        let response = match address {
+            Some(at) => self.api.transport().probe(at, &request).await.map_err(|it| failed(&it))?,
+            None => match self.api.send(request).await {
+                Err(Error::Refused(response)) => *response,
+                answer => answer.map_err(|it| failed(&it))?,
+            },
+        };
+        if response.status != StatusCode::OK {
+            return Err(ReadError::of_status(response.status.as_u16(), response.to_string()));
+        }
+        serde_json::from_slice(&response.body).map_err(|it| failed(&it))
     }
 }
 

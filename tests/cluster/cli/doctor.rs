@@ -1,19 +1,25 @@
 //! Tests `holdfast doctor` and `holdfast status` before and after a failure, and the resource
 //! metrics.
 
+use std::process::Output;
+
 use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
+use test_support::authority::{Authority, Validity};
 
-use crate::support::harness::{DEADLINE, DevCluster, holdfast, reserved};
+use crate::support::harness::{
+    DEADLINE, DevCluster, assert_success, holdfast, reserved, stderr_of,
+};
 
-/// Returns the exit code and findings, without findings about this machine's disk speed.
+/// Returns the exit code and findings, without findings about this machine's disk.
 fn doctor(masters: &str) -> (Option<i32>, Vec<String>) {
     let output = holdfast(&["--master", masters, "-o", "json", "doctor"]);
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(report["masters"].as_array().unwrap().len(), 3, "{report:#}");
     let findings = report["findings"].as_array().unwrap().iter();
+    let findings = findings.filter(|finding| finding["kind"] != "agent_disk_full");
     let findings = findings.map(|finding| finding["what"].as_str().unwrap().to_owned());
     (
         output.status.code(),
@@ -42,6 +48,125 @@ async fn doctor_reports_a_dead_master() {
     let no_response = format!("{} does not answer", dev.cluster.masters()[follower]);
     assert!(findings.iter().any(|message| message.starts_with(&no_response)), "{findings:#?}");
     assert_eq!(code, Some(1));
+}
+
+fn run(dev: &DevCluster, line: &str) -> Output {
+    let line = format!("--master {} {line}", dev.cluster.masters()[0]);
+    holdfast(&line.split_whitespace().collect::<Vec<_>>())
+}
+
+/// Waits for a finding of this kind that contains `text`.
+async fn expect_finding(dev: &DevCluster, flags: &str, kind: &str, text: &str) {
+    let probe = async || {
+        let output = run(dev, &format!("{flags} -o json doctor"));
+        let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+        let mut all = report["findings"].as_array().unwrap().iter();
+        let found = all.any(|it| it["kind"] == kind && it["what"].to_string().contains(text));
+        found.then_some(()).ok_or_else(|| report["findings"].to_string())
+    };
+    wait::until(kind, DEADLINE, probe).await.unwrap();
+    let text = String::from_utf8(run(dev, &format!("{flags} doctor")).stdout).unwrap();
+    assert!(!text.contains("all is well"), "{text}");
+}
+
+#[tokio::test]
+async fn a_crash_loop_is_in_the_findings_the_overview_and_the_metrics() {
+    let dev = DevCluster::start(1, 1);
+    let service = json!({"name": "db", "role": "ads", "command": "exit 3",
+        "resources": {"cpus": 0.1}, "health": {"command": "false"}});
+    dev.post("/api/v1/services", &[], &service).await.expect("apply", 200, "created");
+    expect_finding(&dev, "", "crash_loop", "db-0").await;
+    expect_finding(&dev, "", "service_down", "db is down (0 of 1 healthy)").await;
+    assert_eq!(run(&dev, "doctor").status.code(), Some(1));
+    for (path, part) in [
+        ("/ui/", "Service db is down"),
+        ("/ui/", "href=\"/ui/services/db\""),
+        ("/metrics", "\nmaster_services_down 1\n"),
+        ("/metrics", "\nmaster_service_instances_crashing 1\n"),
+        ("/metrics", "\nmaster_agent_disk_used_ratio{agent="),
+    ] {
+        let text = dev.client.text(&dev.leader_address().await, path).await.unwrap();
+        assert!(text.contains(part), "{part} is not in {text}");
+    }
+}
+
+#[tokio::test]
+async fn doctor_reports_bad_certificates_of_masters_and_agents() {
+    let dir = tempfile::tempdir().unwrap();
+    let (authority, mut flags) = (Authority::new(dir.path(), "ca"), Vec::new());
+    for (name, prefix) in
+        [("public", "master-flag="), ("peer", "master-flag=peer-"), ("agent", "agent-flag=")]
+    {
+        let pair = authority.issue(dir.path(), name, Validity::Valid);
+        let files = [("cert", &pair.cert), ("key", &pair.key), ("ca", &authority.ca)];
+        flags.extend(files.map(|(flag, path)| format!("--{prefix}tls-{flag}={}", path.display())));
+    }
+    let dev = DevCluster::start_with(1, 1, &flags.iter().map(String::as_str).collect::<Vec<_>>());
+    let trust = format!("--tls-ca {}", authority.ca.display());
+    let healthy = String::from_utf8(run(&dev, &format!("{trust} doctor")).stdout).unwrap();
+    assert!(healthy.contains("leader") && !healthy.contains("error: cert"), "{healthy}");
+
+    // Open connections outlive a certificate, so nothing else shows these faults.
+    for name in ["peer", "agent"] {
+        authority.issue_for("127.0.0.2", dir.path(), name, Validity::Expired);
+    }
+    for name in ["peer", "S0"] {
+        expect_finding(&dev, &trust, "certificate_expiry", &format!("{name} (expired)")).await;
+        let text = format!("{name} (not valid for 127.0.0.1)");
+        expect_finding(&dev, &trust, "certificate_host", &text).await;
+    }
+    let metrics = dev.client.text(&dev.leader_address().await, "/metrics").await.unwrap();
+    for line in [
+        "master_certificate_wrong_host{listener=\"public\"} 0",
+        "master_certificate_wrong_host{listener=\"peer\"} 1",
+        "master_certificate_expiry_timestamp_seconds{listener=\"peer\"} 1609459200",
+    ] {
+        assert!(metrics.lines().any(|it| it == line), "{line} is not in {metrics}");
+    }
+}
+
+#[tokio::test]
+async fn another_principal_takes_over_a_service_and_grows_its_volume() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = |name: &str, content: Value| {
+        std::fs::write(dir.path().join(name), content.to_string()).unwrap();
+        dir.path().join(name).display().to_string()
+    };
+    let users = ["ann", "bob"].map(|name| json!({"principal": name, "secret": "s"}));
+    let users =
+        format!("--master-flag=credentials={}", file("users.json", json!({"credentials": users})));
+    let dev = DevCluster::start_with(1, 1, &[&users, "--master-flag=authenticate-http"]);
+    let [ann, bob] = ["ann", "bob"].map(|name| format!("--principal {name} --secret s"));
+    let apply = |login: &str, size: u32| {
+        let service = json!({"name": "db", "role": "ads", "resources": {"cpus": 0.1, "mem": size},
+            "command": "echo start >> data/log; exec sleep 600",
+            "volumes": [{"name": "data", "size": format!("{size}MiB")}]});
+        let line = format!("{login} service apply --wait -f {}", file("db.json", service));
+        assert_success(&run(&dev, &line));
+    };
+    apply(&ann, 32);
+
+    for (action, object) in [("run_tasks", "users"), ("register_frameworks", "roles")] {
+        let acls = json!({action: [{"principals": {"values": ["ann"]}, object: {"type": "NONE"}}],
+            "manage_acls": [{"principals": {"values": ["bob"]}, "acls": {"type": "ANY"}}]});
+        let set = format!("{bob} auth acls --set {}", file("acls.json", acls));
+        for line in [format!("{set} --dry-run"), set] {
+            let warning = stderr_of(&run(&dev, &line));
+            assert!(warning.contains("cannot restart their instances: db;"), "{line}: {warning}");
+        }
+        expect_finding(&dev, &bob, "service_unauthorized", "principal 'ann' may not").await;
+    }
+
+    let refusal = stderr_of(&run(&dev, &format!("{bob} volume grow db-0-data --by 32")));
+    assert!(refusal.contains("holdfast service apply"), "{refusal}");
+    apply(&bob, 64);
+    let read = |command: &str| -> Value {
+        serde_json::from_slice(&run(&dev, &format!("{bob} -o json {command}")).stdout).unwrap()
+    };
+    assert_eq!(read("volume inspect db-0-data")["size"], 64.0);
+    let log = dev.work_dir(0).join("volumes/roles/ads/db-0-data/log");
+    assert_eq!(std::fs::read_to_string(log).unwrap(), "start\nstart\n");
+    assert!(!read("doctor").to_string().contains("service_unauthorized"));
 }
 
 #[tokio::test]

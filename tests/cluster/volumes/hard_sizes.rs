@@ -54,7 +54,10 @@ pub(super) async fn fill_and_grow(dev: &DevCluster, enforcement: &str) {
     // A hard limit cannot be forced below the data.
     cli.fails("volume shrink v1 --by 32", "add --force");
     cli.fails("volume shrink v1 --by 32 --force --wait --timeout 60s", "do not fit into 32 MB");
+    let findings = || String::from_utf8(cli.run("doctor").stdout).unwrap();
+    assert!(findings().contains("the resize of volume S0/ads/v1 failed"), "{}", findings());
     cli.text("volume grow v1 --by 64 --wait --timeout 60s");
+    assert!(!findings().contains("the resize of"), "{}", findings());
     run_on(dev, "v1", "grep kept data/note && dd if=/dev/zero of=data/more bs=1M count=48").await;
 }
 

@@ -4,6 +4,7 @@
 use resources::format::parse;
 use resources::format::wire::Format;
 use resources::types::role::Role;
+use schema::StartDrain;
 use serde_json::{Value, json};
 
 use super::catalog::Action;
@@ -19,6 +20,8 @@ pub(super) fn path(action: Action, params: &Params, body: &Value) -> String {
             url::join("/api/v1/services", &[params.get("service"), action.spec().name])
         }
         Action::Move => "/api/v1/moves".to_owned(),
+        Action::Evacuate => "/api/v1/drains".to_owned(),
+        Action::CancelDrain => url::join("/api/v1/drains", &[params.get("agent")]),
         _ if body["operations"].is_array() => "/api/v1/transaction".to_owned(),
         _ => "/api/v1".to_owned(),
     }
@@ -84,6 +87,8 @@ pub(super) async fn body(cx: &Context, action: Action, form: &mut Params) -> Res
             let period = json!({"seconds": grace.as_secs(), "nanos": grace.subsec_nanos()});
             call(form, "DRAIN_AGENT", json!({"max_grace_period": period}))
         }
+        Action::Evacuate => evacuate(form)?,
+        Action::CancelDrain => json!({}),
         Action::Reactivate => call(form, "REACTIVATE_AGENT", json!({})),
     })
 }
@@ -289,6 +294,18 @@ async fn resize(cx: &Context, form: &Params) -> Result<Value, Error> {
     } else {
         after_reserving(form, &disk_like(volume, missing), "GROW_VOLUME", &fields)
     })
+}
+
+fn evacuate(form: &Params) -> Result<Value, Error> {
+    let rate = given(form, "rate").map(str::parse::<std::num::NonZeroU32>).transpose();
+    let rate = rate.map_err(|_| Error::invalid("Enter a whole number, 1 or more.").at("rate"))?;
+    let period = given(form, "grace").map(|text| grace(form).map(|_| text.to_owned()));
+    Ok(json!(StartDrain {
+        agent_id: form.get("agent").to_owned(),
+        bytes_per_second: rate.map(|megabytes| u64::from(megabytes.get()) << 20),
+        max_grace_period: period.transpose()?,
+        ..StartDrain::default()
+    }))
 }
 
 fn destroy(form: &Params, volume: &Value) -> Result<Value, Error> {

@@ -17,6 +17,8 @@ pub(crate) enum Action {
     Scale,
     Restart,
     Drain,
+    Evacuate,
+    CancelDrain,
     Reactivate,
 }
 
@@ -48,6 +50,8 @@ const fn text(name: &'static str, label: &'static str, help: &'static str) -> Fi
 const AGENT: Field = text("agent", "Agent", "A host name, an id, or its end such as S0.");
 const ROLE: Field = text("role", "Role", "An existing role or a new one.");
 const SIZE: Field = text("size", "Size", "In MB.");
+const TASK_GRACE: Field =
+    text("grace", "Longest grace period", "Such as 30s. Leave empty for each task's own.");
 const SOURCE: Field = Field {
     choices: &[("new", "Reserve new disk"), ("reserved", "Use disk that is already reserved")],
     ..text("source", "Disk", "")
@@ -201,11 +205,32 @@ static SPECS: &[Spec] = &[
         about: "Stops the agent's tasks and offers. Its reservations and volumes stay.",
         done: "Drain started",
         acl: "drain_agents",
-        fields: &[text(
-            "grace",
-            "Longest grace period",
-            "Such as 30s. Leave empty for each task's own.",
-        )],
+        fields: &[TASK_GRACE],
+    },
+    Spec {
+        action: Action::Evacuate,
+        name: "evacuate",
+        label: "Drain with moves",
+        title: "Move instances and drain",
+        about: "Moves the instances of services to other agents with their volumes, one at a time \
+                and within their disruption budgets. Then stops the other tasks, whose volumes \
+                stay.",
+        done: "Drain started",
+        acl: "drain_agents",
+        fields: &[
+            text("rate", "Rate limit", "In MB per second. Leave empty for none."),
+            TASK_GRACE,
+        ],
+    },
+    Spec {
+        action: Action::CancelDrain,
+        name: "cancel-drain",
+        label: "Cancel drain",
+        title: "Cancel drain",
+        about: "Cancels the running move. Instances that have moved stay on their new agents.",
+        done: "Drain cancelled",
+        acl: "drain_agents",
+        fields: &[],
     },
     Spec {
         action: Action::Reactivate,
@@ -239,7 +264,9 @@ impl Action {
             Self::Unreserve => ("Reservations", &["agent", "reservation"]),
             Self::Create => ("Volumes", &[]),
             Self::Scale | Self::Restart => ("Services", &["service"]),
-            Self::Drain | Self::Reactivate => ("Agents", &["agent"]),
+            Self::Drain | Self::Evacuate | Self::CancelDrain | Self::Reactivate => {
+                ("Agents", &["agent"])
+            }
             _ => ("Volumes", &["agent", "role", "id"]),
         };
         let names: Vec<&str> = keys.iter().map(|key| params.get(key)).collect();

@@ -116,8 +116,13 @@ async fn preview(cx: &Context, action: Action, params: &mut Params) -> Result<()
     let mut normalized = params.clone();
     let mut body = Box::pin(calls::body(cx, action, &mut normalized)).await?;
     let refused = |error| locate(cx, action, &body, error);
-    let path = format!("{}?dry_run=true", calls::path(action, params, &body));
-    let call = Call { path: &path, body: Some(&body.to_string()), key: None };
+    let (path, text) = (calls::path(action, params, &body), body.to_string());
+    let dry_run = format!("{path}?dry_run=true");
+    let call = match action {
+        // A cancellation only needs the drain to exist.
+        Action::CancelDrain => Call { path: &path, ..Call::default() },
+        _ => Call { path: &dry_run, body: Some(&text), ..Call::default() },
+    };
     let (_, answer) = cx.api.send(call).await.map_err(refused)?;
     if let Some(failure) = answer.list("failing").first() {
         let status = failure.text("status").parse().unwrap_or(StatusCode::CONFLICT);
@@ -174,10 +179,15 @@ fn confirmation(action: Action, params: &Params) -> Form {
         changes.extend(resources.map(|resource| (class, format::resource(resource))));
         changes.extend(answer.strings(key).into_iter().map(|text| (class, text.to_owned())));
     }
+    for (name, target) in answer["targets"].as_object().into_iter().flatten() {
+        let target = cell::suffix(target.as_str().unwrap_or_default());
+        changes.push(("note", format!("{name} would move to agent {target}.")));
+    }
     let note = match (action, params.get("grace")) {
         (Action::Destroy, "none") => "The data is deleted at once and cannot be restored.".into(),
         (Action::Destroy, grace) => format!("The volume can be restored for {grace}."),
         (Action::Drain, _) => format!("Tasks that will be stopped: {}", answer["tasks"]),
+        (Action::Evacuate, _) => "Tasks that belong to no service will be stopped.".into(),
         (Action::Move, _) => {
             let [from, to] = ["from", "to"].map(|key| cell::suffix(answer.str(key)));
             format!("The volume moves from agent {from} to agent {to}.")
@@ -207,7 +217,9 @@ async fn execute(cx: &Context, action: Action) -> Result<String, Error> {
         return Err(Error::invalid(text).at("confirmation"));
     }
     let path = calls::path(action, params, &body);
-    let (headers, _) = cx.api.send(Call { path: &path, body: Some(call), key: Some(key) }).await?;
+    let is_delete = action == Action::CancelDrain;
+    let call = Call { path: &path, body: (!is_delete).then_some(call), key: Some(key), is_delete };
+    let (headers, _) = cx.api.send(call).await?;
     let header = |name| headers.get(name).and_then(|it| it.to_str().ok()).unwrap_or_default();
     let mut pairs = vec![
         ("done", action.spec().name),

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use super::drains;
 use super::lists::{OPERATIONS, RESERVATIONS, TASKS, VOLUMES};
 use crate::actions::Action;
 use crate::api::Error;
@@ -38,16 +39,18 @@ pub(super) async fn detail(cx: &Context, id: &str) -> Result<Page, Error> {
         ("Drain started", cell::time(&agent["drain"], "since")),
         ("History", cell::link("Audit log", url::query("/ui/audit", &here))),
     ];
+    let (drain, drain_actions) = Box::pin(drains::of_agent(cx, &agent)).await;
     let mut page = Page::detail("Agents", agent.str("hostname"), summary.str("state"))
-        .with(obstacle(&summary).map(|notice| Section::new("", Body::Notices(vec![notice]))))
+        .with(obstacle(&summary).map(|notice| Section::new("", Body::Notices(vec![notice]))));
+    page.sections.extend(drain);
+    page = page
         .section("", Body::Tiles(capacity(&summary)))
         .section("", Body::facts(facts))
         .with(reservations)
         .with(volumes)
         .with(tasks)
         .with(operations);
-    let last = if agent["activation"] == "ACTIVE" { Action::Drain } else { Action::Reactivate };
-    for action in [Action::Reserve, Action::Create, last] {
+    for action in [Action::Reserve, Action::Create].into_iter().chain(drain_actions) {
         page.buttons.push(action.button(cx, &[("agent", id)], "").await);
     }
     Ok(page)

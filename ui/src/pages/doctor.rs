@@ -1,57 +1,35 @@
 //! Gathers the input of the checks of `holdfast doctor`, and shows their findings.
 
+use doctor::{Finding, Kind, Master, ReadError, Severity, Source, Subject, Survey};
 use futures::future::join_all;
 use serde_json::Value;
 
 use crate::api::Error;
 use crate::context::Context;
+use crate::url;
 use crate::view::Notice;
 use crate::view::format::{self, Json as _};
 
-/// The number of unhealthy agents that the checks receive.
-const AGENTS_MAX: &str = "200";
 /// The longest round trip, in seconds, from which a clock's offset is estimated.
 const CLOCK_ROUND_TRIP_MAX: f64 = 0.2;
 
-/// The API's responses that the checks examine.
-pub struct Survey {
-    /// Each master's own status.
-    pub masters: Vec<Probe>,
-    /// The entries of `/api/v1/servers`.
-    pub members: Vec<Value>,
-    /// The unhealthy agents, as entries of `/api/v1/search/agents`.
-    pub agents: Vec<Value>,
-    /// The fullest volumes, as entries of `/api/v1/search/volumes`.
-    pub volumes: Vec<Value>,
-}
-
-/// The result of querying one master.
-pub struct Probe {
-    /// Its public address.
-    pub address: String,
-    /// Its response, or the error.
-    pub response: Result<Value, String>,
-    /// Seconds by which its clock is ahead of this master's.
-    pub clock_ahead: Option<f64>,
-}
-
-/// A problem or a note.
-pub struct Finding {
-    /// Whether an operator must act.
-    pub is_problem: bool,
-    /// The observation.
-    pub message: String,
-    /// The suggested next step.
-    pub advice: String,
+impl Source for Context {
+    async fn read(&self, address: Option<&str>, path: &str) -> Result<Value, ReadError> {
+        let answer = match address.filter(|it| self.server["advertise"] != *it) {
+            Some(address) => self.api.get_at(address, path).await,
+            None => self.api.get_optional(path).await,
+        };
+        answer.map_err(|error| ReadError::of_status(error.status.as_u16(), error.message))
+    }
 }
 
 /// Reads `path` from each member.
-pub(super) async fn probe_all(cx: &Context, members: &[Value], path: &str) -> Vec<Probe> {
+pub(super) async fn probe_all(cx: &Context, members: &[Value], path: &str) -> Vec<Master> {
     let probes: Vec<_> = members.iter().map(|member| probe(cx, member, path)).collect();
     join_all(probes).await
 }
 
-async fn probe(cx: &Context, member: &Value, path: &str) -> Probe {
+async fn probe(cx: &Context, member: &Value, path: &str) -> Master {
     let begin = format::now();
     let response = match member["advertise"].as_str() {
         _ if member["id"] == cx.server["id"] => cx.api.get(path).await.map_err(|it| it.message),
@@ -65,37 +43,41 @@ async fn probe(cx: &Context, member: &Value, path: &str) -> Probe {
     let time = response.as_ref().ok().and_then(|server| server["time"].as_f64());
     let time = time.filter(|_| round_trip < CLOCK_ROUND_TRIP_MAX);
     let address = member.text(if member["advertise"].is_null() { "peer" } else { "advertise" });
-    Probe { address, response, clock_ahead: time.map(|time| time - begin - round_trip / 2.0) }
+    let clock_ahead = time.map(|time| time - begin - round_trip / 2.0);
+    Master { address, response, round_trip: None, clock_ahead }
 }
 
 pub(super) async fn findings(cx: &Context) -> Result<Vec<Notice>, Error> {
-    let (members, agents, volumes) = futures::try_join!(
-        cx.api.get("/api/v1/servers"),
-        cx.search("agents", &[("healthy", "false"), ("limit", AGENTS_MAX)]),
-        cx.search("volumes", &[("sort", "-used_percent"), ("limit", "20")]),
-    )?;
-    let findings = (cx.shared.doctor)(Survey {
-        masters: probe_all(cx, members.elements(), "/api/v1/server").await,
-        members: members.elements().to_vec(),
-        agents: agents.list("items").to_vec(),
-        volumes: volumes.list("items").to_vec(),
-    });
-    let mut notices: Vec<Notice> = findings.iter().map(notice).collect();
-    if agents["total"] != agents.list("items").len() {
-        let title = format!("{} agents need attention", format::number(agents.number("total")));
-        let line = format!("The findings below cover the first {AGENTS_MAX}.");
-        notices.insert(0, Notice::new("bad", &title).line(line));
+    let mut survey = Survey::default();
+    survey.members = cx.api.get("/api/v1/servers").await?.elements().to_vec();
+    survey.masters = probe_all(cx, &survey.members, "/api/v1/server").await;
+    survey.complete(cx).await;
+    let mut notices: Vec<_> = doctor::examine(&survey, format::now()).iter().map(notice).collect();
+    if cx.api.is_stale() {
+        let notice = Notice::new("warn", "Could not check agents, volumes and services");
+        notices.push(notice.line("Only the leader knows their current state."));
     }
     Ok(notices)
 }
 
 fn notice(finding: &Finding) -> Notice {
-    let (label, href) = match finding.message.split(' ').next() {
-        Some("agents") => ("View agents", "/ui/agents?healthy=false"),
-        Some("volumes") => ("View volumes", "/ui/volumes?sort=-used_percent"),
-        _ => ("View masters", "/ui/masters"),
+    let (label, href) = match (&finding.subject, finding.kind) {
+        (_, Kind::VolumeUnavailable) => ("View volumes", "/ui/volumes?state=unavailable".into()),
+        (_, Kind::AgentAbsent | Kind::AgentInconsistent) => {
+            ("View agents", "/ui/agents?healthy=false".into())
+        }
+        (Subject::Masters, _) => ("View masters", url::page(&["masters"])),
+        (Subject::Agents, _) => ("View agents", url::page(&["agents"])),
+        (Subject::Agent(id), _) => ("View agent", url::page(&["agents", id])),
+        (Subject::Volumes, _) => ("View volumes", "/ui/volumes?sort=-used_percent".into()),
+        (Subject::Services, _) => ("View services", url::page(&["services"])),
+        (Subject::Service(name), _) => ("View service", url::page(&["services", name])),
     };
-    let tone = if finding.is_problem { "bad" } else { "warn" };
+    let tone = match finding.severity {
+        Severity::Problem => "bad",
+        Severity::Warning => "warn",
+        Severity::Note => "info",
+    };
     let notice = Notice::new(tone, &format::capitalize(&finding.message));
     notice.line(format::capitalize(&finding.advice)).link(label, href)
 }

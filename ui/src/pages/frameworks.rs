@@ -102,6 +102,7 @@ pub(super) async fn offers(cx: &Context, id: &str) -> Result<Page, Error> {
 async fn explain(cx: &Context, framework: &str, agent: &Value) -> Result<Vec<Value>, Error> {
     let subject = json!({"framework_id": {"value": framework}, "agent_id": {"value": agent["id"]}});
     let body = json!({"type": "EXPLAIN", "explain": subject}).to_string();
-    let (_, answer) = cx.api.send(Call { path: "/api/v1", body: Some(&body), key: None }).await?;
+    let (_, answer) =
+        cx.api.send(Call { path: "/api/v1", body: Some(&body), ..Call::default() }).await?;
     Ok(answer["explain"].list("findings").to_vec())
 }

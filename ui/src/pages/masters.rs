@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use doctor::Master;
 use serde_json::Value;
 
-use super::doctor::{Probe, probe_all};
+use super::doctor::probe_all;
 use super::list::List;
 use crate::api::Error;
 use crate::context::Context;
@@ -72,7 +73,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page, Error> {
 
 /// Merges the masters' histories, newest first. The first to learn of a leader was closest to the
 /// election; a master that was cut off reports a later time and a longer gap.
-fn timeline(histories: &[Probe]) -> Vec<Value> {
+fn timeline(histories: &[Master]) -> Vec<Value> {
     let answers = histories.iter().filter_map(|probe| probe.response.as_ref().ok());
     let mut seen: Vec<&Value> = answers.flat_map(|answer| answer.elements()).collect();
     seen.retain(|election| election.is_object());

@@ -3,7 +3,8 @@
 //! pages of one subject.
 
 mod agents;
-pub(crate) mod doctor;
+mod doctor;
+mod drains;
 mod frameworks;
 mod history;
 mod list;

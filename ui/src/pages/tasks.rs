@@ -122,7 +122,7 @@ impl<'a> Sandbox<'a> {
             tail.extend_from_slice(&chunk);
             tail.drain(..tail.len().saturating_sub(TEXT_BYTES));
         }
-        Ok(String::from_utf8_lossy(&tail).into_owned())
+        Ok(format::without_controls(&String::from_utf8_lossy(&tail)))
     }
 }
 
@@ -190,6 +190,7 @@ pub(super) async fn file(cx: &Context, framework: &str, id: &str) -> Result<Page
     let (size, length) = (size.unwrap_or_default(), step.to_string());
     let part = [("offset", from), ("path", &path), ("length", &length)];
     let text = format::shorten(sandbox.json("/files/read", &part).await?.str("data"), TEXT_BYTES);
+    let text = format::without_controls(&text);
     let end = offset.saturating_add(step).min(size);
     let mut section = Section::new(&format!("Bytes {offset}–{end} of {size}"), Body::Text(text));
     let link = |text, offset: u64| Link::new(text, cx.link(&[("offset", &offset.to_string())]));

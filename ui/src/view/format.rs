@@ -55,6 +55,13 @@ pub(crate) fn shorten(text: &str, chars_max: usize) -> String {
     cut.map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
 }
 
+/// Removes colours and other terminal controls. Each line is handled alone, so that an unfinished
+/// sequence cannot hide the rest of a log.
+pub(crate) fn without_controls(text: &str) -> String {
+    let lines = text.split('\n').map(|line| anstream::adapter::strip_str(line).to_string());
+    lines.collect::<Vec<_>>().join("\n")
+}
+
 pub(crate) fn capitalize(text: &str) -> String {
     let mut chars = text.chars();
     chars.next().into_iter().flat_map(char::to_uppercase).chain(chars).collect()
@@ -126,6 +133,19 @@ pub(crate) fn resource(json: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn terminal_controls_are_removed() {
+        for (raw, shown) in [
+            ("\x1b[1;32mINFO\x1b[0m\tcafé ✓\n", "INFO\tcafé ✓\n"),
+            ("\x1b[38;2;1;2;3ma\x1b(B\x1b[m\x1b[2K\x1b[?25l\x07", "a"),
+            ("\x1b]8;;file:///x\x1b\\link\x1b]8;;\x1b\\", "link"),
+            ("a\x1b]0;unfinished\nb\x1b[3", "a\nb"),
+            ("\x1b[é\x1b✓\nb", "\nb"),
+        ] {
+            assert_eq!(without_controls(raw), shown, "{raw:?}");
+        }
+    }
 
     #[test]
     fn amounts_and_times() {

@@ -14,7 +14,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tracing::{debug, warn};
 
-use resources::cluster::usage::{self as reported, Enforcement, UsageReport, size_bytes};
+use resources::cluster::usage::{
+    self as reported, Enforcement, HostCondition, UsageReport, size_bytes,
+};
 use resources::resource::Resource;
 
 pub(crate) use self::tree::walk;
@@ -52,7 +54,7 @@ impl VolumeUsage {
 }
 
 /// Builds the report for the leader.
-pub(crate) fn report(usage: &Usage) -> UsageReport {
+pub(crate) fn report(usage: &Usage, host: Option<HostCondition>) -> UsageReport {
     let volumes = usage.iter().map(|(key, used)| {
         let usage = reported::VolumeUsage {
             bytes: used.bytes,
@@ -64,7 +66,7 @@ pub(crate) fn report(usage: &Usage) -> UsageReport {
         };
         ((key.role.clone(), key.id.clone()), usage)
     });
-    Arc::new(volumes.collect())
+    Arc::new(reported::Measurements { volumes: volumes.collect(), host })
 }
 
 /// A handle to the measuring thread.

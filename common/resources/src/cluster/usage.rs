@@ -1,4 +1,5 @@
-//! The measured usage of volumes. Agents report it to the leader, which never replicates it.
+//! The measured usage of volumes and the condition of hosts. Agents report both to the leader,
+//! which never replicates them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,9 +12,32 @@ use crate::types::role::Role;
 pub const MEGABYTE: u64 = 1 << 20;
 /// Maximum number of volumes in the report of one agent.
 pub const REPORTED_VOLUMES_MAX: usize = 16_384;
+/// Maximum number of disks in the report of one agent.
+pub const REPORTED_DISKS_MAX: usize = 256;
 
-/// The usage of the volumes of one agent.
-pub type UsageReport = Arc<BTreeMap<(Role, VolumeId), VolumeUsage>>;
+/// The latest measurements of one agent.
+pub type UsageReport = Arc<Measurements>;
+
+/// The content of a report.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Measurements {
+    /// The usage of its volumes.
+    pub volumes: BTreeMap<(Role, VolumeId), VolumeUsage>,
+    /// Its disks and certificate. Agents of earlier releases do not report them.
+    pub host: Option<HostCondition>,
+}
+
+/// The disks and the certificate of an agent.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HostCondition {
+    /// The work directory and then each disk root, with the percentage of its file system that is
+    /// used, by bytes or by inodes. `None` if it cannot be measured.
+    pub disks: Vec<(String, Option<u64>)>,
+    /// The Unix time at which its certificate expires, if it has one.
+    pub certificate_expires_at: Option<u64>,
+    /// The host of its address, if the certificate does not name it.
+    pub uncertified_host: Option<String>,
+}
 
 /// The mechanism that keeps a volume within its size.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -84,6 +84,11 @@ fn servers() -> Vec<Endpoint> {
     vec![
         get("/api/v1/server", "get_server", "Read this master's status")
             .returns::<Server>(200, "The status."),
+        get("/api/v1/certificates", "list_certificates", "List this master's certificates")
+            .returns_list::<Certificate>("One for each listener that uses TLS."),
+        get("/api/v1/diagnostics", "get_diagnostics", "Read the leader's knowledge of faults")
+            .reads_state()
+            .returns::<Diagnostics>(200, "The diagnostics."),
         get("/api/v1/elections", "list_elections", "List the elections that this master saw")
             .returns_list::<Election>("At most 100, newest first."),
         get("/api/v1/servers", "list_servers", "List the masters")
@@ -272,6 +277,7 @@ fn security() -> Vec<Endpoint> {
             .or_null()
             .returns::<Empty>(200, DONE)
             .returns::<DryRun>(200, DRY_RUN)
+            .header(200, "Holdfast-Warning", "Names the services that could no longer restart.")
     };
     vec![
         get("/api/v1/acls", "get_acls", "Read the ACLs")

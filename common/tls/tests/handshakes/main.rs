@@ -249,3 +249,25 @@ async fn files_saved_on_windows_are_read() {
     let master = load(Some(&pair), Some(&ca), ClientAuth::Required);
     assert_eq!(outcome(&master, &master).await, "known");
 }
+
+#[test]
+fn the_expiry_is_the_earliest_of_a_certificate_and_its_issuer() {
+    const YEAR_2021: u64 = 1_609_459_200;
+    let dir = TempDir::new().unwrap();
+    let authority = Authority::new(dir.path(), "ca");
+    let valid = authority.issue(dir.path(), "valid", Validity::Valid);
+    let expired = authority.issue(dir.path(), "expired", Validity::Expired);
+    let with = |pair| load(pair, Some(&authority), ClientAuth::Optional);
+    assert_eq!(with(None).expires_at(), None);
+    assert_eq!(with(Some(&expired)).expires_at(), Some(YEAR_2021));
+    let good = with(Some(&valid));
+    assert!(good.expires_at() > Some(YEAR_2021));
+    assert!(good.names_host("127.0.0.1") && !good.names_host("127.0.0.2"));
+
+    // This replaces the CA's file with an expired certificate of the same subject.
+    let current = std::fs::read(&authority.ca).unwrap();
+    let old = std::fs::read(authority.issue(dir.path(), "ca", Validity::Expired).cert).unwrap();
+    assert_eq!(with(Some(&valid)).expires_at(), Some(YEAR_2021));
+    std::fs::write(&authority.ca, [current, old].concat()).unwrap();
+    assert_eq!(with(Some(&valid)).expires_at(), good.expires_at());
+}

@@ -2,6 +2,7 @@
 //! every master, and `GET /api/v1/acls/may` checks one permission.
 
 use axum::response::Response;
+use http::HeaderValue;
 use resources::types::id::Principal;
 use resources::types::shared_str::SharedStr;
 use schema::{AclSource, ActiveAcls, Permission};
@@ -12,11 +13,15 @@ use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::api::write::rules;
 use crate::auth::{Acls, Action, Authorizer, Forbidden};
-use crate::leader::View;
+use crate::diagnostics;
+use crate::leader::{Consistency, View};
 use crate::state::Rule;
 use crate::state::cluster::acls::AclUpdate;
 use crate::state::command::level;
 use crate::state::command::limits::ACL_BYTES_MAX;
+
+/// Maximum number of services that a warning names.
+const NAMED_MAX: usize = 20;
 
 /// Handles `GET /api/v1/acls`. Requires the permission to view flags, since ACLs start as a flag.
 pub(crate) fn show(app: &App, view: &View, request: &ApiRequest) -> Result<Response, ApiError> {
@@ -75,10 +80,31 @@ pub(crate) async fn write(app: &App, request: &mut ApiRequest) -> Result<Respons
         app.check_level(level::SERVICES)?;
     }
     let update = AclUpdate { text: acls.is_some().then(|| SharedStr::new(text)) };
+    let view = app.view(request, Consistency::Stale).await?;
     let response = rules::set(app, request, Rule::Acls(update), permitted).await?;
     // Apply the new ACLs here before responding. Other masters do so when they apply the entry.
     apply_acls(&app.config.authorizer, app.handle.acls().borrow().as_ref());
-    Ok(respond::or_done(response))
+    let mut response = respond::or_done(response);
+    if let Some(warning) = warning(app, &view, acls) {
+        response.headers_mut().insert("holdfast-warning", warning);
+    }
+    Ok(response)
+}
+
+/// Names the services that cannot restart under `acls`, or else under the ACLs of the flags. The
+/// change is not refused, because it must always be possible to revoke a permission.
+fn warning(app: &App, view: &View, acls: Option<Acls>) -> Option<HeaderValue> {
+    let from_flags = || Acls::parse(app.config.authorizer.startup_json()?).ok();
+    let acls = Authorizer::new(acls.or_else(from_flags)?);
+    let mut denied = view.state.services().filter_map(|it| diagnostics::unauthorized(&acls, it));
+    let names: Vec<String> = denied.by_ref().take(NAMED_MAX).map(|it| it.name).collect();
+    let more = if denied.next().is_some() { " and more" } else { "" };
+    let text = format!(
+        "under these ACLs, these services cannot restart their instances: {}{more}; apply their \
+         files again as a principal who may run them",
+        names.join(", ")
+    );
+    HeaderValue::try_from(text).ok().filter(|_| !names.is_empty())
 }
 
 /// Handles `GET /api/v1/acls/may?action=KEY&object=NAME`, where `KEY` is a key of Mesos' ACL JSON.

@@ -205,7 +205,7 @@ fn volume(
         other.reservation_role() == Some(&key.role) && other.volume_id() == Some(&key.volume_id)
     };
     let unavailable = agent.unavailable.iter().any(is_same);
-    let usage = report.and_then(|report| report.get(&(key.role.clone(), key.volume_id.clone())));
+    let usage = report.and_then(|it| it.volumes.get(&(key.role.clone(), key.volume_id.clone())));
     let usage = usage.filter(|_| !unavailable);
     Some(Volume {
         usage: usage.map(|usage| usage_fields(usage, size_bytes(reserved))).unwrap_or_default(),

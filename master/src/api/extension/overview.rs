@@ -1,6 +1,6 @@
 //! `GET /api/v1/overview`: the leader, replication progress, agent counts, reservations by role,
 //! the fullest volumes and recent events. The response size does not grow with the cluster, so it
-//! suits frequent polling.
+//! suits frequent polling. The same holds for `GET /api/v1/diagnostics`.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use axum::response::Response;
 use resources::resource::value::Scalar;
 use resources::types::role::Role;
-use schema::{AgentCounts, Overview, RoleReservations, VolumeSummary};
+use schema::{AgentCounts, Diagnostics, Overview, RoleReservations, VolumeSummary};
 
 use super::inventory::{megabytes, usage_fields};
 use super::servers;
@@ -18,6 +18,7 @@ use crate::api::render::read_context::ReadContext;
 use crate::api::render::respond;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
+use crate::diagnostics;
 use crate::state::Agent;
 use crate::state::agents::presence::Presence;
 
@@ -76,6 +77,22 @@ pub(crate) fn read(
         events: recent::latest(&app.handle, &viewer, EVENTS_MAX),
     };
     respond::json(request, &overview)
+}
+
+/// Handles `GET /api/v1/diagnostics`.
+pub(crate) fn diagnostics(
+    app: &App,
+    context: &ReadContext<'_>,
+    request: &ApiRequest,
+) -> Result<Response, ApiError> {
+    let (view, viewer) = (context.view, context.viewer);
+    let services_down = app.services.counts.lock().down;
+    let found = Diagnostics {
+        services_down,
+        failed_resizes: diagnostics::failed_resizes(&view.state, &viewer),
+        ..diagnostics::collect(view, &app.config.authorizer, Some(&viewer))
+    };
+    respond::json(request, &found)
 }
 
 fn count(counts: &mut AgentCounts, agent: &Agent, is_connected: bool) {

@@ -33,6 +33,7 @@ pub(crate) enum Route {
     State,
     StateSummary,
     Overview,
+    Diagnostics,
     Frameworks,
     Tasks,
     Roles,
@@ -60,6 +61,7 @@ pub(crate) enum Route {
     Reservations,
     Search(String),
     Elections,
+    Certificates,
     Volumes,
     Purges,
     Purge(String),
@@ -163,6 +165,8 @@ const EXACT: &[(&str, Route)] = &[
     ("api/v1/servers/replace", Route::Members(MemberCall::Replace)),
     ("api/v1/servers/transfer-leader", Route::Members(MemberCall::TransferLeader)),
     ("api/v1/elections", Route::Elections),
+    ("api/v1/certificates", Route::Certificates),
+    ("api/v1/diagnostics", Route::Diagnostics),
     ("api/v1/snapshot", Route::Snapshot),
     ("api/v1/agents", Route::Agents),
     ("api/v1/operations", Route::Operations),
@@ -257,6 +261,7 @@ impl Route {
             | Self::State
             | Self::StateSummary
             | Self::Overview
+            | Self::Diagnostics
             | Self::Frameworks
             | Self::Tasks
             | Self::Roles
@@ -274,6 +279,7 @@ impl Route {
             | Self::Audit
             | Self::AuditVerify
             | Self::Elections
+            | Self::Certificates
             | Self::MaintenanceStatus => Some(Realm::Readonly),
             Self::Operator
             | Self::Legacy(_)
@@ -315,6 +321,7 @@ impl Route {
             | Self::Redirect
             | Self::AuditVerify
             | Self::Elections
+            | Self::Certificates
             | Self::Logging
             | Self::Files(_)
             | Self::Server => ServedBy::AnyMaster,
@@ -322,6 +329,7 @@ impl Route {
             | Self::State
             | Self::StateSummary
             | Self::Overview
+            | Self::Diagnostics
             | Self::Frameworks
             | Self::Tasks
             | Self::Roles
@@ -388,6 +396,7 @@ impl Route {
             | Self::State
             | Self::StateSummary
             | Self::Overview
+            | Self::Diagnostics
             | Self::Frameworks
             | Self::Tasks
             | Self::Roles
@@ -407,6 +416,7 @@ impl Route {
             | Self::Audit
             | Self::AuditVerify
             | Self::Elections
+            | Self::Certificates
             | Self::Purge(_)
             | Self::MaintenanceStatus => READ,
             Self::Operator

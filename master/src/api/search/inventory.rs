@@ -109,7 +109,7 @@ impl VolumeRow<'_> {
     fn used_percent(&self) -> Option<u64> {
         let report = self.view.usage.get(&self.agent.id).filter(|_| !self.is_unavailable())?;
         let key = (self.volume.reservation_role()?.clone(), self.volume.volume_id()?.clone());
-        Some(report.get(&key)?.percent(size_bytes(self.volume)))
+        Some(report.volumes.get(&key)?.percent(size_bytes(self.volume)))
     }
 }
 

@@ -10,12 +10,12 @@ use crate::api::render::respond;
 use crate::api::request::error::ApiError;
 use crate::api::request::route::ServiceRoute;
 use crate::api::request::{ApiRequest, staleness};
-use crate::auth::{Action, Viewer};
+use crate::diagnostics::is_visible;
 use crate::leader::View;
 use crate::services::instance::Context;
 use crate::services::status::{agents_to_explain, status};
+use crate::state::services::Service;
 use crate::state::services::holdings::Holdings;
-use crate::state::services::{Lifecycle, Service};
 
 pub(crate) async fn call(
     app: &App,
@@ -44,14 +44,6 @@ pub(crate) async fn call(
     };
     staleness::add_headers(&app.handle, consistency, view.applied, &mut response);
     Ok(response)
-}
-
-/// A definition has the command and environment of its tasks, so it is as visible as they are.
-fn is_visible(viewer: &Viewer<'_>, service: &Service) -> bool {
-    let definition = &service.definition;
-    service.lifecycle != Lifecycle::Deleted
-        && viewer.can_view_role(definition.role.as_str())
-        && viewer.may(Action::ViewTask, Some(definition.acl_user()))
 }
 
 async fn describe(app: &App, view: &View, holdings: &Holdings, service: &Service) -> ServiceStatus {

@@ -129,7 +129,7 @@ impl View {
         let mut found = Vec::new();
         for (agent_id, report) in self.usage.iter() {
             let Some(agent) = self.state.agent(agent_id) else { continue };
-            for ((role, id), usage) in report.iter() {
+            for ((role, id), usage) in &report.volumes {
                 let volume = agent.total.find_volume(role, id).filter(|it| is_visible(it));
                 found.extend(volume.map(|volume| (agent_id, volume, usage)));
             }

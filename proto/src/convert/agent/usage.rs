@@ -1,8 +1,11 @@
-//! Converts an agent's report of volume usage.
+//! Converts an agent's report of volume usage and of its host.
 
 use std::sync::Arc;
 
-use resources::cluster::usage::{Enforcement, REPORTED_VOLUMES_MAX, UsageReport, VolumeUsage};
+use resources::cluster::usage::{
+    Enforcement, HostCondition, Measurements, REPORTED_DISKS_MAX, REPORTED_VOLUMES_MAX,
+    UsageReport, VolumeUsage,
+};
 use resources::types::id::VolumeId;
 use resources::types::role::Role;
 
@@ -12,24 +15,31 @@ use crate::holdfast::agent as wire;
 use crate::holdfast::agent::volume_usage::Enforcement as WireEnforcement;
 
 pub(super) fn to_wire(report: &UsageReport) -> wire::Usage {
-    let volumes = report.iter().take(REPORTED_VOLUMES_MAX).map(|((role, volume_id), usage)| {
-        let enforcement = match usage.enforcement {
-            Enforcement::None => WireEnforcement::None,
-            Enforcement::Image => WireEnforcement::Image,
-            Enforcement::Quota => WireEnforcement::Quota,
-        };
-        wire::VolumeUsage {
-            role: role.to_string(),
-            volume_id: volume_id.to_string(),
-            bytes: usage.bytes,
-            inodes: usage.inodes,
-            available_bytes: usage.available_bytes,
-            available_inodes: usage.available_inodes,
-            enforcement: enforcement.into(),
-            is_partial: usage.is_partial,
-        }
+    let volumes =
+        report.volumes.iter().take(REPORTED_VOLUMES_MAX).map(|((role, volume_id), usage)| {
+            let enforcement = match usage.enforcement {
+                Enforcement::None => WireEnforcement::None,
+                Enforcement::Image => WireEnforcement::Image,
+                Enforcement::Quota => WireEnforcement::Quota,
+            };
+            wire::VolumeUsage {
+                role: role.to_string(),
+                volume_id: volume_id.to_string(),
+                bytes: usage.bytes,
+                inodes: usage.inodes,
+                available_bytes: usage.available_bytes,
+                available_inodes: usage.available_inodes,
+                enforcement: enforcement.into(),
+                is_partial: usage.is_partial,
+            }
+        });
+    let disk = |(path, used_percent)| wire::DiskUsage { path, used_percent };
+    let host = report.host.clone().map(|host| wire::HostCondition {
+        disks: host.disks.into_iter().map(disk).collect(),
+        certificate_expires_at: host.certificate_expires_at,
+        uncertified_host: host.uncertified_host,
     });
-    wire::Usage { volumes: volumes.collect() }
+    wire::Usage { volumes: volumes.collect(), host }
 }
 
 pub(super) fn from_wire(report: wire::Usage) -> Result<UsageReport, InvalidWire> {
@@ -50,7 +60,13 @@ pub(super) fn from_wire(report: wire::Usage) -> Result<UsageReport, InvalidWire>
             .map_err(|source| InvalidWire::Role { field: "role", source })?;
         Ok(((role, id("volume_id", VolumeId::parse(volume.volume_id))?), usage))
     });
-    volumes.collect::<Result<_, InvalidWire>>().map(Arc::new)
+    let disk = |disk: wire::DiskUsage| (disk.path, disk.used_percent);
+    let host = report.host.map(|host| HostCondition {
+        disks: host.disks.into_iter().take(REPORTED_DISKS_MAX).map(disk).collect(),
+        certificate_expires_at: host.certificate_expires_at,
+        uncertified_host: host.uncertified_host,
+    });
+    Ok(Arc::new(Measurements { volumes: volumes.collect::<Result<_, InvalidWire>>()?, host }))
 }
 
 #[cfg(test)]
@@ -68,7 +84,14 @@ mod tests {
             is_partial: true,
         };
         let name = (Role::parse("a/b").unwrap(), VolumeId::parse("v1").unwrap());
-        let report: UsageReport = Arc::new([(name, usage)].into());
-        assert_eq!(from_wire(to_wire(&report)), Ok(report));
+        let host = HostCondition {
+            disks: vec![("/work".to_owned(), Some(0)), ("/ssd".to_owned(), None)],
+            certificate_expires_at: Some(7),
+            uncertified_host: Some("a1".to_owned()),
+        };
+        for host in [None, Some(host)] {
+            let report = Arc::new(Measurements { volumes: [(name.clone(), usage)].into(), host });
+            assert_eq!(from_wire(to_wire(&report)), Ok(report));
+        }
     }
 }

@@ -26,6 +26,7 @@ use crate::api::render::unversioned::Detail;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::api::request::redirect::LeaderLocation;
+use crate::diagnostics;
 use crate::leader::Consistency;
 use crate::metrics::{self, MetricInputs, RaftStats, Sample, StateTotals};
 
@@ -93,6 +94,7 @@ pub(crate) async fn samples(app: &App) -> Vec<Sample> {
         is_leader: matches!(app.leader_watch.leader_location(), LeaderLocation::Local(_)),
         raft: RaftStats::from_status(&status),
         counts: app.handle.counts(),
+        certificates: app.certificates(),
         services: app.services.counts.lock().clone(),
         ..MetricInputs::default()
     };
@@ -106,6 +108,7 @@ pub(crate) async fn samples(app: &App) -> Vec<Sample> {
             let offers = Offers::fetch(&app.handle).await;
             let offered = offers.iter().map(|offer| (&offer.role, &offer.resources));
             inputs.state = StateTotals::for_leader(&view.state, offered);
+            inputs.diagnostics = diagnostics::collect(&view, &app.config.authorizer, None);
             inputs.volumes = view.fullest_volumes(metrics::VOLUMES_MAX, |_| true);
         } else {
             inputs.state = StateTotals::for_follower(&view.state);

@@ -1,14 +1,11 @@
-//! `holdfast doctor`: queries every master, prints their status and reports problems. `finding.rs`
-//! holds the checks, and `web.rs` runs them for the web UI.
-
-mod finding;
-pub(crate) mod web;
+//! `holdfast doctor`: queries every master, prints their status and reports the findings of the
+//! `doctor` crate.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use doctor::{Finding, Master, Severity, Survey};
 use serde_json::{Value, json};
 
-use self::finding::{ClusterStatus, Finding, Master, Severity};
 use crate::cli::client::Client;
 use crate::cli::output::{Output, escape, print, print_data, table};
 use crate::exit::Failure;
@@ -22,7 +19,7 @@ const COLUMNS: usize = 80;
 /// Runs the command.
 pub(crate) async fn run(client: &mut Client, output: Output) -> Result<(), Failure> {
     let cluster = gather(client).await?;
-    let findings = finding::all(&cluster);
+    let findings = doctor::examine(&cluster, now());
     if output.is_data() {
         print_data(output, &report(&cluster, &findings))?;
     } else {
@@ -32,13 +29,18 @@ pub(crate) async fn run(client: &mut Client, output: Output) -> Result<(), Failu
             print(&text(finding))?;
         }
     }
-    let problems = findings.iter().filter(|finding| finding.severity == Severity::Problem).count();
-    match (problems, cluster.leader()) {
+    let count = |severity| findings.iter().filter(|finding| finding.severity == severity).count();
+    match (count(Severity::Problem), cluster.leader()) {
         (_, None) => Err(Failure::NoLeader("no master that was asked knows a leader".to_owned())),
         (0, Some(_)) if output.is_data() => Ok(()),
         (0, Some(_)) => {
-            let (masters, agents) = (cluster.masters.len(), cluster.agents.len());
-            print(&format!("all is well (masters: {masters}, agents: {agents})\n"))
+            let (masters, agents) = (cluster.masters.len(), cluster.agent_count);
+            let verdict = match count(Severity::Warning) {
+                0 => "all is well".to_owned(),
+                1 => "found 1 warning".to_owned(),
+                count => format!("found {count} warnings"),
+            };
+            print(&format!("{verdict} (masters: {masters}, agents: {agents})\n"))
         }
         (1, Some(_)) => Err(Failure::Refused("found 1 problem".to_owned())),
         (count, Some(_)) => Err(Failure::Refused(format!("found {count} problems"))),
@@ -48,35 +50,41 @@ pub(crate) async fn run(client: &mut Client, output: Output) -> Result<(), Failu
 /// Returns the masters' addresses and the JSON report, for the support bundle.
 pub(super) async fn examine(client: &mut Client) -> Result<(Vec<String>, Value), Failure> {
     let cluster = gather(client).await?;
-    let report = report(&cluster, &finding::all(&cluster));
+    let report = report(&cluster, &doctor::examine(&cluster, now()));
     Ok((cluster.masters.into_iter().map(|master| master.address).collect(), report))
 }
 
-fn report(cluster: &ClusterStatus, findings: &[Finding]) -> Value {
+fn report(cluster: &Survey, findings: &[Finding]) -> Value {
     let masters: Vec<Value> = cluster.masters.iter().map(json).collect();
     let findings: Vec<Value> = findings.iter().map(Finding::json).collect();
     json!({"masters": masters, "findings": findings})
 }
 
 /// Queries the configured masters, the members that they report, and the leader's lists.
-async fn gather(client: &mut Client) -> Result<ClusterStatus, Failure> {
-    let mut cluster = ClusterStatus::default();
+async fn gather(client: &mut Client) -> Result<Survey, Failure> {
+    let mut cluster = Survey::default();
     probe_all(client, &mut cluster, client.masters().to_vec()).await;
-    if let Some(refusal) = cluster.auth_error() {
+    // A refusal must not be reported as an unreachable master.
+    let is_refusal = |reason: &&String| ["(401)", "(403)"].iter().any(|it| reason.contains(it));
+    let mut errors = cluster.masters.iter().filter_map(|master| master.response.as_ref().err());
+    if let Some(refusal) = errors.find(is_refusal) {
         return Err(Failure::Refused(refusal.to_owned()));
     }
     let leader = cluster.leader().and_then(|leader| leader["advertise"].as_str());
     let leader = leader.map(str::to_owned);
     probe_all(client, &mut cluster, leader.into_iter().collect()).await;
-    if cluster.leader().is_none() {
-        return Ok(cluster);
+    if cluster.leader().is_some() {
+        let has_failure = cluster.masters.iter().any(|master| master.response.is_err());
+        cluster.members = match client.get("/api/v1/servers").await {
+            // A rejected certificate ends the call, and the findings name its master.
+            Err(Failure::Refused(_)) if has_failure => Vec::new(),
+            members => list(members?),
+        };
     }
-    cluster.members = list(client.get("/api/v1/servers").await?);
     let others = cluster.members.iter().filter_map(|member| member["advertise"].as_str());
     let others = others.map(str::to_owned).collect();
     probe_all(client, &mut cluster, others).await;
-    cluster.agents = list(client.get("/api/v1/agents").await?);
-    cluster.volumes = list(client.get("/api/v1/overview").await?["volumes"].take());
+    cluster.complete(client).await;
     Ok(cluster)
 }
 
@@ -88,7 +96,7 @@ fn list(response: Value) -> Vec<Value> {
 }
 
 /// Queries those of `addresses` that have not been queried yet.
-async fn probe_all(client: &Client, cluster: &mut ClusterStatus, addresses: Vec<String>) {
+async fn probe_all(client: &Client, cluster: &mut Survey, addresses: Vec<String>) {
     for address in addresses {
         // A master may be configured under a name other than its advertised address.
         let is_known = |master: &Master| {
@@ -178,6 +186,7 @@ fn json(master: &Master) -> Value {
 fn text(finding: &Finding) -> String {
     let begin = match finding.severity {
         Severity::Problem => "error: ",
+        Severity::Warning => "warn:  ",
         Severity::Note => "note:  ",
     };
     let (message, advice) = (escape::line(&finding.message), escape::line(&finding.advice));

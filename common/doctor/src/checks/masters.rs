@@ -1,12 +1,12 @@
-//! The checks of `holdfast doctor`: pure functions from the masters' responses to findings.
+//! Checks consensus, and the masters' disks, clocks and versions. The responses stay untyped,
+//! because earlier releases lack some of their keys.
 
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
-use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::cli::output::text;
+use crate::finding::{Finding, Kind, Severity, Subject};
+use crate::survey::{Master, Survey};
 
 /// Maximum replication lag of a healthy master, in entries.
 const LAG_MAX: u64 = 10_000;
@@ -16,92 +16,20 @@ const FSYNC_MAX: f64 = 0.075;
 const ROUND_TRIP_MAX: f64 = 0.05;
 /// Maximum clock skew in seconds.
 const CLOCK_SKEW_MAX: f64 = 1.0;
-/// Percentage from which a volume is nearly full.
-const NEARLY_FULL: u64 = 90;
-/// Percentage from which a volume is full. ext4 refuses large writes a few percent before 100.
-const FULL: u64 = 95;
-/// Maximum number of agents or volumes named in a finding.
-const NAMED_MAX: usize = 5;
 
-/// The data gathered from a cluster.
-#[derive(Debug, Default)]
-pub(super) struct ClusterStatus {
-    pub(super) masters: Vec<Master>,
-    /// Members as the leader sees them.
-    pub(super) members: Vec<Value>,
-    /// Agents as the leader knows them.
-    pub(super) agents: Vec<Value>,
-    /// The fullest volumes, fullest first.
-    pub(super) volumes: Vec<Value>,
+fn problem(message: String, advice: impl Into<String>) -> Finding {
+    Finding::new(Severity::Problem, Kind::Master, Subject::Masters, message, advice)
 }
 
-/// The result of querying one master.
-#[derive(Debug)]
-pub(super) struct Master {
-    pub(super) address: String,
-    /// Its `/api/v1/server` response, or the error.
-    pub(super) response: Result<Value, String>,
-    pub(super) round_trip: Option<Duration>,
-    /// Seconds by which its clock is ahead of this machine's.
-    pub(super) clock_ahead: Option<f64>,
+fn note(message: String, advice: impl Into<String>) -> Finding {
+    Finding { severity: Severity::Note, ..problem(message, advice) }
 }
 
-/// The severity of a finding.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Severity {
-    Problem,
-    Note,
+fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_default().to_owned()
 }
 
-/// A problem or note, with advice.
-#[derive(Debug)]
-pub(super) struct Finding {
-    pub(super) severity: Severity,
-    pub(super) message: String,
-    pub(super) advice: String,
-}
-
-impl Finding {
-    fn problem(message: String, advice: impl Into<String>) -> Self {
-        Self { severity: Severity::Problem, message, advice: advice.into() }
-    }
-
-    fn note(message: String, advice: impl Into<String>) -> Self {
-        Self { severity: Severity::Note, message, advice: advice.into() }
-    }
-
-    pub(super) fn json(&self) -> Value {
-        let severity = match self.severity {
-            Severity::Problem => "wrong",
-            Severity::Note => "note",
-        };
-        json!({"weight": severity, "what": self.message, "advice": self.advice})
-    }
-}
-
-impl ClusterStatus {
-    /// The answers of the masters that gave one.
-    fn servers(&self) -> impl Iterator<Item = &Value> {
-        self.masters.iter().filter_map(|master| master.response.as_ref().ok())
-    }
-
-    /// Returns a 401 or 403 error, which must not be reported as an unreachable master.
-    pub(super) fn auth_error(&self) -> Option<&str> {
-        let mut reasons = self.masters.iter().filter_map(|master| master.response.as_ref().err());
-        let refusal =
-            reasons.find(|reason| ["(401)", "(403)"].iter().any(|code| reason.contains(code)));
-        refusal.map(String::as_str)
-    }
-
-    /// Returns the leader reported with the highest term.
-    pub(super) fn leader(&self) -> Option<&Value> {
-        let with_leader = self.servers().filter(|server| server["leader"].is_object());
-        with_leader.max_by_key(|server| server["term"].as_u64()).map(|server| &server["leader"])
-    }
-}
-
-/// Runs all checks; problems come before notes.
-pub(super) fn all(cluster: &ClusterStatus) -> Vec<Finding> {
+pub(super) fn all(cluster: &Survey) -> Vec<Finding> {
     let masters = cluster.masters.iter();
     let mut findings: Vec<Finding> =
         masters.flat_map(|master| check_master(master, &cluster.members)).collect();
@@ -111,9 +39,6 @@ pub(super) fn all(cluster: &ClusterStatus) -> Vec<Finding> {
     findings.extend(voters(&cluster.members));
     findings.extend(clocks(&cluster.masters));
     findings.extend(versions(cluster));
-    findings.extend(agents(&cluster.agents));
-    findings.extend(volumes(&cluster.volumes));
-    findings.sort_by_key(|finding| finding.severity != Severity::Problem);
     findings
 }
 
@@ -123,34 +48,38 @@ fn check_master(master: &Master, members: &[Value]) -> Vec<Finding> {
         Err(_) if is_non_member(&master.address, members) => {
             let message = format!("{} does not answer, and is not a member", master.address);
             let advice = "remove it from --master or HOLDFAST_MASTER";
-            return vec![Finding::note(message, advice)];
+            return vec![note(message, advice)];
         }
         Err(reason) => {
             let message = format!("{} does not answer: {reason}", master.address);
-            let advice = "start it; if it is lost, replace it: holdfast server replace";
-            return vec![Finding::problem(message, advice)];
+            let advice = if reason.contains("certificate") {
+                "install a valid certificate that names this host: holdfast init renew"
+            } else {
+                "start it; if it is lost, replace it: holdfast server replace"
+            };
+            return vec![problem(message, advice)];
         }
     };
     let name = format!("master {}", server["id"]);
     let mut findings = Vec::new();
     if server["disk_full"] == true {
         let message = format!("the disk of {name} is full");
-        findings.push(Finding::problem(message, "free space on the disk of its --work-dir"));
+        findings.push(problem(message, "free space on the disk of its --work-dir"));
     }
     if let Some(seconds) = server["disk_stalled_seconds"].as_f64() {
         let message = format!("the disk of {name} has not answered for {seconds:.0} s");
-        findings.push(Finding::problem(message, "check the kernel log and the storage device"));
+        findings.push(problem(message, "check the kernel log and the storage device"));
     }
     if let Some(seconds) = server["fsync_p99_seconds"].as_f64().filter(|p99| *p99 > FSYNC_MAX) {
         let milliseconds = seconds * 1000.0;
         let message = format!("at p99, an fsync on {name} takes {milliseconds:.0} ms");
         let advice = "move its --work-dir to a faster or dedicated disk";
-        findings.push(Finding::problem(message, advice));
+        findings.push(problem(message, advice));
     }
     if server["quarantine"].is_object() {
         let message =
             format!("the state of {name} differs from the majority's and is being rebuilt");
-        findings.push(Finding::problem(message, "test the memory and the disk of its machine"));
+        findings.push(problem(message, "test the memory and the disk of its machine"));
     }
     findings
 }
@@ -162,37 +91,40 @@ fn is_non_member(address: &str, members: &[Value]) -> bool {
     !members.is_empty() && members.iter().all(is_another)
 }
 
-fn leadership(cluster: &ClusterStatus) -> Option<Finding> {
+fn leadership(cluster: &Survey) -> Option<Finding> {
     let Some(leader) = cluster.leader() else {
         let advice = "a majority of the masters has to run and to reach each other at their peer \
                       addresses";
-        return Some(Finding::problem("there is no leader".to_owned(), advice));
+        return Some(Finding {
+            kind: Kind::NoLeader,
+            ..problem("there is no leader".to_owned(), advice)
+        });
     };
     let other = cluster.servers().find(|server| server["leader"]["id"] != leader["id"])?;
     let message = format!("master {} does not follow master {}", other["id"], leader["id"]);
     let advice = "an election takes under a second: retry, then check the network between them \
          and the master's log";
-    Some(Finding::problem(message, advice))
+    Some(problem(message, advice))
 }
 
 fn check_member(member: &Value) -> Option<Finding> {
     let (id, peer) = (&member["id"], text(&member["peer"]));
     if member["answering"] == false {
         let message = format!("the leader does not reach master {id} at {peer}");
-        return Some(Finding::problem(message, "start it, or check the firewall for that port"));
+        return Some(problem(message, "start it, or check the firewall for that port"));
     }
     if let Some(lag) = member["lag"].as_u64().filter(|lag| *lag > LAG_MAX) {
         let message = format!("master {id} is {lag} entries behind");
-        return Some(Finding::problem(message, "wait; if the number grows, check its disk"));
+        return Some(problem(message, "wait; if the number grows, check its disk"));
     }
     (member["role"] == "learner").then(|| {
         let message = format!("master {id} is a learner and has no vote");
-        Finding::note(message, format!("make it a voter: holdfast server promote {id}"))
+        note(message, format!("make it a voter: holdfast server promote {id}"))
     })
 }
 
 /// The slowest link that any master has measured. Elections need a round trip within the timeout.
-fn slowest_link(cluster: &ClusterStatus) -> Option<Finding> {
+fn slowest_link(cluster: &Survey) -> Option<Finding> {
     let links = cluster.servers().flat_map(|server| {
         let members = server["members"].as_array().into_iter().flatten();
         members.filter_map(move |to| Some((to["round_trip_seconds"].as_f64()?, server, to)))
@@ -210,11 +142,11 @@ fn slowest_link(cluster: &ClusterStatus) -> Option<Finding> {
             "put the masters closer together, or start all of them with --election-timeout={:.0}ms",
             millis * 2.0
         );
-        return Some(Finding::problem(message, advice));
+        return Some(problem(message, advice));
     }
     let advice = "a write or a linearizable read takes one round trip to a majority: put the \
                   masters closer together if that is too slow";
-    (rtt > ROUND_TRIP_MAX).then(|| Finding::note(message, advice))
+    (rtt > ROUND_TRIP_MAX).then(|| note(message, advice))
 }
 
 fn voters(members: &[Value]) -> Option<Finding> {
@@ -226,7 +158,7 @@ fn voters(members: &[Value]) -> Option<Finding> {
         }
         _ => return None,
     };
-    Some(Finding::note(message, "add a master: holdfast master --join"))
+    Some(note(message, "add a master: holdfast master --join"))
 }
 
 fn clocks(masters: &[Master]) -> Option<Finding> {
@@ -235,120 +167,39 @@ fn clocks(masters: &[Master]) -> Option<Finding> {
     let last = ahead.reduce(f64::max)?;
     if last - first > CLOCK_SKEW_MAX {
         let message = format!("the clocks of the masters differ by {:.1} s", last - first);
-        return Some(Finding::problem(message, "synchronize all clocks with chrony or ntpd"));
+        return Some(problem(message, "synchronize all clocks with chrony or ntpd"));
     }
     (first.abs() > CLOCK_SKEW_MAX).then(|| {
         let message =
             format!("this machine's clock differs from the masters' by {:.1} s", first.abs());
-        Finding::note(message, "synchronize it with chrony or ntpd")
+        note(message, "synchronize it with chrony or ntpd")
     })
 }
 
-fn versions(cluster: &ClusterStatus) -> Option<Finding> {
+fn versions(cluster: &Survey) -> Option<Finding> {
     let versions: BTreeSet<String> =
         cluster.servers().map(|server| text(&server["version"])).collect();
     if versions.len() > 1 {
         let versions: Vec<String> = versions.into_iter().collect();
         let message = format!("the masters run different versions: {}", versions.join(", "));
-        return Some(Finding::note(message, "finish the upgrade"));
+        return Some(note(message, "finish the upgrade"));
     }
     let server = cluster.servers().find(|server| server["level"] != server["level_known"])?;
     let (level, known) = (&server["level"], &server["level_known"]);
     let message = format!("feature level {level} is active, but the masters support {known}");
-    Some(Finding::note(
+    Some(note(
         message,
         "the level rises once every master reports support: check for an offline master",
     ))
 }
 
-/// Returns the id suffix that commands accept.
-fn short(id: &str) -> &str {
-    id.rsplit('-').next().unwrap_or(id)
-}
-
-fn agents(agents: &[Value]) -> impl Iterator<Item = Finding> {
-    let named = |matches: &dyn Fn(&Value) -> bool| {
-        let matching = agents.iter().filter(|agent| matches(agent));
-        let ids: Vec<&str> =
-            matching.map(|agent| short(agent["id"].as_str().unwrap_or_default())).collect();
-        let more = ids.len().saturating_sub(NAMED_MAX);
-        let names = ids[..ids.len() - more].join(", ");
-        let names = if more > 0 { format!("{names} and {more} more") } else { names };
-        (!ids.is_empty()).then_some(names)
-    };
-    let is_absent = |agent: &Value| {
-        agent["presence"] != "UNREGISTERED"
-            && (agent["presence"] != "HERE" || agent["connected"] == false)
-    };
-    let is_regressed = |agent: &Value| agent["discrepancy"].is_object();
-    let has_unavailable =
-        |agent: &Value| agent["unavailable"].as_array().is_some_and(|lost| !lost.is_empty());
-    let found = [
-        named(&is_absent).map(|names| {
-            let advice = "start them; to remove one permanently: holdfast agent gone";
-            Finding::problem(format!("agents that are not connected: {names}"), advice)
-        }),
-        named(&is_regressed).map(|names| {
-            let message = format!("agents whose disks differ from the masters' state: {names}");
-            Finding::problem(
-                message,
-                "inspect and resolve the differences: holdfast agent reconcile",
-            )
-        }),
-        named(&has_unavailable).map(|names| {
-            let message = format!("agents that cannot use some of their volumes: {names}");
-            let advice = "mount the missing disks and restart them; see which volumes: holdfast \
-                          agent inspect";
-            Finding::problem(message, advice)
-        }),
-    ];
-    found.into_iter().flatten()
-}
-
-fn volumes(volumes: &[Value]) -> impl Iterator<Item = Finding> + use<> {
-    let named = |percents: RangeInclusive<u64>| {
-        let mut matching = volumes.iter().filter_map(|volume| {
-            let percent = volume["used_percent"].as_u64().filter(|it| percents.contains(it))?;
-            let [agent, role, id] = ["agent_id", "role", "id"].map(|key| text(&volume[key]));
-            let size = volume["size"].as_f64()?;
-            Some(format!("{}/{role}/{id} ({percent}% of {size} MB)", short(&agent)))
-        });
-        let names = matching.by_ref().take(NAMED_MAX).collect::<Vec<_>>().join(", ");
-        let more = if matching.next().is_some() { " and more" } else { "" };
-        (!names.is_empty()).then(|| format!("{names}{more}"))
-    };
-    let advice = "delete data, or grow them: holdfast volume grow; see all: holdfast volume list \
-                  --sort-by use%";
-    let full = named(FULL..=u64::MAX).map(|names| {
-        Finding::problem(format!("volumes that are full or over their size: {names}"), advice)
-    });
-    let nearly_full = named(NEARLY_FULL..=FULL - 1)
-        .map(|names| Finding::note(format!("volumes that are nearly full: {names}"), advice));
-    [full, nearly_full].into_iter().flatten()
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use std::time::Duration;
 
-    #[test]
-    fn full_volumes_are_problems_and_nearly_full_ones_notes() {
-        let volume = |percent: u64| {
-            json!({"id": "v", "role": "ads", "agent_id": "c-S0", "size": 64.0,
-                "used_percent": percent})
-        };
-        let found = volumes(&[300, 95, 90, 89].map(volume)).map(|it| (it.severity, it.message));
-        let expected = [
-            (
-                Severity::Problem,
-                "are full or over their size: S0/ads/v (300% of 64 MB), \
-                 S0/ads/v (95% of 64 MB)",
-            ),
-            (Severity::Note, "are nearly full: S0/ads/v (90% of 64 MB)"),
-        ];
-        let expected = expected.map(|(severity, text)| (severity, format!("volumes that {text}")));
-        assert_eq!(found.collect::<Vec<_>>(), expected);
-    }
+    use serde_json::json;
+
+    use super::*;
 
     fn server(id: u64) -> Value {
         json!({"id": id, "role": "follower", "term": 2, "leader": {"id": 1, "advertise": "a:1"},
@@ -363,25 +214,22 @@ mod tests {
         Master { address, response: Ok(server), round_trip, clock_ahead: Some(0.01) }
     }
 
-    fn healthy() -> ClusterStatus {
+    fn healthy() -> Survey {
         let member = |id: u64| {
             let peer = "m:6050";
             json!({"id": id, "role": "voter", "peer": peer, "advertise": format!("m{id}:5050"),
                 "answering": true, "lag": 0})
         };
-        let agent = json!({"id": "c-S0", "presence": "HERE", "connected": true,
-            "unavailable": [], "discrepancy": null});
-        ClusterStatus {
+        Survey {
             masters: [1, 2, 3].map(|id| master(server(id))).into(),
             members: [1, 2, 3].map(member).into(),
-            agents: vec![agent],
-            volumes: Vec::new(),
+            ..Survey::default()
         }
     }
 
     /// Checks that a change to a healthy cluster yields exactly this finding.
     #[track_caller]
-    fn check(severity: Severity, message: &str, change: impl FnOnce(&mut ClusterStatus)) {
+    fn check(severity: Severity, message: &str, change: impl FnOnce(&mut Survey)) {
         let mut cluster = healthy();
         change(&mut cluster);
         let findings = all(&cluster);
@@ -391,7 +239,7 @@ mod tests {
         assert!(!finding.advice.is_empty());
     }
 
-    fn with(cluster: &mut ClusterStatus, key: &str, value: Value) {
+    fn with(cluster: &mut Survey, key: &str, value: Value) {
         cluster.masters[1].response.as_mut().unwrap()[key] = value;
     }
 
@@ -422,18 +270,14 @@ mod tests {
         });
         check(Severity::Note, "0.1.0, 0.2.0", |cluster| with(cluster, "version", json!("0.2.0")));
         check(Severity::Note, "feature level 3", |cluster| with(cluster, "level_known", json!(4)));
-        let mut closed = healthy();
-        assert_eq!(closed.auth_error(), None);
-        closed.masters[1].response = Err("401 Unauthorized. (401)\n  next: log in".to_owned());
-        assert!(closed.auth_error().is_some());
-        let empty = ClusterStatus::default();
+        let empty = Survey::default();
         assert!(all(&empty)[0].message.contains("there is no leader"));
     }
 
     #[test]
     fn slow_links() {
         let slow = |seconds: f64| {
-            move |cluster: &mut ClusterStatus| {
+            move |cluster: &mut Survey| {
                 let members = json!([{"id": 1, "round_trip_seconds": 0.001},
                     {"id": 2, "round_trip_seconds": null},
                     {"id": 3, "round_trip_seconds": seconds}]);
@@ -448,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn members_and_agents() {
+    fn members() {
         check(Severity::Problem, "does not reach master 2 at m:6050", |cluster| {
             cluster.members[1]["answering"] = json!(false);
         });
@@ -456,18 +300,5 @@ mod tests {
             cluster.members[1]["lag"] = json!(20_000);
         });
         check(Severity::Note, "2 voters", |cluster| drop(cluster.members.pop()));
-        check(Severity::Problem, "not connected: S0", |cluster| {
-            cluster.agents[0]["presence"] = json!("AWAY");
-        });
-        check(Severity::Problem, "S0, S0, S0, S0, S0 and 2 more", |cluster| {
-            cluster.agents[0]["connected"] = json!(false);
-            cluster.agents = vec![cluster.agents[0].clone(); 7];
-        });
-        check(Severity::Problem, "differ from the masters' state: S0", |cluster| {
-            cluster.agents[0]["discrepancy"] = json!({});
-        });
-        check(Severity::Problem, "some of their volumes: S0", |cluster| {
-            cluster.agents[0]["unavailable"] = json!([{}]);
-        });
     }
 }

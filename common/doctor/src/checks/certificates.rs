@@ -1,0 +1,54 @@
+//! Checks the certificates that masters and agents present.
+
+use schema::Certificate;
+
+use super::{listed, short};
+use crate::finding::{Finding, Kind, Severity, Subject};
+use crate::survey::Survey;
+
+const HOUR: f64 = 3600.0;
+const DAY: f64 = 24.0 * HOUR;
+/// The remaining validity from which the processes log warnings too.
+const VALIDITY_MIN: f64 = 14.0 * DAY;
+
+pub(super) fn all(survey: &Survey, now: f64) -> Vec<Finding> {
+    let masters = survey.certificates.iter().map(|(at, it)| (format!("{at} {}", it.name), it));
+    let agents = survey.diagnostics.certificates.iter().map(|it| (short(&it.name).to_owned(), it));
+    let mut findings = check(&Subject::Masters, "masters", masters.collect(), now);
+    findings.extend(check(&Subject::Agents, "agents", agents.collect(), now));
+    findings
+}
+
+fn check(
+    subject: &Subject,
+    owners: &str,
+    mut all: Vec<(String, &Certificate)>,
+    now: f64,
+) -> Vec<Finding> {
+    all.sort_by_key(|(_, certificate)| certificate.expires_at);
+    let expiring = all.iter().filter_map(|(name, certificate)| {
+        let when = match certificate.expires_at as f64 - now {
+            ..0.0 => "expired".to_owned(),
+            left if left < 2.0 * DAY => format!("in {} h", (left / HOUR).floor()),
+            left if left < VALIDITY_MIN => format!("in {} days", (left / DAY).floor()),
+            _ => return None,
+        };
+        Some(format!("{name} ({when})"))
+    });
+    let expiring = listed(expiring).map(|names| {
+        let message = format!("certificates of {owners} that expire: {names}");
+        let advice = "renew them, or their CA if it expires first, and copy them to the hosts: \
+                      holdfast init renew";
+        Finding::new(Severity::Problem, Kind::CertificateExpiry, subject.clone(), message, advice)
+    });
+    let misnamed = all.iter().filter_map(|(name, certificate)| {
+        Some(format!("{name} (not valid for {})", certificate.uncertified_host.as_ref()?))
+    });
+    let misnamed = listed(misnamed).map(|names| {
+        let message = format!("certificates of {owners} that name the wrong host: {names}");
+        let advice = "connections to them fail: install certificates that name these hosts, or \
+                      advertise the hosts that they name";
+        Finding::new(Severity::Problem, Kind::CertificateHost, subject.clone(), message, advice)
+    });
+    expiring.into_iter().chain(misnamed).collect()
+}

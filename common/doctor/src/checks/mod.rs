@@ -1,0 +1,69 @@
+//! The checks: pure functions from a survey to findings.
+//!
+//! - `masters.rs`: consensus, and the masters' disks, clocks and versions
+//! - `certificates.rs`: the certificates of masters and agents
+//! - `agents.rs`: agents, their disks and their drains
+//! - `volumes.rs`: volumes, their resizes and their moves
+//! - `services.rs`: services and their instances
+
+mod agents;
+mod certificates;
+mod masters;
+mod services;
+mod volumes;
+
+use crate::finding::{Finding, Kind, Severity, Subject};
+use crate::survey::{ReadError, Survey};
+
+/// Maximum number of agents, volumes or instances named in a finding.
+const NAMED_MAX: usize = 5;
+
+/// Runs all checks at the Unix time `now`. The most urgent findings come first.
+#[must_use]
+pub fn examine(survey: &Survey, now: f64) -> Vec<Finding> {
+    let mut findings = masters::all(survey);
+    findings.extend(certificates::all(survey, now));
+    findings.extend(agents::all(survey));
+    findings.extend(volumes::all(survey));
+    findings.extend(services::all(survey));
+    findings.extend(survey.gaps.iter().map(gap));
+    findings.sort_by_key(|finding| finding.severity);
+    findings
+}
+
+fn gap((subject, what, error): &(Subject, String, ReadError)) -> Finding {
+    let (severity, reason, advice) = match error {
+        ReadError::Unsupported => {
+            (Severity::Warning, "the master runs an earlier release", "upgrade the masters")
+        }
+        ReadError::Denied => {
+            (Severity::Warning, "access is denied", "use a principal who may view them")
+        }
+        ReadError::Failed(reason) => {
+            (Severity::Problem, reason.as_str(), "retry, then check the master's log")
+        }
+    };
+    let message = format!("could not check {what}: {reason}");
+    Finding::new(severity, Kind::Unchecked, subject.clone(), message, advice)
+}
+
+/// Rates the usage of a volume or disk. ext4 refuses large writes a few percent before 100.
+const fn fullness(percent: u64) -> Option<Severity> {
+    match percent {
+        95.. => Some(Severity::Problem),
+        90.. => Some(Severity::Warning),
+        _ => None,
+    }
+}
+
+/// Returns the id suffix that commands accept.
+fn short(id: &str) -> &str {
+    id.rsplit('-').next().unwrap_or(id)
+}
+
+/// Joins the first names, if there are any. The rest is not counted, since the input may be cut.
+fn listed(mut names: impl Iterator<Item = impl ToString>) -> Option<String> {
+    let first: Vec<String> = names.by_ref().take(NAMED_MAX).map(|it| it.to_string()).collect();
+    let more = if names.next().is_some() { " and more" } else { "" };
+    (!first.is_empty()).then(|| format!("{}{more}", first.join(", ")))
+}

@@ -1,0 +1,110 @@
+//! The results of the checks. Their serialized form is the output of `holdfast doctor -o json`.
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+/// The urgency of a finding, highest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// An operator must act.
+    Problem,
+    /// Something is at risk, delayed or unknown, so the cluster cannot be called healthy.
+    Warning,
+    /// The cluster is healthy, but could be set up better.
+    Note,
+}
+
+/// The check that made a finding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Kind {
+    /// A master is unreachable, slow or faulty, or the set of masters needs a change.
+    Master,
+    /// No master knows a leader.
+    NoLeader,
+    /// A certificate has expired or soon will.
+    CertificateExpiry,
+    /// A certificate does not name the host of its process.
+    CertificateHost,
+    /// An agent is not connected.
+    AgentAbsent,
+    /// An agent's disk differs from the masters' state, as after a restore.
+    AgentInconsistent,
+    /// A file system of an agent is full or nearly full.
+    AgentDiskFull,
+    /// An agent cannot use a volume.
+    VolumeUnavailable,
+    /// A volume is full or nearly full.
+    VolumeFull,
+    /// An agent could not resize a volume.
+    ResizeFailed,
+    /// A service has no healthy instance.
+    ServiceDown,
+    /// A service lacks some instances, or a change to it has not finished.
+    ServiceNotReady,
+    /// An instance keeps exiting.
+    CrashLoop,
+    /// A service's principal may no longer start its instances.
+    ServiceUnauthorized,
+    /// A drain waits or has failed.
+    DrainBlocked,
+    /// A move waits.
+    MoveBlocked,
+    /// A check could not be made.
+    Unchecked,
+}
+
+/// The part of the cluster that a finding is about.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(tag = "type", content = "id", rename_all = "snake_case")]
+pub enum Subject {
+    /// One or more masters.
+    Masters,
+    /// Several agents.
+    Agents,
+    /// The agent with this id.
+    Agent(String),
+    /// One or more volumes.
+    Volumes,
+    /// Several services.
+    Services,
+    /// The service with this name.
+    Service(String),
+}
+
+/// An observation, with advice.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Finding {
+    /// Its urgency.
+    pub severity: Severity,
+    /// Its check.
+    pub kind: Kind,
+    /// What it is about.
+    pub subject: Subject,
+    /// The observation.
+    pub message: String,
+    /// The next step. If a step loses data, the text says so.
+    pub advice: String,
+}
+
+impl Finding {
+    pub(crate) fn new(
+        severity: Severity,
+        kind: Kind,
+        subject: Subject,
+        message: String,
+        advice: impl Into<String>,
+    ) -> Self {
+        Self { severity, kind, subject, message, advice: advice.into() }
+    }
+
+    /// Returns the JSON form. Scripts rely on `weight` having only two values.
+    #[must_use]
+    pub fn json(&self) -> Value {
+        let Self { severity, kind, subject, message, advice } = self;
+        let weight = if *severity == Severity::Problem { "wrong" } else { "note" };
+        json!({"weight": weight, "what": message, "advice": advice,
+            "severity": severity, "kind": kind, "subject": subject})
+    }
+}

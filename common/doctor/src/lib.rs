@@ -1,0 +1,17 @@
+//! Checks a cluster's health through its public API, for `holdfast doctor` and the web UI. A caller
+//! queries the masters, completes the [`Survey`] through its own [`Source`], and passes it to
+//! [`examine`]. A read that fails becomes a finding, so missing data never looks healthy.
+//!
+//! - `finding.rs`: the results
+//! - `survey.rs`: the input, and the reads that gather it
+//! - `checks/`: pure functions from the input to findings
+
+mod checks;
+mod finding;
+mod survey;
+#[cfg(test)]
+mod tests;
+
+pub use crate::checks::examine;
+pub use crate::finding::{Finding, Kind, Severity, Subject};
+pub use crate::survey::{Master, ReadError, Source, Survey};

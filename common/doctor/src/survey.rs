@@ -1,0 +1,233 @@
+//! The input of the checks, and the reads that gather it from masters of any release.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use schema::{
+    Certificate, Diagnostics, DrainList, DrainStatus, MoveStatus, ServiceList, ServiceStatus,
+};
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::Value;
+
+use crate::finding::Subject;
+
+/// The public API of a cluster, with the caller's credentials.
+pub trait Source: Sync {
+    /// Reads `path` from the master at an address, or else from the leader.
+    fn read(
+        &self,
+        address: Option<&str>,
+        path: &str,
+    ) -> impl Future<Output = Result<Value, ReadError>> + Send;
+}
+
+/// A read that gave no usable answer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ReadError {
+    /// The master's release lacks the route.
+    Unsupported,
+    /// The caller lacks credentials or a permission.
+    Denied,
+    /// Any other failure.
+    Failed(String),
+}
+
+impl ReadError {
+    /// Classifies an error response.
+    #[must_use]
+    pub fn of_status(status: u16, message: String) -> Self {
+        match status {
+            // An unknown route falls to `/api/v1`, which takes only POST and only on the leader.
+            307 | 404 | 405 => Self::Unsupported,
+            401 | 403 => Self::Denied,
+            _ => Self::Failed(message),
+        }
+    }
+}
+
+/// The result of querying one master.
+#[derive(Debug)]
+pub struct Master {
+    /// Its public address.
+    pub address: String,
+    /// Its response as it was sent, or the error.
+    pub response: Result<Value, String>,
+    /// The duration of a request.
+    pub round_trip: Option<Duration>,
+    /// Seconds by which its clock is ahead of this machine's.
+    pub clock_ahead: Option<f64>,
+}
+
+/// An entry of `/api/v1/search/agents`.
+#[derive(Debug, Deserialize)]
+pub(crate) struct AgentRow {
+    pub(crate) id: String,
+    pub(crate) state: String,
+    pub(crate) connected: bool,
+    pub(crate) unavailable_volumes: usize,
+}
+
+/// An entry of `/api/v1/search/volumes`.
+#[derive(Debug, Deserialize)]
+pub(crate) struct VolumeRow {
+    pub(crate) agent_id: String,
+    pub(crate) role: String,
+    pub(crate) id: String,
+    pub(crate) state: String,
+    pub(crate) size: f64,
+    pub(crate) used_percent: Option<u64>,
+    pub(crate) labels: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Page<T> {
+    total: usize,
+    items: Vec<T>,
+}
+
+/// The data gathered from a cluster.
+#[derive(Debug, Default)]
+pub struct Survey {
+    /// Each master's `/api/v1/server`.
+    pub masters: Vec<Master>,
+    /// The entries of `/api/v1/servers`.
+    pub members: Vec<Value>,
+    /// The number of agents.
+    pub agent_count: usize,
+    /// The unhealthy agents.
+    pub(crate) agents: Vec<AgentRow>,
+    /// The number of further unhealthy agents.
+    pub(crate) agents_omitted: usize,
+    /// The fullest volumes, fullest first.
+    pub(crate) volumes: Vec<VolumeRow>,
+    pub(crate) unavailable_volumes: Vec<VolumeRow>,
+    /// The masters' certificates, each with the address of its master.
+    pub(crate) certificates: Vec<(String, Certificate)>,
+    pub(crate) diagnostics: Diagnostics,
+    /// `None` if they could not be read.
+    pub(crate) services: Option<Vec<ServiceStatus>>,
+    pub(crate) moves: Vec<MoveStatus>,
+    pub(crate) drains: Vec<DrainStatus>,
+    /// The reads that failed, each with the name of what it was for.
+    pub(crate) gaps: Vec<(Subject, String, ReadError)>,
+}
+
+impl Survey {
+    /// The answers of the masters that gave one.
+    pub(crate) fn servers(&self) -> impl Iterator<Item = &Value> {
+        self.masters.iter().filter_map(|master| master.response.as_ref().ok())
+    }
+
+    /// Returns the leader reported with the highest term.
+    #[must_use]
+    pub fn leader(&self) -> Option<&Value> {
+        let with_leader = self.servers().filter(|server| server["leader"].is_object());
+        with_leader.max_by_key(|server| server["term"].as_u64()).map(|server| &server["leader"])
+    }
+
+    /// Reads everything but `masters` and `members`, which the caller has filled in.
+    pub async fn complete(&mut self, source: &impl Source) {
+        // These need no leader, and an expired one may be the reason why there is none.
+        self.read_certificates(source).await;
+        if self.leader().is_some() {
+            Box::pin(self.read_cluster(source)).await;
+        }
+    }
+
+    async fn read_certificates(&mut self, source: &impl Source) {
+        let addresses: Vec<String> = self
+            .masters
+            .iter()
+            .filter(|it| it.response.is_ok())
+            .map(|it| it.address.clone())
+            .collect();
+        let reads: Vec<_> =
+            addresses.iter().map(|it| source.read(Some(it), "/api/v1/certificates")).collect();
+        let answers = join_all(reads).await;
+        for (address, answer) in addresses.iter().zip(answers) {
+            let what = format!("the certificates of {address}");
+            let found: Option<Vec<Certificate>> =
+                self.take(Subject::Masters, &what, decode(answer));
+            self.certificates.extend(found.into_iter().flatten().map(|it| (address.clone(), it)));
+        }
+    }
+
+    async fn read_cluster(&mut self, source: &impl Source) {
+        let (agents, volumes, diagnostics, services, moves, drains) = futures::join!(
+            agents(source),
+            get::<Page<VolumeRow>>(source, "/api/v1/search/volumes?sort=-used_percent&limit=100"),
+            get(source, "/api/v1/diagnostics"),
+            get::<ServiceList>(source, "/api/v1/services"),
+            get(source, "/api/v1/moves"),
+            get::<DrainList>(source, "/api/v1/drains"),
+        );
+        if let Some((count, page)) = self.take(Subject::Agents, "the agents", agents) {
+            self.agents_omitted = page.total.saturating_sub(page.items.len());
+            (self.agent_count, self.agents) = (count, page.items);
+        }
+        let volumes = self.take(Subject::Volumes, "the usage of volumes", volumes);
+        self.volumes = volumes.map(|page| page.items).unwrap_or_default();
+        let what = "the agents' disks and certificates, resizes and the permissions of services";
+        self.diagnostics = self.take(Subject::Agents, what, diagnostics).unwrap_or_default();
+        let services = or_none(services.map(|list| list.services));
+        self.services = self.take(Subject::Services, "the services", services);
+        self.moves = self.take(Subject::Volumes, "the moves", or_none(moves)).unwrap_or_default();
+        let drains = or_none(drains.map(|list| list.drains));
+        self.drains = self.take(Subject::Agents, "the drains", drains).unwrap_or_default();
+        if self.agents.iter().any(|agent| agent.unavailable_volumes > 0) {
+            // This only adds names to the agents' finding, so a failure hides nothing.
+            let found = get(source, "/api/v1/search/volumes?state=unavailable").await;
+            self.unavailable_volumes = found.map(|page: Page<_>| page.items).unwrap_or_default();
+        }
+    }
+
+    /// Returns the result of a read, or records its failure.
+    fn take<T>(&mut self, subject: Subject, what: &str, read: Result<T, ReadError>) -> Option<T> {
+        read.map_err(|error| self.gaps.push((subject, what.to_owned(), error))).ok()
+    }
+}
+
+/// A leader that lacks the route for a kind of object has no such objects.
+fn or_none<T>(read: Result<Vec<T>, ReadError>) -> Result<Vec<T>, ReadError> {
+    match read {
+        Err(ReadError::Unsupported) => Ok(Vec::new()),
+        read => read,
+    }
+}
+
+fn decode<T: DeserializeOwned>(answer: Result<Value, ReadError>) -> Result<T, ReadError> {
+    serde_json::from_value(answer?)
+        .map_err(|error| ReadError::Failed(format!("cannot decode the response: {error}")))
+}
+
+async fn get<T: DeserializeOwned>(source: &impl Source, path: &str) -> Result<T, ReadError> {
+    decode(source.read(None, path).await)
+}
+
+/// Returns the number of agents, and the unhealthy ones. A leader without search lists them all.
+async fn agents(source: &impl Source) -> Result<(usize, Page<AgentRow>), ReadError> {
+    let searched = futures::try_join!(
+        get::<Page<IgnoredAny>>(source, "/api/v1/search/agents?limit=0"),
+        get(source, "/api/v1/search/agents?healthy=false&limit=1000"),
+    );
+    // An unknown route is authenticated like a write, so it may also be denied.
+    if !matches!(searched, Err(ReadError::Unsupported | ReadError::Denied)) {
+        return searched.map(|(all, unhealthy)| (all.total, unhealthy));
+    }
+    let all: Vec<Value> = get(source, "/api/v1/agents").await?;
+    let rows = all.iter().map(|agent| {
+        let state = match agent["presence"].as_str() {
+            Some("UNREGISTERED") => "unregistered",
+            _ if agent["discrepancy"].is_object() => "inconsistent",
+            _ => "",
+        };
+        AgentRow {
+            id: agent["id"].as_str().unwrap_or_default().to_owned(),
+            state: state.to_owned(),
+            connected: agent["presence"] == "HERE" && agent["connected"] == true,
+            unavailable_volumes: agent["unavailable"].as_array().map_or(0, Vec::len),
+        }
+    });
+    Ok((all.len(), Page { total: all.len(), items: rows.collect() }))
+}

@@ -1,0 +1,205 @@
+//! Runs the reads and checks against prepared responses.
+
+use std::collections::BTreeMap;
+
+use futures::executor::block_on;
+use serde_json::{Value, json};
+
+use crate::Severity::{Problem, Warning};
+use crate::{Finding, Kind, Master, ReadError, Severity, Source, Survey, examine};
+
+const DAY: u32 = 86_400;
+const NOW: u32 = 100 * DAY;
+
+/// The response of each route. A number stands for an error with that status.
+struct Responses(BTreeMap<&'static str, Value>);
+
+impl Source for Responses {
+    async fn read(&self, _: Option<&str>, path: &str) -> Result<Value, ReadError> {
+        let response = &self.0[path.trim_start_matches("/api/v1/").split('?').next().unwrap()];
+        let error = |status: u64| ReadError::of_status(status.try_into().unwrap(), "busy".into());
+        response.as_u64().map_or_else(|| Ok(response.clone()), |status| Err(error(status)))
+    }
+}
+
+type Change = (&'static str, Value);
+
+fn with(mut base: Value, changes: &Value) -> Value {
+    base.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+    base
+}
+
+fn diagnostics(changes: &Value) -> Change {
+    ("diagnostics", with(json!(schema::Diagnostics::default()), changes))
+}
+
+fn service(changes: &Value, instance: &Value) -> Change {
+    let healthy = json!({"name": "db-0", "index": 0, "state": "running", "healthy": true,
+        "up_to_date": true, "ports": {}, "volumes": [], "failures": 0});
+    let definition = json!({"name": "db", "role": "ads", "resources": {},
+        "volumes": [{"name": "data", "size": "1GiB"}]});
+    let ready = json!({"name": "db", "role": "ads", "revision": 1, "framework_id": "f",
+        "state": "ready", "desired": 3, "running": 3, "ready": 3, "definition": definition,
+        "instances": [with(healthy, instance)], "kept_volumes": []});
+    ("services", json!({"services": [with(ready, changes)]}))
+}
+
+fn agents(count: usize, changes: &Value) -> Change {
+    let row = json!({"id": "c-S0", "state": "active", "connected": true, "unavailable_volumes": 0});
+    ("search/agents", json!({"total": count, "items": vec![with(row, changes); count]}))
+}
+
+fn volume(changes: &Value) -> Change {
+    let row = json!({"id": "v", "role": "ads", "agent_id": "c-S0", "state": "ready", "size": 64.0,
+        "used_percent": 89, "labels": []});
+    ("search/volumes", json!({"total": 1, "items": [with(row, changes)]}))
+}
+
+/// Examines a healthy cluster with some responses replaced.
+fn findings(changes: &[Change]) -> Vec<Finding> {
+    let none = json!({});
+    let mut all = BTreeMap::from([
+        agents(0, &none),
+        volume(&none),
+        diagnostics(&none),
+        service(&none, &none),
+        ("certificates", json!([{"name": "peer", "expires_at": NOW + 14 * DAY}])),
+        ("moves", json!([])),
+        ("drains", json!({"drains": []})),
+    ]);
+    all.extend(changes.iter().cloned());
+    let (address, response) = ("m:5050".to_owned(), Ok(json!({"id": 1, "leader": {"id": 1}})));
+    let masters = vec![Master { address, response, round_trip: None, clock_ahead: None }];
+    let mut survey = Survey { masters, ..Survey::default() };
+    block_on(survey.complete(&Responses(all)));
+    examine(&survey, NOW.into())
+}
+
+/// Checks that a change yields exactly one finding, whose message or advice has `text`.
+#[track_caller]
+fn check(change: Change, severity: Severity, kind: Kind, text: &str) {
+    let all = findings(&[change]);
+    let [found] = all.as_slice() else { panic!("{all:#?}") };
+    assert_eq!((found.severity, found.kind), (severity, kind), "{found:#?}");
+    assert!(found.message.contains(text) || found.advice.contains(text), "{found:#?}");
+}
+
+#[test]
+fn services() {
+    assert_eq!(findings(&[service(&json!({"desired": 0, "ready": 0}), &json!({}))]), []);
+    for (state, ready, severity, kind) in [
+        ("deploying", 0, Problem, Kind::ServiceDown),
+        ("updating", 0, Problem, Kind::ServiceDown),
+        ("degraded", 0, Problem, Kind::ServiceDown),
+        ("deploying", 1, Problem, Kind::ServiceNotReady),
+        ("degraded", 2, Problem, Kind::ServiceNotReady),
+        ("halted", 3, Problem, Kind::ServiceNotReady),
+        ("deploying", 2, Warning, Kind::ServiceNotReady),
+        ("updating", 2, Warning, Kind::ServiceNotReady),
+    ] {
+        let change = service(&json!({"state": state, "ready": ready, "reason": "why"}), &json!({}));
+        check(change, severity, kind, &format!("({ready} of 3 healthy): why"));
+    }
+    let instance = json!({"reason": "its agent is reconnecting"});
+    let after_failover = service(&json!({"state": "deploying", "ready": 0}), &instance);
+    check(after_failover, Warning, Kind::Unchecked, "db cannot be checked yet");
+    check(service(&json!({}), &json!({"failures": 3})), Problem, Kind::CrashLoop, "db-0");
+    check(diagnostics(&json!({"crashing_instances": ["db-0"]})), Problem, Kind::CrashLoop, "db-0");
+}
+
+#[test]
+fn many_findings_are_summarized() {
+    let denied = vec![json!({"name": "db", "reason": "no rule"}); 25];
+    let all = findings(&[diagnostics(&json!({"unauthorized_services": denied}))]);
+    assert_eq!((all.len(), all[20].severity), (21, Problem));
+    assert_eq!(all[20].message, "5 further findings about services");
+    check(agents(7, &json!({"connected": false})), Problem, Kind::AgentAbsent, "S0 and 2 more");
+}
+
+#[test]
+fn advice_that_loses_data_says_so() {
+    let waiting = json!({"state": "degraded", "reason": "use `holdfast service replace db-0`"});
+    check(service(&waiting, &json!({})), Problem, Kind::ServiceNotReady, "loses its data");
+    check(agents(1, &json!({"connected": false})), Problem, Kind::AgentAbsent, "loses the data");
+    let inconsistent = agents(1, &json!({"state": "inconsistent"}));
+    check(inconsistent, Problem, Kind::AgentInconsistent, "gives up its data");
+}
+
+#[test]
+fn certificates() {
+    for (changes, kind, text) in [
+        (json!({"expires_at": NOW - 1}), Kind::CertificateExpiry, "(expired)"),
+        (json!({"expires_at": NOW + DAY - 1}), Kind::CertificateExpiry, "(in 23 h)"),
+        (json!({"expires_at": NOW + 14 * DAY - 1}), Kind::CertificateExpiry, "(in 13 days)"),
+        (json!({"uncertified_host": "h"}), Kind::CertificateHost, "(not valid for h)"),
+    ] {
+        let list = json!([with(json!({"name": "x", "expires_at": 2 * NOW}), &changes)]);
+        check(diagnostics(&json!({"certificates": list})), Problem, kind, text);
+        check(("certificates", list), Problem, kind, text);
+    }
+}
+
+#[test]
+fn disks_and_volumes() {
+    let disk = |percent: Option<u64>| {
+        let disk = json!({"agent_id": "c-S0", "path": "/w", "used_percent": percent});
+        diagnostics(&json!({"disks": [disk]}))
+    };
+    let trashed = volume(&json!({"used_percent": 99, "state": "trash"}));
+    assert_eq!(findings(&[disk(Some(89)), trashed]), []);
+    check(disk(None), Warning, Kind::Unchecked, "S0 /w");
+    for (percent, severity) in [(90, Warning), (94, Warning), (95, Problem), (100, Problem)] {
+        check(disk(Some(percent)), severity, Kind::AgentDiskFull, &format!("S0 /w ({percent}%)"));
+        let text = format!("S0/ads/v ({percent}% of 64 MB)");
+        check(volume(&json!({"used_percent": percent})), severity, Kind::VolumeFull, &text);
+    }
+    let of_service = volume(&json!({"used_percent": 300, "labels": ["holdfast.service=db"]}));
+    check(of_service, Problem, Kind::VolumeFull, "in the file of service db");
+    let unavailable = agents(1, &json!({"unavailable_volumes": 1}));
+    check(unavailable, Problem, Kind::VolumeUnavailable, "S0 (S0/ads/v)");
+}
+
+#[test]
+fn drains_and_moves() {
+    let drain = |state: &str, blocked: bool| {
+        let job = json!({"agent_id": "c-S0", "state": state, "blocked": blocked, "reason": "why",
+            "moves": [1], "remaining": ["db-0"], "started_at": 0});
+        ("drains", json!({"drains": [job]}))
+    };
+    let moving = |changes: Value| {
+        let job = json!({"move_id": 1, "state": "COPYING", "role": "ads", "volumes": ["v"],
+            "from": "c-S0", "to": "c-S1", "copied_bytes": 0, "started_at": 0, "reason": "why"});
+        ("moves", json!([with(job, &changes)]))
+    };
+    assert_eq!(findings(&[drain("MOVING", false), moving(json!({"reason": null}))]), []);
+    assert_eq!(findings(&[drain("CANCELLED", false), moving(json!({"ended_at": 1}))]), []);
+    assert_eq!(findings(&[drain("MOVING", true), moving(json!({}))]).len(), 1);
+    check(drain("STOPPING", true), Warning, Kind::DrainBlocked, "S0 is blocked: why");
+    check(drain("FAILED", false), Warning, Kind::DrainBlocked, "S0 has failed: why");
+    check(moving(json!({})), Warning, Kind::MoveBlocked, "S1 is blocked: why");
+    check(moving(json!({"stopped_at": 1})), Problem, Kind::MoveBlocked, "move cancel 1");
+}
+
+#[test]
+fn what_cannot_be_read_is_a_finding() {
+    for route in ["search/volumes", "diagnostics", "certificates", "services", "moves", "drains"] {
+        check((route, json!(503)), Problem, Kind::Unchecked, "busy");
+        check((route, json!("nonsense")), Problem, Kind::Unchecked, "cannot decode");
+        check((route, json!(401)), Warning, Kind::Unchecked, "denied");
+    }
+    check(("search/agents", json!(503)), Problem, Kind::Unchecked, "the agents");
+    check(diagnostics(&json!({"unreported_agents": ["c-S0"]})), Warning, Kind::Unchecked, "S0");
+    check(diagnostics(&json!({"services_hidden": 2})), Warning, Kind::Unchecked, "view: 2");
+    let down = diagnostics(&json!({"services_hidden": 2, "services_down": 1}));
+    check(down, Problem, Kind::ServiceDown, "view: 1");
+}
+
+#[test]
+fn earlier_masters_are_checked_as_far_as_possible() {
+    assert_eq!(findings(&["services", "moves", "drains"].map(|route| (route, json!(405)))), []);
+    check(("diagnostics", json!(405)), Warning, Kind::Unchecked, "earlier release");
+    let away = json!([{"id": "c-S0", "presence": "AWAY", "connected": false}]);
+    let found = findings(&[("search/agents", json!(405)), ("agents", away)]).remove(0).json();
+    assert_eq!(found["what"], "agents that are not connected: S0");
+    assert_eq!((&found["weight"], &found["kind"]), (&json!("wrong"), &json!("agent_absent")));
+}

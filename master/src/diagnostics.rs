@@ -1,0 +1,191 @@
+//! Collects the faults that only the leader can see, for `/api/v1/diagnostics` and the metrics.
+//! Thresholds and advice are left to `holdfast doctor` and the alert rules.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use resources::operation::Operation;
+use resources::types::time::Timestamp;
+use schema::{AgentDisk, Certificate, Diagnostics, FailedResize, UnauthorizedService};
+
+use crate::auth::{Action, Authorizer, Viewer};
+use crate::leader::View;
+use crate::services::memory::parse_task_id;
+use crate::state::State;
+use crate::state::operations::OperationState;
+use crate::state::reservations::safeguards::volume_name;
+use crate::state::services::holdings::{Part, owner};
+use crate::state::services::{Lifecycle, Service};
+
+/// Maximum number of entries of one kind.
+const ENTRIES_MAX: usize = 100;
+/// The age up to which exits and failed resizes count.
+const RECENT: Duration = Duration::from_secs(3600);
+/// The number of recent exits that make a crash loop.
+const CRASHES_MIN: usize = 3;
+/// The longest backoff of the scheduler, plus some time for a launch.
+const RESTART_TIME: Duration = Duration::from_secs(90);
+
+/// Returns the wall time since `time`.
+fn age(time: Timestamp) -> Duration {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    now.saturating_sub(time.since(Timestamp::default()))
+}
+
+/// A definition has the command and environment of its tasks, so it is as visible as they are.
+pub(crate) fn is_visible(viewer: &Viewer<'_>, service: &Service) -> bool {
+    let definition = &service.definition;
+    service.lifecycle != Lifecycle::Deleted
+        && viewer.can_view_role(definition.role.as_str())
+        && viewer.may(Action::ViewTask, Some(definition.acl_user()))
+}
+
+/// Examines the agents' hosts, and the services that `viewer` may see, or else all.
+pub(crate) fn collect(view: &View, acls: &Authorizer, viewer: Option<&Viewer<'_>>) -> Diagnostics {
+    let mut found = hosts(view);
+    for service in view.state.services().filter(|it| it.lifecycle == Lifecycle::Active) {
+        if viewer.is_some_and(|viewer| !is_visible(viewer, service)) {
+            found.services_hidden += 1;
+            continue;
+        }
+        found.unauthorized_services.extend(unauthorized(acls, service));
+        found.crashing_instances.extend(crashing_instances(&view.state, service));
+    }
+    found.unauthorized_services.truncate(ENTRIES_MAX);
+    found.crashing_instances.truncate(ENTRIES_MAX);
+    found
+}
+
+fn hosts(view: &View) -> Diagnostics {
+    let (mut found, mut disks, mut certificates) = (Diagnostics::default(), Vec::new(), Vec::new());
+    for id in view.sessions.keys() {
+        if let Some(host) = view.usage.get(id).and_then(|report| report.host.as_ref()) {
+            disks.extend(host.disks.iter().map(|(path, percent)| (Reverse(*percent), id, path)));
+            certificates
+                .extend(host.certificate_expires_at.map(|at| (at, id, &host.uncertified_host)));
+        } else if found.unreported_agents.len() < ENTRIES_MAX {
+            found.unreported_agents.push(id.to_string());
+        }
+    }
+    for (Reverse(used_percent), id, path) in first_of_each(disks, |it| it.0.0.is_none()) {
+        found.disks.push(AgentDisk { agent_id: id.to_string(), path: path.clone(), used_percent });
+    }
+    for (expires_at, id, host) in first_of_each(certificates, |it| it.2.is_some()) {
+        let (name, uncertified_host) = (id.to_string(), host.clone());
+        found.certificates.push(Certificate { name, expires_at, uncertified_host });
+    }
+    found
+}
+
+/// Sorts entries of two kinds and limits each kind, so that neither can hide the other.
+fn first_of_each<T: Ord>(mut entries: Vec<T>, kind: impl Fn(&T) -> bool) -> Vec<T> {
+    let mut counts = [0; 2];
+    entries.sort_unstable();
+    entries.retain(|entry| {
+        let count = &mut counts[usize::from(kind(entry))];
+        *count += 1;
+        *count <= ENTRIES_MAX
+    });
+    entries
+}
+
+/// Returns the permission that a service's principal lacks in order to restart an instance.
+pub(crate) fn unauthorized(acls: &Authorizer, service: &Service) -> Option<UnauthorizedService> {
+    let principal = service.principal.as_ref();
+    if service.desired() == 0 {
+        return None;
+    }
+    // Until its turn in an update, an instance restarts as the user of its own revision.
+    let earlier = service.rollout.iter().flat_map(|rollout| rollout.definitions.values());
+    let mut definitions = earlier.chain([&service.definition]);
+    let denied = (acls.framework(principal, &service.active_roles()).err())
+        .or_else(|| definitions.find_map(|it| acls.task(principal, it.acl_user()).err()))?;
+    Some(UnauthorizedService { name: service.name().to_owned(), reason: denied.to_string() })
+}
+
+/// The scheduler forgets failures once a task has run for ten seconds. This finds slower loops too.
+fn crashing_instances(state: &State, service: &Service) -> Vec<String> {
+    let mut runs: BTreeMap<u32, Vec<Run>> = BTreeMap::new();
+    let framework = state.framework(&service.framework_id);
+    for task in framework.into_iter().flat_map(|it| it.completed_tasks.values()) {
+        if let Some((index, revision)) = parse_task_id(service, &task.task_id)
+            && index < service.desired()
+            && revision == service.target(index).0
+            && task.kill.is_none()
+            && age(task.launched_at) < RECENT
+        {
+            let end = task.status().map_or(task.launched_at, |status| status.at);
+            runs.entry(index).or_default().push((end.since(task.launched_at), age(end)));
+        }
+    }
+    runs.retain(|_, runs| is_crash_loop(runs));
+    runs.into_keys().map(|index| service.definition.instance_name(index)).collect()
+}
+
+/// The duration of a task, and the time since its exit.
+type Run = (Duration, Duration);
+
+/// A loop is over once the instance has run for twice as long as it did before.
+fn is_crash_loop(runs: &[Run]) -> bool {
+    let longest = runs.iter().map(|(duration, _)| *duration).max().unwrap_or_default();
+    let patience = longest.saturating_mul(2).saturating_add(RESTART_TIME);
+    runs.len() >= CRASHES_MIN && runs.iter().any(|(_, since)| *since < patience)
+}
+
+/// Returns the volumes whose latest resize failed recently. Scans all retained operations.
+pub(crate) fn failed_resizes(state: &State, viewer: &Viewer<'_>) -> Vec<FailedResize> {
+    let mut latest = BTreeMap::new();
+    for record in state.operations() {
+        if let Operation::Grow { volume, .. } | Operation::Shrink { volume, .. } = &record.operation
+            && let Some(name) = volume_name(volume)
+            && age(record.submitted_at) < RECENT
+        {
+            let known = latest.entry((&record.agent_id, name)).or_insert(record);
+            if known.seq < record.seq {
+                *known = record;
+            }
+        }
+    }
+    latest.retain(|_, record| record.state == OperationState::Failed);
+    let described = latest.into_iter().filter_map(|((agent_id, (role, id)), record)| {
+        let volume = state.agent(agent_id)?.total.find_volume(&role, &id)?;
+        // A service's resize is no longer wanted once its file has the volume's size again.
+        let is_withdrawn = owner(volume).is_some_and(|owner| {
+            let Part::Volume(name) = &owner.part else { return false };
+            let wanted = state.service(owner.service).and_then(|it| it.definition.volume(name));
+            wanted.is_none_or(|wanted| wanted.size == volume.value.quantity())
+        });
+        (viewer.can_view(volume) && !is_withdrawn).then(|| FailedResize {
+            agent_id: agent_id.to_string(),
+            role: role.to_string(),
+            id: id.to_string(),
+            reason: record.message.as_deref().unwrap_or_default().to_owned(),
+        })
+    });
+    described.take(ENTRIES_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_crash_loop_needs_three_exits_and_ends_with_a_long_run() {
+        let is_loop = |duration, exits: &[u64]| {
+            let run = |since: &u64| (Duration::from_secs(duration), Duration::from_secs(*since));
+            is_crash_loop(&exits.iter().map(run).collect::<Vec<_>>())
+        };
+        assert!(!is_loop(0, &[1, 2]));
+        assert!(is_loop(0, &[60, 120, 180]));
+        assert!(!is_loop(0, &[100, 160, 220]));
+        assert!(is_loop(300, &[290, 590, 890]));
+        assert!(!is_loop(300, &[700, 1_000, 1_300]));
+    }
+
+    #[test]
+    fn many_entries_of_one_kind_do_not_hide_the_other() {
+        let kept = first_of_each((0..500).rev().collect(), |it| *it == 499);
+        assert_eq!(kept, (0..ENTRIES_MAX).chain([499]).collect::<Vec<_>>());
+    }
+}
