@@ -23,7 +23,7 @@ fn doctor(masters: &str) -> (Option<i32>, Vec<String>) {
     let findings = findings.map(|finding| finding["what"].as_str().unwrap().to_owned());
     (
         output.status.code(),
-        findings.filter(|message| !message.contains("writes of master")).collect(),
+        findings.filter(|message| !message.contains("an fsync on master")).collect(),
     )
 }
 
