@@ -44,6 +44,7 @@ pub(crate) fn is_visible(viewer: &Viewer<'_>, service: &Service) -> bool {
 /// Examines the agents' hosts, and the services that `viewer` may see, or else all.
 pub(crate) fn collect(view: &View, acls: &Authorizer, viewer: Option<&Viewer<'_>>) -> Diagnostics {
     let mut found = hosts(view);
+    found.restore_open = view.state.is_restore_open();
     for service in view.state.services().filter(|it| it.lifecycle == Lifecycle::Active) {
         if viewer.is_some_and(|viewer| !is_visible(viewer, service)) {
             found.services_hidden += 1;

@@ -54,6 +54,7 @@ use self::commands::purge;
 use self::commands::quota;
 use self::commands::recover;
 use self::commands::reservation;
+use self::commands::restore;
 use self::commands::role;
 use self::commands::server;
 use self::commands::service;
@@ -181,6 +182,11 @@ enum Command {
     Snapshot {
         #[command(subcommand)]
         command: snapshot::Command,
+    },
+    /// Review and finish a restore or recovery of the masters
+    Restore {
+        #[command(subcommand)]
+        command: restore::Command,
     },
     /// Manage role quotas (guarantees and limits)
     Quota {
@@ -338,6 +344,7 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
         Command::Role { command } => role::run(&mut client, output, command).await,
         Command::Server { command } => server::run(&mut client, output, command).await,
         Command::Snapshot { command } => snapshot::run(&mut client, output, command).await,
+        Command::Restore { command } => restore::run(&mut client, output, command).await,
         Command::Quota { command } => quota::run(&mut client, output, command).await,
         Command::Weight { command } => weight::run(&mut client, output, command).await,
         Command::Maintenance { command } => maintenance::run(&mut client, output, command).await,

@@ -89,6 +89,8 @@ def volumes(agent):
     purge = change("start_purge", {"role": "tmp"})["purge_id"]
     call("get_purge", purge_id=purge)
     change("cancel_purge", purge_id=purge)
+    call("get_restore")
+    change("decide_restore", {"finish": {}})
     return ["db", "v", done["transaction_id"], *done["operation_ids"]]
 
 

@@ -23,7 +23,8 @@ const LAYERS: [(&str, &str); 10] = [
     ("master/src/leader", "constraints types core runtime handle"),
     (
         "master/src/state",
-        "command agents operations frameworks reservations cluster services moves queries codec",
+        "command agents operations frameworks reservations cluster services moves restore queries \
+         codec",
     ),
     (
         "raft/src",

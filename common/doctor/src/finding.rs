@@ -31,6 +31,8 @@ pub enum Kind {
     AgentAbsent,
     /// An agent's disk differs from the masters' state, as after a restore.
     AgentInconsistent,
+    /// Deletions and starts are held after a restore or recovery of the masters.
+    RestoreUnfinished,
     /// A file system of an agent is full or nearly full.
     AgentDiskFull,
     /// An agent cannot use a volume.

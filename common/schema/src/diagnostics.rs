@@ -33,6 +33,8 @@ pub struct Diagnostics {
     pub crashing_instances: Vec<String>,
     /// Volumes whose latest resize failed within the last hour.
     pub failed_resizes: Vec<FailedResize>,
+    /// Whether a restore or recovery of the masters has yet to be finished.
+    pub restore_open: bool,
 }
 
 /// The file system of an agent's work directory or of one of its disk roots.

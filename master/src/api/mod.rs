@@ -185,6 +185,7 @@ async fn dispatch_leader(
         | Route::Weights
         | Route::MaintenanceSchedule
         | Route::Acls
+        | Route::Restore
         | Route::Purges
             if !request.is_read() =>
         {
@@ -215,6 +216,7 @@ async fn dispatch_leader(
         | Route::Permission
         | Route::Purges
         | Route::Purge(_)
+        | Route::Restore
         | Route::MaintenanceStatus => dispatch_read(app, route, request).await,
         Route::Health
         | Route::OpenApi
@@ -290,6 +292,7 @@ async fn dispatch_write(
         Route::Machine(mode) => maintenance::write_machines(app, request, *mode).await,
         Route::Reconcile(id) => reconcile::call(app, request, id).await,
         Route::AgentPrincipal(id) => agent_commands::set_principal(app, request, id).await,
+        Route::Restore => snapshot::decide_restore(app, request).await,
         Route::Purges => purges::start(app, request).await,
         Route::CancelPurge(id) => purges::cancel(app, request, id).await,
         Route::Services(target) => services::write::call(app, request, target).await,
@@ -309,6 +312,7 @@ fn render_state(
 ) -> Result<Response, ApiError> {
     let view = context.view;
     match route {
+        Route::Restore => snapshot::restore_status(app, &view.state, request),
         Route::StateSummary => read::state_summary(app, context, request),
         Route::Overview => overview::read(app, context, request),
         Route::Diagnostics => overview::diagnostics(app, context, request),

@@ -181,6 +181,15 @@ impl<'a> Context<'a> {
         if let Some(job) = moving {
             instance.yield_to(job);
         }
+        if let Some(reason) = state.start_hold(service, holdings, index) {
+            (instance.want, instance.is_frozen) = (Want::Nothing, true);
+            // It could not start again.
+            instance.to_stop.retain(is_abandoned);
+            if task.is_none() {
+                instance.phase = Phase::Waiting;
+            }
+            instance.reason = Some(reason);
+        }
         instance
     }
 

@@ -1,6 +1,9 @@
 //! Runs the scheduler against the real state machine, with offers of everything that is free and
 //! agents that obey at once.
 
+#[path = "restore_tests.rs"]
+mod restores;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 

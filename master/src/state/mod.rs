@@ -15,6 +15,7 @@
 //! - `cluster/`: quota, weights, maintenance, ACLs and membership changes
 //! - `services/`: definitions of services
 //! - `moves/`: jobs that move volumes between agents
+//! - `restore/`: what waits after a restore or recovery of the masters
 //! - `codec/`: snapshot encoding
 #![deny(
     clippy::disallowed_types,
@@ -33,6 +34,7 @@ pub mod moves;
 pub mod operations;
 mod queries;
 pub mod reservations;
+pub mod restore;
 pub mod services;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -77,6 +79,7 @@ pub use self::operations::transactions::{TransactionId, TransactionRecord, Trans
 pub use self::operations::{OperationRecord, OperationState};
 use self::reservations::owner_guard::GuardedRoles;
 use self::reservations::ownership::purges::{Purge, PurgeId};
+use self::restore::RestorePhase;
 use self::services::Service;
 
 /// The highest feature level that this build supports.
@@ -102,6 +105,8 @@ pub struct State {
     /// Whether the state was restored from a backup and no leader has started a new incarnation
     /// yet.
     is_restored: bool,
+    /// Set from a restore until an operator finishes it.
+    restore: Option<RestorePhase>,
     clock: Timestamp,
     leader: Option<LeaderRecord>,
     /// The public address that each master announced when it last led.
@@ -184,6 +189,7 @@ impl Default for State {
             cluster_id: None,
             incarnation: Incarnation(1),
             is_restored: false,
+            restore: None,
             clock: Timestamp::default(),
             leader: None,
             masters: BTreeMap::new(),
@@ -259,7 +265,8 @@ impl State {
         // Describe the affected objects before the change, for the audit diff.
         let old = self.describe_affected(&command.kind);
         match versions.and_then(|()| self.dispatch(now, command)) {
-            Ok((response, effects)) => {
+            Ok((response, mut effects)) => {
+                effects.extend(self.review_restore(&command.kind));
                 let diff = old.map(|old| self.diff_since(&old, &command.kind));
                 (diff.map_or(response, Response::Amended), effects)
             }
@@ -317,6 +324,7 @@ impl State {
                 self.reconcile(now, command, agent_id, *held, choices)
             }
             CommandKind::NewIncarnation { incarnation } => Ok(self.start_incarnation(*incarnation)),
+            CommandKind::Restore(decision) => self.decide_restore(now, decision),
             CommandKind::RaiseLevel { level } => {
                 self.level = self.level.max(*level);
                 Ok((Response::Done, Vec::new()))

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use resources::cluster::message::{Instruction, Order};
-use resources::containers::persistent::PersistentMap;
 use resources::types::id::{
     AgentId, CheckpointId, ClusterId, FrameworkId, Incarnation, MasterId, OperationId, Seq, TaskId,
 };
@@ -40,12 +39,6 @@ impl State {
     #[must_use]
     pub const fn is_restored(&self) -> bool {
         self.is_restored
-    }
-    /// Marks the state as restored from a backup.
-    pub fn mark_restored(&mut self) {
-        self.is_restored = true;
-        // These membership changes concerned the masters of the old cluster.
-        self.member_operations = PersistentMap::default();
     }
     /// Returns the cluster time of the last applied entry.
     #[must_use]

@@ -22,6 +22,7 @@ pub(super) mod purge;
 pub(super) mod quota;
 pub(super) mod recover;
 pub(super) mod reservation;
+pub(super) mod restore;
 pub(super) mod role;
 pub(super) mod run;
 pub(super) mod server;

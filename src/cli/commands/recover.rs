@@ -134,7 +134,8 @@ fn next_steps(report: &Report, recover: &Recover) -> String {
     let dir = recover.work_dir.display();
     format!(
         "recovered; the report is in {dir}/recovery.json\n\
-         start master {id} as before, without --peers, then add others: master --join\n",
+         start master {id} as before, without --peers, then add others: master --join\n\
+         deletions and some starts wait for you: holdfast restore status\n",
         id = report.id
     )
 }

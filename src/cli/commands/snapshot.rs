@@ -104,7 +104,11 @@ pub(crate) async fn run(
             progress.set_text(|| format!("creating {}", restore.work_dir.display()));
             let restored = backup.restore(MasterId(restore.id), peers, restore.work_dir.clone());
             restored.await.map_err(refused)?;
-            print_summary(output, "restored to", &restore.work_dir, &summary)
+            print_summary(output, "restored to", &restore.work_dir, &summary)?;
+            if output.is_data() {
+                return Ok(());
+            }
+            print("start the masters, then see what waits for you: holdfast restore status\n")
         }
     }
 }

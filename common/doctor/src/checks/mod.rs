@@ -26,9 +26,22 @@ pub fn examine(survey: &Survey, now: f64) -> Vec<Finding> {
     findings.extend(agents::all(survey));
     findings.extend(volumes::all(survey));
     findings.extend(services::all(survey));
+    findings.extend(survey.diagnostics.restore_open.then(unfinished_restore));
     findings.extend(survey.gaps.iter().map(gap));
     findings.sort_by_key(|finding| finding.severity);
     findings
+}
+
+fn unfinished_restore() -> Finding {
+    let message = "the restore of the masters is not finished, so deletions and some starts wait";
+    let advice = "follow `holdfast restore status`";
+    Finding::new(
+        Severity::Warning,
+        Kind::RestoreUnfinished,
+        Subject::Masters,
+        message.to_owned(),
+        advice,
+    )
 }
 
 fn gap((subject, what, error): &(Subject, String, ReadError)) -> Finding {

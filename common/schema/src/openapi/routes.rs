@@ -216,6 +216,12 @@ fn moves() -> Vec<Endpoint> {
 
 fn purges() -> Vec<Endpoint> {
     vec![
+        get("/api/v1/restore", "get_restore", "Show what waits after a restore of the masters")
+            .reads_state()
+            .returns::<crate::RestoreStatus>(200, "The status."),
+        post("/api/v1/restore", "decide_restore", "Keep a copy of a volume, or finish the restore")
+            .body::<crate::RestoreDecision>()
+            .returns::<crate::RestoreStatus>(200, "The resulting status."),
         get("/api/v1/purges", "list_purges", "List purges")
             .paged(filters::PURGES)
             .returns_list::<PurgeStatus>("One page."),

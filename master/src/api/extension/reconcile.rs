@@ -78,8 +78,20 @@ pub(super) fn discrepancy(agent: &Agent, viewer: &Viewer<'_>) -> Option<Discrepa
         foreign: objects("foreign", foreign, |_| "--adopt: the masters record it as it is"),
         missing: objects("missing", missing, missing_options),
         is_truncated,
-        next_step,
+        next_step: consequences(agent) + &next_step,
     })
+}
+
+/// Describes what reconciling an agent ends after a restore of the masters.
+fn consequences(agent: &Agent) -> String {
+    let (stops, orders) = (agent.spared_processes().count(), agent.pending.len());
+    if !agent.is_unreconciled() || stops + orders == 0 {
+        return String::new();
+    }
+    format!(
+        "reconciling stops {stops} tasks and executors that the restored masters do not know, each \
+         with its grace period, and cancels {orders} pending orders; "
+    )
 }
 
 fn missing_options(resource: &Resource) -> &'static str {

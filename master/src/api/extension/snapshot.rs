@@ -1,19 +1,32 @@
 //! `GET /api/v1/snapshot`: exports the committed state as one checksummed file. It is streamed from
-//! disk, so memory use does not depend on the size of the state.
+//! disk, so memory use does not depend on the size of the state. `/api/v1/restore` shows and lifts
+//! the holds that follow a restore.
 
 use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
+use resources::types::id::{AgentId, VolumeId};
+use schema::{
+    CandidateCopy, CopyConflict, HeldAgent, HeldAgentState, HeldDeletion, RestoreDecision,
+    RestoreStatus,
+};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::api::app::App;
-use crate::api::request::ApiRequest;
-use crate::api::request::error::ApiError;
-use crate::auth::Action;
+use crate::api::render::respond;
+use crate::api::request::error::{ApiError, RejectionError};
+use crate::api::request::options::{Options, RunMode};
+use crate::api::request::{ApiRequest, negotiate};
+use crate::api::write::{admin, rules};
+use crate::auth::{Action, Forbidden};
 use crate::leader::Consistency;
+use crate::state::command::restore::RestoreCommand;
+use crate::state::reservations::ownership::holds::Stage;
+use crate::state::restore::VolumeCopy;
+use crate::state::{CommandKind, State};
 
 /// The number of parts buffered ahead of the socket, each at most 1 MiB.
 const PARTS_AHEAD: usize = 4;
@@ -44,4 +57,76 @@ pub(crate) async fn save(app: &App, request: &ApiRequest) -> Result<Response, Ap
     let binary = HeaderValue::from_static("application/octet-stream");
     response.headers_mut().insert(CONTENT_TYPE, binary);
     Ok(response)
+}
+
+fn authorize_restore(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
+    let principal = request.principal.as_ref();
+    if app.config.authorizer.may(principal, Action::ManageServers, None) {
+        return Ok(());
+    }
+    Err(Forbidden::of(principal, "manage", "a restore of the masters").into())
+}
+
+/// Handles `GET /api/v1/restore`.
+pub(crate) fn restore_status(
+    app: &App,
+    state: &State,
+    request: &ApiRequest,
+) -> Result<Response, ApiError> {
+    authorize_restore(app, request)?;
+    let (mut agents, mut deletions) = (Vec::new(), Vec::new());
+    for agent in state.agents() {
+        let held = |description| HeldDeletion { agent_id: agent.id.to_string(), description };
+        deletions.extend(agent.held_deletions().into_iter().map(held));
+        let state = match agent.restore_stage() {
+            Stage::Awaited => HeldAgentState::Awaited,
+            Stage::Unreconciled => HeldAgentState::Unreconciled,
+            Stage::Current => continue,
+        };
+        let stops = agent.spared_processes().map(ToString::to_string).collect();
+        agents.push(HeldAgent { agent_id: agent.id.to_string(), state, stops });
+    }
+    let candidate = |copy: &VolumeCopy| CandidateCopy {
+        agent_id: copy.agent_id.to_string(),
+        role: copy.name.0.to_string(),
+        volume_id: copy.name.1.to_string(),
+        in_trash: copy.is_given_up,
+        has_instance: copy.has_instance,
+    };
+    let conflicts = state.restore_conflicts().into_iter();
+    let conflicts = conflicts.map(|it| CopyConflict { copies: it.iter().map(candidate).collect() });
+    let (open, conflicts) = (state.is_restore_open(), conflicts.collect());
+    respond::json(request, &RestoreStatus { open, agents, conflicts, deletions })
+}
+
+/// Handles `POST /api/v1/restore`, and returns the resulting status.
+pub(crate) async fn decide_restore(
+    app: &App,
+    request: &mut ApiRequest,
+) -> Result<Response, ApiError> {
+    let options = Options::for_cluster(request)?;
+    let decision = negotiate::json_object(&request.bytes().await?)
+        .map_err(|error| ApiError::bad_request(format!("Expecting 'keep' or 'finish': {error}")))?;
+    let command = match decision {
+        RestoreDecision::Finish { force } => RestoreCommand::Finish { is_forced: force },
+        RestoreDecision::Keep { agent_id, role, volume_id } => {
+            let invalid = |error| ApiError::bad_request(format!("{error}"));
+            let volume = (rules::owner_role(&role)?, VolumeId::parse(volume_id).map_err(invalid)?);
+            RestoreCommand::Keep { agent_id: AgentId::parse(agent_id).map_err(invalid)?, volume }
+        }
+    };
+    let kind = CommandKind::Restore(command.clone());
+    request.set_command(&kind);
+    authorize_restore(app, request)?;
+    if options.run_mode == RunMode::DryRun {
+        let state = app.view(request, Consistency::Linearizable).await?.state;
+        let draft = state.try_restore(&command).map_err(|rejection| {
+            ApiError::Rejected(Box::new(RejectionError::new(rejection, &app.viewer(request))))
+        })?;
+        return restore_status(app, &draft, request);
+    }
+    admin::execute_cluster(app, request, options, kind).await?;
+    // A stale read suffices: the leader applies every write before it responds.
+    let state = app.view(request, Consistency::Stale).await?.state;
+    restore_status(app, &state, request)
 }

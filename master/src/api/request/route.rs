@@ -47,6 +47,7 @@ pub(crate) enum Route {
     Servers,
     Members(MemberCall),
     Snapshot,
+    Restore,
     Agents,
     Agent(String),
     Reconcile(String),
@@ -168,6 +169,7 @@ const EXACT: &[(&str, Route)] = &[
     ("api/v1/certificates", Route::Certificates),
     ("api/v1/diagnostics", Route::Diagnostics),
     ("api/v1/snapshot", Route::Snapshot),
+    ("api/v1/restore", Route::Restore),
     ("api/v1/agents", Route::Agents),
     ("api/v1/operations", Route::Operations),
     ("api/v1/tasks/kill", Route::KillTask),
@@ -303,6 +305,7 @@ impl Route {
             | Self::Purge(_)
             | Self::CancelPurge(_)
             | Self::IssueTicket
+            | Self::Restore
             | Self::Machine(_) => Some(Realm::Readwrite),
             Self::Scheduler => Some(Realm::Scheduler),
         }
@@ -368,6 +371,7 @@ impl Route {
             | Self::CancelPurge(_)
             | Self::IssueTicket
             | Self::RedeemTicket
+            | Self::Restore
             | Self::Machine(_) => ServedBy::Leader,
         }
     }
@@ -434,6 +438,7 @@ impl Route {
             | Self::CancelMove(_)
             | Self::Members(_) => &[Method::POST],
             Self::MaintenanceSchedule | Self::Purges => &[Method::GET, Method::HEAD, Method::POST],
+            Self::Restore => &[Method::GET, Method::HEAD, Method::POST],
             Self::Quota => &[Method::GET, Method::HEAD, Method::POST, Method::DELETE],
             Self::Services(ServiceRoute::All) => &[Method::GET, Method::HEAD, Method::POST],
             Self::Services(ServiceRoute::One(_)) => &[Method::GET, Method::HEAD, Method::DELETE],

@@ -89,6 +89,7 @@ fn expired_trash(
 ) -> impl Iterator<Item = Proposal> {
     let is_ready = || {
         agent.is_counted()
+            && !agent.holds_deletions()
             && agent.status.sync_status() == SyncStatus::InSync
             && sessions.is_live(&agent.id)
     };

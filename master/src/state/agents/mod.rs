@@ -208,6 +208,7 @@ impl State {
         // The branches below need a full record, so restore a garbage-collected agent first.
         if self.forgotten.contains_key(&registration.checkpoint_id) && !is_refused {
             self.restore_forgotten(now, registration);
+            self.await_unknown(registration);
             comparison = compare(self, registration);
         }
         match comparison {
@@ -245,7 +246,6 @@ impl State {
         } else {
             agent.adopt_unknown_history(registration)
         };
-        let sync_status = agent.status.sync_status();
         let checkpoint_id = agent.checkpoint_id.clone();
         self.agents_by_checkpoint.insert(checkpoint_id.clone(), id.clone());
         self.agents.insert(id.clone(), Arc::new(agent));
@@ -254,7 +254,10 @@ impl State {
         for text in alarm.into_iter().chain(import::id_alarm(&id, registration)) {
             effects.extend(self.raise_alarm(now.index, text));
         }
+        self.await_unknown(registration);
+        effects.extend(self.note_return(now, &id, true));
         self.record_unknown_processes(&id, registration);
+        let sync_status = self.agent(&id).expect("inserted above").status.sync_status();
         let response = Response::Registered { agent_id: id.clone(), sync_status };
         effects.push(Effect::CapacityChanged(id));
         (response, effects)
@@ -305,6 +308,7 @@ impl State {
             agent.bump_version(now.index);
         }
         let previous = known.presence;
+        let is_ahead = registration.applied_seq > known.last_issued();
         effects.push(Effect::Change(match id_change {
             IdChange::Keep => Change::AgentUpdated(old_id),
             IdChange::Supersede => {
@@ -331,6 +335,7 @@ impl State {
         effects.extend(self.record_settled(stamped));
         effects.extend(self.end_lost_processes(now, &agent_id, &process_diff));
         effects.extend(self.restore_unreachable_tasks(now, &agent_id, registration));
+        effects.extend(self.note_return(now, &agent_id, is_ahead));
         self.record_unknown_processes(&agent_id, registration);
         let instruction = stop_unwanted(self, registration).into_iter();
         effects.extend(

@@ -64,11 +64,17 @@ impl Agent {
     }
 
     /// Returns the resources withheld from offers: the trash, purge claims, expired leases, locks
-    /// of moves, and the volumes and ports that an unknown process may be using.
+    /// of moves, the volumes and ports that an unknown process may be using, and volumes that may
+    /// be outdated after a restore.
     #[must_use]
     pub fn withheld(&self) -> Resources {
         let mut withheld: Resources = self.trashed().collect();
-        let others = [self.expired(), self.possibly_used(), self.withheld_by_moves()];
+        let others = [
+            self.expired(),
+            self.possibly_used(),
+            self.withheld_by_moves(),
+            self.possibly_outdated(),
+        ];
         for part in self.claims().map(|(_, claimed)| claimed).chain(&others) {
             // The parts may overlap.
             withheld.subtract_all(part);

@@ -256,6 +256,7 @@ impl Reader {
         self.state = State {
             keys,
             level: head.level,
+            restore: head.restore,
             cluster_id: head.cluster_id,
             incarnation: head.incarnation,
             is_restored: head.is_restored,

@@ -66,6 +66,7 @@ use super::operations::idempotency::KeyEntry;
 use super::operations::transactions::TransactionRecord;
 use super::reservations::ownership::purges::Purge;
 use super::reservations::safeguards::{Safeguard, VolumeName};
+use super::restore::RestorePhase;
 use super::services::Service;
 use super::{Alarm, LEVEL, LeaderRecord, State, StateSnapshot};
 
@@ -206,6 +207,8 @@ struct Head {
     incarnation: Incarnation,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_restored: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    restore: Option<RestorePhase>,
     clock: Timestamp,
     leader: Option<LeaderRecord>,
     masters: BTreeMap<MasterId, String>,
@@ -318,6 +321,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         cluster_id: state.cluster_id.clone(),
         incarnation: state.incarnation,
         is_restored: state.is_restored,
+        restore: state.restore,
         clock: state.clock,
         leader: state.leader.clone(),
         masters: state.masters.clone(),

@@ -12,6 +12,7 @@ use resources::types::id::{FrameworkId, Seq};
 use serde::{Deserialize, Serialize};
 
 use crate::state::reservations::ownership::Ownership;
+use crate::state::reservations::ownership::holds::AgentHold;
 use crate::state::reservations::ownership::leases::Lease;
 use crate::state::reservations::ownership::locks::Lock;
 use crate::state::reservations::ownership::purges::{Claim, PurgeId, Scope};
@@ -25,10 +26,13 @@ pub(super) enum OwnershipRow {
     Claim { id: PurgeId, scope: Arc<Scope>, last_order: Seq },
     Claimed(PurgeId, Resource),
     Lock(MoveId, Lock),
+    Hold(AgentHold),
+    Changed(VolumeName),
+    Withheld(VolumeName),
 }
 
 pub(super) fn rows(ownership: &Ownership) -> impl Iterator<Item = OwnershipRow> {
-    let Ownership { reservers, creators, leases, claims, locks, safeguards: _ } = ownership;
+    let Ownership { reservers, creators, leases, claims, locks, holds, safeguards: _ } = ownership;
     let reservers = reservers.iter().map(|(it, id)| OwnershipRow::Reserver(it.clone(), id.clone()));
     let creators = creators.iter().map(|(it, id)| OwnershipRow::Creator(it.clone(), id.clone()));
     let leases = leases.iter().map(|(stack, lease)| OwnershipRow::Lease(stack.clone(), *lease));
@@ -38,7 +42,11 @@ pub(super) fn rows(ownership: &Ownership) -> impl Iterator<Item = OwnershipRow> 
             .chain(remaining.iter().map(move |one| OwnershipRow::Claimed(id, one.clone())))
     });
     let locks = locks.iter().map(|(id, lock)| OwnershipRow::Lock(*id, lock.clone()));
-    reservers.chain(creators).chain(leases).chain(claims).chain(locks)
+    let hold = (holds.agent != AgentHold::default()).then_some(OwnershipRow::Hold(holds.agent));
+    let changed = holds.changed.keys().cloned().map(OwnershipRow::Changed);
+    let withheld = holds.withheld.keys().cloned().map(OwnershipRow::Withheld);
+    let holds = hold.into_iter().chain(changed).chain(withheld);
+    reservers.chain(creators).chain(leases).chain(claims).chain(locks).chain(holds)
 }
 
 /// Reads one row. Returns `None` if it is out of place.
@@ -47,6 +55,9 @@ pub(super) fn read_row(ownership: &mut Ownership, row: OwnershipRow) -> Option<(
         OwnershipRow::Reserver(stack, id) => ownership.reservers.insert_mut(stack, id),
         OwnershipRow::Creator(name, id) => ownership.creators.insert_mut(name, id),
         OwnershipRow::Lease(stack, lease) => ownership.leases.insert_mut(stack, lease),
+        OwnershipRow::Hold(hold) => ownership.holds.agent = hold,
+        OwnershipRow::Changed(name) => ownership.holds.changed.insert_mut(name, ()),
+        OwnershipRow::Withheld(name) => ownership.holds.withheld.insert_mut(name, ()),
         OwnershipRow::Lock(id, lock) => ownership.locks.insert_mut(id, lock),
         OwnershipRow::Claim { id, scope, last_order } => {
             ownership

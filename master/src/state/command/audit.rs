@@ -114,6 +114,7 @@ impl CommandKind {
             | Self::ChangeMembers(_)
             | Self::Transact { .. }
             | Self::Reconcile { .. }
+            | Self::Restore(_)
             | Self::Subscribe { .. }
             | Self::UpdateFramework { .. }
             | Self::Accept { .. }

@@ -4,6 +4,7 @@
 //! - `accept.rs`: the body of an ACCEPT command
 //! - `service/`: commands on services
 //! - `moves.rs`: the commands of moves
+//! - `restore.rs`: an operator's decisions after a restore
 //! - `response.rs`, `rejection/`: replicated results
 //! - `effect.rs`, `notice.rs`: messages and events that the leader sends afterwards
 //! - `audit.rs`, `audit_diff.rs`: data for the audit log
@@ -21,6 +22,7 @@ pub mod moves;
 pub mod notice;
 pub mod rejection;
 mod response;
+pub mod restore;
 pub mod service;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,6 +52,7 @@ use self::moves::MoveCommand;
 pub use self::notice::{FeedbackState, Notice, OperationStatus};
 pub use self::rejection::{RegistrationRefusal, Rejection};
 pub use self::response::{Response, SyncStatus};
+use self::restore::RestoreCommand;
 use self::service::ServiceCommand;
 use super::agents::presence::Away;
 use super::agents::reconcile::{Choice, DiskState};
@@ -207,6 +210,8 @@ pub enum CommandKind {
         /// The new number, higher than all earlier ones.
         incarnation: Incarnation,
     },
+    /// Lift holds that a restore has set.
+    Restore(RestoreCommand),
     /// Activate a feature level that all masters support.
     RaiseLevel {
         /// The new level, higher than the active one.
@@ -431,6 +436,7 @@ impl CommandKind {
             | Self::CancelPurge { .. }
             | Self::Reclaim { .. } => level::OWNERSHIP,
             Self::ChangeMembers(_) | Self::EndMemberChange { .. } => level::MEMBERS,
+            Self::Restore(_) => level::RESTORE_HOLDS,
             Self::BindAgent { .. } | Self::SetAgentPrincipal { .. } => level::HARDENING,
             _ => level::FIRST,
         }

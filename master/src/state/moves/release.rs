@@ -22,6 +22,8 @@ impl Agent {
 
     fn can_release(&self, lock: &Lock) -> bool {
         lock.is_leftover()
+            && !self.is_awaited()
+            && !(self.holds_deletions() && lock.kind == LockKind::Discarded)
             && lock.parts.iter().any(|part| !self.is_retained(lock, part))
             && self.accepts_operations().is_ok()
             && self.check_pending_limit().is_ok()

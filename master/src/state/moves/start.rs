@@ -64,6 +64,8 @@ impl State {
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let source = Arc::clone(self.known_agent(&request.source)?);
         let target_agent = self.known_agent(&request.target)?;
+        source.check_no_holds()?;
+        target_agent.check_no_holds()?;
         let target = target_agent.checkpoint_id.clone();
         let wanted = source.resources_to_move(&request.subject);
         let Some(role) = wanted.first().and_then(Resource::reservation_role).cloned() else {

@@ -394,6 +394,7 @@ fn body_digest(command: &Command) -> [u8; 32] {
         | CommandKind::Renew { .. }
         | CommandKind::Purge { .. }
         | CommandKind::CancelPurge { .. }
+        | CommandKind::Restore(_)
         | CommandKind::ChangeMembers(_)
         | CommandKind::EndMemberChange { .. }
         | CommandKind::Reclaim { .. }

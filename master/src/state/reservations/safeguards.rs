@@ -251,7 +251,9 @@ impl State {
         expected: Timestamp,
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let no_op = Ok((Response::Done, Vec::new()));
-        let Some(agent) = self.agent_mut(agent_id) else { return no_op };
+        let Some(agent) = self.agent_mut(agent_id).filter(|it| !it.holds_deletions()) else {
+            return no_op;
+        };
         let principal = match agent.ownership.safeguards.get(name) {
             Some(Safeguard::Trashed { until, principal }) if *until == expected => {
                 principal.clone()

@@ -4,7 +4,7 @@
 //! Every reservation of an instance has the labels `holdfast.service` and `holdfast.instance`. Each
 //! port and each volume has a reservation of its own, with its name in a third label.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use resources::resource::{Label, Reservation, ReservationKind, Resource};
 use resources::types::id::{AgentId, CheckpointId, Principal};
@@ -132,6 +132,8 @@ impl Site {
 pub struct Holdings {
     sites: BTreeMap<String, BTreeMap<u32, Vec<Site>>>,
     scanned: BTreeMap<AgentId, Scan>,
+    /// The agents that have a volume outside services, by its id.
+    unlabeled: BTreeMap<String, BTreeSet<AgentId>>,
     /// The only service to look for.
     only: Option<String>,
 }
@@ -141,6 +143,7 @@ struct Scan {
     /// The agent's resource version; `None` if it is gone.
     version: Option<u64>,
     instances: Vec<(String, u32)>,
+    unlabeled: Vec<String>,
 }
 
 impl Holdings {
@@ -188,9 +191,11 @@ impl Holdings {
             return;
         }
         self.remove_agent(agent_id);
-        let mut instances = Vec::new();
+        let (mut instances, mut unlabeled) = (Vec::new(), Vec::new());
         for resource in all() {
             let Some((owner, role)) = owner(resource).zip(resource.reservation_role()) else {
+                let ids = resource.volume_id().filter(|id| self.may_name_instance(id.as_str()));
+                unlabeled.extend(ids.map(ToString::to_string));
                 continue;
             };
             let Owner { service, index, part } = owner;
@@ -210,11 +215,32 @@ impl Holdings {
                 }
             }
         }
-        self.scanned.insert(agent_id.clone(), Scan { version, instances });
+        for id in &unlabeled {
+            self.unlabeled.entry(id.clone()).or_default().insert(agent_id.clone());
+        }
+        self.scanned.insert(agent_id.clone(), Scan { version, instances, unlabeled });
+    }
+
+    /// Returns whether a volume's id may have the form `SERVICE-INDEX-NAME`.
+    fn may_name_instance(&self, id: &str) -> bool {
+        id.starts_with(self.only.as_deref().unwrap_or_default())
+            && id.rsplit('-').skip(1).any(|part| part.parse::<u32>().is_ok())
+    }
+
+    /// Returns the agents on which a volume of this id belongs to no instance.
+    pub(super) fn agents_with_unlabeled(&self, id: &str) -> impl Iterator<Item = &AgentId> {
+        self.unlabeled.get(id).into_iter().flatten()
     }
 
     fn remove_agent(&mut self, agent_id: &AgentId) {
         let Some(scan) = self.scanned.remove(agent_id) else { return };
+        for id in scan.unlabeled {
+            let Some(agents) = self.unlabeled.get_mut(&id) else { continue };
+            agents.remove(agent_id);
+            if agents.is_empty() {
+                self.unlabeled.remove(&id);
+            }
+        }
         for (service, index) in scan.instances {
             let Some(by_index) = self.sites.get_mut(&service) else { continue };
             let Some(sites) = by_index.get_mut(&index) else { continue };

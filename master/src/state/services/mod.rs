@@ -5,6 +5,7 @@
 //! - `holdings.rs`: finds the reservations and volumes of instances by their labels
 //! - `apply.rs`, `changes.rs`: applies and compares definitions
 //! - `placement.rs`: checks agents against placement constraints
+//! - `unlabeled.rs`: volumes that an instance would pass over
 //! - `cleanup.rs`: trashes volumes and ends deletions
 
 mod apply;
@@ -13,6 +14,7 @@ mod cleanup;
 pub mod holdings;
 mod placement;
 mod record;
+mod unlabeled;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -142,7 +144,7 @@ impl State {
         if old.is_some_and(|old| command.authorized_role.as_ref() != Some(&old.definition.role)) {
             return Err(ServiceRefusal::Busy("was changed at the same time".to_owned()));
         }
-        let revised = match (&command.action, old) {
+        let mut revised = match (&command.action, old) {
             (ServiceAction::Apply { definition, allows_data_loss }, _) => {
                 apply::check(definition)?;
                 match old {
@@ -160,6 +162,7 @@ impl State {
             }
             (_, Some(_) | None) => return Err(ServiceRefusal::Unknown),
         };
+        revised.differences.extend(self.unlabeled_warning(&revised.service, &command.action));
         let bytes = rmp_serde::to_vec_named(&revised.service).map_or(usize::MAX, |it| it.len());
         if bytes > RECORD_BYTES_MAX {
             return Err(ServiceRefusal::Busy(format!(

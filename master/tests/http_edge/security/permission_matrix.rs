@@ -211,6 +211,7 @@ fn other_mutations(leader: &str, agent_id: &str) -> Vec<Case> {
         ("/api/v1/servers/remove", json!({"id": 99})),
         ("/api/v1/servers/transfer-leader", json!({"to": 99})),
         ("/api/v1/acls", acls()),
+        ("/api/v1/restore", json!({"finish": {}})),
         ("/api/v1/purges", json!({"role": "ads"})),
     ] {
         add(path, Object::Global, request_to(Method::POST, path).json(&body));

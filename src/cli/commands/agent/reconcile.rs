@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::cli::client::call::{Key, MutatingCall};
 use crate::cli::client::{Client, error};
+use crate::cli::commands::restore;
 use crate::cli::mutation::{Mutation, confirm};
 use crate::cli::output::{Output, escape, print, print_data, print_line};
 use crate::cli::resource;
@@ -57,7 +58,11 @@ impl Reconcile {
         id: &str,
     ) -> Result<(), Failure> {
         let path = format!("/api/v1/agents/{id}");
-        let agent = client.get(&path).await?;
+        let mut agent = client.get(&path).await?;
+        let stops = restore::stops(client, id).await;
+        if !stops.is_empty() && agent["discrepancy"].is_object() {
+            agent["discrepancy"]["stops"] = json!(stops);
+        }
         let discrepancy = &agent["discrepancy"];
         let names = [&self.adopt, &self.forget, &self.recreate];
         if !self.accept && !self.keep && names.iter().all(|names| names.is_empty()) {
@@ -85,7 +90,10 @@ impl Reconcile {
             key: Key::None,
             ..self.mutation.call(&format!("{path}/reconcile"), &body)
         };
-        let response = client.execute(&call).await?.body.unwrap_or_default();
+        let mut response = client.execute(&call).await?.body.unwrap_or_default();
+        if !stops.is_empty() && response["is_cut"] == false {
+            response["stops"] = json!(stops);
+        }
         if let Some(timeout) = self.mutation.wait_timeout().filter(|_| !self.mutation.is_dry_run())
         {
             let settled = tokio::time::timeout(timeout, wait_for_orders(client, &path)).await;
@@ -100,6 +108,7 @@ impl Reconcile {
         if output.is_data() {
             print_data(output, response)?;
         } else {
+            print(&stop_lines(response))?;
             for key in ["adopted", "forgotten", "recreated"] {
                 for json in response[key].as_array().into_iter().flatten() {
                     print_line(&format!("{key}: {}", resource::read(json)?.human()))?;
@@ -150,8 +159,14 @@ pub(super) fn text(discrepancy: &Value) -> Result<String, Failure> {
     if discrepancy["is_cut"] == true {
         text.push_str("and more\n");
     }
+    text.push_str(&stop_lines(discrepancy));
     text.push_str(&format!("next: {}\n", field("next_step")));
     Ok(text)
+}
+
+fn stop_lines(object: &Value) -> String {
+    let names = object["stops"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    names.map(|name| format!("stops: {}\n", escape::line(name))).collect::<Vec<_>>().concat()
 }
 
 fn show(agent: &Value, output: Output) -> Result<(), Failure> {

@@ -91,6 +91,9 @@ pub enum ReconcileRefusal {
         /// The resources in use.
         objects: Vec<Resource>,
     },
+    /// An unfinished restore of the masters prevents the request.
+    #[error("{0}")]
+    Restore(String),
 }
 
 impl ReconcileRefusal {
@@ -104,6 +107,7 @@ impl ReconcileRefusal {
             Self::MissingChoices { .. } => {
                 "Choose for each object, or keep every volume and reservation with --keep"
             }
+            Self::Restore(_) => "See what waits with `holdfast restore status`",
             Self::InUse { .. } => "End the tasks that use it first",
         }
     }
@@ -178,6 +182,7 @@ impl State {
                 effects.extend(issued.into_iter().map(Effect::Order));
             }
         }
+        effects.extend(self.note_choices(agent_id, choices));
         effects.push(Effect::CapacityChanged(agent_id.clone()));
         Ok(dedup_capacity_changes(effects))
     }
@@ -281,7 +286,9 @@ impl Agent {
             self.status = self.status.with_difference(None);
             return self.refold(confirmed, &[]);
         }
-        let upto = self.confirmed_seq.max(disk_state.applied_seq);
+        // After a restore, all pending orders were decided without knowing the agent's disk.
+        let decided = if self.is_unreconciled() { self.last_issued() } else { self.confirmed_seq };
+        let upto = decided.max(disk_state.applied_seq);
         let mut settled = self.fail_upto(upto);
         self.confirmed_seq = upto;
         self.next_seq = self.next_seq.max(upto.next());

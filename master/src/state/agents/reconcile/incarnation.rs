@@ -22,7 +22,7 @@ impl State {
     }
 
     /// Returns whether the agent's fence is from an earlier incarnation.
-    pub(super) fn is_from_earlier_incarnation(&self, registration: &Registration) -> bool {
+    pub(crate) fn is_from_earlier_incarnation(&self, registration: &Registration) -> bool {
         registration.fence.as_ref().is_some_and(|fence| fence.incarnation < self.incarnation)
     }
 

@@ -32,6 +32,8 @@
 //!
 //! Any accepted registration also makes an absent agent present again, which needs a log entry.
 //!
+//! After a restore, `state/restore/` has further reasons for which an agent is DIVERGED.
+//!
 //! - `difference.rs`: computes and records the differing objects
 //! - `choices.rs`: applies an operator's resolution
 //! - `incarnation.rs`: agents that are ahead of the log
@@ -62,6 +64,7 @@ pub use self::choices::{Choice, ReconcileRefusal};
 pub use self::difference::{Difference, DiskState};
 use self::running::ProcessDiff;
 pub use self::running::stop_unwanted;
+pub(crate) use self::running::unknown_processes;
 
 /// Placeholder time for a record that is only compared and never stored.
 const PLACEHOLDER_MOMENT: Moment =
@@ -208,7 +211,8 @@ fn declared_resources(registration: &Registration) -> Resources {
 
 fn classify(known: &Agent, registration: &Registration, found: Reregistration) -> Comparison {
     let agent_id = known.id.clone();
-    let is_kept = found.id_change == IdChange::Keep && found.process_diff.is_empty();
+    let is_kept =
+        found.id_change == IdChange::Keep && found.process_diff.is_empty() && !known.is_awaited();
     if is_kept && *found.agent == *known {
         return Comparison::Unchanged { agent_id, sync_status: known.status.sync_status() };
     }
@@ -267,6 +271,7 @@ fn compare_known(
     {
         found.push(format!("another digest at order {applied_seq}"));
     }
+    found.extend(known.review_reason(registration));
     agent.status = if is_regressed {
         found.push(format!("at order {applied_seq}, had confirmed {}", known.confirmed_seq));
         regressed_status(&known.status, applied_seq)

@@ -67,7 +67,7 @@ fn live_tasks(registration: &Registration) -> impl Iterator<Item = TaskName> {
 }
 
 /// Returns the reported processes that are neither recorded nor known to be stopping.
-fn unknown_processes(agent: &Agent, registration: &Registration) -> Vec<Process> {
+pub(crate) fn unknown_processes(agent: &Agent, registration: &Registration) -> Vec<Process> {
     let tasks = live_tasks(registration).filter(|name| !agent.tasks.contains_key(name));
     let stopping: BTreeSet<TaskName> = agent.stopping_tasks().map(|(name, _)| name).collect();
     let tasks = tasks.filter(|name| !stopping.contains(name)).map(Process::Task);
@@ -150,14 +150,15 @@ impl State {
 
     /// Records the reported processes that the log does not know, for example those launched after
     /// the backup that the masters were restored from. The leader stops them when the session goes
-    /// live.
+    /// live, or after a restore, when an operator has reconciled the agent.
     pub(crate) fn record_unknown_processes(
         &mut self,
         agent_id: &AgentId,
         registration: &Registration,
     ) {
         let Some(agent) = self.agent(agent_id).filter(|_| self.defers_release()) else { return };
-        let entry = Stopping { launch: Seq(0), requested_at: Some(self.clock), holds: Vec::new() };
+        let requested_at = (!agent.is_unreconciled()).then_some(self.clock);
+        let entry = Stopping { launch: Seq(0), requested_at, holds: Vec::new() };
         let unknown = unknown_processes(agent, registration).into_iter();
         self.stop_processes(agent_id, unknown.map(|process| (process, entry.clone())).collect());
     }

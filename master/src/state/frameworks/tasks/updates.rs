@@ -105,7 +105,10 @@ impl State {
             task_id: task_id.clone(),
             uuid,
         });
-        let stop = if let Some(shutdown) = self.framework_shutdown(agent_id, framework_id) {
+        // After a restore, unknown tasks run until an operator reconciles their agent.
+        let stop = if self.agent(agent_id).is_some_and(Agent::is_unreconciled) {
+            None
+        } else if let Some(shutdown) = self.framework_shutdown(agent_id, framework_id) {
             Some(shutdown)
         } else if update.latest.is_terminal() {
             None

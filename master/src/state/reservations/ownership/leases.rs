@@ -66,7 +66,7 @@ impl Agent {
     }
 
     /// Restarts the lease of a reservation that has a time to live.
-    pub(super) fn renew_lease(&mut self, stack: &Stack, now: Timestamp) {
+    pub(crate) fn renew_lease(&mut self, stack: &Stack, now: Timestamp) {
         if let Ok(Some(ttl)) = lease::ttl(stack) {
             let lease =
                 Lease { until: now + ttl, notice: Some(ttl / NOTICE_DIVISOR), is_expired: false };

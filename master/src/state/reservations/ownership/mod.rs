@@ -2,11 +2,13 @@
 //! the purges that claim it. Every order updates these entries, so that none outlives its object
 //! and attaches to a later one with the same name.
 //!
+//! - `holds.rs`: what a restore of the masters holds back
 //! - `leases.rs`: reservations with a time to live
 //! - `locks.rs`: the resources that moves have locked
 //! - `purges.rs`: bulk removal by role, framework or label
 //! - `reclaim.rs`: issues the orders that leases and purges need
 
+pub mod holds;
 pub mod leases;
 pub(crate) mod locks;
 pub mod purges;
@@ -21,6 +23,7 @@ use resources::resource::stack::Stack;
 use resources::resource::{Reservation, Resource};
 use resources::types::id::FrameworkId;
 
+use self::holds::Holds;
 use self::leases::Lease;
 use self::locks::Lock;
 use self::purges::{Claim, PurgeId};
@@ -39,6 +42,7 @@ pub(crate) struct Ownership {
     pub(crate) leases: PersistentMap<Stack, Lease>,
     pub(crate) claims: PersistentMap<PurgeId, Claim>,
     pub(crate) locks: PersistentMap<MoveId, Lock>,
+    pub(crate) holds: Holds,
     /// Protected and trashed volumes. Snapshots store them in the agent's own row.
     pub(crate) safeguards: PersistentMap<VolumeName, Safeguard>,
 }

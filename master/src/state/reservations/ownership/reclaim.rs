@@ -48,7 +48,7 @@ impl Agent {
     #[must_use]
     pub fn steps_due(&self, now: Timestamp, level: u32) -> usize {
         let Ownership { leases, claims, .. } = &*self.ownership;
-        if leases.is_empty() && claims.is_empty() {
+        if leases.is_empty() && claims.is_empty() || self.holds_deletions() {
             return 0;
         }
         let purge_steps = claims.keys().flat_map(|id| self.purge_steps(*id));
@@ -112,7 +112,9 @@ impl State {
         agent_id: &AgentId,
         id_prefix: &OperationId,
     ) -> (Response, Vec<Effect>) {
-        let Some(agent) = self.agent(agent_id) else { return (Response::Done, Vec::new()) };
+        let Some(agent) = self.agent(agent_id).filter(|it| !it.holds_deletions()) else {
+            return (Response::Done, Vec::new());
+        };
         let purges: Vec<PurgeId> = agent.ownership.claims.keys().copied().collect();
         let mut pass = ReclaimPass {
             now,

@@ -1,0 +1,134 @@
+//! `holdfast restore status|keep|finish`: the steps after `snapshot restore` or `recover`.
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use crate::cli::client::Client;
+use crate::cli::mutation::{Mutation, confirm};
+use crate::cli::output::{Output, escape, print, print_data};
+use crate::cli::resolve;
+use crate::exit::{DETAIL_INDENT, Failure};
+
+const PATH: &str = "/api/v1/restore";
+
+/// The subcommands.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Show the agents, volumes and deletions that wait
+    #[command(after_help = "Example: holdfast restore status")]
+    Status,
+    /// Choose the current copy of a volume; the other copies go to the trash
+    #[command(after_help = "Example: holdfast restore keep db/db-0-data --agent S1")]
+    Keep {
+        /// Role and id of the copy, as `restore status` shows them
+        #[arg(value_name = "ROLE/ID")]
+        volume: String,
+        /// Agent that has the copy: id, id suffix (such as S0) or hostname
+        #[arg(long)]
+        agent: String,
+        #[command(flatten)]
+        flags: Flags,
+    },
+    /// Confirm that all agents are back: resume deletions, and allow instances new volumes
+    #[command(after_help = "Example: holdfast restore finish")]
+    Finish {
+        /// Go on without absent agents, and keep all volumes outside services that share an id
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        flags: Flags,
+    },
+}
+
+/// Flags of both decisions.
+#[derive(Debug, Args)]
+pub(crate) struct Flags {
+    #[command(flatten)]
+    mutation: Mutation,
+    /// Skip the confirmation prompt
+    #[arg(long)]
+    yes: bool,
+}
+
+/// Runs the subcommand.
+pub(crate) async fn run(
+    client: &mut Client,
+    output: Output,
+    command: Command,
+) -> Result<(), Failure> {
+    let (body, question, Flags { mutation, yes }) = match command {
+        Command::Status => return show(output, &client.get(PATH).await?),
+        Command::Keep { volume, agent, flags } => {
+            let usage = || Failure::Usage(format!("expected ROLE/ID, found '{volume}'"));
+            let (role, id) = volume.rsplit_once('/').ok_or_else(usage)?;
+            let agent_id = resolve::agent::resolve(client, &agent).await?;
+            let body = json!({"keep": {"agent_id": agent_id, "role": role, "volume_id": id}});
+            (body, "The other copies of this volume go to the trash. Continue?", flags)
+        }
+        Command::Finish { force, flags } => {
+            let question =
+                "Deletions resume, and instances without a volume start empty. Continue?";
+            (json!({"finish": {"force": force}}), question, flags)
+        }
+    };
+    if !(yes || mutation.is_dry_run()) {
+        if !output.is_data() {
+            show(output, &client.get(PATH).await?)?;
+        }
+        confirm(question)?;
+    }
+    let status = client.execute(&mutation.call(PATH, &body)).await?.body.unwrap_or_default();
+    if mutation.is_dry_run() && !output.is_data() {
+        print("dry run: nothing was changed; the call would leave this:\n")?;
+    }
+    show(output, &status)
+}
+
+/// Returns the tasks that reconciling an agent stops. Older masters, and a caller who may not
+/// manage the masters, get none; the agent's discrepancy still has their number.
+pub(super) async fn stops(client: &mut Client, agent_id: &str) -> Vec<Value> {
+    let status = client.get(PATH).await.unwrap_or_default();
+    let agents = list(&status["agents"]).iter().filter(|it| it["agent_id"] == agent_id);
+    agents.flat_map(|agent| list(&agent["stops"])).cloned().collect()
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+fn show(output: Output, status: &Value) -> Result<(), Failure> {
+    if output.is_data() {
+        return print_data(output, status);
+    }
+    let text = |value: &Value| escape::line(value.as_str().unwrap_or_default()).to_string();
+    let mut lines = Vec::new();
+    for agent in list(&status["agents"]) {
+        let id = text(&agent["agent_id"]);
+        lines.push(if agent["state"] == "awaited" {
+            format!("agent {id} has not connected: bring it back, or mark it gone")
+        } else {
+            format!("agent {id} differs: holdfast agent reconcile {id}")
+        });
+        let stops = list(&agent["stops"]).iter();
+        lines.extend(stops.map(|it| format!("{DETAIL_INDENT}reconciling stops {}", text(it))));
+    }
+    for conflict in list(&status["conflicts"]) {
+        lines.push("choose the current copy:".to_owned());
+        for copy in list(&conflict["copies"]) {
+            let [role, id, agent] = ["role", "volume_id", "agent_id"].map(|key| text(&copy[key]));
+            let has_instance = copy["has_instance"] == true;
+            let note = if has_instance { "  # has the instance's CPUs and memory" } else { "" };
+            let command = format!("holdfast restore keep {role}/{id} --agent {agent}");
+            lines.push(format!("{DETAIL_INDENT}{command}{note}"));
+        }
+    }
+    for it in list(&status["deletions"]) {
+        lines.push(format!("held on {}: {}", text(&it["agent_id"]), text(&it["description"])));
+    }
+    lines.push(String::from(if status["open"] == true {
+        "once all agents are back, also those newer than the backup: holdfast restore finish\n"
+    } else {
+        "no restore is in progress\n"
+    }));
+    print(&lines.join("\n"))
+}
