@@ -40,6 +40,7 @@ const PURE: [(&str, &[&str]); 8] = [
             "serde_json",
             "serde_saphyr",
             "schema",
+            "edge::auth::user",
             "edge::input::closest",
             "crate::state",
             "crate::allocator",

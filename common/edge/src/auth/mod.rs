@@ -10,6 +10,7 @@
 //! - `action.rs`: the actions that ACLs can govern
 //! - `acls/`: parsing and matching of ACLs
 //! - `authz/`: the permissions that each request needs
+//! - `user.rs`: the ways to write a task's user
 //! - `viewer.rs`: filtering of read responses
 
 mod acls;
@@ -20,6 +21,7 @@ mod cram_md5;
 mod credentials;
 pub mod cross_site;
 mod hashes;
+pub mod user;
 mod viewer;
 
 pub use acls::{Acls, InvalidAcls};

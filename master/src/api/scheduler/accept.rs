@@ -268,7 +268,7 @@ impl AcceptValidator<'_> {
 
     fn may_run(&self, user: Option<&str>) -> Result<(), String> {
         let user = user.unwrap_or(&self.info.user);
-        if user == "root" && !self.admits_root {
+        if edge::auth::user::is_root(user) && !self.admits_root {
             let text = "user 'root' may not run tasks with --root-submissions=false";
             return Err(format!("{text}; name another user in 'command.user'"));
         }

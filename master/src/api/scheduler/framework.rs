@@ -55,7 +55,7 @@ pub(crate) fn subscription(
     let constraints = constraints.into();
     offer_constraints(&constraints)?;
     framework_rules::whitelisted(&info.roles, app.config.whitelist.as_ref()).map_err(text)?;
-    if !app.config.allows_root && info.user == "root" {
+    if !app.config.allows_root && edge::auth::user::is_root(&info.user) {
         return Err(InvalidFramework::Root.to_string());
     }
     Ok(Subscription { info, suppressed, constraints })

@@ -177,7 +177,7 @@ fn authorize_definition(
     rules::check_allowed(app, [role])?;
     authorizer.framework(principal, &[role.clone()].into())?;
     let user = definition.acl_user();
-    if !app.config.allows_root && user == "root" {
+    if !app.config.allows_root && edge::auth::user::is_root(user) {
         return Err(ApiError::Forbidden(
             "tasks may not run as root with --root-submissions=false; set 'user'".to_owned(),
         ));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
+use edge::auth::user::UserSpec;
 use edge::input::closest;
 use resources::resource::value::Scalar;
 use resources::types::role::Role;
@@ -65,7 +66,7 @@ pub(super) fn definition(node: &Node) -> Result<Definition, InvalidFile> {
         role: role(file.required("role", "db")?)?,
         instances,
         command: file.optional("command", command)?,
-        user: file.optional("user", |it| word(it, "a user name"))?,
+        user: file.optional("user", user)?,
         image,
         env: file.optional("env", |it| environment(it, &ports))?.unwrap_or_default(),
         uris: file.optional("uris", uris)?.unwrap_or_default(),
@@ -87,6 +88,12 @@ fn word(field: Field<'_>, expected: &str) -> Result<String, InvalidFile> {
         }
         Ok(text.to_owned())
     })
+}
+
+fn user(field: Field<'_>) -> Result<String, InvalidFile> {
+    let user = word(field, "a user name or id")?;
+    UserSpec::parse(&user).map_err(|reason| field.error(reason))?;
+    Ok(user)
 }
 
 fn command(field: Field<'_>) -> Result<String, InvalidFile> {

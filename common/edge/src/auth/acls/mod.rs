@@ -150,7 +150,7 @@ impl Acls {
     /// Without a matching rule, `permissive` and the action's prerequisites decide.
     #[must_use]
     pub fn may(&self, action: Action, subject: Option<&str>, object: Option<&str>) -> bool {
-        let matches = |rule: &&Rule| rule.subjects.matches(subject) && rule.objects.matches(object);
+        let matches = |rule: &&Rule| rule.subjects.matches(subject) && rule.covers(action, object);
         if let Some(rule) = self.rules_of(action).iter().find(matches) {
             return rule.allows();
         }
@@ -202,6 +202,18 @@ impl Acls {
 }
 
 impl Rule {
+    fn covers(&self, action: Action, object: Option<&str>) -> bool {
+        let (Entities::Some(listed), Some(user), "users") =
+            (&self.objects, object, action.object_key())
+        else {
+            return self.objects.matches(object);
+        };
+        // A uid must not get around a rule against running as its name.
+        let runs = [Action::RunTask, Action::LaunchNestedAsUser, Action::LaunchSessionAsUser];
+        let is_cautious = !self.allows() && runs.contains(&action);
+        listed.iter().any(|listed| super::user::covers(listed, user, is_cautious))
+    }
+
     const fn allows(&self) -> bool {
         self.subjects.allows() && self.objects.allows()
     }
