@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use resources::cluster::message::{ExecutorExit, Instruction};
-use resources::task::{StatusUpdate, TaskState, TaskStatus};
+use resources::task::{StatusReason, StatusUpdate, TaskState, TaskStatus};
 use resources::types::id::{AgentId, FrameworkId, TaskId, UpdateId};
 use resources::types::time::Timestamp;
 
@@ -83,6 +83,8 @@ pub(super) fn route(state: &State, agent_id: &AgentId, update: &StatusUpdate) ->
     let is_same = known.is_some_and(|known| {
         known.state == status.state
             && known.healthy == status.healthy
+            && (known.message == status.message.as_deref()
+                || status.reason != Some(StatusReason::TaskHealthCheckStatusUpdated))
             && known.wire == status.wire.as_bytes()
     });
     let changes = *latest != task.state || !(is_repeat || is_same && !status.state.is_terminal());
