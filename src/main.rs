@@ -53,6 +53,13 @@ pub(crate) const AGENT: Process = Process {
     example: "--config /etc/holdfast/agent.toml",
 };
 
+pub(crate) const STOP_TASKS: Process = Process {
+    name: "stop-tasks",
+    about: "Stops all tasks of this host's agent, each with its grace period. Takes the agent's \
+            flags and uses only --work-dir",
+    example: "--config /etc/holdfast/agent.toml",
+};
+
 /// The hidden subcommand with which an agent starts each executor's supervisor.
 const SUPERVISE: &str = "supervise";
 /// The hidden subcommand with which an agent starts the keeper of a nested container.
@@ -78,6 +85,7 @@ fn run() -> Result<(), Failure> {
     match argv.first().map(String::as_str) {
         Some("master") => master(rest),
         Some("agent") if !cli::is_agent_command(rest) => agent(rest),
+        Some("stop-tasks") => stop_tasks(rest),
         Some(cli::COMPLETE_COMMAND) => cli::complete(rest),
         Some("dev") => {
             telemetry::start("warn")?;
@@ -129,6 +137,8 @@ fn master(argv: &[String]) -> Result<(), Failure> {
 
 fn agent(argv: &[String]) -> Result<(), Failure> {
     huge_pages::restart_with_small_pages(PageSize::Small);
+    // Tasks of all users pass through the agent's directories. Private files get explicit modes.
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     let (flags, origins, notes) = AGENT.parse_with_notes::<agent::config::Flags>(argv)?;
     let mut config = flags.into_config().map_err(|error| usage("agent", &origins, error))?;
     let filter = start_logging(&notes)?;
@@ -142,6 +152,18 @@ fn agent(argv: &[String]) -> Result<(), Failure> {
         let text = format!("agent: {}", exit::error_chain(error));
         if is_permanent { Failure::Usage(text) } else { Failure::Refused(text) }
     })
+}
+
+/// Stops the tasks of the agent with these flags. The unit `holdfast-tasks` runs it at shutdown.
+fn stop_tasks(argv: &[String]) -> Result<(), Failure> {
+    let (flags, _, notes) = STOP_TASKS.parse_with_notes::<agent::config::Flags>(argv)?;
+    start_logging(&notes)?;
+    let work_dir = flags.work_dir.filter(|it| std::path::Path::new(it).is_dir());
+    let work_dir = work_dir.ok_or_else(|| {
+        Failure::Usage("stop-tasks: --work-dir must name the agent's directory".to_owned())
+    })?;
+    agent::stop_tasks(work_dir.as_ref())
+        .map_err(|error| Failure::Refused(format!("stop-tasks: {work_dir}: {error}")))
 }
 
 fn start_logging(notes: &Notes) -> Result<telemetry::Filter, Failure> {

@@ -57,6 +57,7 @@ pub use crate::emulated::{
 };
 pub use crate::exec::nested::keep_nested;
 use crate::exec::runner::SupervisorCommand;
+pub use crate::exec::runner::shutdown::stop_tasks;
 pub use crate::exec::supervisor::supervise;
 use crate::session::Stop;
 pub use crate::session::{ConnectionPool, Transport};

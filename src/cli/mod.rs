@@ -81,8 +81,8 @@ struct Cli {
     command: Command,
 }
 
-/// The top-level commands. `master`, `agent`, `dev`, `drill` and `bench` parse their flags
-/// elsewhere and appear here so that `--help` lists them.
+/// The top-level commands. `master`, `agent`, `dev`, `drill`, `bench` and `stop-tasks` parse their
+/// flags elsewhere and appear here so that `--help` lists them.
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run one master of a cluster (see: holdfast master --help)
@@ -104,6 +104,9 @@ enum Command {
     /// Benchmark a cluster (see: holdfast bench --help)
     #[command(disable_help_flag = true)]
     Bench,
+    /// Stop this host's tasks before it shuts down (see: holdfast stop-tasks --help)
+    #[command(disable_help_flag = true)]
+    StopTasks,
     /// Write the configurations, certificates, credentials and ACLs of a secured cluster
     #[command(after_help = "Example: holdfast init --masters 10.0.0.1,10.0.0.2,10.0.0.3 \
                             --agents 10.0.0.4,10.0.0.5 --out production")]
@@ -318,9 +321,9 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
     let (mut client, principal) = client?;
     let principal = principal.as_deref();
     match cli.command {
-        Command::Master | Command::Dev | Command::Drill | Command::Bench => {
-            let text = "master, dev, drill and bench have their own flags: put the command before \
-                 any flag";
+        Command::Master | Command::Dev | Command::Drill | Command::Bench | Command::StopTasks => {
+            let text = "master, dev, drill, bench and stop-tasks have their own flags: put the \
+                 command before any flag";
             Err(Failure::Usage(text.to_owned()))
         }
         Command::Agent { command } => agent::run(&mut client, output, command).await,

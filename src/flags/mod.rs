@@ -99,7 +99,7 @@ impl Process {
     fn daemon(self) -> Option<Daemon> {
         match self.name {
             "master" => Some(Daemon::Master),
-            "agent" => Some(Daemon::Agent),
+            "agent" | "stop-tasks" => Some(Daemon::Agent),
             _ => None,
         }
     }

@@ -21,6 +21,10 @@ fn placeholder(argument: &Arg) -> &str {
 
 /// Converts a TOML list to the values of a flag. Returns `None` if the flag takes no list.
 pub(super) fn from_list(argument: Option<&Arg>, items: Vec<String>) -> Option<Vec<String>> {
+    // Without a value the flag would be unset, which is the opposite of an empty allowlist.
+    if items.is_empty() && argument.is_some_and(|it| placeholder(it).starts_with("none|")) {
+        return Some(vec!["none".to_owned()]);
+    }
     let Some(argument) = argument.filter(|_| items.len() > 1) else { return Some(items) };
     let separator = match argument.get_long() {
         _ if matches!(argument.get_action(), ArgAction::Append) => return Some(items),

@@ -64,6 +64,9 @@ pub struct IsolationFlags {
     /// OCI runtime for tasks that have an image
     #[arg(long, value_name = "PROGRAM", default_value = "runc")]
     pub container_runtime: String,
+    /// Files and directories of the host that tasks may mount, or `none`; default: all
+    #[arg(long, value_name = "none|PATH,…")]
+    pub allowed_host_paths: Option<String>,
 }
 
 /// A feature that `--isolation` can enable.
@@ -120,6 +123,8 @@ pub struct IsolationConfig {
     pub(crate) disk_interval: Duration,
     pub(crate) sandbox_directory: PathBuf,
     pub(crate) runtime: String,
+    /// `None` allows all.
+    pub(crate) host_paths: Option<Vec<PathBuf>>,
 }
 
 impl IsolationConfig {
@@ -166,6 +171,7 @@ impl IsolationFlags {
             disk_interval,
             sandbox_directory: absolute("sandbox-directory", &self.sandbox_directory)?,
             runtime: self.container_runtime.clone(),
+            host_paths: self.allowed_host_paths.as_deref().map(host_paths).transpose()?,
         })
     }
 
@@ -214,6 +220,7 @@ impl IsolationFlags {
             ),
             ("container_disk_watch_interval", Some(self.container_disk_watch_interval.clone())),
             ("sandbox_directory", Some(self.sandbox_directory.clone())),
+            ("allowed_host_paths", self.allowed_host_paths.clone()),
             ("container_runtime", Some(self.container_runtime.clone())),
         ];
         values.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
@@ -223,6 +230,16 @@ impl IsolationFlags {
 /// Returns whether a path consists of one or more ordinary names.
 fn is_plain(path: &Path) -> bool {
     path.file_name().is_some() && path.components().all(|it| matches!(it, Component::Normal(_)))
+}
+
+fn host_paths(list: &str) -> Result<Vec<PathBuf>, ConfigError> {
+    let paths = list
+        .split([',', '\n'])
+        .map(str::trim)
+        .filter(|it| !it.is_empty() && !it.eq_ignore_ascii_case("none"));
+    paths
+        .map(|it| if it == "/" { Ok(it.into()) } else { absolute("allowed-host-paths", it) })
+        .collect()
 }
 
 fn absolute(flag: &'static str, text: &str) -> Result<PathBuf, ConfigError> {
@@ -272,6 +289,7 @@ mod tests {
             ("--isolation=network/cni", "'network/cni'"),
             ("--cgroups-enable-cfs", "cgroups/cpu in --isolation"),
             ("--enforce-container-disk-quota", "disk/du in --isolation"),
+            ("--allowed-host-paths=/srv,etc", "an absolute path"),
             ("--image-providers=appc", "'appc'"),
             ("--cgroups-root=../x", "without '..'"),
             ("--container-disk-watch-interval=0secs", "a duration"),

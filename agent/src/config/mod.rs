@@ -130,6 +130,12 @@ pub struct Flags {
     /// Age at which finished sandboxes are removed
     #[arg(long, value_name = "DURATION", default_value = "1weeks")]
     pub gc_delay: String,
+    /// Share of the work directory's disk to keep free by removing finished sandboxes early
+    #[arg(long, value_name = "0..1", default_value = "0.1")]
+    pub gc_disk_headroom: String,
+    /// Number of finished sandboxes to keep for each framework or service
+    #[arg(long, value_name = "N", default_value = "150")]
+    pub gc_max_sandboxes: String,
     /// Time allowed for a new executor to register
     #[arg(long, value_name = "DURATION", default_value = "1mins")]
     pub executor_registration_timeout: String,
@@ -285,10 +291,14 @@ pub struct Config {
 }
 
 /// Executor timeouts and recovery mode.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub struct ExecutorConfig {
     /// Age at which finished sandboxes are removed.
     pub gc_delay: Duration,
+    /// Share of the disk to keep free of finished sandboxes.
+    pub gc_headroom: f64,
+    /// Number of finished sandboxes to keep for each framework.
+    pub gc_count_max: usize,
     /// Time for an executor to register.
     pub registration_timeout: Duration,
     /// Time for an executor to reregister after an agent restart.
@@ -407,7 +417,14 @@ impl Flags {
             parse::duration(text)
                 .map_err(|error| invalid_flag(flag, error, "a duration such as 5secs or 1weeks"))
         };
+        let (headroom, count) = (&self.gc_disk_headroom, &self.gc_max_sandboxes);
+        let share = headroom.parse().ok().filter(|share: &f64| (0.0..=1.0).contains(share));
         let executors = ExecutorConfig {
+            gc_headroom: share
+                .ok_or_else(|| invalid_flag("gc-disk-headroom", headroom, "0 to 1"))?,
+            gc_count_max: count
+                .parse()
+                .map_err(|_| invalid_flag("gc-max-sandboxes", count, "a whole number"))?,
             gc_delay: duration("gc-delay", &self.gc_delay)?,
             registration_timeout: duration(
                 "executor-registration-timeout",
@@ -465,6 +482,8 @@ impl Flags {
             ("default_role", &self.default_role),
             ("reconfiguration_policy", &self.reconfiguration_policy),
             ("gc_delay", &self.gc_delay),
+            ("gc_disk_headroom", &self.gc_disk_headroom),
+            ("gc_max_sandboxes", &self.gc_max_sandboxes),
             ("executor_registration_timeout", &self.executor_registration_timeout),
             ("executor_reregistration_timeout", &self.executor_reregistration_timeout),
             ("executor_shutdown_grace_period", &self.executor_shutdown_grace_period),

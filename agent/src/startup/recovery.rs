@@ -130,7 +130,7 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let settings = settings(config, rand::rng().random());
     decode_launch_facts(&mut durable);
     let core = Core::new(identity, settings, durable, total, unavailable);
-    let gc_policy = GcPolicy { delay: config.executors.gc_delay, is_imported: origin.is_some() };
+    let gc_policy = GcPolicy::new(&config.executors, origin.is_some());
     let tls = config.identity.as_ref().map(|identity| identity.tls.clone());
     Ok(Recovered { tls, core, checkpoint, volumes, launch_context: context, gc_policy, started_at })
 }

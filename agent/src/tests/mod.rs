@@ -6,11 +6,13 @@
 //! - `crash.rs`, `crash_tasks.rs`: a crash at every step
 //! - `bad_input.rs`, `restart.rs`, `restored_checkpoint.rs`: damaged or changed environments
 //! - `supervised.rs`, `custom_executors.rs`, `task_termination.rs`, `task_users.rs`: real tasks
+//! - `clean_stops.rs`: signals and grace periods
 //! - `field_reports.rs`, `volume_reports.rs`: failures known from other clusters
 //!
 //! Some tests need root or permission to mount, and report a skip without it.
 
 mod bad_input;
+mod clean_stops;
 mod crash;
 mod crash_tasks;
 mod custom_executors;

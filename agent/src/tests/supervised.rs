@@ -358,6 +358,8 @@ async fn an_unhealthy_task_is_killed() {
     fs::remove_file(sandbox(&fixture, "t1").join("well")).unwrap();
     live.until_state("t1", TaskState::Killed).await;
     assert_eq!(live.statuses.last().unwrap().status.healthy, Some(false));
+    let cause = "Killed because its health check failed: Command exited with status 1; ";
+    assert!(live.message_of("t1").starts_with(cause), "{}", live.message_of("t1"));
     live.stop().await;
 }
 

@@ -89,7 +89,7 @@ async fn a_task_of_an_unknown_or_empty_user_never_runs() {
     let fixture = Fixture::new(DiskKind::Root);
     let mut agent = LiveAgent::start(&fixture, &[]).await;
     let cases =
-        [("no-such-user", "\"no-such-user\" is unknown"), ("0", "is unknown"), ("", "empty")];
+        [("no-such-user", "\"no-such-user\" is unknown"), ("-1", "outside 0 to"), ("", "empty")];
     for (seq, (user, text)) in (1..).zip(cases) {
         let task = Task::shell(&format!("t{seq}"), "true").run_as(user);
         assert_failed(run(&mut agent, seq, task).await, text);
@@ -206,6 +206,24 @@ async fn sandboxes_and_volumes_are_closed_to_other_users() {
     for task in ["g1", "g2"] {
         assert_eq!(agent.terminal_state(task).await, TaskState::Finished, "{task}");
     }
+    agent.stop().await;
+}
+
+#[tokio::test]
+async fn a_script_gets_its_interpreter_and_all_its_variables() {
+    let fixture = Fixture::new(DiskKind::Root);
+    let flags = ["--executor-environment-variables", r#"{"node.name": "a"}"#];
+    let mut agent = LiveAgent::start(&fixture, &flags).await;
+    let scripts = [
+        "printenv node.name",
+        "#!/bin/sh -e\nprintenv node.name",
+        "#!/usr/bin/env bash\n[[ -d . ]]",
+        "#!/usr/bin/perl -w\nexit(0);",
+    ];
+    for (seq, script) in (1..).zip(scripts) {
+        assert_finished(run(&mut agent, seq, Task::shell(&format!("t{seq}"), script)).await);
+    }
+    assert_failed(run(&mut agent, 5, Task::shell("t5", "#!/bin/awk -f\n{}")).await, "#!/bin/awk");
     agent.stop().await;
 }
 

@@ -9,7 +9,7 @@ use clap_mangen::roff::{Roff, roman};
 
 use crate::cli::output::print;
 use crate::exit::Failure;
-use crate::{AGENT, MASTER, bench, dev, drill};
+use crate::{AGENT, MASTER, STOP_TASKS, bench, dev, drill};
 
 /// Writes a page for each command.
 pub(crate) fn man(dir: &Path) -> Result<(), Failure> {
@@ -30,6 +30,7 @@ pub(crate) fn all() -> Command {
             let commands: Vec<Command> = listed.get_subcommands().cloned().collect();
             AGENT.command::<agent::config::Flags>().subcommands(commands)
         }
+        "stop-tasks" => STOP_TASKS.command::<agent::config::Flags>(),
         "dev" => dev::command(),
         "drill" => drill::command(),
         "bench" => bench::command(),

@@ -120,6 +120,7 @@ pub(super) const MASTER: &[Row] = &[
 pub(super) const AGENT: &[Row] = &[
     ("master", Honoured("a zk:// URL must name the --zk-listen addresses of the masters")),
     ("attributes default_role resources reconfiguration_policy recover gc_delay", Honoured("")),
+    ("gc_disk_headroom", Honoured("")),
     ("authenticate_http_executors credential http_credentials", Honoured("")),
     (
         "executor_environment_variables executor_registration_timeout \
@@ -180,8 +181,8 @@ pub(super) const AGENT: &[Row] = &[
     ),
     ("max_completed_executors_per_framework", Ignored("the last 150 executors are kept")),
     (
-        "gc_disk_headroom gc_non_executor_container_sandboxes disk_watch_interval",
-        Ignored("sandboxes are removed by age; see --gc-delay"),
+        "gc_non_executor_container_sandboxes disk_watch_interval",
+        Ignored("whole sandboxes are removed, and free space is checked every 10 seconds"),
     ),
     ("container_logger", Ignored("output is rotated in the sandbox; see --container-log-max-size")),
     (

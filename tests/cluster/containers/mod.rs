@@ -5,6 +5,7 @@
 //! - `limits.rs`: memory, CPU and disk limits
 //! - `mounts.rs`: volumes as mounts
 //! - `runtime.rs`: containers under runc
+//! - `lifecycle.rs`: an image's settings, the rights of mounts, and stops
 //! - `peer_faults.rs`: known faults of similar systems
 //! - `images.rs`: pulling, caching and collecting images
 //! - `fetcher.rs`: downloads and archives
@@ -15,6 +16,7 @@
 mod exec;
 mod fetcher;
 mod images;
+mod lifecycle;
 mod limits;
 mod logs;
 mod mounts;

@@ -5,6 +5,8 @@ use std::fs::File;
 use std::io::{self, BufReader, Read as _};
 use std::path::Path;
 
+use resources::types::truncate;
+use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -22,6 +24,36 @@ pub(crate) struct Defaults {
     pub(crate) entrypoint: Vec<String>,
     pub(crate) cmd: Vec<String>,
     pub(crate) working_dir: Option<String>,
+    #[serde(default)]
+    stop_signal: Option<String>,
+    /// The paths of `VOLUME`. `None` if an older release stored the image, without its stop signal.
+    #[serde(default)]
+    pub(crate) volumes: Option<Vec<String>>,
+}
+
+impl Defaults {
+    /// Adds the stop signal and the volumes of an image's configuration.
+    pub(super) fn complete(&mut self, config: &Value) {
+        self.stop_signal =
+            config["StopSignal"].as_str().filter(|it| !it.is_empty()).map(Into::into);
+        let volumes = config["Volumes"].as_object().into_iter().flat_map(|all| all.keys());
+        self.volumes = Some(volumes.cloned().collect());
+    }
+
+    /// Returns the image's `STOPSIGNAL`, or why it cannot be used.
+    pub(crate) fn stop_signal(&self) -> Result<Signal, String> {
+        if self.volumes.is_none() {
+            return Err("the image's STOPSIGNAL is unknown until its registry answers".to_owned());
+        }
+        let Some(text) = &self.stop_signal else { return Ok(Signal::TERM) };
+        let name = format!("SIG{}", text.to_ascii_uppercase().trim_start_matches("SIG"));
+        let named = || (1..32).find(|it| signal_hook::low_level::signal_name(*it) == Some(&name));
+        let signal = text.parse().ok().or_else(named).and_then(Signal::from_named_raw);
+        let signal = signal.or((name == "SIGPWR").then_some(Signal::POWER));
+        signal.ok_or_else(|| {
+            format!("the image's STOPSIGNAL {} is not supported", truncate::text(text))
+        })
+    }
 }
 
 /// A user, resolved with the image's own `/etc/passwd` and `/etc/group`.
@@ -59,15 +91,39 @@ pub(super) fn read(
     };
     let variables = list("Env")?;
     let variables = variables.iter().filter_map(|variable| variable.split_once('='));
-    Ok(Defaults {
+    let mut defaults = Defaults {
         user,
         environment: variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         entrypoint: list("Entrypoint")?,
         cmd: list("Cmd")?,
         working_dir: text("WorkingDir").map(str::to_owned),
-    })
+        ..Defaults::default()
+    };
+    defaults.complete(config);
+    Ok(defaults)
 }
 
 pub(super) fn read_json(path: &Path) -> io::Result<Value> {
     Ok(serde_json::from_reader(BufReader::new(File::open(path)?.take(JSON_BYTES_MAX)))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stop_signals_are_names_or_numbers() {
+        for (text, expected) in [
+            ("", Some(Signal::TERM)),
+            ("SIGINT", Some(Signal::INT)),
+            ("quit", Some(Signal::QUIT)),
+            ("2", Some(Signal::INT)),
+            ("0", None),
+            ("SIGRTMIN+3", None),
+        ] {
+            let mut defaults = Defaults::default();
+            defaults.complete(&serde_json::json!({"StopSignal": text}));
+            assert_eq!(defaults.stop_signal().ok(), expected, "{text}");
+        }
+    }
 }

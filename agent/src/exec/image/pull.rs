@@ -18,6 +18,21 @@ use crate::exec::fetch::{Cancel, sha256};
 
 /// Time allowed for fetching a manifest, so that a registry that hangs is noticed early.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(60);
+/// The same for completing a stored image, which can also start without the answer.
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pauses before further attempts after a temporary failure, in units of `PAUSE`.
+const RETRY_PAUSES: [u32; 4] = [5, 10, 20, 40];
+const PAUSE: Duration = Duration::from_millis(100);
+/// Parts of skopeo's messages for temporary failures. Its own `--retry-times` skips HTTP errors.
+const TEMPORARY: [&str; 7] = [
+    "internal server error",
+    "bad gateway",
+    "service unavailable",
+    "gateway timeout",
+    "too many requests",
+    "connection reset",
+    "unexpected eof",
+];
 /// The OCI layout in a staging directory, and the image in it.
 const LAYOUT: &str = "layout";
 const LAYOUT_IMAGE: &str = "layout:image";
@@ -40,6 +55,51 @@ struct Pull<'a> {
 
 impl Pull<'_> {
     fn acquire(&self) -> io::Result<Image> {
+        let mut pauses = RETRY_PAUSES.into_iter();
+        let mut image = loop {
+            let error = match self.attempt() {
+                Ok(image) => break image,
+                Err(error) => error,
+            };
+            let text = error.to_string().to_lowercase();
+            let is_temporary =
+                text.starts_with(SKOPEO) && TEMPORARY.iter().any(|it| text.contains(it));
+            for _ in 0..pauses.next().filter(|_| is_temporary).ok_or(error)? {
+                self.check()?;
+                std::thread::sleep(PAUSE);
+            }
+        };
+        if image.defaults.volumes.is_none() {
+            // After a failure the task gets a warning, and the next launch tries again.
+            let _completed = self.complete(&mut image);
+        }
+        Ok(image)
+    }
+
+    /// Fetches the settings that an older release did not store.
+    fn complete(&self, image: &mut Image) -> io::Result<()> {
+        let source = format!("docker://{}@{}", self.plan.reference.repository(), image.digest);
+        let answer = self.inspect(&["--config", &source], COMPLETION_TIMEOUT)?;
+        image.defaults.complete(&serde_json::from_slice::<serde_json::Value>(&answer)?["config"]);
+        let staging = Staging::create(&self.store, || self.check())?;
+        let draft = staging.path.join(DEFAULTS);
+        fs::write(&draft, serde_json::to_vec(&image.defaults)?)?;
+        File::open(&draft)?.sync_all()?;
+        fs::rename(draft, image.rootfs.with_file_name(DEFAULTS))
+    }
+
+    fn inspect(&self, arguments: &[&str], timeout: Duration) -> io::Result<Vec<u8>> {
+        let (mut command, asked) = (self.skopeo("inspect", "--tls-verify")?, Instant::now());
+        tool::run(command.arg("--raw").args(arguments), self.cancel, || {
+            if asked.elapsed() > timeout {
+                let text = format!("the registry did not answer within {timeout:?}");
+                return Err(io::Error::other(text));
+            }
+            self.check()
+        })
+    }
+
+    fn attempt(&self) -> io::Result<Image> {
         if let Some(image) = self.cached()? {
             return Ok(image);
         }
@@ -80,16 +140,7 @@ impl Pull<'_> {
     /// Asks the registry for the digest of the reference.
     fn look_up(&self) -> io::Result<String> {
         let reference = &self.plan.reference;
-        let mut command = self.skopeo("inspect", "--tls-verify")?;
-        command.arg("--raw").arg(format!("docker://{reference}"));
-        let asked = Instant::now();
-        let manifest = tool::run(&mut command, self.cancel, || {
-            if asked.elapsed() > LOOKUP_TIMEOUT {
-                let text = format!("the registry did not answer within {LOOKUP_TIMEOUT:?}");
-                return Err(io::Error::other(text));
-            }
-            self.check()
-        })?;
+        let manifest = self.inspect(&[&format!("docker://{reference}")], LOOKUP_TIMEOUT)?;
         let digest = sha256(&manifest);
         if reference.digest.as_ref().is_some_and(|wanted| *wanted != digest) {
             return Err(io::Error::other(format!("the registry sent sha256:{digest} instead")));

@@ -177,6 +177,31 @@ impl Cgroup {
         let _set = self.is_unified.then(|| self.write("memory.oom.group", 1));
     }
 
+    /// Lets a leaf without limits of its own use all of its executor's `memory.low`.
+    pub(crate) fn inherit_protection(&self) {
+        let _set = self.is_unified.then(|| self.write("memory.low", "max"));
+    }
+
+    /// Gives each ancestor of an executor's cgroup the sum of its children's `memory.low`, because
+    /// the kernel protects no cgroup beyond its parent's value. Those above the agent's root
+    /// belong to the operator: they are never lowered, and may not be writable.
+    pub(crate) fn protect_through_ancestors(&self) {
+        if !self.is_unified {
+            return;
+        }
+        // Other supervisors add up the same files.
+        let _lock = fs::File::open(self.parent().directory("")).inspect(|it| drop(it.lock()));
+        let ancestors = self.path.ancestors().skip(1).filter(|path| path.file_name().is_some());
+        for (height, path) in ancestors.enumerate() {
+            let ancestor = Self { path: path.to_owned(), ..self.clone() };
+            let children = ancestor.children().into_iter().filter_map(|it| it.number("memory.low"));
+            let sum = children.fold(0, u64::saturating_add).min(FINITE_MAX);
+            if ancestor.number("memory.low").is_some_and(|own| height == 0 || own < sum) {
+                let _set = ancestor.write("memory.low", sum);
+            }
+        }
+    }
+
     /// Sets the limits of a new cgroup.
     pub(crate) fn limit(&self, policy: Policy, limits: &Limits) -> io::Result<()> {
         // Before Linux 5.11, a v1 limit may not cover the cgroups below.
@@ -192,6 +217,7 @@ impl Cgroup {
         let current = self.memory_limit().unwrap_or(UNLIMITED);
         let limits = Limits { memory_cap: limits.memory_cap.max(current), ..*limits };
         self.set_memory(policy, &limits, current)?;
+        self.protect_through_ancestors();
         self.set_cpu(policy, &limits)
     }
 
@@ -336,6 +362,33 @@ fn remove(directory: &Path) {
         match fs::remove_dir(directory) {
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy => backoff.wait(),
             Ok(()) | Err(_) => return,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ancestors_cover_the_memory_protection_of_all_executors() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join("cgroup.controllers"), "memory").unwrap();
+        let cgroup = |path: &str| Cgroup::new(folder.path(), Path::new(path));
+        let tree = [
+            ("a", 90, 90),
+            ("a/b", 0, 30),
+            ("a/b/root", 50, 30),
+            ("a/b/root/1", 10, 10),
+            ("a/b/root/2", 20, 20),
+        ];
+        for (path, before, _) in tree {
+            fs::create_dir(folder.path().join(path)).unwrap();
+            fs::write(cgroup(path).file("memory.low"), before.to_string()).unwrap();
+        }
+        cgroup("a/b/root/2").protect_through_ancestors();
+        for (path, _, after) in tree {
+            assert_eq!(cgroup(path).number("memory.low"), Some(after), "{path}");
         }
     }
 }

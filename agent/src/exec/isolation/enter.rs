@@ -138,6 +138,11 @@ impl Launch {
             View::New(namespace) => namespace.enter()?,
             &View::Joined { pid, started, is_container } => {
                 let mount_namespace = open_namespace(pid, started, "mnt")?;
+                // The restriction goes with the task's mounts; see `Namespace::enter`.
+                let status = std::fs::read(format!("/proc/{pid}/status"))?;
+                if status.split(|byte| *byte == b'\n').any(|line| line == b"NoNewPrivs:\t1") {
+                    rustix::thread::set_no_new_privs(true)?;
+                }
                 if is_container {
                     for name in ["ipc", "cgroup"] {
                         let namespace = open_namespace(pid, started, name)?;

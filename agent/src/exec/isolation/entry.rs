@@ -19,7 +19,7 @@ use super::rlimits::Rlimit;
 use super::{mounts, on_own_thread, paths};
 use crate::exec::runner::plan::run_directory;
 use crate::exec::runner::protocol::{Program, VolumePlan, read_file, write_file};
-use crate::exec::runner::{SupervisorCommand, process};
+use crate::exec::runner::{SupervisorCommand, process, script};
 use crate::exec::supervisor::user::User;
 
 const ENTRIES: &str = "entries";
@@ -132,7 +132,7 @@ impl Entry {
             Confinement::None => View::Inherited,
             other => View::Joined { pid, started, is_container: other == Confinement::Container },
         };
-        let launch = Launch {
+        let mut launch = Launch {
             program: exec.program,
             environment: self.environment.clone().into_iter().chain(exec.environment).collect(),
             directory: self.directory.clone(),
@@ -142,7 +142,15 @@ impl Entry {
             view,
             has_terminal: exec.has_terminal,
         };
+        let root = self.image_root().unwrap_or_else(|| "/".into());
+        script::keep_variables(&mut launch.program, &launch.environment, &root);
         launch.spawn(helper, streams)
+    }
+
+    /// Returns the root file system of a container.
+    pub(crate) fn image_root(&self) -> Option<PathBuf> {
+        let is_container = self.confinement == Confinement::Container;
+        is_container.then(|| format!("/proc/{}/root", self.pid).into())
     }
 
     /// Returns whether the process gets its volumes as mounts, not as links.

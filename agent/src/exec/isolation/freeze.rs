@@ -2,6 +2,7 @@
 //!
 //! Each freeze holds a shared lock on a marker file beside the task's entry. The last holder thaws
 //! the task. If the agent dies, the supervisor finds the marker unlocked and does it instead.
+//! A stop removes the marker and thaws the task, even if it is held.
 
 use std::fs::{self, File};
 use std::io;
@@ -25,9 +26,11 @@ pub(crate) struct Frozen {
 }
 
 impl Frozen {
-    /// Returns whether the task is still frozen. A kill ends it even then.
+    /// Returns whether the task has been frozen all the time.
     pub(crate) fn is_intact(&self) -> bool {
-        self.entry.is_running() && self.entry.cgroup.as_ref().is_some_and(|it| it.is_frozen())
+        is_linked(&self.marker)
+            && self.entry.is_running()
+            && self.entry.cgroup.as_ref().is_some_and(|it| it.is_frozen())
     }
 }
 
@@ -71,6 +74,14 @@ impl Entry {
             let _removed = fs::remove_file(self.marker());
         }
         true
+    }
+
+    /// Thaws the task for a stop. Its holders find that their freeze is no longer intact.
+    pub(crate) fn break_freeze(&self) {
+        let Some(cgroup) = &self.cgroup else { return };
+        // The marker goes first, so that a later freeze cannot hide the gap. Usually there is none.
+        let _removed = fs::remove_file(self.marker());
+        let _thawed = cgroup.set_frozen(false);
     }
 
     fn marker(&self) -> PathBuf {

@@ -29,6 +29,9 @@ pub(crate) struct Isolation {
     /// With mount namespaces, the directories that tasks do not see.
     pub(crate) hidden: Option<Vec<PathBuf>>,
     pub(crate) runtime: Option<Runtime>,
+    /// The paths within which tasks may mount from the host; `None` allows all.
+    #[serde(default)]
+    pub(crate) host_paths: Option<Vec<PathBuf>>,
 }
 
 impl Isolation {
@@ -99,6 +102,7 @@ impl Isolation {
             disk: measures.then_some(DiskWatch { interval, is_enforced }),
             hidden: may_mount.then(|| outermost(agent_directories)),
             runtime,
+            host_paths: config.host_paths.clone(),
         })
     }
 

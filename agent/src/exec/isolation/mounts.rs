@@ -20,6 +20,7 @@ use super::context;
 use super::paths::{self, Missing, open_beneath};
 use crate::exec::runner::protocol::VolumePlan;
 use crate::exec::runner::volume::{Owner, PRIVATE, set_access};
+use crate::exec::supervisor::user::User;
 use crate::storage::mounts::mount_points;
 
 /// A volume and the place where a task sees it.
@@ -81,7 +82,9 @@ pub(crate) struct Namespace {
     /// Sorted by target, so that each comes after those that contain it.
     pub(crate) mounts: Vec<MountPlan>,
     /// The task's user.
-    pub(crate) owner: Owner,
+    pub(crate) user: User,
+    /// The allowed host paths; `None` allows all.
+    pub(crate) host_paths: Option<Vec<PathBuf>>,
 }
 
 /// The detached mounts of a namespace whose hidden directories are covered.
@@ -98,13 +101,17 @@ impl Namespace {
         let Detached { sandbox, volumes, covers } = self.detach()?;
         let (absolute, relative): (Vec<_>, Vec<_>) =
             volumes.iter().partition(|(plan, _)| plan.target.is_absolute());
+        // A set-user-id program would trust the task's files at a path such as `/etc`.
+        if !absolute.is_empty() && self.user.owner().uid != 0 {
+            rustix::thread::set_no_new_privs(true)?;
+        }
         // These come first, because one of them may be a parent of the sandbox, such as `/tmp`.
         for (plan, tree) in absolute {
             self.attach_on_host(plan, tree).map_err(plan.failure())?;
         }
         attach(&sandbox, Path::new("/"), &self.sandbox, Some(Owner::agent()))?;
         for (plan, tree) in relative {
-            attach_volume(plan, tree, &self.sandbox, &plan.target, Some(self.owner))
+            attach_volume(plan, tree, &self.sandbox, &plan.target, self.creator(plan))
                 .map_err(plan.failure())?;
         }
         covers.iter().try_for_each(make_read_only)
@@ -131,7 +138,7 @@ impl Namespace {
                 attach_volume(plan, tree, bundle, &name, agent).map_err(plan.failure())?;
                 staged.push((bundle.join(name), plan.target.clone()));
             } else {
-                attach_volume(plan, tree, &sandbox, &plan.target, Some(self.owner))
+                attach_volume(plan, tree, &sandbox, &plan.target, self.creator(plan))
                     .map_err(plan.failure())?;
             }
         }
@@ -159,7 +166,27 @@ impl Namespace {
         Ok(Detached { sandbox, volumes, covers })
     }
 
+    /// Returns the innermost volume that contains the mount point of another.
+    fn around(&self, plan: &MountPlan) -> Option<&MountPlan> {
+        self.mounts
+            .iter()
+            .rfind(|it| it.target != plan.target && plan.target.starts_with(&it.target))
+    }
+
+    /// Returns the owner for a missing mount point. Only root gets one inside a host path.
+    fn creator(&self, plan: &MountPlan) -> Option<Owner> {
+        let is_on_host = self.around(plan).is_some_and(MountPlan::is_host);
+        Some(self.user.owner()).filter(|owner| owner.uid == 0 || !is_on_host)
+    }
+
     fn check_host_path(&self, plan: &MountPlan) -> io::Result<()> {
+        // A container runtime would create the mount point, as root.
+        if let Some(around) = self.around(plan).filter(|_| self.creator(plan).is_none())
+            && let Source::Path { base, beneath, .. } = &around.source
+            && let Ok(rest) = plan.target.strip_prefix(&around.target)
+        {
+            open_host_path(base, &beneath.join(rest), &self.user, None)?;
+        }
         let Source::Path { base, is_host: true, .. } = &plan.source else { return Ok(()) };
         let real = fs::canonicalize(base).map_err(context("find the host path", base))?;
         match self.hidden.iter().find(|hidden| real.starts_with(hidden)) {
@@ -174,9 +201,12 @@ impl Namespace {
 
     fn clone_source(&self, plan: &MountPlan, index: usize) -> io::Result<OwnedFd> {
         match &plan.source {
+            Source::Path { base, beneath, is_host: true, .. } => {
+                clone(&open_host_path(base, beneath, &self.user, self.host_paths.as_deref())?)
+            }
             Source::Path { base, beneath, is_created, .. } => {
                 let missing =
-                    if *is_created { Missing::Directory(self.owner) } else { Missing::Fail };
+                    if *is_created { Missing::Directory(self.user.owner()) } else { Missing::Fail };
                 clone(&open_beneath(base, beneath, missing)?)
             }
             Source::Secret(bytes) => {
@@ -187,7 +217,11 @@ impl Namespace {
                 DirBuilder::new().recursive(true).mode(PRIVATE).create(&directory)?;
                 let file = directory.join(index.to_string());
                 fs::write(&file, bytes)?;
-                set_access(&file, self.owner, if plan.is_read_only { 0o400 } else { 0o600 })?;
+                set_access(
+                    &file,
+                    self.user.owner(),
+                    if plan.is_read_only { 0o400 } else { 0o600 },
+                )?;
                 clone_path(&file)
             }
         }
@@ -198,10 +232,8 @@ impl Namespace {
         if self.hidden.iter().any(|hidden| plan.target.starts_with(hidden)) {
             return Err(io::Error::other("the container path is inside the agent's directories"));
         }
-        let is_around =
-            |it: &&MountPlan| it.target != plan.target && plan.target.starts_with(&it.target);
-        let around = self.mounts.iter().rfind(is_around);
-        let creator = around.filter(|around| !around.is_host()).map(|_| self.owner);
+        let creator =
+            self.around(plan).filter(|around| !around.is_host()).map(|_| self.user.owner());
         attach_volume(plan, tree, Path::new("/"), &plan.target, creator).map_err(|error| {
             if error.kind() != io::ErrorKind::NotFound {
                 return error;
@@ -209,6 +241,26 @@ impl Namespace {
             io::Error::other("without an image, an absolute container path must exist on the host")
         })
     }
+}
+
+/// Opens a host path with the rights of the task's user, if it lies within an `allowed` path.
+pub(crate) fn open_host_path(
+    base: &Path,
+    beneath: &Path,
+    user: &User,
+    allowed: Option<&[PathBuf]>,
+) -> io::Result<OwnedFd> {
+    let opened = user.run_as(|| open_beneath(base, beneath, Missing::Fail))?;
+    // The path of the open file, so that no link can be swapped after the check.
+    let real = fs::read_link(paths::link_to(&opened))?;
+    let contains = |path: &PathBuf| fs::canonicalize(path).is_ok_and(|it| real.starts_with(it));
+    if allowed.is_some_and(|allowed| !allowed.iter().any(contains)) {
+        let real = real.display();
+        return Err(io::Error::other(format!(
+            "the host path {real} is not in the agent's --allowed-host-paths"
+        )));
+    }
+    Ok(opened)
 }
 
 /// Moves the calling thread into a copy of its mount namespace. Later mounts of the host propagate

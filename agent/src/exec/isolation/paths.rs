@@ -2,11 +2,12 @@
 //! descriptor, so a task cannot redirect a mount by swapping a path after it was checked.
 
 use std::ffi::OsStr;
-use std::io;
-use std::os::fd::OwnedFd;
-use std::path::{Component, Path};
+use std::fs::{File, Metadata};
+use std::io::{self, Read as _};
+use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::path::{Component, Path, PathBuf};
 
-use rustix::fs::{FileType, Mode, OFlags};
+use rustix::fs::{FileType, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 use rustix::process::{Gid, Uid};
 
@@ -14,6 +15,8 @@ use super::context;
 use crate::exec::runner::volume::Owner;
 
 const HANDLE: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
+/// Limit for a file that is read from an image.
+const FILE_BYTES_MAX: u64 = 8 << 20;
 
 /// What to do if a path does not exist.
 #[derive(Debug, Clone, Copy)]
@@ -59,6 +62,35 @@ pub(crate) fn open_beneath(base: &Path, path: &Path, missing: Missing) -> io::Re
         }
     }
     Ok(current)
+}
+
+/// Opens a path of an image, whose links resolve as if `root` were `/`.
+fn open_in_root(root: &Path, path: &Path) -> io::Result<OwnedFd> {
+    let flags = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
+    match rustix::fs::openat2(open(root)?, path, HANDLE, Mode::empty(), flags) {
+        // Linux before 5.6.
+        Err(Errno::NOSYS) => open_beneath(root, path, Missing::Fail),
+        opened => Ok(opened?),
+    }
+}
+
+pub(crate) fn metadata_in_root(root: &Path, path: &Path) -> io::Result<Metadata> {
+    File::from(open_in_root(root, path)?).metadata()
+}
+
+/// Reads a text file of an image. A device or pipe in its place is never opened.
+pub(crate) fn read_in_root(root: &Path, path: &Path) -> io::Result<String> {
+    let (handle, mut bytes) = (open_in_root(root, path)?, Vec::new());
+    if file_type(&handle)? != FileType::RegularFile {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    File::open(link_to(&handle))?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Returns the link in `/proc` to an open file.
+pub(super) fn link_to(file: &OwnedFd) -> PathBuf {
+    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
 pub(super) fn file_type(file: &OwnedFd) -> io::Result<FileType> {

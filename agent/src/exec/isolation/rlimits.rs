@@ -43,6 +43,13 @@ impl Rlimit {
         })
     }
 
+    /// Returns this process's limit on open files.
+    pub(super) fn open_files() -> Self {
+        let limit = rustix::process::getrlimit(Resource::Nofile);
+        let [soft, hard] = [limit.current, limit.maximum].map(|it| it.unwrap_or(UNLIMITED));
+        Self { kind: Type::RlmtNofile.into(), soft, hard }
+    }
+
     fn kind(self) -> Type {
         Type::try_from(self.kind).unwrap_or(Type::Unknown)
     }

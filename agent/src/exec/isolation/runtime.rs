@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 use tracing::warn;
 
 use super::enter::{Launch, Streams, View};
+use super::rlimits::Rlimit;
 use super::{context, mounts, paths};
 use crate::exec::image;
 use crate::exec::runner::protocol::Program;
@@ -55,7 +56,7 @@ const CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
 pub(crate) struct Runtime {
     program: PathBuf,
     /// A static program for pid 1, which forwards signals and reaps orphans.
-    init: Option<PathBuf>,
+    pub(crate) init: Option<PathBuf>,
     /// The path of the sandbox in a container.
     pub(crate) sandbox_directory: PathBuf,
 }
@@ -188,8 +189,7 @@ impl Container {
     }
 
     fn process(&self, launch: &Launch) -> Value {
-        let mut arguments =
-            if self.runtime.init.is_some() { vec![INIT, "-g", "--"] } else { vec![] };
+        let mut arguments = if self.runtime.init.is_some() { vec![INIT, "--"] } else { vec![] };
         match &launch.program {
             Program::Shell(line) => arguments.extend(["/bin/sh", "-c", line.as_str()]),
             // The specification has no separate `argv[0]`.
@@ -203,11 +203,15 @@ impl Container {
         let (user, held) = match &launch.user {
             User::Agent => (json!({"uid": 0, "gid": 0}), bounding.as_slice()),
             User::Other { uid, gid, groups } => {
-                (json!({"uid": uid, "gid": gid, "additionalGids": groups}), &bounding[..0])
+                let held = if *uid == 0 { bounding.as_slice() } else { &[] };
+                (json!({"uid": uid, "gid": gid, "additionalGids": groups}), held)
             }
         };
         let variables = launch.environment.iter().map(|(name, value)| format!("{name}={value}"));
-        let rlimits = launch.rlimits.iter();
+        // The runtime raises its own limit on open files, which the container would inherit.
+        let open_files = Some(Rlimit::open_files())
+            .filter(|own| launch.rlimits.iter().all(|it| it.kind != own.kind));
+        let rlimits = launch.rlimits.iter().chain(&open_files);
         let rlimits =
             rlimits.map(|it| json!({"type": it.name(), "soft": it.soft, "hard": it.hard}));
         json!({

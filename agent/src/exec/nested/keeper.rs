@@ -188,7 +188,9 @@ fn start(plan: Plan, stdio: [OwnedFd; 3]) -> io::Result<(OwnedFd, Pid)> {
         return Err(io::Error::other(TASK_ENDED));
     }
     let task = task?;
-    let user = user.map(|name| User::resolve(Some(&name))).transpose().map_err(io::Error::other)?;
+    let image = entry.image_root();
+    let user = user.map(|name| User::resolve(Some(&name), image.as_deref()));
+    let user = user.transpose().map_err(io::Error::other)?;
     if let Some(user) = &user {
         let uid = Some(user.owner().uid);
         stdio.iter().try_for_each(|fd| std::os::unix::fs::fchown(fd, uid, None))?;

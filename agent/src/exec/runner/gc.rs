@@ -1,7 +1,7 @@
-//! Removes the sandboxes of executors that exited more than `--gc-delay` ago. It follows no links
-//! and unmounts first, so that it never deletes volume data (field report V05).
+//! Removes the sandboxes of ended executors by age, by count and when the disk runs low. It follows
+//! no links and unmounts first, so that it never deletes volume data (field report V05).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CString;
 use std::fs;
 use std::os::unix::ffi::OsStrExt as _;
@@ -9,22 +9,33 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use rustix::mount::UnmountFlags;
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
 use super::plan::run_directory;
-use super::protocol::EVENT_LOG_FILE;
+use super::protocol::{Claim, EVENT_LOG_FILE};
 use super::volume::PRIVATE;
+use crate::config::ExecutorConfig;
 use crate::storage::mounts::{MOUNTINFO, mount_points};
+use crate::storage::usage::walk;
 use crate::storage::volumes::directory::{open_root, remove};
 
 /// Maximum time between sweeps.
 const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 /// Minimum wait for a timed sweep. A change in the set of executors also triggers one.
 const INTERVAL_MIN: Duration = Duration::from_millis(200);
+/// Time between looks at the free space.
+const DISK_INTERVAL: Duration = Duration::from_secs(10);
+/// Free space is critical below this amount, or below half of a smaller disk.
+const CRITICAL_BYTES: u64 = 1 << 30;
+/// Time for a client to read the last output of a task, unless free space is critical.
+const READING_TIME: Duration = Duration::from_secs(60);
+/// A framework's newest sandboxes explain its failures, so a low disk spares those that are small.
+const SPARED_COUNT: usize = 3;
+const SPARED_BYTES_MAX: u64 = 1 << 20;
 
 /// The rules for removing sandboxes.
 #[derive(Debug, Clone, Copy)]
@@ -32,7 +43,43 @@ pub(crate) struct GcPolicy {
     /// Age at which a finished sandbox is removed.
     pub(crate) delay: Duration,
     /// Whether the work directory comes from Mesos, whose sandboxes must stay unchanged.
-    pub(crate) is_imported: bool,
+    is_imported: bool,
+    /// The share of the disk to keep free.
+    headroom: f64,
+    /// The number of finished sandboxes to keep for each framework.
+    count_max: usize,
+}
+
+impl GcPolicy {
+    pub(crate) fn new(config: &ExecutorConfig, is_imported: bool) -> Self {
+        Self {
+            delay: config.gc_delay,
+            is_imported,
+            headroom: config.gc_headroom,
+            count_max: config.gc_count_max,
+        }
+    }
+
+    /// If the disk is low, returns the age from which sandboxes make room.
+    fn pressure(&self, work_dir: &Path) -> Option<Duration> {
+        let disk = rustix::fs::statvfs(work_dir).ok().filter(|_| self.headroom > 0.0)?;
+        let blocks = disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail;
+        if disk.f_bavail < (CRITICAL_BYTES / disk.f_frsize.max(1)).min(blocks / 2) {
+            return Some(Duration::ZERO);
+        }
+        let is_low = |free: u64, total: u64| (free as f64) < total as f64 * self.headroom;
+        (is_low(disk.f_bavail, blocks) || is_low(disk.f_favail, disk.f_files))
+            .then_some(READING_TIME)
+    }
+}
+
+/// The sandbox of an ended executor.
+struct Finished {
+    sandbox: PathBuf,
+    run: PathBuf,
+    age: Duration,
+    /// The number of newer ones of the same framework.
+    newer: usize,
 }
 
 /// The results of all sweeps, for the metrics.
@@ -70,16 +117,20 @@ pub(crate) fn start(work_dir: &Path, policy: GcPolicy) -> std::io::Result<Sandbo
         // No sandbox is known to be unused until the first set arrives.
         let Ok(mut live) = updates.recv() else { return };
         let mut counts = GcCounts::default();
+        let mut sweep_at = Instant::now();
         loop {
-            let wait = sweep_once(&work_dir, policy, &live, &mut counts);
-            counts_tx.send_replace(counts);
-            match updates.recv_timeout(wait.clamp(INTERVAL_MIN, INTERVAL_MAX)) {
-                Ok(next) => live = next,
+            if sweep_at <= Instant::now() || policy.pressure(&work_dir).is_some() {
+                sweep_at = Instant::now() + sweep_once(&work_dir, policy, &live, &mut counts);
+                counts_tx.send_replace(counts);
+            }
+            let wait = sweep_at.saturating_duration_since(Instant::now());
+            match updates.recv_timeout(wait.clamp(INTERVAL_MIN, DISK_INTERVAL)) {
+                Ok(next) => (live, sweep_at) = (next, Instant::now()),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
             while let Ok(next) = updates.try_recv() {
-                live = next;
+                (live, sweep_at) = (next, Instant::now());
             }
         }
     };
@@ -94,25 +145,22 @@ fn sweep_once(
     live: &BTreeSet<String>,
     counts: &mut GcCounts,
 ) -> Duration {
-    let GcPolicy { delay, is_imported } = policy;
     counts.pending = 0;
     let mut next = INTERVAL_MAX;
-    for sandbox in sandboxes(work_dir) {
-        let Some(container) = sandbox.file_name().and_then(|name| name.to_str()) else { continue };
-        if live.contains(container) {
-            continue;
-        }
-        let run = run_directory(work_dir, container);
-        // Only the sandboxes of this agent have a run directory.
-        if is_imported && !run.exists() {
-            continue;
-        }
-        let age =
-            age_of(&run.join(EVENT_LOG_FILE)).or_else(|| age_of(&sandbox)).unwrap_or_default();
-        if age < delay {
+    for Finished { sandbox, run, age, newer } in finished(work_dir, policy, live) {
+        let makes_room = || {
+            policy.pressure(work_dir).is_some_and(|age_min| age >= age_min)
+                && (newer >= SPARED_COUNT || walk(&sandbox).bytes > SPARED_BYTES_MAX)
+        };
+        if age < policy.delay && newer < policy.count_max && !makes_room() {
             make_private(&sandbox);
-            next = next.min(delay - age);
+            next = next.min(policy.delay - age);
             counts.pending += 1;
+            continue;
+        }
+        // It is still cleaning up, or was started after `live` was sent.
+        if Claim::running(&run).is_some() {
+            next = INTERVAL_MIN;
             continue;
         }
         match remove_tree(&sandbox).and_then(|()| remove_tree(&run)) {
@@ -128,6 +176,27 @@ fn sweep_once(
         }
     }
     next
+}
+
+/// Lists the sandboxes of ended executors, oldest first.
+fn finished(work_dir: &Path, policy: GcPolicy, live: &BTreeSet<String>) -> Vec<Finished> {
+    let describe = |sandbox: PathBuf| {
+        let container = sandbox.file_name()?.to_str().filter(|name| !live.contains(*name))?;
+        let run = run_directory(work_dir, container);
+        let age =
+            age_of(&run.join(EVENT_LOG_FILE)).or_else(|| age_of(&sandbox)).unwrap_or_default();
+        // Only the sandboxes of this agent have a run directory.
+        (!policy.is_imported || run.exists()).then_some(Finished { sandbox, run, age, newer: 0 })
+    };
+    let mut all: Vec<Finished> = sandboxes(work_dir).into_iter().filter_map(describe).collect();
+    all.sort_by_key(|it| std::cmp::Reverse(it.age));
+    let mut by_framework = BTreeMap::new();
+    for it in all.iter_mut().rev() {
+        let count = by_framework.entry(it.sandbox.ancestors().nth(4)).or_insert(0);
+        it.newer = *count;
+        *count += 1;
+    }
+    all
 }
 
 /// Closes the sandbox of an ended run to other users; older agents left them open. Running ones
@@ -197,8 +266,32 @@ fn remove_empty_parents(sandbox: &Path) {
 mod tests {
     use super::*;
 
+    const KEEP: GcPolicy =
+        GcPolicy { delay: Duration::MAX, is_imported: false, headroom: 0.0, count_max: usize::MAX };
+
+    #[test]
+    fn count_and_disk_pressure_remove_the_oldest_and_the_large() {
+        let folder = tempfile::tempdir().unwrap();
+        let sandboxes = [1, 2, 3, 4, 5, 6, 7].map(|hours| {
+            let framework = if hours == 6 { "quiet" } else { "looping" };
+            let path = format!("slaves/S0/frameworks/{framework}/executors/{hours}/runs/{hours}");
+            let path = folder.path().join(path);
+            fs::create_dir_all(&path).unwrap();
+            fs::write(path.join("core"), vec![1; if hours == 2 { 2 << 20 } else { 1 }]).unwrap();
+            let ended = SystemTime::now() - INTERVAL_MAX * hours;
+            fs::File::open(&path).unwrap().set_modified(ended).unwrap();
+            (hours, path)
+        });
+        let left_by = |policy| -> Vec<u32> {
+            sweep_once(folder.path(), policy, &["7".to_owned()].into(), &mut GcCounts::default());
+            sandboxes.iter().filter(|(_, path)| path.exists()).map(|(hours, _)| *hours).collect()
+        };
+        assert_eq!(left_by(GcPolicy { count_max: 4, ..KEEP }), [1, 2, 3, 4, 6, 7]);
+        assert_eq!(left_by(GcPolicy { headroom: 1.0, ..KEEP }), [1, 3, 6, 7]);
+    }
+
     fn sweep(work_dir: &Path, delay: Duration, live: &BTreeSet<String>) -> Duration {
-        sweep_once(work_dir, GcPolicy { delay, is_imported: false }, live, &mut GcCounts::default())
+        sweep_once(work_dir, GcPolicy { delay, ..KEEP }, live, &mut GcCounts::default())
     }
 
     #[test]
@@ -210,7 +303,7 @@ mod tests {
         }
         let mut counts = GcCounts::default();
         for (delay, removed, pending) in [(INTERVAL_MAX, 0, 1), (Duration::ZERO, 1, 0)] {
-            let policy = GcPolicy { delay, is_imported: true };
+            let policy = GcPolicy { delay, is_imported: true, ..KEEP };
             sweep_once(folder.path(), policy, &BTreeSet::new(), &mut counts);
             assert_eq!(counts, GcCounts { removed, failed: 0, pending });
         }

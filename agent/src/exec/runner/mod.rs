@@ -6,9 +6,11 @@
 //! - `protocol.rs`: the messages and files shared with supervisors
 //! - `monitor.rs`: one async task per executor
 //! - `executor_stream.rs`: the event streams of custom executors
-//! - `volume.rs`: ownership and permissions of volumes
+//! - `volume.rs`, `ownership.rs`: ownership and permissions of volumes
 //! - `links.rs`: removes the links to volumes that are no longer used
 //! - `process.rs`: reads `/proc` and kills processes
+//! - `script.rs`: the interpreter of a shell command
+//! - `shutdown.rs`: stops all tasks when the host shuts down
 //! - `gc.rs`: removes old sandboxes
 
 pub(crate) mod allocation;
@@ -17,9 +19,12 @@ pub(crate) mod executor_stream;
 pub(crate) mod gc;
 mod links;
 mod monitor;
+pub(super) mod ownership;
 pub(crate) mod plan;
 pub(crate) mod process;
 pub(crate) mod protocol;
+pub(super) mod script;
+pub(crate) mod shutdown;
 pub(super) mod volume;
 pub(super) mod volume_plan;
 
@@ -46,6 +51,7 @@ use crate::core::event::VolumeKey;
 use crate::core::tasks::event::{ExecutorCommand, ExecutorLaunch, RunnerAction, TaskEvent};
 use crate::core::tasks::row::{ExecutorKind, ExecutorRow};
 use crate::driver::EventSender;
+use crate::exec::isolation::entry::Entry;
 use crate::exec::isolation::host::Isolation;
 
 /// The command that starts a supervisor.
@@ -118,13 +124,34 @@ impl Runner {
                 }
             }
             RunnerAction::Kill(name, task_id, grace) => {
+                self.thaw(&name, Some(&task_id), core);
                 self.send_order(&name, JobOrder::Kill { task_id: task_id.to_string(), grace });
             }
-            RunnerAction::ShutDown(name) => self.send_order(&name, JobOrder::ShutDown),
+            RunnerAction::ShutDown(name) => {
+                self.thaw(&name, None, core);
+                self.send_order(&name, JobOrder::ShutDown);
+            }
+            // Without a stream it could not be asked to shut down, so it gets a signal instead.
+            RunnerAction::Destroy(name)
+                if find_executor(core, &name).is_some_and(is_custom) && !self.has_stream(&name) =>
+            {
+                self.send_order(&name, JobOrder::ShutDown);
+            }
             RunnerAction::Destroy(name) => self.send_order(&name, JobOrder::Destroy),
             RunnerAction::ExecutorCommand(name, command) => self.notify(name, command, core),
             // The driver handles this one.
             RunnerAction::Retired => {}
+        }
+    }
+
+    /// Thaws what is about to be stopped by a custom executor or by the supervisor of an older
+    /// release, neither of which does that itself.
+    fn thaw(&self, name: &ExecutorName, task_id: Option<&TaskId>, core: &Core) {
+        let Some(row) = find_executor(core, name) else { return };
+        for entry in Entry::list(&self.context.work_dir, &row.container).unwrap_or_default() {
+            if task_id.is_none_or(|id| entry.task_id.as_deref() == Some(id.as_str())) {
+                entry.break_freeze();
+            }
         }
     }
 
@@ -138,6 +165,10 @@ impl Runner {
                 if !is_live && let Err(reason) = self.update_allocation(&name, core) {
                     debug!(executor = %name, reason, "the executor keeps its limits");
                 }
+                &[]
+            }
+            ExecutorCommand::Kill(..) | ExecutorCommand::ShutDown => {
+                self.thaw(&name, None, core);
                 &[]
             }
             ExecutorCommand::Disconnect => {
@@ -170,7 +201,7 @@ impl Runner {
             if let Some(plan) = volume_plan::persistent(&self.context, resource, &sandbox, is_free)?
             {
                 let entry = allocation::mounting_entry(&run_dir)?;
-                volume::attach_to_sandbox(&sandbox, &plan, entry.as_ref())?;
+                volume::attach_to_sandbox(&run_dir, &sandbox, &plan, entry.as_ref())?;
             }
         }
         Ok(())

@@ -391,7 +391,7 @@ fn claim_of_another_boot() -> SupervisorIdentity {
 
 /// Connects to a supervisor's socket; `None` if it has exited. The path may exceed the length limit
 /// of a socket address, so it goes through the directory's descriptor.
-fn connect(run_dir: &Path) -> io::Result<Option<std::os::unix::net::UnixStream>> {
+pub(super) fn connect(run_dir: &Path) -> io::Result<Option<std::os::unix::net::UnixStream>> {
     let directory = std::fs::File::open(run_dir)?;
     let path = format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd());
     match std::os::unix::net::UnixStream::connect(path) {

@@ -17,7 +17,7 @@ use resources::types::role::Role;
 
 use super::protocol::{ContainerPlan, GroupPlan, Job, ProcessPlan, Program, TASKS, TaskPlan};
 use super::volume_plan::Layout;
-use super::{allocation, check};
+use super::{allocation, check, script};
 use crate::config::fetcher::FetcherConfig;
 use crate::config::images::ImageConfig;
 use crate::config::logs::LogConfig;
@@ -164,6 +164,7 @@ pub(crate) fn job(context: &LaunchContext, launch: &ExecutorLaunch) -> Result<Jo
         isolation: context.isolation.clone(),
         allocation: allocation::of(context, resources, &BTreeMap::new()),
         logs: context.logs,
+        executor_grace: row.shutdown_grace.unwrap_or(context.shutdown_grace),
     })
 }
 
@@ -349,7 +350,7 @@ fn image_program(
 pub(crate) fn program(command: &v1::CommandInfo) -> Result<Program, String> {
     let value = command.value.clone();
     if command.shell() {
-        return value.map(Program::Shell).ok_or_else(|| "the command has no value".to_owned());
+        return script::program(value.ok_or("the command has no value")?);
     }
     let mut arguments = command.arguments.clone();
     let path = match value {

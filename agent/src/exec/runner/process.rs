@@ -65,7 +65,11 @@ pub(crate) fn has_variable(pid: u32, variable: &str) -> bool {
 /// Returns whether a process can still run. A zombie cannot, unless only its main thread has
 /// exited: the kernel shows the state of that thread.
 pub(crate) fn is_alive(pid: u32) -> bool {
-    stat(pid).is_some_and(|stat| !matches!(stat.state, 'Z' | 'X') || stat.num_threads > 1)
+    stat(pid).as_ref().is_some_and(can_run)
+}
+
+pub(crate) fn can_run(stat: &Stat) -> bool {
+    !matches!(stat.state, 'Z' | 'X') || stat.num_threads > 1
 }
 
 pub(crate) fn pid_of(pid: u32) -> Option<Pid> {
@@ -74,8 +78,12 @@ pub(crate) fn pid_of(pid: u32) -> Option<Pid> {
 
 /// Sends SIGKILL, ignoring a process that has already exited.
 pub(crate) fn kill(pid: u32) {
+    signal(pid, Signal::KILL);
+}
+
+pub(crate) fn signal(pid: u32, signal: Signal) {
     if let Some(pid) = pid_of(pid) {
-        let _ignored = rustix::process::kill_process(pid, Signal::KILL);
+        let _ignored = rustix::process::kill_process(pid, signal);
     }
 }
 
@@ -144,7 +152,7 @@ pub(crate) fn usage(pid: u32) -> Option<(u32, ProcessUsage)> {
 }
 
 /// Reads `/proc/PID/stat`. The process name in it may contain any bytes.
-fn stat(pid: u32) -> Option<Stat> {
+pub(crate) fn stat(pid: u32) -> Option<Stat> {
     Stat::from_file(format!("/proc/{pid}/stat")).ok()
 }
 

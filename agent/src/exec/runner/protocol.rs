@@ -25,12 +25,13 @@ use serde::{Deserialize, Serialize};
 
 use resources::task::{StatusReason, TaskState};
 
+use super::process;
 use crate::config::logs::LogConfig;
 use crate::exec::fetch::FilePlan;
 use crate::exec::image::ImagePlan;
 use crate::exec::isolation::host::Isolation;
 use crate::exec::isolation::limits::{Allocation, Limitation};
-use crate::exec::isolation::mounts::MountPlan;
+use crate::exec::isolation::mounts::{MountPlan, Source};
 use crate::exec::isolation::rlimits::Rlimit;
 
 /// File names in a run directory.
@@ -64,7 +65,8 @@ pub(crate) enum JobOrder {
     },
     /// Kill all tasks, each with its grace period, then exit.
     ShutDown,
-    /// Kill everything immediately, without reporting task statuses.
+    /// Like `ShutDown`, without reporting task statuses. A custom executor has had its grace
+    /// period, and is killed at once.
     Destroy,
     /// The first message from a supervisor to a keeper. The agent never sends it.
     Keep,
@@ -99,6 +101,9 @@ pub(crate) struct Job {
     /// The rotation of `stdout` and `stderr`.
     #[serde(default)]
     pub(crate) logs: LogConfig,
+    /// The grace period of the custom executor.
+    #[serde(default)]
+    pub(crate) executor_grace: Duration,
 }
 
 /// The settings of a DEFAULT executor, apart from its tasks.
@@ -136,6 +141,17 @@ pub(crate) struct ProcessPlan {
     /// Set if the process has an image.
     #[serde(default)]
     pub(crate) container: Option<ContainerPlan>,
+}
+
+impl ProcessPlan {
+    /// Returns the path outside the sandbox at which a whole volume is also mounted.
+    pub(crate) fn absolute_path_of(&self, volume: &VolumePlan) -> Option<&Path> {
+        let mount = self.mounts.iter().find(|mount| {
+            let Source::Path { base, beneath, .. } = &mount.source else { return false };
+            mount.target.is_absolute() && *base == volume.source && beneath.as_os_str().is_empty()
+        });
+        mount.map(|mount| &*mount.target)
+    }
 }
 
 /// The settings of a process that has an image.
@@ -179,6 +195,9 @@ pub(crate) struct VolumePlan {
     /// Whether the framework chose the source, which is then not a persistent volume.
     #[serde(default)]
     pub(crate) is_host_path: bool,
+    /// Whether a new owner also gets the files inside, as with the volumes of services.
+    #[serde(default)]
+    pub(crate) hands_over_files: bool,
 }
 
 /// A task that the supervisor runs.
@@ -234,7 +253,7 @@ pub(crate) enum Probe {
     Command(Program, BTreeMap<String, String>),
     /// A port that must accept connections.
     Tcp(u16),
-    /// An HTTP GET on localhost.
+    /// An HTTP GET on this host.
     Http {
         /// The port.
         port: u16,
@@ -350,6 +369,16 @@ impl Claim {
                 Self::parse(&fs::read_to_string(run_dir.join(CLAIM_FILE))?)
             }
             text => Self::parse(&text?),
+        }
+    }
+
+    /// Returns the supervisor of a run, if it is running.
+    pub(crate) fn running(run_dir: &Path) -> Option<SupervisorIdentity> {
+        match Self::parse(&fs::read_to_string(run_dir.join(CLAIM_FILE)).ok()?).ok()? {
+            Self::Supervisor(it) if process::start_time(it.pid) == Some(it.started) => {
+                process::is_alive(it.pid).then_some(it)
+            }
+            Self::Supervisor(_) | Self::Void => None,
         }
     }
 

@@ -1,8 +1,8 @@
 //! Gives a task access to a persistent volume, and keeps other users out.
 //!
-//! Only the top directory changes, as in Mesos. It belongs to the task's user with mode 0700. A
-//! shared volume also belongs to a group of its own with mode 2770, and each task that uses it
-//! gets that group as a supplementary group, like Mesos' `--volume_gid_range`.
+//! `ownership.rs` handles a volume with one user. A shared volume belongs to a group of its own
+//! with mode 2770, and each task that uses it gets that group as a supplementary group, like Mesos'
+//! `--volume_gid_range`.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -14,6 +14,7 @@ use std::path::Path;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
+use super::ownership::{self, Recipient};
 use super::protocol::VolumePlan;
 use crate::exec::isolation::entry::Entry;
 
@@ -72,13 +73,16 @@ pub(crate) fn set_access(directory: &Path, owner: Owner, mode: u32) -> io::Resul
     Ok(())
 }
 
-/// Gives `user` access to a volume. The error is for the framework.
-pub(crate) fn grant_access(plan: &VolumePlan, user: Owner) -> Result<(), String> {
-    let source = &plan.source;
+/// Gives a process access to a volume. The error is for the framework.
+pub(crate) fn grant_access(plan: &VolumePlan, recipient: Recipient<'_>) -> Result<(), String> {
+    let (source, user) = (&plan.source, recipient.user);
     let found = fs::metadata(source).map_err(|error| failure(plan, "find it", &error))?;
+    if recipient.mounting_run.is_none() && !plan.is_host_path {
+        ownership::open_path(source).map_err(|error| failure(plan, "open its parent", &error))?;
+    }
     let changed = match (plan.changes_owner, plan.group) {
         (false, None) => Ok(()),
-        (true, None) => set_access(source, user, PRIVATE),
+        (true, None) => ownership::take(plan, recipient),
         (true, Some(gid)) => set_access(source, Owner { gid, ..user }, PRIVATE | GROUP_ACCESS),
         // Other tasks use it, and keep the access that they have.
         (false, Some(gid)) => {
@@ -114,6 +118,7 @@ pub(crate) fn link(plan: &VolumePlan) -> Result<(), String> {
 /// Places a volume for a task of a running custom executor, whose user owns the sandbox. With
 /// an `entry` it is mounted, and otherwise linked.
 pub(super) fn attach_to_sandbox(
+    run_dir: &Path,
     sandbox: &Path,
     plan: &VolumePlan,
     entry: Option<&Entry>,
@@ -131,7 +136,10 @@ pub(super) fn attach_to_sandbox(
     {
         "it cannot be shared with the task of another user that is using it"
     } else {
-        grant_access(plan, user)?;
+        grant_access(
+            plan,
+            Recipient { user, mounting_run: entry.map(|_| run_dir), template: None },
+        )?;
         let Some(entry) = entry else { return link(plan) };
         return entry.attach(plan).map_err(|error| failure(plan, "mount it", &error));
     };

@@ -96,6 +96,7 @@ impl Layout {
                     changes_owner: false,
                     group: None,
                     is_host_path: true,
+                    hands_over_files: false,
                 });
             }
             source => self.mounts.push(MountPlan { source, target: mount.target, is_read_only }),
@@ -179,7 +180,16 @@ pub(super) fn persistent(
         group: resource.shared.then(|| group_of(&source)),
         source,
         is_host_path: false,
+        hands_over_files: is_of_service(resource),
     }))
+}
+
+fn is_of_service(volume: &Resource) -> bool {
+    volume
+        .reservations
+        .iter()
+        .flat_map(|it| it.labels.as_slice())
+        .any(|label| label.key.as_str() == "holdfast.service")
 }
 
 pub(crate) fn is_single_name(path: &Path) -> bool {
@@ -219,6 +229,7 @@ mod tests {
             changes_owner: true,
             group: None,
             is_host_path: false,
+            hands_over_files: false,
         };
         let layout = Layout { sandbox: "/s".into(), volumes: vec![data], mounts: Vec::new() };
         layout.with_container(Some(&v1::ContainerInfo { volumes, ..Default::default() }), None)

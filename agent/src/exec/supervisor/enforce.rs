@@ -1,4 +1,4 @@
-//! Watches the limits of running processes, and kills those that exceed one.
+//! Watches the limits of running processes, and stops those that exceed one.
 
 use std::fs;
 use std::path::PathBuf;
@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 use super::Input;
 use super::prepare::Slot;
 use super::sandbox::ENDED_TASK;
-use super::tasks::{Cause, ProcessSet, Running};
+use super::tasks::{Cause, Executor, ProcessSet};
 use crate::exec::isolation::disk;
 use crate::exec::isolation::entry::MAIN;
 use crate::exec::isolation::limits::{Allocation, Limitation};
 use crate::exec::isolation::runtime::UPPER;
 use crate::exec::runner::allocation;
-use crate::exec::runner::protocol::TASKS;
+use crate::exec::runner::protocol::{EventKind, TASKS};
 
 /// Time between looks at the cgroups. On v1 the kernel kills only one process of a task that is out
 /// of memory, so the supervisor has to notice and kill the others.
@@ -44,7 +44,8 @@ impl ProcessSet {
         for (running, probes) in executor.chain(tasks) {
             let Some(running) = running else { continue };
             if let Some(limitation) = self.launcher.memory_breach(&running.process) {
-                running.exceed(limitation);
+                // The kernel has killed a part of the task, and on v2 it kills the rest too.
+                running.stop(Duration::ZERO, Cause::Exceeded(limitation));
             }
             if running.process.entry.thaw_unless_held()
                 && let Some(probes) = probes
@@ -100,25 +101,22 @@ impl ProcessSet {
         shared.map(|entry| entry.path()).chain(own).collect()
     }
 
-    /// Kills the tasks that exceed a quota. A breach without a task is the whole executor's.
-    pub(super) fn on_measured(&mut self, breaches: Vec<(Slot, Limitation)>) {
+    /// Stops the tasks that exceed a quota. A breach without a task is the whole executor's.
+    pub(super) fn on_measured(&mut self, breaches: Vec<(Slot, Limitation)>) -> Vec<EventKind> {
         let disk = self.launcher.isolation.disk;
         self.measure_at = disk.and_then(|disk| Instant::now().checked_add(disk.interval));
+        let mut events = Vec::new();
         for (slot, limitation) in breaches {
-            let executor = self.executor.iter_mut().map(|executor| &mut executor.running);
-            let tasks = self.tasks.iter_mut().enumerate();
-            let tasks = tasks.filter(|(index, _)| slot.is_none_or(|owner| owner == *index));
-            for running in executor.chain(tasks.map(|(_, task)| &mut task.running)).flatten() {
-                running.exceed(limitation.clone());
+            let cause = Cause::Exceeded(limitation);
+            if let Some(Executor { running: Some(running), grace, .. }) = &mut self.executor {
+                running.stop(*grace, cause.clone());
+            }
+            for index in 0..self.tasks.len() {
+                if slot.is_none_or(|owner| owner == index) && self.tasks[index].running.is_some() {
+                    events.extend(self.stop(index, None, cause.clone()));
+                }
             }
         }
-    }
-}
-
-impl Running {
-    /// Kills the process without a grace period.
-    fn exceed(&mut self, limitation: Limitation) {
-        self.cause.get_or_insert(Cause::Exceeded(limitation));
-        self.process.kill();
+        events
     }
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::Sender;
 use std::thread::{self, JoinHandle};
 
+use resources::types::truncate;
 use rustix::process::Signal;
 
 use super::prepare::Prepared;
@@ -23,7 +24,10 @@ use crate::exec::isolation::limits::{Allocation, Limitation, Limits};
 use crate::exec::isolation::runtime::{BUNDLES, Container};
 use crate::exec::logs::{self, Logs};
 use crate::exec::runner::protocol::{ContainerPlan, Job, ProcessPlan, Program};
-use crate::exec::runner::{SupervisorCommand, gc, process};
+use crate::exec::runner::{SupervisorCommand, gc, process, script};
+
+/// Limit for the paths of an image that a status names.
+const WARNINGS_MAX: usize = 8;
 
 /// A running task or custom executor.
 pub(super) struct Process {
@@ -31,6 +35,10 @@ pub(super) struct Process {
     pub(super) entry: Entry,
     /// The process between the supervisor and this one, in a group or a container.
     pub(super) keeper: Option<u32>,
+    /// Whether the entry's pid is a container's init, whose child runs the command.
+    pub(super) has_init: bool,
+    pub(super) stop_signal: Signal,
+    pub(super) warnings: Vec<String>,
     logs: Logs,
     /// Keeps the image from being collected.
     image: Option<Image>,
@@ -40,7 +48,10 @@ impl Process {
     /// Sends SIGKILL. Processes that have left the process group are found through the cgroup, or
     /// else once this one has exited.
     pub(super) fn kill(&self) {
-        signal_group(self.entry.pid, Signal::KILL);
+        // The pid may have been reused during the grace period.
+        if process::start_time(self.entry.pid).is_none_or(|it| it == self.entry.started) {
+            signal_group(self.entry.pid, Signal::KILL);
+        }
         self.entry.cgroup.iter().for_each(Cgroup::kill);
     }
 }
@@ -73,7 +84,7 @@ pub(super) struct Launcher {
 impl Launcher {
     pub(super) fn new(job: &Job, may_mount: bool, inputs: Sender<Input>) -> Self {
         Self {
-            sandboxes: SandboxBuilder::new(may_mount, job.isolation.hidden.clone()),
+            sandboxes: SandboxBuilder::new(may_mount, job),
             isolation: job.isolation.clone(),
             run_dir: job.run.clone(),
             logs: job.logs,
@@ -92,6 +103,7 @@ impl Launcher {
         recorded.map_err(|error| format!("cannot write to {}: {error}", self.run_dir.display()))?;
         let Some(cgroup) = &self.cgroup else { return Ok(()) };
         let created = cgroup.create().and_then(|()| cgroup.limit(self.isolation.policy, limits));
+        cgroup.protect_through_ancestors();
         created.map_err(|error| error.to_string())
     }
 
@@ -114,7 +126,7 @@ impl Launcher {
     pub(super) fn start(&mut self, request: Request<'_>) -> Result<Process, String> {
         let name = request.name;
         // Volumes come after the fetcher, so that no archive can write to them.
-        let view = self.sandboxes.place_volumes(request.plan, &request.prepared.user)?;
+        let view = self.sandboxes.place_volumes(request.plan, &request.prepared)?;
         self.spawn(request, view).map_err(|error| {
             self.discard(name);
             format!("cannot start the command: {error}")
@@ -124,16 +136,7 @@ impl Launcher {
     fn spawn(&self, request: Request<'_>, view: View) -> io::Result<Process> {
         let Request { name, task_id, plan, allocation, prepared } = request;
         let Prepared { user, image } = prepared;
-        let cgroup = self.cgroup.as_ref().map(|cgroup| cgroup.child(name));
-        if let Some(cgroup) = &cgroup {
-            cgroup.create()?;
-            if self.isolation.policy.memory {
-                cgroup.kill_together();
-            }
-            if allocation.is_separate {
-                cgroup.limit(self.isolation.policy, &allocation.limits)?;
-            }
-        }
+        let cgroup = self.create_leaf(name, allocation)?;
         let (logs, output) = logs::start(&plan.directory, &user, self.logs)?;
         let streams = [File::open("/dev/null")?.into(), output.stdout, output.stderr];
         let mut launch = Launch {
@@ -147,9 +150,18 @@ impl Launcher {
             has_terminal: false,
         };
         let container = match plan.container.as_ref().zip(image.as_ref()) {
-            Some((plan, image)) => Some(self.containerize(name, &mut launch, plan, image)?),
+            Some((own, image)) => {
+                Some(self.containerize(name, &mut launch, own, image, relies_on_sandbox(plan))?)
+            }
             None => None,
         };
+        let root = image.as_ref().map_or(Path::new("/"), |image| &image.rootfs);
+        let dropped = script::keep_variables(&mut launch.program, &launch.environment, root);
+        let of_image = image.iter().flat_map(|image| image_warnings(image, plan));
+        let warnings = of_image.chain(dropped).collect();
+        let stop_signal =
+            image.as_ref().and_then(|it| it.defaults.stop_signal().ok()).unwrap_or(Signal::TERM);
+        let has_init = container.as_ref().is_some_and(|it| it.runtime.init.is_some());
         let (pid, keeper) = if self.runs_groups || container.is_some() {
             let (pid, keeper) =
                 subreaper::start(&launch, container.as_ref(), &streams, &self.inputs)?;
@@ -180,7 +192,29 @@ impl Launcher {
         };
         // On a full disk the task still runs, but cannot be entered or frozen.
         let _written = entry.write();
-        Ok(Process { name: name.to_owned(), entry, keeper, logs, image })
+        Ok(Process {
+            name: name.to_owned(),
+            entry,
+            keeper,
+            has_init,
+            stop_signal,
+            warnings,
+            logs,
+            image,
+        })
+    }
+
+    fn create_leaf(&self, name: &str, allocation: &Allocation) -> io::Result<Option<Cgroup>> {
+        let Some(cgroup) = self.cgroup.as_ref().map(|it| it.child(name)) else { return Ok(None) };
+        cgroup.create()?;
+        if self.isolation.policy.memory {
+            cgroup.kill_together();
+            cgroup.inherit_protection();
+        }
+        if allocation.is_separate {
+            cgroup.limit(self.isolation.policy, &allocation.limits)?;
+        }
+        Ok(Some(cgroup))
     }
 
     /// Fills in what a launch takes from its image.
@@ -190,6 +224,7 @@ impl Launcher {
         launch: &mut Launch,
         plan: &ContainerPlan,
         image: &Image,
+        relies_on_sandbox: bool,
     ) -> io::Result<Container> {
         let runtime = self.isolation.runtime.clone();
         let runtime =
@@ -208,7 +243,8 @@ impl Launcher {
         let inherited = plan.environment.clone().into_iter().chain(defaults.environment.clone());
         let sandbox_variable = ("MESOS_SANDBOX".to_owned(), sandbox.display().to_string());
         launch.environment = inherited.chain([sandbox_variable]).chain(own).collect();
-        let directory = defaults.working_dir.as_deref().filter(|it| !matches!(*it, "" | "/"));
+        let directory =
+            defaults.working_dir.as_deref().filter(|it| *it != "/" || !relies_on_sandbox);
         launch.directory = directory.map_or_else(|| sandbox.clone(), |it| Path::new("/").join(it));
         let (bundle, shm_megabytes) = (self.bundle(name), plan.shm_megabytes);
         Ok(Container { runtime, bundle, image: image.rootfs.clone(), shm_megabytes })
@@ -250,6 +286,7 @@ impl Launcher {
     pub(super) fn close(&mut self) {
         if let Some(cgroup) = self.cgroup.take() {
             cgroup.destroy();
+            cgroup.protect_through_ancestors();
         }
     }
 
@@ -259,4 +296,23 @@ impl Launcher {
             let _joined = removal.join();
         }
     }
+}
+
+/// Returns whether a task's own command has files or volumes that are only in the sandbox. Many
+/// base images set `WORKDIR /`, where a relative path to a volume would lead to discarded files.
+fn relies_on_sandbox(plan: &ProcessPlan) -> bool {
+    let has_volume = plan.volumes.iter().any(|volume| plan.absolute_path_of(volume).is_none());
+    !matches!(plan.program, Program::Entrypoint(_)) && (has_volume || !plan.files.is_empty())
+}
+
+fn image_warnings(image: &Image, plan: &ProcessPlan) -> Vec<String> {
+    let is_covered =
+        |path: &str| plan.mounts.iter().any(|it| Path::new("/").join(path).starts_with(&it.target));
+    let uncovered = image.defaults.volumes.iter().flatten().filter(|path| !is_covered(path));
+    let uncovered = uncovered.take(WARNINGS_MAX).map(|path| {
+        let path = truncate::text(path);
+        format!("no volume covers the image's VOLUME {path}, so a restart discards its data")
+    });
+    let signal = image.defaults.stop_signal().err();
+    uncovered.chain(signal.map(|reason| format!("{reason}, so it gets SIGTERM"))).collect()
 }

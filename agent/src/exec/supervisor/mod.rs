@@ -6,10 +6,11 @@
 //! supervisor logs a final event and exits.
 //!
 //! - `tasks.rs`, `start.rs`, `enforce.rs`: the task state machine
+//! - `stop.rs`: signals and grace periods
 //! - `event_log.rs`: the event log
 //! - `prepare.rs`, `sandbox.rs`, `user.rs`: images, URIs, sandbox setup and credentials
 //! - `launch.rs`, `process.rs`, `subreaper.rs`: starting, reaping and killing processes
-//! - `probe.rs`: checks and health checks
+//! - `probe.rs`, `port_probe.rs`: checks and health checks
 //! - `exit_text.rs`: exit status messages
 //!
 //! The supervisor never contacts a master or a framework.
@@ -18,11 +19,13 @@ mod enforce;
 mod event_log;
 mod exit_text;
 mod launch;
+mod port_probe;
 mod prepare;
 mod probe;
 mod process;
 mod sandbox;
 mod start;
+mod stop;
 mod subreaper;
 mod tasks;
 pub(crate) mod user;
@@ -32,25 +35,33 @@ use std::os::fd::AsFd as _;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
+use signal_hook::iterator::Signals;
+
 use self::event_log::EventLog;
 use self::prepare::{Prepared, Slot};
+use self::probe::Finding;
 use self::process::Exit;
 use self::tasks::ProcessSet;
 use crate::exec::isolation::limits::Limitation;
 use crate::exec::isolation::{enter, rlimits};
 use crate::exec::runner::protocol::{
-    Claim, EventKind, Job, JobOrder, ProbeResult, SOCKET, SUPERVISOR_VERSION, SupervisorIdentity,
-    read_frame,
+    Claim, EventKind, Job, JobOrder, SOCKET, SUPERVISOR_VERSION, SupervisorIdentity, read_frame,
 };
 
 /// Time between attempts to reap orphaned processes.
 const REAP_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a new supervisor waits for its job.
 const JOB_TIMEOUT: Duration = Duration::from_secs(60);
+/// These stop the tasks, not the supervisor, which holds their output pipes. Handling them also
+/// keeps tasks from inheriting an ignored signal from the agent.
+const STOP_SIGNALS: [i32; 4] = [SIGTERM, SIGINT, SIGHUP, SIGQUIT];
 
 /// An input to the supervisor's loop.
 enum Input {
@@ -61,7 +72,7 @@ enum Input {
     /// A process ended.
     Exited(Exit),
     /// A probe finished.
-    Probed { task: usize, check: usize, result: ProbeResult },
+    Probed { task: usize, check: usize, result: Finding },
     /// The image and the files of a process are in place, or cannot be had.
     Prepared(Slot, Box<Result<Prepared, String>>),
     /// Disk usage was measured, with these breaches.
@@ -94,6 +105,10 @@ fn run() -> io::Result<()> {
         return enter::run_helper(agent);
     }
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
+    let is_signalled = Arc::new(AtomicBool::new(false));
+    for signal in STOP_SIGNALS {
+        signal_hook::flag::register(signal, Arc::clone(&is_signalled))?;
+    }
     let job = match first {
         Some(JobOrder::Begin(job)) => job,
         Some(JobOrder::Keep) => return subreaper::run_keeper(agent),
@@ -117,7 +132,14 @@ fn run() -> io::Result<()> {
             }
         }
     })?;
-    run_job(&job, may_mount, &mut log, &inputs, &inbox)
+    let (mut signals, signal_inputs) = (Signals::new(STOP_SIGNALS)?, inputs.clone());
+    spawn(move || {
+        for _ in &mut signals {
+            // An error means that the supervisor is exiting.
+            let _ended = signal_inputs.send(Input::Order(JobOrder::ShutDown));
+        }
+    })?;
+    run_job(&job, may_mount, &mut log, &inputs, &inbox, &is_signalled)
 }
 
 fn spawn(run: impl FnOnce() + Send + 'static) -> io::Result<()> {
@@ -141,6 +163,7 @@ fn run_job(
     log: &mut EventLog,
     inputs: &Sender<Input>,
     inbox: &Receiver<Input>,
+    is_signalled: &AtomicBool,
 ) -> io::Result<()> {
     let pid = std::process::id();
     let identity = SupervisorIdentity {
@@ -163,7 +186,14 @@ fn run_job(
         let deadline = processes.deadline().into_iter().chain(log.retry_at()).chain([reap_at]);
         let wait =
             deadline.min().map_or(REAP_INTERVAL, |at| at.saturating_duration_since(Instant::now()));
-        match inbox.recv_timeout(wait) {
+        let input = inbox.recv_timeout(wait);
+        // A host's shutdown signals all processes at once. The exit of a task's shell may then be
+        // ahead of the order in the queue, and would cost its children their grace period.
+        if is_signalled.swap(false, Ordering::SeqCst) {
+            handle(Input::Order(JobOrder::ShutDown), &mut processes, log, inputs)?;
+        }
+        match input {
+            _ if processes.has_ended() => {}
             Ok(input) => handle(input, &mut processes, log, inputs)?,
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
@@ -207,10 +237,7 @@ fn handle(
         Input::Exited(exit) => processes.exited(&exit),
         Input::Probed { task, check, result } => processes.on_probe_result(task, check, result),
         Input::Prepared(slot, result) => processes.on_prepared(slot, *result),
-        Input::Measured(breaches) => {
-            processes.on_measured(breaches);
-            Vec::new()
-        }
+        Input::Measured(breaches) => processes.on_measured(breaches),
     };
     processes.log_events(log, events);
     Ok(())

@@ -82,17 +82,14 @@ impl Preparations {
 
 /// Fills the new directory of a process. The error is for the framework.
 fn prepare(plan: &ProcessPlan, cancel: &Cancel) -> Result<Prepared, String> {
-    let mut user = User::resolve(plan.user.as_deref())?;
-    let mut image = None;
-    if let Some(container) = &plan.container {
-        let image = image.insert(image::acquire(&container.image, cancel)?);
-        // An image can lower the privileges of a task, but never raise them.
-        if let Some(own) = &image.defaults.user
-            && user == User::Agent
-            && container.takes_image_user
-        {
-            user = User::with_ids(own.uid, own.gid, own.groups.clone())?;
-        }
+    let image = plan.container.as_ref().map(|it| image::acquire(&it.image, cancel)).transpose()?;
+    let mut user = User::resolve(plan.user.as_deref(), image.as_ref().map(|it| &*it.rootfs))?;
+    // An image can lower the privileges of a task, but never raise them.
+    if let Some(own) = image.as_ref().and_then(|image| image.defaults.user.as_ref())
+        && user.owner().uid == 0
+        && plan.container.as_ref().is_some_and(|container| container.takes_image_user)
+    {
+        user = User::with_ids(own.uid, own.gid, own.groups.clone())?;
     }
     user.add_groups(plan.volumes.iter().filter_map(|volume| volume.group));
     let directory = &plan.directory;

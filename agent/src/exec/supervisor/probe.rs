@@ -3,17 +3,18 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::io;
+use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use reqwest::redirect::Policy;
 use rustix::process::Signal;
 
 use super::Input;
 use super::enforce::POLL_INTERVAL;
+use super::exit_text::describe_exit;
+use super::port_probe::{Addresses, probe_port};
 use super::process::{Exit, signal_group, watch};
 use crate::exec::isolation::entry::{Confinement, Entry, Exec};
 use crate::exec::runner::SupervisorCommand;
@@ -21,13 +22,21 @@ use crate::exec::runner::protocol::{CheckPlan, Probe, ProbeResult, Program};
 
 /// The HTTP status codes that count as healthy by default.
 const HEALTHY_STATUSES: std::ops::Range<u32> = 200..400;
-/// An HTTP probe fails after this many redirects.
-const REDIRECTS_MAX: usize = 10;
-const STATUS_LINE_BYTES_MAX: u64 = 1_024;
+/// A service's instance that is not healthy after this time says why, even within its grace period.
+const EXPLAIN_AFTER: Duration = Duration::from_secs(5);
+
+/// The result of a probe, with its description in case it counts as a failure.
+pub(super) struct Finding {
+    pub(super) result: ProbeResult,
+    pub(super) text: String,
+}
 
 /// The checks of one task.
 pub(super) struct Probes {
     checks: Vec<Check>,
+    addresses: Arc<Addresses>,
+    /// Frameworks, unlike services, expect no update during the grace period.
+    is_service: bool,
 }
 
 struct Check {
@@ -43,6 +52,8 @@ struct Check {
     failures: u32,
     last: Option<ProbeResult>,
     is_healthy: Option<bool>,
+    /// The last reported failure of a health check, until it passes.
+    failure: Option<String>,
 }
 
 /// The consequence of a probe result.
@@ -57,7 +68,7 @@ pub(super) enum ProbeOutcome {
 }
 
 impl Probes {
-    pub(super) fn new(plans: &[CheckPlan]) -> Self {
+    pub(super) fn new(plans: &[CheckPlan], environment: &BTreeMap<String, String>) -> Self {
         let check = |plan: &CheckPlan| Check {
             plan: plan.clone(),
             due: None,
@@ -68,8 +79,13 @@ impl Probes {
             failures: 0,
             last: None,
             is_healthy: None,
+            failure: None,
         };
-        Self { checks: plans.iter().map(check).collect() }
+        Self {
+            checks: plans.iter().map(check).collect(),
+            addresses: Arc::new(Addresses::new(environment)),
+            is_service: environment.contains_key("HOLDFAST_INSTANCE"),
+        }
     }
 
     pub(super) fn start(&mut self, now: Instant) {
@@ -112,6 +128,12 @@ impl Probes {
         self.checks.iter().find_map(|check| check.is_healthy)
     }
 
+    /// Describes the last result of a health check that is failing.
+    pub(super) fn failure(&self) -> Option<String> {
+        let text = self.checks.iter().find_map(|check| check.failure.as_ref())?;
+        Some(format!("health check failed: {text}"))
+    }
+
     /// Returns the last result of the task's check, or a failure of its type before the first.
     pub(super) fn finding(&self) -> Option<ProbeResult> {
         let check = self.checks.iter().find(|check| check.plan.health.is_none())?;
@@ -151,16 +173,25 @@ impl Probes {
             check.due = now.checked_add(check.plan.timeout);
             match &check.plan.probe {
                 Probe::Command(program, environment) => {
-                    check.pid = start_command(program, environment, entry, inputs).ok();
-                    if check.pid.is_none() {
-                        send_result(inputs, task, index, ProbeResult::Command(None));
+                    match start_command(program, environment, entry, inputs) {
+                        Ok(pid) => check.pid = Some(pid),
+                        Err(error) => {
+                            let text = format!("cannot start the command: {error}");
+                            let finding = Finding { result: ProbeResult::Command(None), text };
+                            send_result(inputs, task, index, finding);
+                        }
                     }
                 }
                 Probe::Tcp(_) | Probe::Http { .. } => {
                     let (probe, timeout) = (check.plan.probe.clone(), check.plan.timeout);
-                    let inputs = inputs.clone();
+                    let (inputs, addresses) = (inputs.clone(), Arc::clone(&self.addresses));
                     thread::spawn(move || {
-                        send_result(&inputs, task, index, probe_port(&probe, timeout));
+                        let finding = probe_port(&probe, &addresses, timeout);
+                        let has_failed = !is_success(&probe, &finding.result);
+                        send_result(&inputs, task, index, finding);
+                        if has_failed {
+                            addresses.resolve();
+                        }
                     });
                 }
             }
@@ -168,11 +199,19 @@ impl Probes {
     }
 
     /// Returns the check and its result if the process was a command probe.
-    pub(super) fn exited(&mut self, exit: &Exit) -> Option<(usize, ProbeResult)> {
+    pub(super) fn exited(&mut self, exit: &Exit) -> Option<(usize, Finding)> {
         let index = self.checks.iter().position(|check| check.pid == Some(exit.pid))?;
-        self.checks[index].pid = None;
+        let check = &mut self.checks[index];
+        check.pid = None;
         let code = (exit.status & 0x7f == 0).then_some((exit.status >> 8) & 0xff);
-        Some((index, ProbeResult::Command(code)))
+        let text = match exit.status {
+            -1 => "cannot start the command".to_owned(),
+            _ if code.is_none() && check.due.is_none() => {
+                format!("Command timed out after {:?}", check.plan.timeout)
+            }
+            status => describe_exit(status),
+        };
+        Some((index, Finding { result: ProbeResult::Command(code), text }))
     }
 
     /// Evaluates a result and schedules the next probe. Returns `None` if there is nothing to
@@ -180,7 +219,7 @@ impl Probes {
     pub(super) fn evaluate(
         &mut self,
         index: usize,
-        result: ProbeResult,
+        Finding { result, text }: Finding,
         now: Instant,
     ) -> Option<ProbeOutcome> {
         let check = &mut self.checks[index];
@@ -195,14 +234,19 @@ impl Probes {
             return is_new.then_some(ProbeOutcome::Changed);
         };
         if is_success(&check.plan.probe, &result) {
-            check.failures = 0;
+            (check.failures, check.failure) = (0, None);
             let was_healthy = check.is_healthy.replace(true);
             return (was_healthy != Some(true)).then_some(ProbeOutcome::Health);
         }
         let age = check.started_at.map(|started_at| now.saturating_duration_since(started_at));
         if check.is_healthy.is_none() && age.is_some_and(|age| age < health.grace) {
-            return None;
+            if !self.is_service || age < Some(EXPLAIN_AFTER) {
+                return None;
+            }
+            let is_new = check.failure.replace(text) != check.failure;
+            return is_new.then_some(ProbeOutcome::Health);
         }
+        check.failure = Some(text);
         check.failures += 1;
         check.is_healthy = Some(false);
         if health.failures_max > 0 && check.failures >= health.failures_max {
@@ -232,7 +276,7 @@ fn start_command(
     watch(starting.id(), move || starting.wait_until_started()?.wait(), inputs)
 }
 
-fn send_result(inputs: &Sender<Input>, task: usize, check: usize, result: ProbeResult) {
+fn send_result(inputs: &Sender<Input>, task: usize, check: usize, result: Finding) {
     // An error means that the supervisor is exiting.
     let _ended = inputs.send(Input::Probed { task, check, result });
 }
@@ -246,115 +290,5 @@ fn is_success(probe: &Probe, result: &ProbeResult) -> bool {
             Probe::Http { statuses, .. } if !statuses.is_empty() => statuses.contains(status),
             _ => HEALTHY_STATUSES.contains(status),
         },
-    }
-}
-
-fn probe_port(probe: &Probe, timeout: Duration) -> ProbeResult {
-    match probe {
-        Probe::Command(..) => ProbeResult::Command(None),
-        Probe::Tcp(port) => ProbeResult::Tcp(connect(*port, timeout).is_ok()),
-        Probe::Http { port, path, is_tls, statuses } => {
-            let status = if *is_tls {
-                final_status("https", *port, path, statuses, timeout)
-            } else {
-                http_status(*port, path, statuses, timeout)
-            };
-            ProbeResult::Http(status.ok())
-        }
-    }
-}
-
-fn connect(port: u16, timeout: Duration) -> io::Result<TcpStream> {
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    // `connect_timeout` rejects a zero duration.
-    TcpStream::connect_timeout(&address, timeout.max(Duration::from_millis(1)))
-}
-
-/// Sends a GET and returns the status code. Only the status line is read, which suits minimal
-/// servers. A redirect needs a full client, so the request is then repeated with one.
-fn http_status(port: u16, path: &str, expected: &[u32], timeout: Duration) -> io::Result<u32> {
-    let started_at = Instant::now();
-    let mut stream = connect(port, timeout)?;
-    stream.set_read_timeout(Some(timeout.max(Duration::from_millis(1))))?;
-    let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
-    let path = path.replace(['\r', '\n', ' '], "");
-    let request =
-        format!("GET {path} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes())?;
-    let mut line = String::new();
-    BufReader::new(stream.take(STATUS_LINE_BYTES_MAX)).read_line(&mut line)?;
-    match line.split_whitespace().nth(1).and_then(|word| word.parse().ok()) {
-        Some(301..=303 | 307 | 308) => final_status(
-            "http",
-            port,
-            &path,
-            expected,
-            timeout.saturating_sub(started_at.elapsed()),
-        ),
-        status => status.ok_or_else(|| io::Error::other("no HTTP answer")),
-    }
-}
-
-/// Sends a GET and follows redirects whose status is not `expected`. As in Mesos, certificates are
-/// not verified: they are rarely issued for 127.0.0.1.
-fn final_status(
-    scheme: &str,
-    port: u16,
-    path: &str,
-    expected: &[u32],
-    timeout: Duration,
-) -> io::Result<u32> {
-    let client = reqwest::Client::builder().no_proxy().danger_accept_invalid_certs(true);
-    let expected = expected.to_vec();
-    let client = client.redirect(Policy::custom(move |attempt| {
-        if expected.contains(&attempt.status().as_u16().into()) {
-            attempt.stop()
-        } else {
-            Policy::limited(REDIRECTS_MAX).redirect(attempt)
-        }
-    }));
-    let url = format!("{scheme}://127.0.0.1:{port}/{}", path.strip_prefix('/').unwrap_or(path));
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let request = client.build().map_err(io::Error::other)?.get(url).send();
-        let response = tokio::time::timeout(timeout, request).await?.map_err(io::Error::other)?;
-        Ok(response.status().as_u16().into())
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use std::net::TcpListener;
-
-    use super::*;
-
-    #[test]
-    fn http_probes_follow_redirects() {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let port = listener.local_addr().unwrap().port();
-        thread::spawn(move || {
-            for mut stream in listener.incoming().flatten() {
-                let lines = BufReader::new(&stream).lines().map_while(Result::ok);
-                let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-                let (status, location) = match head[0].split(' ').nth(1).unwrap() {
-                    "/to-up" => (302, "/up"),
-                    "/to-down" => (301, "/down"),
-                    "/loop" => (307, "/loop"),
-                    "/up" => (200, ""),
-                    _ => (503, ""),
-                };
-                let response = format!("HTTP/1.0 {status} X\r\nLocation: {location}\r\n\r\n");
-                stream.write_all(response.as_bytes()).unwrap();
-            }
-        });
-        for (path, statuses, expected) in [
-            ("/up", vec![], Some(200)),
-            ("/to-up", vec![], Some(200)),
-            ("/to-down", vec![], Some(503)),
-            ("/to-down", vec![301], Some(301)),
-            ("/loop", vec![], None),
-        ] {
-            let probe = Probe::Http { port, path: path.to_owned(), statuses, is_tls: false };
-            assert_eq!(probe_port(&probe, Duration::MAX), ProbeResult::Http(expected), "{path}");
-        }
     }
 }

@@ -13,14 +13,16 @@ use std::path::{Path, PathBuf};
 
 use rustix::mount::{MountFlags, UnmountFlags, mount_bind, mount_remount};
 
+use super::prepare::Prepared;
 use super::user::User;
 use crate::config::isolation::Isolator;
 use crate::exec::isolation::enter::View;
 use crate::exec::isolation::entry::Confinement;
 use crate::exec::isolation::host::needs;
 use crate::exec::isolation::mounts::{self, MountPlan, Namespace, Source};
-use crate::exec::isolation::paths::{Missing, open_beneath};
+use crate::exec::isolation::paths::{Missing, metadata_in_root, open_beneath};
 use crate::exec::logs;
+use crate::exec::runner::ownership::{OPEN, Recipient, access_of};
 use crate::exec::runner::protocol::{Job, ProcessPlan, TASKS, VolumePlan};
 use crate::exec::runner::volume;
 use crate::exec::runner::volume::{Owner, PRIVATE, set_access};
@@ -30,6 +32,8 @@ use crate::exec::runner::volume_plan::is_single_name;
 pub(super) const ENDED_TASK: &str = "ended-task-";
 /// Others may pass through the directory, but not list it.
 const SEARCH_ONLY: u32 = 0o711;
+/// The number of directories between the work directory and a sandbox.
+const SANDBOX_DEPTH: usize = 7;
 
 /// Enters a private mount namespace if the job may need one. Returns whether it did.
 pub(super) fn enter_mount_namespace(job: &Job) -> bool {
@@ -49,6 +53,8 @@ pub(super) struct SandboxBuilder {
     may_mount: bool,
     /// Set if each process gets a mount namespace, in which these directories are empty.
     hidden: Option<Vec<PathBuf>>,
+    host_paths: Option<Vec<PathBuf>>,
+    run_dir: PathBuf,
     /// Volumes that are read-only here.
     read_only: BTreeSet<PathBuf>,
     /// Volumes that a task of this supervisor uses read-write.
@@ -60,10 +66,12 @@ pub(super) struct SandboxBuilder {
 }
 
 impl SandboxBuilder {
-    pub(super) fn new(may_mount: bool, hidden: Option<Vec<PathBuf>>) -> Self {
+    pub(super) fn new(may_mount: bool, job: &Job) -> Self {
         Self {
             may_mount,
-            hidden,
+            hidden: job.isolation.hidden.clone(),
+            host_paths: job.isolation.host_paths.clone(),
+            run_dir: job.run.clone(),
             read_only: BTreeSet::new(),
             read_write: BTreeSet::new(),
             renamed_count: 0,
@@ -103,10 +111,10 @@ impl SandboxBuilder {
         if group.volumes.is_empty() {
             return Ok(());
         }
-        let user = User::resolve(group.user.as_deref())?;
+        let user = User::resolve(group.user.as_deref(), None)?;
         self.executor_volumes.clone_from(&group.volumes);
         for plan in &group.volumes {
-            volume::grant_access(plan, user.owner())?;
+            volume::grant_access(plan, self.recipient(&user))?;
             if self.hidden.is_some() {
                 // The link is only for those who browse the sandbox.
                 volume::link(plan)?;
@@ -115,6 +123,11 @@ impl SandboxBuilder {
             }
         }
         Ok(())
+    }
+
+    fn recipient(&self, user: &User) -> Recipient<'_> {
+        let mounting_run = self.hidden.as_ref().map(|_| &*self.run_dir);
+        Recipient { user: user.owner(), mounting_run, template: None }
     }
 
     /// Makes the directory of a task of a group. That of an earlier task with the same id is
@@ -152,18 +165,32 @@ impl SandboxBuilder {
     pub(super) fn place_volumes(
         &mut self,
         plan: &ProcessPlan,
-        user: &User,
+        Prepared { user, image }: &Prepared,
     ) -> Result<View, String> {
         let (directory, owner) = (&plan.directory, user.owner());
         // The same volume may be mounted read-only already, for another task.
-        for plan in plan.volumes.iter().filter(|plan| !self.read_only.contains(&plan.source)) {
-            volume::grant_access(plan, owner)?;
+        for volume in plan.volumes.iter().filter(|it| !self.read_only.contains(&it.source)) {
+            let template =
+                image.as_ref().zip(plan.absolute_path_of(volume)).map(|(image, path)| {
+                    let found =
+                        metadata_in_root(&image.rootfs, path).ok().filter(fs::Metadata::is_dir);
+                    found.as_ref().map_or((owner, OPEN), access_of)
+                });
+            volume::grant_access(volume, Recipient { template, ..self.recipient(user) })?;
         }
+        let mounts = plan.volumes.iter().map(MountPlan::from).chain(plan.mounts.clone());
+        let mut mounts: Vec<MountPlan> = mounts.collect();
         if let Some(hidden) = self.hidden.clone() {
-            let mounts = plan.volumes.iter().map(MountPlan::from).chain(plan.mounts.clone());
-            let mut mounts: Vec<MountPlan> = mounts.collect();
             mounts.sort_by(|left, right| left.target.cmp(&right.target));
-            return Ok(View::New(Namespace { hidden, sandbox: directory.clone(), mounts, owner }));
+            let (sandbox, user, host_paths) =
+                (directory.clone(), user.clone(), self.host_paths.clone());
+            return Ok(View::New(Namespace { hidden, sandbox, mounts, user, host_paths }));
+        }
+        for mount in &mounts {
+            if let Source::Path { base, beneath, is_host: true, .. } = &mount.source {
+                mounts::open_host_path(base, beneath, user, self.host_paths.as_deref())
+                    .map_err(|error| mount.failure()(error).to_string())?;
+            }
         }
         for plan in &plan.volumes {
             self.link(plan, directory, user)?;
@@ -207,8 +234,19 @@ impl SandboxBuilder {
 
 /// Creates a sandbox and atomically points the `latest` link at it.
 fn make_with_link(sandbox: &Path, latest: &Path) -> io::Result<()> {
-    fs::create_dir_all(sandbox.parent().unwrap_or(sandbox))?;
-    DirBuilder::new().mode(PRIVATE).create(sandbox)?;
+    let make = || {
+        fs::create_dir_all(sandbox.parent().unwrap_or(sandbox))?;
+        DirBuilder::new().mode(PRIVATE).create(sandbox)
+    };
+    // The collection of another sandbox removes parents that are still empty.
+    make().or_else(|_| make())?;
+    // An older release may have made them under a strict umask.
+    for parent in sandbox.ancestors().skip(1).take(SANDBOX_DEPTH) {
+        let (owner, mode) = access_of(&fs::metadata(parent)?);
+        if owner == Owner::agent() {
+            set_access(parent, owner, mode | SEARCH_ONLY)?;
+        }
+    }
     let temp_path = latest.with_extension("new");
     match fs::remove_file(&temp_path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

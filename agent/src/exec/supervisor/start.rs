@@ -114,12 +114,13 @@ impl ProcessSet {
                 prepared,
             };
             match self.launcher.start(request) {
-                Ok(process) => {
+                Ok(mut process) => {
+                    task.warnings = std::mem::take(&mut process.warnings);
                     let now = Instant::now();
                     let timeout_at = task.plan.time_max.and_then(|max| now.checked_add(max));
                     task.running = Some(Running::new(process, timeout_at));
                     task.probes.start(now);
-                    events.push(task.status(TaskState::Running, None, None));
+                    events.push(task.running_status(None));
                 }
                 Err(reason) => events.extend(self.fail(index, reason)),
             }

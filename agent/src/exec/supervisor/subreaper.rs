@@ -2,7 +2,7 @@
 //!
 //! A daemon that leaves its process group and loses its parent is adopted by the nearest subreaper.
 //! If that were the supervisor, the daemon could not be attributed to a task. The keeper adopts the
-//! processes of one task only, and reports the task's exit status after it has killed them all.
+//! processes of one task only, reports the task's exit status, and stays until they are gone.
 
 use std::io::{self, BufReader, Write as _};
 use std::os::unix::net::UnixStream;
@@ -27,7 +27,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// is the wait status.
 type Started = Result<u32, String>;
 
-/// Starts a process below a keeper. Returns the pids of the process and of the keeper.
+/// Starts a process below a keeper. Returns the pids of the process and of the keeper, which the
+/// caller must reap.
 pub(super) fn start(
     launch: &Launch,
     container: Option<&Container>,
@@ -36,7 +37,7 @@ pub(super) fn start(
 ) -> io::Result<(u32, u32)> {
     // The keeper stays in the supervisor's session.
     let program = SupervisorCommand::of_this_process();
-    let (mut keeper, socket) =
+    let (keeper, socket) =
         enter::spawn_helper(&program, &JobOrder::Keep, &(launch, container), streams, false)?;
     socket.set_read_timeout(Some(START_TIMEOUT))?;
     let mut messages = BufReader::new(socket);
@@ -54,7 +55,6 @@ pub(super) fn start(
     thread::Builder::new().stack_size(128 << 10).spawn(move || {
         // Without a status the keeper was killed, and the supervisor kills the task in turn.
         let status = read_frame(&mut messages).ok().flatten().unwrap_or(Signal::KILL.as_raw());
-        let _reaped = keeper.wait();
         // An error means that the supervisor is ending.
         let _ended = inputs.send(Input::Exited(Exit { pid, status }));
     })?;
@@ -82,7 +82,12 @@ pub(super) fn run_keeper(mut supervisor: UnixStream) -> io::Result<()> {
             Err(errno) => return Err(errno.into()),
         }
     };
-    signal_group(pid, Signal::KILL);
-    kill_descendants_except(&[]);
-    supervisor.write_all(&encode_frame(&status.as_raw())?)
+    let reported = supervisor.write_all(&encode_frame(&status.as_raw())?);
+    if reported.is_err() {
+        signal_group(pid, Signal::KILL);
+        kill_descendants_except(&[]);
+    }
+    // The supervisor decides how much time the remaining processes get.
+    while let Ok(_) | Err(Errno::INTR) = rustix::process::wait(WaitOptions::empty()) {}
+    reported
 }

@@ -13,14 +13,12 @@ use super::event_log::EventLog;
 use super::exit_text::describe_exit;
 use super::launch::{Launcher, Process};
 use super::prepare::{Preparations, Prepared};
-use super::probe::{ProbeOutcome, Probes};
-use super::process::{Exit, kill_descendants_except, reap_orphans, signal_group};
+use super::probe::{Finding, ProbeOutcome, Probes};
+use super::process::{Exit, kill_descendants_except, reap_orphans};
+use super::stop::Stop;
 use crate::exec::isolation::entry::MAIN;
 use crate::exec::isolation::limits::{Allocation, Limitation};
-use crate::exec::runner::protocol::{EventKind, Job, JobOrder, ProbeResult, ProcessPlan, TaskPlan};
-
-/// Time between SIGTERM and SIGKILL for a custom executor.
-const EXECUTOR_GRACE: Duration = Duration::from_secs(5);
+use crate::exec::runner::protocol::{EventKind, Job, JobOrder, ProcessPlan, TaskPlan};
 
 /// All processes that one supervisor runs.
 pub(super) struct ProcessSet {
@@ -32,6 +30,8 @@ pub(super) struct ProcessSet {
     pub(super) runs_groups: bool,
     /// Upper bound of the tasks' grace periods when the executor is shut down.
     shutdown_grace: Option<Duration>,
+    /// Whether the agent reports the tasks' end itself, when the executor has ended.
+    is_destroyed: bool,
     /// The executor's own resources.
     pub(super) allocation: Allocation,
     pub(super) tasks: Vec<Task>,
@@ -56,10 +56,13 @@ pub(super) struct Task {
     pub(super) running: Option<Running>,
     pub(super) probes: Probes,
     pub(super) has_ended: bool,
+    /// Likely mistakes, which each `TASK_RUNNING` repeats because the masters keep only the last.
+    pub(super) warnings: Vec<String>,
 }
 
 pub(super) struct Executor {
     pub(super) plan: ProcessPlan,
+    pub(super) grace: Duration,
     pub(super) running: Option<Running>,
 }
 
@@ -67,8 +70,9 @@ pub(super) struct Running {
     pub(super) process: Process,
     /// The time at which `max_completion_time` expires.
     timeout_at: Option<Instant>,
-    /// The time at which SIGKILL is sent.
-    kill_at: Option<Instant>,
+    stop: Option<Stop>,
+    /// The wait status of the main process. During a stop, others may outlive it.
+    status: Option<i32>,
     /// The reason for killing it.
     pub(super) cause: Option<Cause>,
 }
@@ -92,10 +96,15 @@ impl ProcessSet {
             sandbox: job.sandbox.clone(),
             runs_groups: job.group.is_some(),
             shutdown_grace: job.group.as_ref().and_then(|group| group.shutdown_grace),
+            is_destroyed: false,
             allocation: job.allocation.clone(),
             tasks: Vec::new(),
             group_count: 0,
-            executor: job.executor.clone().map(|plan| Executor { plan, running: None }),
+            executor: job.executor.clone().map(|plan| Executor {
+                plan,
+                grace: job.executor_grace,
+                running: None,
+            }),
             poll_at: None,
             measure_at: None,
             final_event: None,
@@ -116,8 +125,9 @@ impl ProcessSet {
                 nested: self.runs_groups.then(|| format!("task-{}", self.tasks.len())),
                 prepared: None,
                 running: None,
-                probes: Probes::new(&plan.checks),
+                probes: Probes::new(&plan.checks, &plan.process.environment),
                 has_ended: false,
+                warnings: Vec::new(),
             };
             events.push(task.status(TaskState::Starting, None, None));
             self.tasks.push(task);
@@ -161,12 +171,11 @@ impl ProcessSet {
                 self.stop(index, grace, Cause::Requested)
             }
             JobOrder::ShutDown => {
-                match self.executor.as_mut().map(|executor| &mut executor.running) {
-                    Some(Some(running)) => {
-                        running.kill_at.get_or_insert(Instant::now() + EXECUTOR_GRACE);
-                        signal_group(running.pid(), Signal::TERM);
+                match &mut self.executor {
+                    Some(Executor { running: Some(running), grace, .. }) => {
+                        running.stop(*grace, Cause::Requested)
                     }
-                    Some(None) => self.final_event = destroyed,
+                    Some(_) => self.final_event = destroyed,
                     None => {}
                 }
                 let all = 0..self.tasks.len();
@@ -177,6 +186,10 @@ impl ProcessSet {
                 })
                 .collect()
             }
+            JobOrder::Destroy if self.executor.is_none() => {
+                self.is_destroyed = true;
+                self.execute(JobOrder::ShutDown)
+            }
             JobOrder::Destroy => {
                 self.final_event = destroyed;
                 Vec::new()
@@ -184,25 +197,23 @@ impl ProcessSet {
         }
     }
 
-    /// Sends SIGTERM to a task and schedules SIGKILL. A task that has not started ends at once.
-    fn stop(&mut self, index: usize, grace: Option<Duration>, cause: Cause) -> Vec<EventKind> {
+    /// Begins to stop a task. A task that has not started ends at once.
+    pub(super) fn stop(
+        &mut self,
+        index: usize,
+        grace: Option<Duration>,
+        cause: Cause,
+    ) -> Vec<EventKind> {
         let task = &mut self.tasks[index];
         let grace = grace.unwrap_or(task.plan.kill_grace);
         if task.has_ended {
             return Vec::new();
         }
         let Some(running) = &mut task.running else { return self.abandon(index, &cause) };
-        let kill_at = Instant::now().checked_add(grace);
-        if running.cause.is_some() {
-            // A repeated kill may shorten the grace period.
-            running.kill_at = running.kill_at.into_iter().chain(kill_at).min();
-            return Vec::new();
-        }
-        running.cause = Some(cause);
-        running.kill_at = kill_at;
+        let is_repeated = running.cause.is_some();
         task.probes.stop();
-        signal_group(running.pid(), Signal::TERM);
-        if !task.plan.reports_killing {
+        running.stop(grace, cause);
+        if is_repeated || !task.plan.reports_killing {
             return Vec::new();
         }
         vec![task.status(TaskState::Killing, None, None)]
@@ -229,29 +240,62 @@ impl ProcessSet {
     }
 
     pub(super) fn exited(&mut self, exit: &Exit) -> Vec<EventKind> {
-        let is_match = |running: &mut Running| running.pid() == exit.pid;
-        if let Some(running) = self.executor.as_mut().and_then(|it| it.running.take_if(is_match)) {
-            self.final_event = Some(EventKind::Ended(exit.status));
+        let is_match =
+            |running: &&mut Running| running.status.is_none() && running.pid() == exit.pid;
+        let found = self.all_running().find(is_match);
+        if let Some(running) = found {
+            running.status = Some(exit.status);
+            if let Some(stop) = &mut running.stop {
+                stop.advance(&running.process, Instant::now());
+            }
+            return self.collect_ended();
+        }
+        let found = self.tasks.iter_mut().enumerate().find_map(|(index, task)| {
+            task.probes.exited(exit).map(|(check, finding)| (index, check, finding))
+        });
+        found.map_or_else(Vec::new, |(i, check, found)| self.on_probe_result(i, check, found))
+    }
+
+    fn all_running(&mut self) -> impl Iterator<Item = &mut Running> {
+        let executor = self.executor.iter_mut().map(|executor| &mut executor.running);
+        executor.chain(self.tasks.iter_mut().map(|task| &mut task.running)).flatten()
+    }
+
+    /// Reports the end of the executor or tasks that have no process left to wait for.
+    fn collect_ended(&mut self) -> Vec<EventKind> {
+        let take = |slot: &mut Option<Running>| {
+            let running =
+                slot.as_ref().filter(|it| it.stop.as_ref().is_none_or(|it| it.is_over))?;
+            Some((running.status?, slot.take()?))
+        };
+        if let Some((status, running)) = self.executor.as_mut().and_then(|it| take(&mut it.running))
+        {
+            self.final_event = Some(EventKind::Ended(status));
             return match self.retire(running) {
                 Some(Cause::Exceeded(limitation)) => vec![EventKind::Exceeded(limitation)],
                 Some(_) | None => Vec::new(),
             };
         }
-        let mut tasks = self.tasks.iter_mut().enumerate();
-        let ended = tasks.find_map(|(index, task)| Some((index, task.running.take_if(is_match)?)));
-        let Some((index, running)) = ended else {
-            let found = self.tasks.iter_mut().enumerate().find_map(|(index, task)| {
-                task.probes.exited(exit).map(|(check, finding)| (index, check, finding))
-            });
-            return found
-                .map_or_else(Vec::new, |(i, check, found)| self.on_probe_result(i, check, found));
-        };
+        let mut events = Vec::new();
+        for index in 0..self.tasks.len() {
+            if let Some((status, running)) = take(&mut self.tasks[index].running) {
+                events.extend(self.end_task(index, running, status));
+            }
+        }
+        events
+    }
+
+    fn end_task(&mut self, index: usize, running: Running, wait_status: i32) -> Vec<EventKind> {
         self.tasks[index].has_ended = true;
         self.tasks[index].probes.stop();
         let cause = self.retire(running);
         let task = &self.tasks[index];
-        let status = |state, reason| task.status(state, reason, Some(describe_exit(exit.status)));
-        let is_finished = cause.is_none() && exit.status == 0;
+        let mut message = describe_exit(wait_status);
+        if let Some(failure) = task.probes.failure().filter(|_| cause == Some(Cause::Unhealthy)) {
+            message = format!("Killed because its {failure}; {message}");
+        }
+        let status = |state, reason| task.status(state, reason, Some(message));
+        let is_finished = cause.is_none() && wait_status == 0;
         let mut events = vec![match cause {
             None if is_finished => status(TaskState::Finished, None),
             None => status(TaskState::Failed, None),
@@ -292,7 +336,7 @@ impl ProcessSet {
         &mut self,
         index: usize,
         check: usize,
-        result: ProbeResult,
+        result: Finding,
     ) -> Vec<EventKind> {
         let (task, now) = (&mut self.tasks[index], Instant::now());
         let Some(running) = task.running.as_ref().filter(|running| running.cause.is_none()) else {
@@ -308,7 +352,7 @@ impl ProcessSet {
                 StatusReason::TaskHealthCheckStatusUpdated
             }
         };
-        let mut events = vec![task.status(TaskState::Running, Some(reason), None)];
+        let mut events = vec![task.running_status(Some(reason))];
         if outcome == ProbeOutcome::FailedTooOften {
             events.extend(self.stop(index, None, Cause::Unhealthy));
         }
@@ -318,14 +362,15 @@ impl ProcessSet {
     /// Enforces deadlines and limits, and starts the probes that are due.
     pub(super) fn tick(&mut self, now: Instant) -> Vec<EventKind> {
         self.enforce(now);
-        if let Some(Executor { running: Some(running), .. }) = &mut self.executor {
-            running.kill_if_due(now);
+        for Running { stop, process, .. } in self.all_running() {
+            if let Some(stop) = stop.as_mut().filter(|stop| stop.deadline() <= now) {
+                stop.advance(process, now);
+            }
         }
-        let mut events = Vec::new();
+        let mut events = self.collect_ended();
         for index in 0..self.tasks.len() {
             let task = &mut self.tasks[index];
             let Some(running) = &mut task.running else { continue };
-            running.kill_if_due(now);
             let is_timed_out =
                 running.timeout_at.is_some_and(|at| at <= now) && running.cause.is_none();
             task.probes.run_due(index, &running.process.entry, now, &self.inputs);
@@ -341,9 +386,9 @@ impl ProcessSet {
         let tasks = self.tasks.iter().filter_map(|task| {
             let running = task.running.as_ref()?;
             let timeout_at = running.timeout_at.filter(|_| running.cause.is_none());
-            [timeout_at, running.kill_at, task.probes.due()].into_iter().flatten().min()
+            [timeout_at, running.stop_deadline(), task.probes.due()].into_iter().flatten().min()
         });
-        let executor = self.executor.as_ref().and_then(|it| it.running.as_ref()?.kill_at);
+        let executor = self.executor.as_ref().and_then(|it| it.running.as_ref()?.stop_deadline());
         tasks.chain(executor).chain(self.poll_at).chain(self.measure_at).min()
     }
 
@@ -359,7 +404,8 @@ impl ProcessSet {
 
     pub(super) fn end_if_done(&mut self) {
         if self.executor.is_none() && self.tasks.iter().all(|task| task.has_ended) {
-            self.final_event.get_or_insert(EventKind::Ended(0));
+            let status = if self.is_destroyed { Signal::KILL.as_raw() } else { 0 };
+            self.final_event.get_or_insert(EventKind::Ended(status));
         }
     }
 
@@ -370,6 +416,9 @@ impl ProcessSet {
     /// Logs the events in a single write. If the executor has ended, first kills all that is left
     /// of it, and adds the final event.
     pub(super) fn log_events(&mut self, log: &mut EventLog, mut events: Vec<EventKind>) {
+        if self.is_destroyed {
+            events.clear();
+        }
         if let Some(final_event) = self.final_event.clone() {
             let executor = self.executor.iter_mut().map(|executor| &mut executor.running);
             let all = executor.chain(self.tasks.iter_mut().map(|task| &mut task.running));
@@ -393,17 +442,22 @@ impl ProcessSet {
 
 impl Running {
     pub(super) fn new(process: Process, timeout_at: Option<Instant>) -> Self {
-        Self { process, timeout_at, kill_at: None, cause: None }
+        Self { process, timeout_at, stop: None, status: None, cause: None }
     }
 
     fn pid(&self) -> u32 {
         self.process.entry.pid
     }
 
-    fn kill_if_due(&mut self, now: Instant) {
-        if self.kill_at.take_if(|at| *at <= now).is_some() {
-            self.process.kill();
-        }
+    /// Begins a stop, or shortens its grace period. The first cause is the one reported.
+    pub(super) fn stop(&mut self, grace: Duration, cause: Cause) {
+        let now = Instant::now();
+        self.cause.get_or_insert(cause);
+        self.stop.get_or_insert_with(|| Stop::new(now)).limit(now, grace);
+    }
+
+    fn stop_deadline(&self) -> Option<Instant> {
+        self.stop.as_ref().map(Stop::deadline)
     }
 }
 
@@ -431,6 +485,12 @@ impl Task {
             nested: self.nested.clone(),
             limitation: None,
         }
+    }
+
+    pub(super) fn running_status(&self, reason: Option<StatusReason>) -> EventKind {
+        let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));
+        let parts: Vec<String> = self.probes.failure().into_iter().chain(warnings).collect();
+        self.status(TaskState::Running, reason, (!parts.is_empty()).then(|| parts.join("; ")))
     }
 
     fn limited_status(&self, found: Limitation) -> EventKind {

@@ -1,52 +1,59 @@
-//! Resolves a task's user through NSS and runs code with that user's credentials.
+//! Resolves a task's user in its image or through NSS, and runs code with its credentials.
 
 use std::io;
+use std::path::Path;
 use std::thread;
 
+use edge::auth::user::{Id, UserSpec};
 use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 use serde::{Deserialize, Serialize};
 
+use crate::exec::isolation::paths::read_in_root;
 use crate::exec::runner::volume::Owner;
+
+/// The group of a uid that the host does not know.
+const NO_GROUP: u32 = 65_534;
 
 /// The credentials that a process runs with.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum User {
     /// Those of the agent: the task asks for root, or the agent is not root and cannot switch.
     Agent,
-    /// Those of an unprivileged user.
+    /// Those of an unprivileged user, or of root with the groups of an image.
     Other { uid: u32, gid: u32, groups: Vec<u32> },
 }
 
 impl User {
-    /// Resolves a user name. The error is for the framework.
-    pub(crate) fn resolve(name: Option<&str>) -> Result<Self, String> {
+    /// Resolves `user[:group]`, in the root file system of an image if there is one. The error is
+    /// for the framework.
+    pub(crate) fn resolve(name: Option<&str>, image: Option<&Path>) -> Result<Self, String> {
         if !geteuid().is_root() {
             return Ok(Self::Agent);
         }
         let name = name.ok_or("the user is empty; set 'FrameworkInfo.user' or 'command.user'")?;
-        let found = uzers::get_user_by_name(name).ok_or_else(|| {
-            format!("user {name:?} is unknown on this agent; create it there or name another")
-        })?;
-        let (uid, gid) = (found.uid(), found.primary_group_id());
-        if uid == 0 {
-            return Ok(Self::Agent);
-        }
-        // To the kernel this id means "unchanged", which would be root.
-        if uid == u32::MAX || gid == u32::MAX {
-            return Err(format!("user {name:?} has the invalid id {}", u32::MAX));
-        }
-        let groups = uzers::get_user_groups(name, gid)
-            .ok_or_else(|| format!("cannot list the groups of user {name:?}: more than 1024"))?;
-        Ok(Self::Other { uid, gid, groups: groups.iter().map(uzers::Group::gid).collect() })
+        let resolve = || {
+            let spec = UserSpec::parse(name)?;
+            let (uid, gid, groups) =
+                image.map_or_else(|| on_host(spec), |it| in_image(spec, it))?;
+            // The masters see only the name, so they have not applied their rules on root.
+            if uid == 0 && !spec.is_root() {
+                return Err("has the uid 0; name the user 'root' instead".to_owned());
+            }
+            Ok((uid, gid, groups))
+        };
+        let (uid, gid, groups) = resolve().map_err(|reason| format!("user {name:?} {reason}"))?;
+        Self::with_ids(uid, gid, groups)
     }
 
-    /// Returns the user of an image. The error is for the framework.
+    /// Returns the user with these ids. The error is for the framework.
     pub(super) fn with_ids(uid: u32, gid: u32, groups: Vec<u32>) -> Result<Self, String> {
+        // To the kernel this id means "unchanged", which would be root.
         if [uid, gid].iter().chain(&groups).any(|id| *id == u32::MAX) {
-            return Err(format!("the image's user has the invalid id {}", u32::MAX));
+            return Err(format!("the user has the invalid id {}", u32::MAX));
         }
-        Ok(if uid == 0 { Self::Agent } else { Self::Other { uid, gid, groups } })
+        let is_root = [uid, gid].iter().chain(&groups).all(|id| *id == 0);
+        Ok(if is_root { Self::Agent } else { Self::Other { uid, gid, groups } })
     }
 
     /// Adds supplementary groups.
@@ -92,5 +99,107 @@ impl User {
         set_thread_groups(&groups)?;
         set_thread_res_gid(gid, gid, gid)?;
         Ok(set_thread_res_uid(uid, uid, uid)?)
+    }
+}
+
+/// A uid, its group and its supplementary groups.
+type Ids = (u32, u32, Vec<u32>);
+
+fn on_host(spec: UserSpec<'_>) -> Result<Ids, String> {
+    let ids = |user: uzers::User| {
+        let (uid, gid) = (user.uid(), user.primary_group_id());
+        if uid == 0 {
+            return Ok((0, 0, Vec::new()));
+        }
+        let groups = uzers::get_user_groups(user.name(), gid).ok_or("has more than 1024 groups")?;
+        Ok::<Ids, &str>((uid, gid, groups.iter().map(uzers::Group::gid).collect()))
+    };
+    let unknown = "is unknown on this agent; create it there or name another";
+    let (uid, own, groups) = match spec.user {
+        Id::Name(name) => ids(uzers::get_user_by_name(name).ok_or(unknown)?)?,
+        Id::Number(uid) => {
+            uzers::get_user_by_uid(uid).map_or(Ok((uid, NO_GROUP, Vec::new())), ids)?
+        }
+    };
+    let gid = match spec.group {
+        None => own,
+        Some(Id::Number(gid)) => gid,
+        Some(Id::Name(name)) => uzers::get_group_by_name(name).ok_or("has an unknown group")?.gid(),
+    };
+    // No ACL covers groups, and one such as `disk` is as good as root.
+    let is_private = gid == uid && uzers::get_group_by_gid(gid).is_none();
+    if uid != 0 && gid != own && !groups.contains(&gid) && !is_private {
+        return Err("is not a member of that group on this agent".to_owned());
+    }
+    Ok((uid, gid, groups))
+}
+
+/// Resolves a user as Docker does. A name that the image lacks is looked up on the host.
+fn in_image(spec: UserSpec<'_>, root: &Path) -> Result<Ids, String> {
+    let read = |path: &str| match read_in_root(root, Path::new(path)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+        text => text.map_err(|error| format!("cannot be looked up in the image's {path}: {error}")),
+    };
+    let (users, groups) = (read("/etc/passwd")?, read("/etc/group")?);
+    let find =
+        |table, id| rows(table).find(|row| [Id::Name(row.0), Id::Number(row.1)].contains(&id));
+    let (uid, gid, more) = match (find(&users, spec.user), spec.user) {
+        (Some((name, uid, gid)), _) => {
+            let own = rows(&groups).filter(|(.., members)| members.split(',').any(|it| it == name));
+            let gid = gid.parse().map_err(|_| "has an invalid group in the image")?;
+            (uid, gid, own.map(|(_, gid, _)| gid).collect())
+        }
+        (None, Id::Number(uid)) => (uid, 0, Vec::new()),
+        (None, Id::Name(_)) => on_host(UserSpec { group: None, ..spec })
+            .map_err(|reason| format!("is not in the image, and {reason}"))?,
+    };
+    let gid = match spec.group {
+        None => return Ok((uid, gid, more)),
+        Some(Id::Number(gid)) => gid,
+        Some(name) => find(&groups, name).ok_or("has a group that is not in the image")?.1,
+    };
+    Ok((uid, gid, Vec::new()))
+}
+
+/// Returns the name, the id and the next field of each line of `/etc/passwd` or `/etc/group`.
+fn rows(table: &str) -> impl Iterator<Item = (&str, u32, &str)> {
+    table.lines().filter_map(|line| {
+        let mut fields = line.trim().split(':');
+        Some((fields.next()?, fields.nth(1)?.parse().ok()?, fields.next().unwrap_or_default()))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn users_are_resolved_in_the_image_and_never_become_root() {
+        if !geteuid().is_root() {
+            return test_support::skip("needs root");
+        }
+        let folder = tempfile::tempdir().unwrap();
+        let root = folder.path();
+        fs::create_dir(root.join("etc")).unwrap();
+        fs::write(root.join("etc/passwd"), "admin:x:0:0\ndaemon:x:70:71\n").unwrap();
+        fs::write(root.join("etc/group"), "extra:x:72:ann,daemon\n").unwrap();
+        for (name, image, uid, gid, groups) in [
+            ("daemon", Some(root), 70, 71, vec![72]),
+            ("70:extra", Some(root), 70, 72, vec![]),
+            ("0:9", Some(root), 0, 9, vec![]),
+            ("41234", Some(root), 41_234, 0, vec![]),
+            ("41234", None, 41_234, NO_GROUP, vec![]),
+        ] {
+            assert_eq!(User::resolve(Some(name), image), Ok(User::Other { uid, gid, groups }));
+        }
+        for (name, image, text) in [
+            ("admin", Some(root), "uid 0"),
+            ("70:none", Some(root), "not in the image"),
+            ("nobody:0", None, "not a member"),
+        ] {
+            assert!(User::resolve(Some(name), image).unwrap_err().contains(text), "{name}");
+        }
     }
 }

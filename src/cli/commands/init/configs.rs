@@ -51,6 +51,7 @@ pub(super) fn agent(inventory: &Inventory, host: &Host, paths: &Paths) -> String
     if !inventory.in_place {
         config["isolation"] = value("auto");
     }
+    config["allowed-host-paths"] = value("none");
     let files = [("credential", "credential.json"), ("http-credentials", "credentials.json")];
     secure(&mut config, paths, &files, &["http-readonly", "http-readwrite", "http-executors"]);
     with_header(Kind::Agent, host, &config)

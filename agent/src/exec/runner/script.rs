@@ -1,0 +1,64 @@
+//! Chooses the interpreter of a shell command.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use super::protocol::Program;
+use crate::exec::isolation::paths::metadata_in_root;
+
+const BASH: &str = "/bin/bash";
+
+/// Runs a script with the interpreter that its `#!` line names, or else with `/bin/sh`.
+pub(super) fn program(script: String) -> Result<Program, String> {
+    let line = script.lines().next().and_then(|line| line.strip_prefix("#!")).unwrap_or_default();
+    let words: Vec<&str> =
+        line.split_whitespace().filter(|it| !matches!(*it, "-" | "--")).collect();
+    if words == ["/bin/sh"] || !words.first().is_some_and(|path| path.starts_with('/')) {
+        return Ok(Program::Shell(script));
+    }
+    // The first word may be `env` or `busybox`.
+    let option = words.iter().find_map(|word| {
+        match word.rsplit('/').next()?.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.') {
+            "sh" | "ash" | "bash" | "dash" | "ksh" | "mksh" | "zsh" | "python" => Some("-c"),
+            "node" | "perl" | "ruby" => Some("-e"),
+            _ => None,
+        }
+    });
+    let option = option.ok_or_else(|| {
+        format!("the interpreter in '#!{line}' is not supported; call it from a shell command")
+    })?;
+    let arguments = words.iter().copied().chain([option, script.as_str()]);
+    Ok(Program::Exec(words[0].to_owned(), arguments.map(str::to_owned).collect()))
+}
+
+/// Dash drops variables such as `discovery.type`, and bash passes them on. Replaces the one with
+/// the other where that matters, or returns a warning if the file system at `root` has no bash.
+pub(crate) fn keep_variables(
+    program: &mut Program,
+    environment: &BTreeMap<String, String>,
+    root: &Path,
+) -> Option<String> {
+    let name = environment.keys().find(|name| {
+        name.starts_with(|c: char| c.is_ascii_digit())
+            || name.contains(|c: char| !c.is_ascii_alphanumeric() && c != '_')
+    })?;
+    let (shell, arguments) = match &*program {
+        Program::Shell(line) => ("/bin/sh", vec!["-c".to_owned(), line.clone()]),
+        Program::Exec(path, all) => (path.as_str(), all.iter().skip(1).cloned().collect()),
+        Program::Entrypoint(_) => return None,
+    };
+    let inode = |path| metadata_in_root(root, Path::new(path)).ok().map(|it| (it.dev(), it.ino()));
+    if inode(shell)? != inode("/bin/dash")? {
+        return None;
+    }
+    if inode(BASH).is_none() {
+        return Some(format!(
+            "{shell} drops the variable {name}; set it with `env` in the command"
+        ));
+    }
+    // Dash's `echo` expands backslashes.
+    let bash = [BASH, "-O", "xpg_echo"].map(str::to_owned);
+    *program = Program::Exec(BASH.to_owned(), bash.into_iter().chain(arguments).collect());
+    None
+}

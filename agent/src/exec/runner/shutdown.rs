@@ -1,0 +1,44 @@
+//! Stops all tasks of a work directory without the agent, for the shutdown of the host.
+
+use std::fs;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use tracing::{info, warn};
+
+use super::monitor::connect;
+use super::plan::run_directory;
+use super::process::Backoff;
+use super::protocol::{Claim, JobOrder, encode_frame};
+
+/// Stops all tasks at the same time, each with its grace period, and waits until they have ended.
+/// The agent reports their end when it runs again.
+///
+/// # Errors
+///
+/// Fails if the work directory cannot be read.
+pub fn stop_tasks(work_dir: &Path) -> io::Result<()> {
+    // An order and not a signal, which would kill the supervisors of older releases.
+    let order = encode_frame(&JobOrder::ShutDown)?;
+    let mut runs = live_runs(&run_directory(work_dir, ""))?;
+    runs.retain(|run| {
+        let stream = connect(run).and_then(|it| it.ok_or(io::ErrorKind::NotConnected.into()));
+        let sent = stream.and_then(|mut stream| stream.write_all(&order));
+        sent.inspect_err(|error| warn!(%error, ?run, "cannot reach a supervisor")).is_ok()
+    });
+    info!(executors = runs.len(), "stopping all tasks");
+    let mut backoff = Backoff::default();
+    while runs.iter().any(|run| Claim::running(run).is_some()) {
+        backoff.wait();
+    }
+    Ok(())
+}
+
+/// Lists the run directories in `runs` whose supervisor is running.
+pub(super) fn live_runs(runs: &Path) -> io::Result<Vec<PathBuf>> {
+    let entries = match fs::read_dir(runs) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?.collect::<io::Result<Vec<_>>>()?,
+    };
+    Ok(entries.iter().map(fs::DirEntry::path).filter(|it| Claim::running(it).is_some()).collect())
+}
