@@ -173,6 +173,16 @@ impl Client {
         self.find(&format!("/api/v1/moves/{id}")).await
     }
 
+    /// Lists the latest drain of each agent.
+    pub async fn drains(&self) -> Result<Vec<DrainStatus>, Error> {
+        Ok(self.get::<DrainList>("/api/v1/drains").await?.drains)
+    }
+
+    /// Looks up the latest drain of an agent.
+    pub async fn drain_status(&self, agent_id: &str) -> Result<Option<DrainStatus>, Error> {
+        self.find(&format!("/api/v1/drains/{}", encode(agent_id))).await
+    }
+
     /// Looks up one purge.
     pub async fn purge_status(&self, id: u64) -> Result<Option<PurgeStatus>, Error> {
         self.find(&format!("/api/v1/purges/{id}")).await

@@ -132,6 +132,17 @@ impl Client {
         self.post(&format!("/api/v1/moves/{id}/cancel"), &Empty {})
     }
 
+    /// Starts the drain of an agent, or changes the running one.
+    pub fn start_drain(&self, body: &StartDrain) -> Call<'_, DrainStatus, DrainPreview> {
+        self.post("/api/v1/drains", body)
+    }
+
+    /// Cancels the drain of an agent.
+    pub fn cancel_drain(&self, agent_id: &str) -> Call<'_, DrainStatus, DrainStatus> {
+        let path = format!("/api/v1/drains/{}", encode(agent_id));
+        self.call(Request::new(Method::DELETE, &path).random_key())
+    }
+
     /// Starts to destroy and unreserve everything in a scope.
     pub fn start_purge(&self, scope: &PurgeRequest) -> Call<'_, PurgeStarted, PurgePreview> {
         self.post("/api/v1/purges", scope)

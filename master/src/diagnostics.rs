@@ -11,7 +11,6 @@ use schema::{AgentDisk, Certificate, Diagnostics, FailedResize, UnauthorizedServ
 
 use crate::auth::{Action, Authorizer, Viewer};
 use crate::leader::View;
-use crate::services::memory::parse_task_id;
 use crate::state::State;
 use crate::state::operations::OperationState;
 use crate::state::reservations::safeguards::volume_name;
@@ -110,7 +109,7 @@ fn crashing_instances(state: &State, service: &Service) -> Vec<String> {
     let mut runs: BTreeMap<u32, Vec<Run>> = BTreeMap::new();
     let framework = state.framework(&service.framework_id);
     for task in framework.into_iter().flat_map(|it| it.completed_tasks.values()) {
-        if let Some((index, revision)) = parse_task_id(service, &task.task_id)
+        if let Some((index, revision)) = service.parse_task_id(&task.task_id)
             && index < service.desired()
             && revision == service.target(index).0
             && task.kill.is_none()

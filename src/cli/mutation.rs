@@ -107,6 +107,11 @@ impl Mutation {
         (self.wait == Wait::Checkpointed).then_some(self.timeout)
     }
 
+    /// Returns `--timeout`, whether or not `--wait` was given.
+    pub(super) const fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
     /// Builds the call that POSTs `body` to `path` with these flags.
     pub(super) fn call<'a>(&self, path: &str, body: &'a Value) -> MutatingCall<'a> {
         MutatingCall {

@@ -17,7 +17,7 @@ const LAYERS: [(&str, &str); 10] = [
     ),
     (
         "master/src/api",
-        "dns request render app write scheduler unversioned extension services moves operator \
+        "dns request render app write scheduler unversioned extension moves services operator \
          search grpc zk server",
     ),
     ("master/src/leader", "constraints types core runtime handle"),

@@ -54,6 +54,10 @@ pub struct ServiceDefinition {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(examples("30s"))]
     pub stop_grace: Option<String>,
+    /// Voluntary stops wait while this many instances are down or unhealthy. The default is 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1)]
+    pub max_unavailable: Option<u32>,
 }
 
 /// A file to fetch.

@@ -181,6 +181,8 @@ async fn dispatch_leader(
         | Route::AgentPrincipal(_)
         | Route::Reconcile(_) => dispatch_write(app, route, request).await,
         Route::Quota
+        | Route::Drains
+        | Route::Drain(_)
         | Route::Moves
         | Route::Weights
         | Route::MaintenanceSchedule
@@ -203,6 +205,8 @@ async fn dispatch_leader(
         | Route::Agent(_)
         | Route::Operations
         | Route::Operation(_)
+        | Route::Drains
+        | Route::Drain(_)
         | Route::Moves
         | Route::Move(_)
         | Route::TransactionStatus(_)
@@ -283,6 +287,8 @@ async fn dispatch_write(
         Route::Legacy(call) => forms::call(app, request, *call).await,
         Route::Teardown => teardown::legacy(app, request).await,
         Route::KillTask => extension::tasks::kill(app, request).await,
+        Route::Drains => services::drains::start(app, request).await,
+        Route::Drain(id) => services::drains::cancel(app, request, id).await,
         Route::Moves => moves::start(app, request).await,
         Route::CancelMove(id) => moves::cancel(app, request, id).await,
         Route::Transaction => transaction::call(app, request).await,
@@ -319,6 +325,8 @@ fn render_state(
         Route::Tasks => read::tasks(context, request),
         Route::Roles => read::roles(app, context, request),
         Route::Agents => agents::agents(app, view, request),
+        Route::Drains => services::drains::list(app, view, request),
+        Route::Drain(id) => services::drains::show(app, view, request, id),
         Route::Moves => moves::list(app, view, request),
         Route::Move(id) => moves::show(app, view, request, id),
         Route::Operations => operations::list(app, view, request),

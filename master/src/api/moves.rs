@@ -1,8 +1,6 @@
 //! `/api/v1/moves`: starts, previews, lists and cancels moves. The state machine checks a move;
 //! this file adds what only the leader knows, which is the agents' sessions.
 
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::response::Response;
@@ -24,18 +22,18 @@ use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::{admin, rules};
 use crate::auth::{Action, Forbidden};
 use crate::leader::{Consistency, View};
+use crate::moves::targets::{Planner, try_move};
 use crate::state::command::level;
 use crate::state::command::moves::{MoveCommand, MoveRequest, MoveSubject};
+use crate::state::command::service::Disruption;
 use crate::state::moves::{Move, Phase};
 use crate::state::services::holdings::owner;
-use crate::state::{self, Agent, CommandKind, Rejection, State};
+use crate::state::{self, CommandKind, State};
 
 /// How long the source's copy stays in the trash, unless the request says otherwise.
 const GRACE_DEFAULT: Duration = Duration::from_secs(24 * 3_600);
 /// The lowest rate limit. Below it, a block would take longer than the agents wait for data.
 const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
-/// Agents that are tried when the request names no target.
-const CANDIDATES_MAX: usize = 64;
 
 /// Handles `POST /api/v1/moves`. Returns 202 with the move's status once it is committed.
 pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
@@ -54,16 +52,22 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
         bytes_per_second: check_rate(body.bytes_per_second)?,
         grace: grace(body.grace.as_deref())?,
         scheme: scheme(&view, &source)?,
-        secret: Secret(format!("{:016x}{:016x}", random(), random())),
+        secret: fresh_secret(),
+        overrides_budget: request.flag("force")?,
         source,
     };
     let rejected = |rejection| {
         ApiError::Rejected(Box::new(RejectionError::new(rejection, &app.viewer(request))))
     };
+    let running = body.instance.as_ref().and_then(|name| view.state.move_of_instance(name));
     if body.to.is_some() {
         scheme(&view, &wanted.target)?;
+    } else if let Some(job) = running {
+        // A retry repeats the first request, and `force` applies to the running move.
+        wanted.target = job.request.target.clone();
     } else {
-        wanted.target = choose_target(&view, &wanted).map_err(rejected)?;
+        let planner = Planner { state: &view.state, scheme: &|id| view.transfer_scheme(id) };
+        wanted.target = planner.choose_target(&wanted, &[]).map_err(rejected)?;
     }
     let kind = CommandKind::Move(MoveCommand::Start(Box::new(wanted.clone())));
     request.set_command(&kind);
@@ -135,7 +139,7 @@ fn find<'a>(
     job.ok_or_else(|| ApiError::NotFound("No move found with specified ID".to_owned()))
 }
 
-fn authorize(app: &App, request: &ApiRequest, role: &Role) -> Result<(), Forbidden> {
+pub(super) fn authorize(app: &App, request: &ApiRequest, role: &Role) -> Result<(), Forbidden> {
     let viewer = app.viewer(request);
     // The response and the errors describe the role's resources.
     if viewer.may(Action::MoveVolume, Some(role.as_str())) && viewer.can_view_role(role.as_str()) {
@@ -144,7 +148,7 @@ fn authorize(app: &App, request: &ApiRequest, role: &Role) -> Result<(), Forbidd
     Err(Forbidden::of(request.principal.as_ref(), "move", &format!("volumes of role '{role}'")))
 }
 
-fn check_rate(rate: Option<u64>) -> Result<Option<u64>, ApiError> {
+pub(super) fn check_rate(rate: Option<u64>) -> Result<Option<u64>, ApiError> {
     match rate {
         Some(rate @ ..BYTES_PER_SECOND_MIN) => Err(ApiError::bad_request(format!(
             "The rate limit is {rate} bytes per second; the minimum is {BYTES_PER_SECOND_MIN}"
@@ -153,7 +157,7 @@ fn check_rate(rate: Option<u64>) -> Result<Option<u64>, ApiError> {
     }
 }
 
-fn grace(text: Option<&str>) -> Result<Duration, ApiError> {
+pub(super) fn grace(text: Option<&str>) -> Result<Duration, ApiError> {
     let parsed = text.map_or(Ok(GRACE_DEFAULT), parse::duration);
     parsed.map_err(|error| ApiError::bad_request(format!("Malformed 'grace': {error}")))
 }
@@ -211,7 +215,7 @@ fn find_instance(
 }
 
 /// Returns the protocol of an agent's port. Fails if the agent cannot take part in a move now.
-fn scheme(view: &View, agent_id: &AgentId) -> Result<Scheme, ApiError> {
+pub(super) fn scheme(view: &View, agent_id: &AgentId) -> Result<Scheme, ApiError> {
     let text = match view.sessions.get(agent_id).map(|session| session.transfer_scheme) {
         Some(Some(scheme)) => return Ok(scheme),
         Some(None) => capitalize(&crate::moves::outdated(agent_id)),
@@ -227,47 +231,19 @@ fn scheme(view: &View, agent_id: &AgentId) -> Result<Scheme, ApiError> {
     Err(ApiError::bad_request(text))
 }
 
-fn try_move(state: &State, wanted: MoveRequest) -> Result<(), Rejection> {
-    let kind = CommandKind::Move(MoveCommand::Start(Box::new(wanted)));
-    state.dry_run_command(&BTreeMap::new(), &kind).map(drop)
+pub(super) fn fresh_secret() -> Secret {
+    Secret(format!("{:016x}{:016x}", random(), random()))
 }
 
-/// Returns the agent with the most unreserved disk that can take the move. If none can, the error
-/// is that of the first.
-fn choose_target(view: &View, wanted: &MoveRequest) -> Result<AgentId, Rejection> {
-    let is_candidate = |agent: &&Agent| {
-        agent.id != wanted.source
-            && agent.activation.is_active()
-            && scheme(view, &agent.id).is_ok()
-            && view.state.has_attributes_for(&wanted.subject, agent)
-    };
-    let mut candidates: Vec<&Agent> = view.state.agents().filter(is_candidate).collect();
-    candidates.sort_by_cached_key(|agent| {
-        let disks = agent.total.iter().filter(|it| it.name == "disk" && !it.is_reserved());
-        Reverse(disks.map(|disk| disk.value.quantity()).max())
-    });
-    let mut first_error = None;
-    for agent in candidates.into_iter().take(CANDIDATES_MAX) {
-        match try_move(&view.state, MoveRequest { target: agent.id.clone(), ..wanted.clone() }) {
-            Ok(()) => return Ok(agent.id.clone()),
-            Err(rejection) => first_error = first_error.or(Some(rejection)),
-        }
-    }
-    Err(first_error.unwrap_or_else(|| Rejection::Invalid {
-        agent_id: wanted.source.clone(),
-        operation: "MOVE".to_owned(),
-        reason: format!("no other active agent can take {}", wanted.subject),
-    }))
-}
-
-fn entry<'a>(view: &'a View, job: &'a Move) -> MoveStatus {
+pub(super) fn entry<'a>(view: &'a View, job: &'a Move) -> MoveStatus {
     let current_id = |checkpoint_id: &CheckpointId, former: &'a AgentId| {
         view.state.agent_by_checkpoint(checkpoint_id).map_or(former, |agent| &agent.id)
     };
     let from = current_id(&job.source, &job.request.source);
     let to = current_id(&job.target, &job.request.target);
     let reports = view.sessions.get(to).into_iter().flat_map(|session| &session.transfers);
-    let is_copying = matches!(job.phase, Phase::Copying | Phase::Syncing);
+    let is_copying =
+        matches!(job.phase, Phase::Copying | Phase::Syncing) && job.copied_at.is_none();
     let mut reports = reports.filter(|it| is_copying && it.pass == job.pass);
     let report = reports.find(|report| report.move_id == job.id);
     MoveStatus {
@@ -317,6 +293,12 @@ fn reason(
         if view.state.agent(id).is_some_and(|agent| agent.accepts_operations().is_err()) {
             return Some(format!("waiting for agent {id} to be reconciled"));
         }
+    }
+    if let Some((service, index)) = view.state.service_of_subject(&job.request.subject)
+        && view.state.awaits_stop(job)
+        && let Err(blocked) = view.budget(service).check(index, Disruption::Move)
+    {
+        return Some(format!("waiting for {blocked}"));
     }
     match &report?.status {
         TransferStatus::Retrying(error) => Some(format!("retrying after an error: {error}")),

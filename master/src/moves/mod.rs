@@ -1,6 +1,8 @@
 //! The leader's part in moves, as a pure core: it proposes the steps that are due, and keeps each
 //! agent's list of transfers equal to what the replicated moves imply. It stores nothing that a new
 //! leader needs. `state/moves/` has the phases, and the agent's `transfer/` does the copying.
+//!
+//! - `targets.rs`: chooses the target of a move, and the next move of a drain
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -8,6 +10,8 @@
     clippy::wildcard_enum_match_arm,
     clippy::match_wildcard_for_single_variants
 )]
+
+pub mod targets;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -127,7 +131,7 @@ impl Mover {
         };
         let command = match &report.status {
             TransferStatus::Done
-                if agent.checkpoint_id == job.target && job.phase != Phase::Stopping =>
+                if agent.checkpoint_id == job.target && job.accepts_report(now) =>
             {
                 MoveCommand::Copied { move_id, pass, boot_counter: agent.boot_counter, bytes }
             }

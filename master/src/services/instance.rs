@@ -3,14 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use resources::cluster::message::AgentInfo;
 use resources::resource::Resource;
 use resources::task::TaskState;
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
 pub use schema::InstanceState as Phase;
 
-use super::layout::{Layout, Tenant};
-use super::memory::{History, Memory, parse_task_id};
+use super::layout::{Layout, Need, Tenant};
+use super::memory::{History, Memory};
+use crate::state::command::service::Disruption;
 use crate::state::moves::Move;
 use crate::state::reservations::safeguards::volume_name;
 use crate::state::services::holdings::{Holdings, Part, Site};
@@ -19,6 +21,9 @@ use crate::state::{Activation, Agent, AgentStatus, Framework, State, Task};
 
 /// The predicate of an agent whose release has no containers.
 const NEEDS_UPGRADE: &str = "must be upgraded to run an image or mount a volume";
+
+/// The predicate of an agent that has yet to find a new leader.
+const RECONNECTING: &str = "is reconnecting after a change of leader";
 
 /// The inputs of a pass over one service.
 #[derive(Clone, Copy)]
@@ -31,6 +36,8 @@ pub struct Context<'a> {
     pub service: &'a Service,
     /// Returns whether an agent has a session with the leader.
     pub is_connected: &'a (dyn Fn(&AgentId) -> bool + Sync),
+    /// Returns whether an agent has had a session with this leader.
+    pub has_registered: &'a (dyn Fn(&AgentId) -> bool + Sync),
     /// Returns whether an agent runs a release without containers.
     pub is_outdated: &'a (dyn Fn(&AgentId) -> bool + Sync),
     /// Cluster time.
@@ -65,18 +72,36 @@ pub(super) struct Instance<'a> {
     pub(super) phase: Phase,
     pub(super) reason: Option<String>,
     pub(super) want: Want,
-    /// The live tasks that must end.
+    /// The operation that waits for it to stop.
+    pub(super) disruption: Option<Disruption>,
+    /// Whether the disruption budget lets that operation stop it now.
+    pub(super) may_stop: bool,
+    /// Whether it is behind in an update for which its agent has no room.
+    pub(super) lacks_room: bool,
+    /// The live tasks that must end regardless of the budget: those replaced or scaled away.
     pub(super) to_stop: Vec<&'a Task>,
     /// Whether it gives up its home, having no volumes there and an agent that is out of service.
     pub(super) vacates: bool,
     /// Whether its reservations must not change.
-    pub(super) is_frozen: bool,
+    pub(super) is_locked: bool,
+    /// Whether a restore keeps it from starting, so that nothing may stop it either.
+    pub(super) is_held: bool,
 }
 
 impl Instance<'_> {
+    /// Returns whether it runs with a volume that could not be resized before its start.
+    pub(super) fn has_old_size(&self) -> bool {
+        self.is_up_to_date && !self.is_locked && !self.layout.resizes.is_empty()
+    }
+
+    /// Returns whether it runs as its revision defines it, and is healthy.
+    pub(super) fn is_ready(&self) -> bool {
+        self.is_up_to_date && self.is_healthy && !self.has_old_size()
+    }
+
     /// Leaves the reservations to a move. The instance may restart until the move stops it.
     fn yield_to(&mut self, job: &Move) {
-        let changes = !(self.layout.missing.is_empty() && self.layout.surplus.is_empty());
+        let changes = !(self.layout.missing.is_empty() && self.layout.new_volumes.is_empty());
         if job.stops_instance() || changes {
             self.want = Want::Nothing;
             if self.phase == Phase::Pending {
@@ -99,19 +124,35 @@ impl<'a> Context<'a> {
         match agent.activation {
             Activation::Draining(_) | Activation::Drained(_) => Some("is drained"),
             Activation::Deactivated => Some("is deactivated"),
-            Activation::Active if !(self.is_connected)(&agent.id) => Some("is disconnected"),
-            Activation::Active if agent.status != AgentStatus::Registered => {
-                Some("disagrees with the log (see `holdfast agent reconcile`)")
-            }
-            Activation::Active => None,
+            Activation::Active => self.fault(agent),
         }
+    }
+
+    /// Returns why an agent can execute no order now, as a predicate of the agent.
+    fn fault(&self, agent: &Agent) -> Option<&'static str> {
+        if self.is_reconnecting(&agent.id) {
+            Some(RECONNECTING)
+        } else if !(self.is_connected)(&agent.id) {
+            Some("is disconnected")
+        } else if agent.status != AgentStatus::Registered {
+            Some("disagrees with the log (see `holdfast agent reconcile`)")
+        } else {
+            None
+        }
+    }
+
+    /// Returns whether an agent has yet to find this leader, and is not overdue.
+    pub(super) fn is_reconnecting(&self, id: &AgentId) -> bool {
+        !(self.is_connected)(id)
+            && !(self.has_registered)(id)
+            && self.state.agent(id).is_some_and(|agent| agent.presence.is_present())
     }
 
     /// Returns all instances by index.
     pub(super) fn survey(&self, memory: &Memory) -> Vec<Instance<'a>> {
         let mut tasks: BTreeMap<u32, Vec<&'a Task>> = BTreeMap::new();
         for task in self.framework().into_iter().flat_map(|framework| framework.tasks.values()) {
-            if let Some((index, _)) = parse_task_id(self.service, &task.task_id) {
+            if let Some((index, _)) = self.service.parse_task_id(&task.task_id) {
                 tasks.entry(index).or_default().push(task);
             }
         }
@@ -125,14 +166,16 @@ impl<'a> Context<'a> {
             self.instance(index, tasks.get(&index).map_or(&[], Vec::as_slice), history)
         });
         let mut instances: Vec<Instance<'a>> = instances.collect();
+        self.keep_spread(&mut instances);
         self.wait_for_peers(&mut instances);
+        self.schedule_stops(&mut instances);
         instances
     }
 
     fn instance(&self, index: u32, tasks: &[&'a Task], history: History) -> Instance<'a> {
         let Self { state, holdings, service, now, .. } = *self;
         let (revision, definition) = service.target(index);
-        let tenant = Tenant { service, definition, index };
+        let tenant = Tenant { service, definition, index, keeps_sizes: false };
         let home = service.home(state, holdings, index);
         let held = home.site().map(|site| self.held(site)).unwrap_or_default();
         let sites = service.sites(holdings, index);
@@ -142,11 +185,11 @@ impl<'a> Context<'a> {
         let live = tasks.iter().copied().filter(|task| !task.is_ended());
         let (to_stop, own): (Vec<&Task>, Vec<&Task>) = live.partition(is_abandoned);
         let task = own.first().copied();
-        let is_current = |it: &Task| parse_task_id(service, &it.task_id) == Some((index, revision));
+        let is_current = |it: &Task| service.parse_task_id(&it.task_id) == Some((index, revision));
         let is_healthy = |task: &Task| {
-            // An earlier revision may have had no check.
-            let has_check = definition.health.is_some() && is_current(task);
-            (self.is_connected)(&task.agent_id) && history.is_healthy(task, has_check, now)
+            (self.is_connected)(&task.agent_id)
+                && !service.is_frozen(&task.task_id, now)
+                && history.is_healthy(service, task, now)
         };
         let moving = state.move_of_instance(&definition.instance_name(index));
         let mut instance = Instance {
@@ -165,8 +208,13 @@ impl<'a> Context<'a> {
             want: Want::Nothing,
             to_stop,
             vacates: false,
-            is_frozen: moving.is_some() || matches!(home, Home::Ambiguous(..)),
+            disruption: None,
+            may_stop: false,
+            lacks_room: false,
+            is_held: false,
+            is_locked: moving.is_some() || matches!(home, Home::Ambiguous(..)),
         };
+        self.check_room(&mut instance);
         match (task, home) {
             (Some(task), _) => self.assess_live(&mut instance, task),
             (None, _) if index >= service.desired() => instance.phase = Phase::Stopping,
@@ -182,7 +230,7 @@ impl<'a> Context<'a> {
             instance.yield_to(job);
         }
         if let Some(reason) = state.start_hold(service, holdings, index) {
-            (instance.want, instance.is_frozen) = (Want::Nothing, true);
+            (instance.want, instance.is_locked, instance.is_held) = (Want::Nothing, true, true);
             // It could not start again.
             instance.to_stop.retain(is_abandoned);
             if task.is_none() {
@@ -205,20 +253,26 @@ impl<'a> Context<'a> {
         let is_desired = instance.tenant.index < self.service.desired();
         if !is_desired {
             instance.to_stop.push(task);
-        } else if !instance.is_up_to_date && !instance.is_frozen {
+        } else if !instance.is_up_to_date && !instance.is_locked {
             // Reserve first, so that an update that does not fit stops nothing.
             if self.needs_upgrade(instance.tenant.index, &task.agent_id) {
                 instance.reason = Some(format!("its agent {} {NEEDS_UPGRADE}", task.agent_id));
             } else if instance.layout.missing.is_empty() {
-                instance.to_stop.push(task);
+                instance.disruption = task.kill.is_none().then_some(Disruption::Update);
             } else if self.now >= instance.history.not_before {
                 instance.want = Want::Reserve;
             }
         }
-        instance.phase = if !(self.is_connected)(&task.agent_id) {
+        let is_reconnecting = self.is_reconnecting(&task.agent_id);
+        if is_reconnecting {
+            instance.reason = Some(format!("its agent {} {RECONNECTING}", task.agent_id));
+        } else if self.service.is_frozen(&task.task_id, self.now) {
+            instance.reason = Some("it is frozen for an export".to_owned());
+        }
+        instance.phase = if !(self.is_connected)(&task.agent_id) && !is_reconnecting {
             instance.reason = Some(format!(
                 "its agent {} is disconnected, and it may still run there; bring the agent back, \
-                 or use `holdfast service replace {} --force`",
+                 or give up its data with `holdfast service replace {} --force`",
                 task.agent_id, task.name
             ));
             Phase::Waiting
@@ -262,26 +316,68 @@ impl<'a> Context<'a> {
     fn home_obstacle(&self, instance: &mut Instance<'a>) -> Option<String> {
         let (site, Tenant { definition, index, .. }) = (instance.home?, instance.tenant);
         let (agent_id, name) = (&site.agent_id, definition.instance_name(index));
-        let replace = format!("`holdfast service replace {name}` starts it anew elsewhere");
+        let replace =
+            format!("`holdfast service replace {name}` gives up its data and starts it elsewhere");
         let Some(agent) = instance.agent else {
             return Some(format!("its agent {agent_id} is gone, with its volumes; {replace}"));
         };
         let volumes = instance.layout.task.iter().filter_map(volume_name).collect::<Vec<_>>();
-        if let Some(obstacle) = self.obstacle(agent) {
-            instance.vacates = volumes.is_empty() && !agent.activation.is_active();
-            return Some(format!("its agent {agent_id} {obstacle}; {replace}"));
+        let stays = self.state.restarts_in_place(agent, &self.service.framework_id, &name)
+            && instance.layout.missing.is_empty()
+            && instance.layout.new_volumes.is_empty();
+        if let Some(obstacle) = if stays { self.fault(agent) } else { self.obstacle(agent) } {
+            instance.vacates = volumes.is_empty() && !agent.activation.is_active() && !stays;
+            let advice = if !(self.is_connected)(agent_id) && !self.is_reconnecting(agent_id) {
+                format!("; bring the agent back, or else {replace}")
+            } else if stays || agent.activation.is_active() {
+                String::new()
+            } else {
+                format!("; reactivate the agent, or use `holdfast service move {name}`")
+            };
+            return Some(format!("its agent {agent_id} {obstacle}{advice}"));
         }
         let (_, id) = volumes.iter().find(|volume| !agent.is_available(volume))?;
-        Some(format!("the directory of its volume {id} on {agent_id} is missing or was replaced"))
+        Some(format!(
+            "the directory of its volume {id} on {agent_id} is missing or was replaced or damaged"
+        ))
     }
 
-    /// Delays the first start of a service until all instances have their addresses.
+    /// Holds back an instance that returns to kept volumes where another instance has gone since.
+    fn keep_spread(&self, instances: &mut [Instance<'a>]) {
+        let placement = &self.service.definition.placement;
+        let returns = |it: &&mut Instance<'a>| {
+            it.want != Want::Nothing && it.home.is_some_and(|site| !site.is_occupied())
+        };
+        let mut taken = None;
+        for instance in instances.iter_mut().filter(returns) {
+            let Some(agent) = instance.agent else { continue };
+            let Some(domain) = placement.domain(agent) else { continue };
+            let taken = taken.get_or_insert_with(|| {
+                self.state.taken_domains(self.service, self.holdings, |_, occupies| occupies)
+            });
+            if !taken.insert(domain) {
+                let name = self.service.definition.instance_name(instance.tenant.index);
+                (instance.phase, instance.want) = (Phase::Waiting, Want::Nothing);
+                instance.reason = Some(format!(
+                    "its volumes are on agent {}, where `spread` allows no further instance; use \
+                     `holdfast service move {name}`",
+                    agent.id
+                ));
+            }
+        }
+    }
+
+    /// Delays every start until all instances have their addresses.
     fn wait_for_peers(&self, instances: &mut [Instance<'a>]) {
-        let has_started = |it: &Framework| !(it.tasks.is_empty() && it.completed_tasks.is_empty());
-        if !self.service.definition.wait_for_peers || self.framework().is_some_and(has_started) {
+        if !self.service.definition.wait_for_peers {
             return;
         }
-        let Some(late) = instances.iter().find(|it| !it.layout.missing.is_empty()) else { return };
+        let is_late = |it: &&Instance<'a>| {
+            let lacks_port = it.layout.missing.iter().any(|need| matches!(need, Need::Port(_)));
+            let is_desired = it.tenant.index < self.service.desired();
+            is_desired && it.task.is_none() && (it.home.is_none() || lacks_port)
+        };
+        let Some(late) = instances.iter().find(is_late) else { return };
         let late = late.tenant.definition.instance_name(late.tenant.index);
         for instance in instances.iter_mut().filter(|it| it.want == Want::Start) {
             if instance.layout.missing.is_empty() {
@@ -293,10 +389,9 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Returns the failure domains that the desired instances have.
-    pub(super) fn domains(&self, instances: &[Instance<'a>]) -> BTreeSet<String> {
-        let desired = instances.iter().filter(|it| it.tenant.index < self.service.desired());
-        desired.filter_map(|it| self.service.definition.placement.domain(it.agent?)).collect()
+    /// Returns the failure domains that a new instance must avoid.
+    pub(super) fn domains(&self) -> BTreeSet<String> {
+        self.state.taken_domains(self.service, self.holdings, |_, _| true)
     }
 
     /// Checks that an instance without a home may be placed on an agent.
@@ -325,7 +420,7 @@ impl<'a> Context<'a> {
 }
 
 /// Returns the address at which other machines reach an agent's tasks.
-pub(super) fn host(agent: &Agent) -> &str {
-    let is_usable = !matches!(agent.info.host.as_str(), "" | "0.0.0.0" | "::" | "[::]");
-    if is_usable { &agent.info.host } else { &agent.info.hostname }
+pub(super) fn host(agent: &AgentInfo) -> &str {
+    let is_usable = !matches!(agent.host.as_str(), "" | "0.0.0.0" | "::" | "[::]");
+    if is_usable { &agent.host } else { &agent.hostname }
 }

@@ -61,6 +61,8 @@ pub(super) struct Tenant<'a> {
     pub(super) service: &'a Service,
     pub(super) definition: &'a Definition,
     pub(super) index: u32,
+    /// Whether existing volumes are used at their current size.
+    pub(super) keeps_sizes: bool,
 }
 
 fn with_amount(resource: &Resource, amount: Scalar) -> Resource {
@@ -134,6 +136,10 @@ impl Tenant<'_> {
         spare: &mut [(Part, Resource)],
         layout: &mut Layout,
     ) {
+        layout.task.push(mounted(existing, volume));
+        if self.keeps_sizes {
+            return;
+        }
         let (size, disk) = (existing.value.quantity(), existing.to_plain_disk());
         let may_shrink = self.service.shrinkable.contains(&volume.name)
             && self.service.definition.volume(&volume.name) == Some(volume);
@@ -153,7 +159,6 @@ impl Tenant<'_> {
             let subtract = size.saturating_sub(volume.size);
             layout.resizes.push(Operation::Shrink { volume: resized, subtract });
         }
-        layout.task.push(mounted(existing, volume));
     }
 
     /// Reserves what is missing from the unreserved part of `free`. Returns the new reservations.

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use resources::task::TaskState;
 use resources::types::id::TaskId;
 use resources::types::time::Timestamp;
 
@@ -37,6 +36,8 @@ pub struct Memory {
     /// The time at which the demand last grew or was partly met.
     pub(super) demand_since: Timestamp,
     pub(super) revived_at: Timestamp,
+    /// The last time that no agent had room for an unplaced instance.
+    pub(super) no_room_at: Option<Timestamp>,
     /// The error of the last subscription, if it failed.
     pub subscribe_error: Option<String>,
     /// The error of the last release, with its time.
@@ -53,6 +54,8 @@ pub(super) struct History {
     pub(super) failures: u32,
     /// ACCEPTs since the instance last had a task of that revision.
     attempts: u32,
+    /// Those of the ACCEPTs that tried to resize a volume.
+    pub(super) resizes: u32,
     pub(super) not_before: Timestamp,
     /// The task that is running and passes its check, and since when.
     passing: Option<(TaskId, Timestamp)>,
@@ -66,23 +69,10 @@ pub(super) fn task_id(instance: &str, revision: u64, number: u64) -> TaskId {
     TaskId::parse(format!("{instance}.{revision}.{number}")).expect("names are checked and short")
 }
 
-/// Returns the index and revision in a task id.
-#[must_use]
-pub fn parse_task_id(service: &Service, task_id: &TaskId) -> Option<(u32, u64)> {
-    let mut parts = task_id.as_str().split('.');
-    Some((service.index_of(parts.next()?)?, parts.next()?.parse().ok()?))
-}
-
 /// Returns the delay after this many consecutive failures.
 fn backoff(failures: u32) -> Duration {
     let doublings = failures.checked_sub(2).map(|doublings| doublings.min(16));
     doublings.map_or(Duration::ZERO, |it| (BACKOFF_MIN * (1 << it)).min(BACKOFF_MAX))
-}
-
-/// Returns whether the log shows a task as running and, if it has a check, as passing it.
-pub(super) fn is_passing(task: &Task, has_check: bool) -> bool {
-    let healthy = task.status().and_then(|status| status.healthy);
-    task.state == TaskState::Running && task.kill.is_none() && healthy.unwrap_or(!has_check)
 }
 
 /// Returns whether a task ended while it failed its health check.
@@ -101,11 +91,12 @@ impl History {
     }
 
     /// Returns whether the instance counts as healthy with this task.
-    pub(super) fn is_healthy(&self, task: &Task, has_check: bool, now: Timestamp) -> bool {
+    pub(super) fn is_healthy(&self, service: &Service, task: &Task, now: Timestamp) -> bool {
         let has_settled = |(id, since): &(TaskId, Timestamp)| {
             *id == task.task_id && now.since(*since) >= UNCHECKED_HEALTHY_AFTER
         };
-        is_passing(task, has_check) && (has_check || self.passing.as_ref().is_some_and(has_settled))
+        service.is_passing(task)
+            && (service.has_check(&task.task_id) || self.passing.as_ref().is_some_and(has_settled))
     }
 
     /// Returns whether its ACCEPTs keep being refused, or keep failing on the agent.
@@ -122,8 +113,8 @@ impl History {
         self.last_exit = Some(Arc::clone(task));
     }
 
-    fn observe_task(&mut self, task: &Task, has_check: bool, since: Timestamp, now: Timestamp) {
-        if !is_passing(task, has_check) {
+    fn observe_task(&mut self, service: &Service, task: &Task, since: Timestamp, now: Timestamp) {
+        if !service.is_passing(task) {
             return;
         }
         if self.passing.as_ref().is_none_or(|(id, _)| *id != task.task_id) {
@@ -149,7 +140,7 @@ impl Memory {
         let is_first = self.next_completed.is_none();
         let next = self.next_completed.unwrap_or(0);
         for (_, task) in framework.completed_tasks.range(next..) {
-            let Some((index, revision)) = parse_task_id(service, &task.task_id) else { continue };
+            let Some((index, revision)) = service.parse_task_id(&task.task_id) else { continue };
             let history = self.instances.get_mut(&index).filter(|it| it.revision == revision);
             match history {
                 Some(history) if task.kill.is_some() => history.failures = 0,
@@ -164,18 +155,19 @@ impl Memory {
         // A new leader trusts what is running, unless an update depends on it.
         let since = if is_first && service.rollout.is_none() { Timestamp::default() } else { now };
         for task in framework.tasks.values().filter(|task| !task.is_ended()) {
-            let Some((index, revision)) = parse_task_id(service, &task.task_id) else { continue };
+            let Some((index, revision)) = service.parse_task_id(&task.task_id) else { continue };
             let Some(history) = self.instances.get_mut(&index) else { continue };
             if revision == history.revision {
-                (history.attempts, history.error) = (0, None);
+                (history.attempts, history.resizes, history.error) = (0, 0, None);
             }
-            history.observe_task(task, service.target(index).1.health.is_some(), since, now);
+            history.observe_task(service, task, since, now);
         }
     }
 
     /// Counts an ACCEPT for an instance. Many without a task mean that its operations fail.
-    pub(super) fn record_attempt(&mut self, index: u32, now: Timestamp) {
+    pub(super) fn record_attempt(&mut self, index: u32, is_resize: bool, now: Timestamp) {
         let Some(history) = self.instances.get_mut(&index) else { return };
+        history.resizes = history.resizes.saturating_add(u32::from(is_resize));
         history.attempts = history.attempts.saturating_add(1);
         history.not_before = now + backoff((history.attempts + 1).saturating_sub(ATTEMPTS_FREE));
     }

@@ -17,6 +17,8 @@
 //! - `layout.rs`: compares an instance's reservations with its definition
 //! - `memory.rs`: failures, backoff and timers
 //! - `instance.rs`: the condition of each instance, and what it needs
+//! - `room.rs`: whether updates and resizes fit their agents
+//! - `stops.rs`: turns in an update, and stops within the disruption budget
 //! - `offers.rs`: places and starts instances on offers
 //! - `plan.rs`: one pass: updates, kills, releases and the demand for offers
 //! - `status.rs`: the state of a service and its instances, for users
@@ -40,7 +42,9 @@ mod layout;
 pub mod memory;
 pub mod offers;
 pub mod plan;
+mod room;
 pub mod status;
+mod stops;
 #[cfg(test)]
 #[allow(clippy::wildcard_enum_match_arm, reason = "the tests look for one kind of response")]
 mod tests;

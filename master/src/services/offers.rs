@@ -1,5 +1,6 @@
 //! Uses offers: places new instances, reserves what is missing, creates and resizes volumes, and
-//! launches tasks. Every offer is accepted or declined in the pass that sees it.
+//! launches tasks. Every offer is accepted or declined in the pass that sees it. An instance that
+//! has all its reservations starts without one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,6 +30,8 @@ const PEER_BYTES: u64 = 128;
 pub struct Acceptance {
     /// The offers, all of one agent and role.
     pub offer_ids: Vec<OfferId>,
+    /// The instances' own reservations, which a call without offers uses.
+    pub reserved: Vec<Resource>,
     /// Their agent.
     pub agent_id: AgentId,
     /// Their role.
@@ -67,6 +70,16 @@ struct Pool<'a> {
     call: Acceptance,
 }
 
+impl<'a> Pool<'a> {
+    fn new(agent: &'a Agent, role: &Role) -> Self {
+        let (offer_ids, reserved, indexes, operations, launches) = Default::default();
+        let (agent_id, role) = (agent.id.clone(), role.clone());
+        let call =
+            Acceptance { offer_ids, reserved, agent_id, role, indexes, operations, launches };
+        Self { agent, remaining: Resources::new(), call }
+    }
+}
+
 /// Assigns the offers of one pass to instances.
 struct Matcher<'a, 'c> {
     context: &'c Context<'a>,
@@ -89,31 +102,42 @@ pub(super) fn assign<'a>(
             declined.push(offer_id.clone());
             continue;
         };
-        let pool = pools.entry((agent_id.clone(), role.clone())).or_insert_with(|| {
-            let (offer_ids, indexes, operations, launches) = Default::default();
-            let (agent_id, role) = (agent_id.clone(), role.clone());
-            let call = Acceptance { offer_ids, agent_id, role, indexes, operations, launches };
-            Pool { agent, remaining: Resources::new(), call }
-        });
+        let key = (agent_id.clone(), role.clone());
+        let pool = pools.entry(key).or_insert_with(|| Pool::new(agent, role));
         pool.remaining.add_all(resources);
         pool.call.offer_ids.push(offer_id.clone());
     }
-    if pools.is_empty() {
+    let wanting = || instances.iter().filter(|it| it.want != Want::Nothing);
+    if pools.is_empty() && wanting().all(|it| it.home.is_none()) {
         return (Vec::new(), declined);
     }
     let desired = instances.iter().filter(|it| it.tenant.index < context.service.desired());
-    let addresses = desired
-        .filter_map(|it| Some((it.tenant.index, (host(it.agent?), it.layout.ports.clone()))));
+    let addresses = desired.filter_map(|it| {
+        // An instance on a gone agent stays a member until it is replaced.
+        let gone = || Some(&context.state.gone_agent(&it.home?.agent_id)?.info);
+        let info = it.agent.map(|agent| &agent.info).or_else(gone)?;
+        Some((it.tenant.index, (host(info), it.layout.ports.clone())))
+    });
     let mut matcher = Matcher { context, pools, addresses: addresses.collect(), number };
-    let wanting = || instances.iter().filter(|it| it.want != Want::Nothing);
+    let mut unserved = Vec::new();
     // Instances that have a home go first, because they can use only one agent.
     for (instance, site) in wanting().filter_map(|it| Some((it, it.home?))) {
-        matcher.serve(instance, &(site.agent_id.clone(), site.role.clone()));
+        let key = (site.agent_id.clone(), site.role.clone());
+        if matcher.serve(instance, &key).is_none() {
+            unserved.push((instance, key));
+        }
     }
     matcher.place(instances, wanting().filter(|it| it.home.is_none()));
+    let offered = std::mem::take(&mut matcher.pools);
+    for (instance, key) in unserved {
+        // An accepted offer may hold a part of its reservations, and the calls must not overlap.
+        if offered.get(&key).is_none_or(|pool| pool.call.indexes.is_empty()) {
+            matcher.serve_from_reservations(instance, &key);
+        }
+    }
     let peers = matcher.peers();
     let mut calls = Vec::new();
-    for Pool { mut call, .. } in matcher.pools.into_values() {
+    for Pool { mut call, .. } in offered.into_values().chain(matcher.pools.into_values()) {
         call.launches.iter_mut().for_each(|launch| launch.environment.extend(peers.clone()));
         if call.indexes.is_empty() { declined.extend(call.offer_ids) } else { calls.push(call) }
     }
@@ -131,7 +155,7 @@ impl<'a> Matcher<'a, '_> {
             *counts.entry(&site.agent_id).or_default() += 1;
         }
         let placement = &context.service.definition.placement;
-        let mut domains = context.domains(all);
+        let mut domains = context.domains();
         let count = |agent_id: &AgentId| counts.get(agent_id).copied().unwrap_or_default();
         let mut ranking: BTreeSet<(usize, (AgentId, Role))> =
             self.pools.keys().map(|key| (count(&key.0), key.clone())).collect();
@@ -166,6 +190,28 @@ impl<'a> Matcher<'a, '_> {
         }
     }
 
+    /// Starts an instance on what it has reserved, if that is all there and could be offered.
+    fn serve_from_reservations(
+        &mut self,
+        instance: &Instance<'a>,
+        key: &(AgentId, Role),
+    ) -> Option<()> {
+        let Context { state, service, .. } = *self.context;
+        let is_complete = instance.want == Want::Start && instance.layout.missing.is_empty();
+        let agent = instance.agent.filter(|_| is_complete)?;
+        let mut own: Resources = instance.held.iter().map(|(_, resource)| resource).collect();
+        // The surplus may be released in this pass.
+        instance.layout.surplus.iter().for_each(|resource| own.subtract(resource));
+        own.subtract_all(&agent.withheld());
+        own.subtract_all(&agent.unconfirmed());
+        let own = own.filter(|it| state.guarded_roles().may_use(it, service.principal.as_ref()));
+        let pool = self.pools.entry(key.clone()).or_insert_with(|| Pool::new(agent, &key.1));
+        pool.remaining.clone_from(&own);
+        self.serve(instance, key)?;
+        self.pools.get_mut(key)?.call.reserved.extend(own.iter().cloned());
+        Some(())
+    }
+
     /// Adds an instance's steps to the call of a pool, if all of them fit.
     fn serve(&mut self, instance: &Instance<'a>, key: &(AgentId, Role)) -> Option<()> {
         let (tenant, pool) = (instance.tenant, self.pools.get_mut(key)?);
@@ -187,7 +233,7 @@ impl<'a> Matcher<'a, '_> {
         operations.extend(layout.resizes.iter().filter(|_| is_start).cloned());
         let mut remaining = pool.remaining.clone();
         operations.iter().try_for_each(|operation| remaining.apply(operation)).ok()?;
-        let address = host(pool.agent);
+        let address = host(&pool.agent.info);
         if is_start && layout.resizes.is_empty() {
             let resources = [layout.task, volumes].concat();
             let needed: Resources = resources.iter().collect();

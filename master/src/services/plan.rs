@@ -9,7 +9,7 @@ use resources::set::Resources;
 use resources::types::id::{AgentId, OfferId, TaskId};
 
 use super::instance::{Context, Instance, Want};
-use super::memory::{Memory, is_passing};
+use super::memory::Memory;
 use super::offers::{Acceptance, assign};
 use super::status::{ServiceCounts, count};
 use crate::leader::types::scheduler::Offer;
@@ -19,6 +19,8 @@ use crate::state::command::service::ServiceAction;
 /// starts an allocation cycle, so services that need the same agent do not wait an interval each.
 const EAGER_FOR: Duration = Duration::from_secs(2);
 const REVIVE_INTERVAL: Duration = Duration::from_millis(200);
+/// The time between searches of all agents for room, while none has any.
+const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
 /// The delay after a failed release.
 const RELEASE_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of resources in one UNRESERVE, so that it fits a log entry.
@@ -66,7 +68,7 @@ pub fn plan(
     let mut instances = context.survey(memory);
     count(context, &instances, counts);
     let mut plan = Plan::default();
-    if let Some(indexes) = next_in_update(context, &instances) {
+    if let Some(indexes) = context.next_in_update(&instances) {
         // They would start on the revision that they are about to leave.
         let advancing = instances.iter_mut().filter(|it| indexes.contains(&it.tenant.index));
         advancing.for_each(|instance| instance.want = Want::Nothing);
@@ -78,46 +80,26 @@ pub fn plan(
     }
     let to_stop = instances.iter().flat_map(|instance| &instance.to_stop);
     plan.kills = to_stop.filter(|it| it.kill.is_none()).map(|it| it.task_id.clone()).collect();
+    for instance in instances.iter().filter(|it| it.may_stop) {
+        let (index, task_id) = (instance.tenant.index, instance.task.map(|it| it.task_id.clone()));
+        match instance.disruption.filter(|_| state.has_budget()) {
+            Some(cause) => plan.actions.push(ServiceAction::Stop { index, task_id, cause }),
+            // During an upgrade of the masters, only this leader checks the budget.
+            None => plan.kills.extend(task_id),
+        }
+    }
     if memory.release_error.as_ref().is_none_or(|(_, at)| now.since(*at) >= RELEASE_RETRY_DELAY) {
         plan.releases = releases(context, &instances);
         memory.release_error.take_if(|_| plan.releases.is_empty());
     }
     (plan.accepts, plan.declines) = assign(context, &instances, offers, number);
     let served: BTreeSet<u32> = plan.accepts.iter().flat_map(|it| &it.indexes).copied().collect();
-    served.iter().for_each(|index| memory.record_attempt(*index, now));
+    for instance in instances.iter().filter(|it| served.contains(&it.tenant.index)) {
+        let is_resize = instance.want == Want::Start && !instance.layout.resizes.is_empty();
+        memory.record_attempt(instance.tenant.index, is_resize, now);
+    }
     plan.flow = flow(context, memory, &instances, &served);
     plan
-}
-
-/// Returns the instances whose turn has come in an update, or an empty set to end it.
-fn next_in_update(context: &Context<'_>, instances: &[Instance<'_>]) -> Option<BTreeSet<u32>> {
-    let rollout = context.service.rollout.as_ref()?;
-    let desired = instances.iter().filter(|it| it.tenant.index < context.service.desired());
-    let (behind, updated): (Vec<&Instance<'_>>, Vec<&Instance<'_>>) =
-        desired.partition(|it| rollout.behind.contains_key(&it.tenant.index));
-    // This reads only the log: right after a failover, no agent is connected.
-    let is_down = |it: &&&Instance<'_>| {
-        let has_check = it.tenant.definition.health.is_some() && it.is_up_to_date;
-        !it.is_frozen && it.task.is_none_or(|task| !is_passing(task, has_check))
-    };
-    let mut down = behind.iter().filter(is_down).map(|it| it.tenant.index).peekable();
-    if !rollout.has_started && down.peek().is_some() {
-        // These serve nobody, and the new revision may be their repair. They go together, because
-        // the members of a quorum become healthy only together.
-        return Some(down.collect());
-    }
-    let is_done = |it: &&Instance<'_>| {
-        let was_never_placed = it.home.is_none() && it.task.is_none();
-        was_never_placed || it.is_up_to_date && it.is_healthy && it.history.failures == 0
-    };
-    if !updated.iter().all(is_done) {
-        return None;
-    }
-    if let Some(index) = down.next() {
-        return Some([index].into());
-    }
-    let is_safe = behind.iter().all(|it| it.is_healthy && !it.is_frozen);
-    is_safe.then(|| behind.iter().take(1).map(|it| it.tenant.index).collect())
 }
 
 /// Returns the reservations that no instance needs and no task uses.
@@ -134,7 +116,14 @@ fn releases(context: &Context<'_>, instances: &[Instance<'_>]) -> BTreeMap<Agent
             is_desired && it.home.is_some_and(|home| std::ptr::eq(home, site))
         };
         let surplus = match instance {
-            Some(instance) if instance.is_frozen => continue,
+            Some(instance) if instance.is_locked => continue,
+            // A move fails if its resources change, so a scale-down releases them on the target.
+            None if state
+                .move_of_instance(&service.definition.instance_name(site.index))
+                .is_some() =>
+            {
+                continue;
+            }
             Some(instance) if is_home(instance) => instance.layout.surplus.clone(),
             Some(_) | None if site.is_used(state) => continue,
             Some(_) | None => site.plain().cloned().collect(),
@@ -150,7 +139,7 @@ fn releases(context: &Context<'_>, instances: &[Instance<'_>]) -> BTreeMap<Agent
     releases
 }
 
-/// Revives offers while an instance needs one, and suppresses them otherwise.
+/// Revives offers while an instance could use one, and suppresses them otherwise.
 fn flow(
     context: &Context<'_>,
     memory: &mut Memory,
@@ -160,6 +149,19 @@ fn flow(
     let (framework, now) = (context.framework()?, context.now);
     let wanting = instances.iter().filter(|it| it.want != Want::Nothing);
     let wanting = wanting.filter(|it| !served.contains(&it.tenant.index));
+    // An offer that cannot be used would only keep the agent from the services that fit.
+    let mut has_room = None;
+    let wanting = wanting.filter(|instance| {
+        if instance.home.is_some() {
+            return context.has_room(instance);
+        }
+        *has_room.get_or_insert_with(|| {
+            if memory.no_room_at.is_none_or(|at| now.since(at) >= SEARCH_INTERVAL) {
+                memory.no_room_at = (!context.has_room(instance)).then_some(now);
+            }
+            memory.no_room_at.is_none()
+        })
+    });
     let demand: BTreeSet<(u32, bool)> =
         wanting.map(|it| (it.tenant.index, it.want == Want::Start)).collect();
     let has_changed = !served.is_empty() || !demand.is_subset(&memory.demand);

@@ -9,8 +9,10 @@ use schema::{InstanceExit, InstanceStatus, KeptVolume, ServiceStatus};
 
 use super::instance::{Context, Instance, Phase, Want, host};
 use super::memory::{Memory, was_unhealthy};
+use super::room::shortage;
 use crate::allocator::obstacle::{Evidence, Finding, Holder, Obstacle};
 use crate::state::Agent;
+use crate::state::command::service::Disruption;
 use crate::state::operations::{OperationState, name};
 use crate::state::services::Lifecycle;
 use crate::state::services::holdings::owner;
@@ -41,7 +43,7 @@ pub struct ServiceCounts {
 fn condition(context: &Context<'_>, instances: &[Instance<'_>]) -> (Condition, Option<usize>) {
     let service = context.service;
     let find = |test: &dyn Fn(&Instance<'_>) -> bool| instances.iter().position(test);
-    let is_ready = |it: &Instance<'_>| it.is_healthy && it.is_up_to_date;
+    let is_ready = |it: &Instance<'_>| it.is_ready();
     let unready = find(&|it| !is_ready(it) || it.tenant.index >= service.desired());
     if service.lifecycle != Lifecycle::Active {
         return (Condition::Deleting, unready);
@@ -52,14 +54,24 @@ fn condition(context: &Context<'_>, instances: &[Instance<'_>]) -> (Condition, O
             let history = &it.history;
             let was_unhealthy = history.last_exit.as_deref().is_some_and(was_unhealthy);
             let fails = history.failures > 1 || history.failures == 1 && was_unhealthy;
-            it.revision == service.revision && !is_ready(it) && (fails || history.is_stuck())
+            it.revision == service.revision
+                && !is_ready(it)
+                && (fails || history.is_stuck() || it.has_old_size())
         });
-        return failing.map_or((Condition::Updating, unready), |at| (Condition::Halted, Some(at)));
+        let cause = unready.or_else(|| find(&|it| it.lacks_room));
+        return failing.map_or((Condition::Updating, cause), |at| (Condition::Halted, Some(at)));
     }
     let failing = find(&|it| {
-        let is_stuck = matches!(it.phase, Phase::Waiting | Phase::Backoff);
-        !is_ready(it) && (is_stuck || it.history.failures > 0)
+        let is_reconnecting = it.agent.is_some_and(|agent| context.is_reconnecting(&agent.id));
+        let is_stuck = matches!(it.phase, Phase::Waiting | Phase::Backoff) || it.has_old_size();
+        let is_frozen = it.task.is_some_and(|task| service.is_frozen(&task.task_id, context.now));
+        let has_failed = it.history.failures > 0 && !is_reconnecting;
+        !is_ready(it) && (is_stuck || is_frozen || has_failed)
     });
+    let is_restarting = |it: &Instance<'_>| {
+        context.state.needs_stop(service, it.tenant.index, it.task, Disruption::Restart)
+    };
+    let unready = unready.or_else(|| find(&is_restarting));
     match (failing, unready) {
         (Some(at), _) => (Condition::Degraded, Some(at)),
         (None, Some(at)) => (Condition::Deploying, Some(at)),
@@ -99,14 +111,15 @@ pub fn agents_to_explain(context: &Context<'_>, memory: &Memory) -> Vec<AgentId>
 pub fn status(context: &Context<'_>, memory: &Memory, findings: &[Finding]) -> ServiceStatus {
     let (service, instances) = (context.service, context.survey(memory));
     let (state, cause) = condition(context, &instances);
-    let explainer = Explainer { context, findings, domains: context.domains(&instances) };
+    let explainer = Explainer { context, findings, domains: context.domains() };
     let has_stuck = instances.iter().any(|it| it.history.is_stuck());
     let failed = if has_stuck { failed_operations(context) } else { BTreeMap::new() };
     let mut budget = EXPLAINED_INSTANCES_MAX;
     let described = instances.iter().map(|instance| {
         let is_stuck = instance.history.is_stuck() && instance.history.error.is_none();
         let failure = failed.get(&instance.tenant.index).filter(|_| is_stuck);
-        let reason = instance.reason.clone().or_else(|| failure.cloned()).or_else(|| {
+        let reason = instance.reason.clone().or_else(|| context.old_size_reason(instance));
+        let reason = reason.or_else(|| failure.cloned()).or_else(|| {
             if instance.want == Want::Nothing || instance.history.error.is_some() {
                 return delay(context, instance);
             }
@@ -184,7 +197,14 @@ fn delay(context: &Context<'_>, instance: &Instance<'_>) -> Option<String> {
     }
     let has_check = instance.tenant.definition.health.is_some();
     let is_failing = instance.phase == Phase::Running && !instance.is_healthy && has_check;
-    is_failing.then(|| "its health check does not pass".to_owned())
+    let status = instance.task.and_then(|task| task.status());
+    // The message of a running task has its check's last result and the agent's warnings.
+    let message = status.and_then(|it| it.message).filter(|_| instance.phase == Phase::Running);
+    match message.filter(|it| !it.is_empty()) {
+        Some(message) if is_failing => Some(format!("its health check does not pass: {message}")),
+        None if is_failing => Some("its health check does not pass".to_owned()),
+        message => message.filter(|it| it.contains("warning: ")).map(str::to_owned),
+    }
 }
 
 fn describe(context: &Context<'_>, it: &Instance<'_>, reason: Option<String>) -> InstanceStatus {
@@ -197,7 +217,7 @@ fn describe(context: &Context<'_>, it: &Instance<'_>, reason: Option<String>) ->
         healthy: it.is_healthy,
         up_to_date: it.is_up_to_date && it.revision == context.service.revision,
         agent_id: agent_id.map(ToString::to_string),
-        host: agent.map(|agent| host(agent).to_owned()),
+        host: agent.map(|agent| host(&agent.info).to_owned()),
         ports: it.layout.ports.clone(),
         task_id: it.task.map(|task| task.task_id.to_string()),
         volumes: it
@@ -284,9 +304,7 @@ impl Explainer<'_, '_> {
         if let Some(constraint) = admitted.err().filter(|_| instance.home.is_none()) {
             return Some(constraint);
         }
-        let mut free = agent.total.unreserved();
-        free.subtract_all(&agent.used);
-        if let Err(need) = tenant.reserve(&instance.layout.missing, &free) {
+        if let Some(need) = shortage(tenant, &instance.layout.missing, agent) {
             return Some(format!("has too little free for {need}"));
         }
         let role = &tenant.definition.role;

@@ -66,6 +66,7 @@ use self::cluster::members::{ChangeId, MemberOperation};
 pub use self::cluster::rules::Rule;
 use self::command::level;
 use self::command::limits;
+use self::command::moves::DrainRequest;
 use self::command::rejection::AlarmAction;
 pub use self::command::rejection::{ActivationRefusal, RegistrationRefusal, Rejection};
 pub use self::command::{Change, Command, CommandKind, Effect, Response, SourceAddr, SyncStatus};
@@ -371,7 +372,7 @@ impl State {
             CommandKind::MarkGone { agent_id } => self.mark_gone(now, agent_id),
             CommandKind::Forget { agents } => Ok(self.forget(agents)),
             CommandKind::Deactivate { agent_id } => self.deactivate(agent_id),
-            CommandKind::Reactivate { agent_id } => self.reactivate(agent_id),
+            CommandKind::Reactivate { agent_id } => self.reactivate_and_cancel_drain(now, agent_id),
             CommandKind::BindAgent { agent_id, principal } => {
                 Ok(self.bind_agent(agent_id, principal))
             }
@@ -379,7 +380,12 @@ impl State {
                 self.set_agent_principal(agent_id, principal.as_ref())
             }
             CommandKind::Drain { agent_id, max_grace, mark_gone } => {
-                self.drain(now, agent_id, *max_grace, *mark_gone)
+                let (max_grace, mark_gone) = (*max_grace, *mark_gone);
+                let request =
+                    DrainRequest { copy: None, max_grace, mark_gone, overrides_budget: false };
+                let effects =
+                    self.start_drain(now, command.principal.as_ref(), agent_id, request)?;
+                Ok((Response::Done, effects))
             }
             CommandKind::CompleteDrain { agent_id } => Ok(self.complete_drain(now, agent_id)),
             CommandKind::ChangeMembers(change) => {

@@ -13,6 +13,7 @@ use resources::resource::Resource;
 use tokio::sync::oneshot;
 use tracing::{info, warn};
 
+use super::freeze::Lease;
 use super::{Admitted, Server, plain, recovering, status_of};
 use crate::core::event::VolumeKey;
 use crate::driver::{View, VolumeLock};
@@ -40,7 +41,7 @@ struct Prepared {
 }
 
 pub(super) async fn respond(server: &Server, admitted: Admitted) -> Response {
-    let Admitted { driver, key, lock, has_option: may_freeze } = admitted;
+    let Admitted { driver, key, lock, has_option: may_freeze, lease } = admitted;
     if let Some(user) = lock.user.as_ref().filter(|_| !may_freeze) {
         let text = format!(
             "Volume {key} is in use by {user}; stop it, or pause it for the export with --freeze"
@@ -55,7 +56,7 @@ pub(super) async fn respond(server: &Server, admitted: Admitted) -> Response {
         // If the client has gone, the first write fails.
         Ok(prepared) => {
             drop(started.send(Ok(prepared.estimate)));
-            stream(&volume, lock, prepared, writer);
+            stream(&volume, lock, lease.as_ref(), prepared, writer);
         }
         Err(error) => {
             drop(lock);
@@ -113,13 +114,22 @@ fn prepare(lock: &VolumeLock, users: &[User], work_dir: &Path) -> io::Result<Pre
     Ok(Prepared { root, estimate, frozen })
 }
 
-fn stream(key: &VolumeKey, lock: VolumeLock, prepared: Prepared, mut writer: pipe::Writer) {
+fn stream(
+    key: &VolumeKey,
+    lock: VolumeLock,
+    lease: Option<&Lease>,
+    prepared: Prepared,
+    mut writer: pipe::Writer,
+) {
     let Prepared { root, frozen, .. } = prepared;
     if !frozen.is_empty() {
         writer.stall_timeout = FROZEN_STALL_TIMEOUT;
     }
     info!(volume = %key, frozen_tasks = frozen.len(), "export started");
     let written = archive::write_tar(&root, &mut writer, || {
+        if lease.is_some_and(Lease::has_expired) {
+            return Err(io::Error::other("the masters no longer count the freeze"));
+        }
         let is_consistent = frozen.iter().all(Frozen::is_intact);
         if is_consistent { Ok(()) } else { Err(io::Error::other("a frozen task was ended")) }
     });

@@ -3,9 +3,11 @@
 //! direct call cannot bypass either. See `docs/volumes.md`.
 //!
 //! - `export.rs`: streams the archive, and freezes the tasks that use the volume
+//! - `freeze.rs`: reports a freeze to the leader
 //! - `import.rs`: extracts the request body
 
 mod export;
+mod freeze;
 mod import;
 
 use std::collections::BTreeMap;
@@ -15,7 +17,7 @@ use std::time::Duration;
 use axum::body::{Body, BodyDataStream};
 use axum::http::header::EXPECT;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use axum::response::Response;
 use edge::auth::{Action, Viewer};
 use futures::StreamExt as _;
@@ -67,6 +69,7 @@ struct Admitted {
     key: VolumeKey,
     lock: VolumeLock,
     has_option: bool,
+    lease: Option<freeze::Lease>,
 }
 
 /// Serves `EXPORT` or `IMPORT`, including authentication.
@@ -105,10 +108,11 @@ async fn admit(
         return Err(Box::new(access::forbidden(&action)));
     }
     let driver = ready_driver(server).ok_or_else(recovering)?;
-    redeem(server, &driver, &parts.headers, &key, call).await?;
+    let freezes = has_option && path == EXPORT;
+    let lease = redeem(server, &driver, &parts.headers, &key, call, freezes).await?;
     let lock = driver.lock_volume(key.clone(), call.activity).await;
     let lock = lock.map_err(|text| refusal(StatusCode::CONFLICT, text))?;
-    Ok(Admitted { driver, key, lock, has_option })
+    Ok(Admitted { driver, key, lock, has_option, lease })
 }
 
 fn parse(mut query: BTreeMap<String, String>, option: &str) -> Result<(VolumeKey, bool), String> {
@@ -130,7 +134,8 @@ async fn redeem(
     headers: &HeaderMap,
     key: &VolumeKey,
     call: &Call,
-) -> Result<(), Refusal> {
+    freezes: bool,
+) -> Result<Option<freeze::Lease>, Refusal> {
     let Some(ticket) = headers.get(TICKET) else {
         let text = "Missing 'Holdfast-Ticket' header; get a ticket from the masters with POST \
                     /api/v1/volume-tickets";
@@ -140,9 +145,18 @@ async fn redeem(
     let [agent_id, role, id] = [agent_id.as_str(), key.role.as_str(), key.id.as_str()]
         .map(|text| text.bytes().map(|byte| format!("%{byte:02X}")).collect::<String>());
     let path = format!("{REDEEM}?agent_id={agent_id}&role={role}&id={id}&access={}", call.name);
-    let headers = HeaderMap::from_iter([(TICKET, ticket.clone())]);
+    let mut headers = HeaderMap::from_iter([(TICKET, ticket.clone())]);
+    if freezes {
+        headers.insert(freeze::HEADER, HeaderValue::from_static("begin"));
+    }
     match server.masters.post(&driver.masters(), &path, &headers).await {
-        Ok(response) if response.status() == StatusCode::NO_CONTENT => Ok(()),
+        Ok(response) if response.status() == StatusCode::NO_CONTENT => {
+            let is_counted = response.headers().contains_key(freeze::HEADER);
+            Ok(is_counted.then(|| freeze::Lease::start(server, driver.clone(), path, headers)))
+        }
+        Ok(response) if freezes && response.status() == StatusCode::CONFLICT => {
+            Err(refusal(StatusCode::CONFLICT, response.into_body()))
+        }
         Ok(response) => Err(refusal(StatusCode::FORBIDDEN, response.into_body())),
         Err(reason) => {
             let text = format!("The agent cannot reach the leader to check the ticket: {reason}");

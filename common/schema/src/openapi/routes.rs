@@ -7,6 +7,7 @@ use crate::*;
 
 const DRY_RUN: &str = "With `dry_run`, the predicted outcome.";
 const DONE: &str = "The change is committed.";
+const FORCE_STOP: &str = "Overrides the disruption budget.";
 const FORCE_DESTROY: &str = "Also destroys or trashes a volume whose directory is missing.";
 
 /// Returns all routes by tag.
@@ -152,6 +153,7 @@ fn inventory() -> Vec<Endpoint> {
             .paged(filters::VOLUMES)
             .returns_list::<Volume>("One page."),
         ticket("/api/v1/volume-tickets", "issue_volume_ticket", "Authorize an export or import")
+            .query::<bool>("force", FORCE_STOP)
             .returns::<VolumeTicket>(200, "The access is authorized and audited."),
         ticket("/api/v1/volume-tickets/redeem", "redeem_volume_ticket", "Use up a ticket")
             .describe("Agents call this before they export or import a volume.")
@@ -201,6 +203,7 @@ fn moves() -> Vec<Endpoint> {
             .returns_list::<MoveStatus>("One page."),
         post("/api/v1/moves", "start_move", "Move a volume or an instance to another agent")
             .errors(&[404])
+            .query::<bool>("force", FORCE_STOP)
             .body::<StartMove>()
             .returns::<MoveStatus>(202, "The move has started.")
             .returns::<MovePreview>(200, DRY_RUN),
@@ -211,6 +214,22 @@ fn moves() -> Vec<Endpoint> {
         post("/api/v1/moves/{move_id}/cancel", "cancel_move", "Cancel a move")
             .id::<u64>()
             .returns::<MoveStatus>(200, "The status, which is `FINISHED` if it was too late."),
+        get("/api/v1/drains", "list_drains", "List the latest drain of each agent")
+            .reads_state()
+            .returns::<DrainList>(200, "The drains."),
+        post("/api/v1/drains", "start_drain", "Drain an agent, or change its running drain")
+            .errors(&[404])
+            .body::<StartDrain>()
+            .returns::<DrainStatus>(202, "The drain has started.")
+            .returns::<DrainPreview>(200, DRY_RUN),
+        get("/api/v1/drains/{agent_id}", "get_drain", "Read the latest drain of an agent")
+            .id::<String>()
+            .reads_state()
+            .returns::<DrainStatus>(200, "The status."),
+        Endpoint::new("delete", "/api/v1/drains/{agent_id}", "cancel_drain", "Cancel a drain")
+            .mutating()
+            .id::<String>()
+            .returns::<DrainStatus>(200, "The status, which is `FINISHED` if it was too late."),
     ]
 }
 
@@ -243,6 +262,7 @@ fn services() -> Vec<Endpoint> {
     let changes = [
         post("/api/v1/services", "apply_service", "Create or update a service")
             .query::<bool>("allow_data_loss", "Confirms an update that gives up volume data.")
+            .query::<bool>("force", FORCE_STOP)
             .body::<ServiceDefinition>(),
         Endpoint::new("delete", "/api/v1/services/{name}", "delete_service", "Delete a service")
             .mutating()
@@ -253,11 +273,13 @@ fn services() -> Vec<Endpoint> {
             .body::<ScaleService>(),
         post("/api/v1/services/{name}/restart", "restart_service", "Restart instances")
             .id::<String>()
+            .query::<bool>("force", FORCE_STOP)
+            .query::<bool>("cancel", "Withdraws the restarts that have not begun.")
             .body::<RestartService>()
             .or_no_body(),
         post("/api/v1/services/{name}/replace", "replace_instance", "Replace an instance")
             .id::<String>()
-            .query::<bool>("force", "Proceeds although it may still run on a disconnected agent.")
+            .query::<bool>("force", "Proceeds despite a disconnected agent or the budget.")
             .body::<ReplaceInstance>(),
     ];
     let mut routes = vec![

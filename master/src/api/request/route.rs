@@ -56,6 +56,8 @@ pub(crate) enum Route {
     Operation(String),
     Transaction,
     TransactionStatus(String),
+    Drains,
+    Drain(String),
     Moves,
     Move(String),
     CancelMove(String),
@@ -174,6 +176,7 @@ const EXACT: &[(&str, Route)] = &[
     ("api/v1/operations", Route::Operations),
     ("api/v1/tasks/kill", Route::KillTask),
     ("api/v1/transaction", Route::Transaction),
+    ("api/v1/drains", Route::Drains),
     ("api/v1/moves", Route::Moves),
     ("api/v1/reservations", Route::Reservations),
     ("api/v1/volumes", Route::Volumes),
@@ -194,6 +197,7 @@ const WITH_ID: &[(&str, &[&str], RouteOf)] = &[
     ("agents", &[], Route::Agent),
     ("agents", &["principal"], Route::AgentPrincipal),
     ("agents", &["reconcile"], Route::Reconcile),
+    ("drains", &[], Route::Drain),
     ("moves", &[], Route::Move),
     ("moves", &["cancel"], Route::CancelMove),
     ("operations", &[], Route::Operation),
@@ -290,6 +294,8 @@ impl Route {
             | Self::Services(_)
             | Self::Logging
             | Self::Transaction
+            | Self::Drains
+            | Self::Drain(_)
             | Self::Moves
             | Self::Move(_)
             | Self::CancelMove(_)
@@ -343,6 +349,8 @@ impl Route {
             | Self::KillTask
             | Self::Services(_)
             | Self::Servers
+            | Self::Drains
+            | Self::Drain(_)
             | Self::Moves
             | Self::Move(_)
             | Self::CancelMove(_)
@@ -444,7 +452,8 @@ impl Route {
             Self::Services(ServiceRoute::One(_)) => &[Method::GET, Method::HEAD, Method::DELETE],
             Self::Services(_) => &[Method::POST],
             Self::Weights => &[Method::GET, Method::HEAD, Method::PUT],
-            Self::Moves => &[Method::GET, Method::HEAD, Method::POST],
+            Self::Drain(_) => &[Method::GET, Method::HEAD, Method::DELETE],
+            Self::Moves | Self::Drains => &[Method::GET, Method::HEAD, Method::POST],
             Self::Acls => &[Method::GET, Method::HEAD, Method::PUT, Method::POST],
             // Mesos accepts every method here.
             Self::Redirect | Self::Logging => &[],

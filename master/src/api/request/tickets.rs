@@ -21,6 +21,8 @@ pub(crate) struct Grant {
     pub(crate) role: Role,
     pub(crate) id: VolumeId,
     pub(crate) is_import: bool,
+    /// Whether a freeze overrides the disruption budget. The agent does not know this.
+    pub(crate) overrides_budget: bool,
 }
 
 /// The unused tickets with their expiry. They are stored by hash, so that the time of a lookup
@@ -41,10 +43,12 @@ impl Tickets {
         Some(ticket)
     }
 
-    /// Uses up a ticket, and returns whether it was valid for this access.
-    pub(crate) fn redeem(&self, ticket: &str, wanted: &Grant, now: Instant) -> bool {
+    /// Uses up a ticket, and returns its grant if it was valid for this access.
+    pub(crate) fn redeem(&self, ticket: &str, wanted: &Grant, now: Instant) -> Option<Grant> {
         let found = self.0.lock().remove(&<[u8; 32]>::from(Sha256::digest(ticket)));
-        found.is_some_and(|(grant, expiry)| grant == *wanted && now < expiry)
+        let (grant, _) = found.filter(|(_, expiry)| now < *expiry)?;
+        (grant == Grant { overrides_budget: grant.overrides_budget, ..wanted.clone() })
+            .then_some(grant)
     }
 }
 
@@ -59,14 +63,15 @@ mod tests {
             role: Role::parse("ads").unwrap(),
             id: VolumeId::parse("v1").unwrap(),
             is_import: false,
+            overrides_budget: false,
         };
         let (tickets, now) = (Tickets::default(), Instant::now());
         let issue = || tickets.issue(export.clone(), now);
         let ticket = issue().unwrap();
-        assert!(tickets.redeem(&ticket, &export, now));
-        assert!(!tickets.redeem(&ticket, &export, now));
+        assert_eq!(tickets.redeem(&ticket, &export, now), Some(export.clone()));
+        assert_eq!(tickets.redeem(&ticket, &export, now), None);
         let import = Grant { is_import: true, ..export.clone() };
-        assert!(!tickets.redeem(&issue().unwrap(), &import, now));
-        assert!(!tickets.redeem(&issue().unwrap(), &export, now + LIFETIME));
+        assert_eq!(tickets.redeem(&issue().unwrap(), &import, now), None);
+        assert_eq!(tickets.redeem(&issue().unwrap(), &export, now + LIFETIME), None);
     }
 }

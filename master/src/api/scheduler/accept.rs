@@ -43,15 +43,17 @@ pub(super) async fn to_request(
 ) -> Result<SchedulerRequest, ApiError> {
     // A stale read suffices: the leader applies every write before it responds.
     let state = app.view(request, Consistency::Stale).await?.state;
-    Ok(validate_accept(app, state, framework_id, accept).await?)
+    Ok(validate_accept(app, state, framework_id, accept, None).await?)
 }
 
 /// Validates and authorizes each operation of an ACCEPT, as the framework's principal.
+/// `reserved_on` is the agent and role of a service's call that uses no offers.
 pub(crate) async fn validate_accept(
     app: &App,
     state: Arc<StateSnapshot>,
     framework_id: &FrameworkId,
     accept: call::Accept,
+    reserved_on: Option<(AgentId, Role)>,
 ) -> Result<SchedulerRequest, InvalidWire> {
     let offer_ids = parts::offer_ids(&accept.offer_ids);
     let refuse = parts::refuse_duration(accept.filters.as_ref());
@@ -59,9 +61,11 @@ pub(crate) async fn validate_accept(
     let Some(framework) = state.framework(framework_id) else {
         return Ok(SchedulerRequest::Accept { offer_ids, steps: Vec::new(), refuse });
     };
-    let offers = app.handle.offers(offer_ids.clone()).await;
     let info = Arc::clone(&framework.info);
-    let target = OfferTarget::of(framework_id, &offers);
+    let target = match reserved_on {
+        Some((agent_id, role)) => OfferTarget { agent_id, role, is_known: true },
+        None => OfferTarget::of(framework_id, &app.handle.offers(offer_ids.clone()).await),
+    };
     let mut validator = AcceptValidator {
         authorizer: &app.config.authorizer,
         admits_root: app.config.allows_root,

@@ -14,11 +14,11 @@ use resources::types::time::Timestamp;
 use tokio::time::{Instant, sleep};
 
 use super::session::{Executor, Failure, Session};
-use super::wire;
+use super::{drains, wire};
 use crate::api::app::App;
 use crate::leader::{Consistency, Leadership, View};
 use crate::services::instance::Context;
-use crate::services::memory::{Memory, parse_task_id};
+use crate::services::memory::Memory;
 use crate::services::plan::{Plan, plan};
 use crate::services::status::{Condition, ServiceCounts};
 use crate::state::services::holdings::Holdings;
@@ -119,6 +119,7 @@ impl Driver {
 
     async fn pass(&mut self, app: &App) {
         let Ok(view) = app.handle.view(Consistency::Stale).await else { return };
+        drains::advance(app, &view).await;
         if self.entries.is_empty() && view.state.services().next().is_none() {
             return;
         }
@@ -190,6 +191,7 @@ impl Driver {
         self.holdings.refresh(&view.state);
         let is_connected = |agent_id: &AgentId| view.is_connected(agent_id);
         let is_outdated = |agent_id: &AgentId| view.is_outdated(agent_id);
+        let has_registered = |agent_id: &AgentId| view.has_registered(agent_id);
         let (mut plans, mut counts) = (Vec::new(), ServiceCounts::default());
         for service in view.state.services() {
             let entry = self.entries.get_mut(service.name());
@@ -203,7 +205,7 @@ impl Driver {
             let memory = Arc::make_mut(&mut entry.memory);
             // A launch that the state refuses leaves no task, only this status.
             for status in statuses.iter().filter(|it| it.state == TaskState::Error) {
-                let instance = parse_task_id(service, &status.task_id);
+                let instance = service.parse_task_id(&status.task_id);
                 if let Some(((index, _), message)) = instance.zip(status.message.as_ref()) {
                     memory.record_error(index, message);
                 }
@@ -214,6 +216,7 @@ impl Driver {
                 holdings,
                 service,
                 is_connected: &is_connected,
+                has_registered: &has_registered,
                 is_outdated: &is_outdated,
                 now,
             };

@@ -55,12 +55,14 @@ async fn describe(app: &App, view: &View, holdings: &Holdings, service: &Service
         if is_leader { view.is_connected(id) } else { is_present() }
     };
     let is_outdated = |id: &AgentId| view.is_outdated(id);
+    let has_registered = |id: &AgentId| view.has_registered(id);
     let (state, now) = (&*view.state, view.now);
     let context = Context {
         state,
         holdings,
         service,
         is_connected: &is_connected,
+        has_registered: &has_registered,
         is_outdated: &is_outdated,
         now,
     };

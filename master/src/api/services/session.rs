@@ -26,7 +26,7 @@ use crate::leader::{Caller, Mutation, Request, RequestError};
 use crate::services::offers::Acceptance;
 use crate::services::plan::{Flow, Plan};
 use crate::state::StateSnapshot;
-use crate::state::command::accept::Step;
+use crate::state::command::accept::{Accept, Step};
 use crate::state::command::service::{ServiceAction, ServiceCommand};
 use crate::state::command::{CommandKind, Notice, SourceAddr, Subscription};
 use crate::state::services::{Service, framework_name};
@@ -179,13 +179,20 @@ impl<'a> Executor<'a> {
     async fn accept(self, call: Acceptance) -> Result<(), Failure> {
         let (state, framework_id) = (Arc::clone(self.state), &self.service.framework_id);
         let is_disk_full = self.app.handle.is_disk_full() && !call.operations.is_empty();
-        let error = match validate_accept(self.app, state, framework_id, wire::accept(&call)).await
-        {
+        let place = call.offer_ids.is_empty().then(|| (call.agent_id.clone(), call.role.clone()));
+        let validated = validate_accept(self.app, state, framework_id, wire::accept(&call), place);
+        let error = match validated.await {
             Err(invalid) => invalid.to_string(),
             Ok(_) if is_disk_full => "the disks of the masters are full".to_owned(),
-            Ok(request) => match first_refusal(&request) {
-                Some(error) => error,
-                None => return self.call(request).await,
+            Ok(request) => match (first_refusal(&request), request) {
+                (Some(error), _) => error,
+                (None, SchedulerRequest::Accept { steps, .. }) if call.offer_ids.is_empty() => {
+                    let Acceptance { agent_id, role, reserved: offered, .. } = call;
+                    let framework_id = framework_id.clone();
+                    let accept = Accept { framework_id, agent_id, role, offered, steps };
+                    return self.call(SchedulerRequest::UseReserved(Box::new(accept))).await;
+                }
+                (None, request) => return self.call(request).await,
             },
         };
         let (offer_ids, refuse) = (call.offer_ids, REFUSE_DEFAULT);
@@ -201,7 +208,12 @@ impl<'a> Executor<'a> {
 
     async fn command(self, action: ServiceAction) -> Result<(), Failure> {
         let name = self.service.name().to_owned();
-        let command = Box::new(ServiceCommand { name, authorized_role: None, action });
+        let command = Box::new(ServiceCommand {
+            name,
+            authorized_role: None,
+            action,
+            overrides_budget: false,
+        });
         tracing::info!("{command}");
         let result = self.request(Mutation::Admin(CommandKind::Service(command))).await;
         result.map_err(|_| Failure::Session)

@@ -22,7 +22,7 @@ use crate::leader::{Consistency, View};
 use crate::services::file;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::service::{
-    ServiceAction, ServiceChange, ServiceCommand, ServiceOutcome, ServiceRefusal,
+    Disruption, ServiceAction, ServiceChange, ServiceCommand, ServiceOutcome, ServiceRefusal,
 };
 use crate::state::command::{CommandKind, level};
 use crate::state::services::definition::{Definition, check_name};
@@ -40,7 +40,9 @@ pub(crate) async fn call(
     app.check_level(level::SERVICES)?;
     let view = app.view(request, Consistency::Linearizable).await?;
     let authorized_role = view.state.service(&name).map(|it| it.definition.role.clone());
-    let command = ServiceCommand { name: name.clone(), authorized_role, action };
+    let may_force = matches!(action, ServiceAction::Apply { .. } | ServiceAction::Restart { .. });
+    let overrides_budget = may_force && request.flag("force")?;
+    let command = ServiceCommand { name: name.clone(), authorized_role, action, overrides_budget };
     let kind = CommandKind::Service(Box::new(command.clone()));
     request.set_command(&kind);
     authorize(app, request.principal.as_ref(), &view.state, &command)?;
@@ -104,7 +106,11 @@ fn parse(
         ServiceRoute::Restart(name) => {
             let instance =
                 json::<RestartService>(body)?.instance.map(check_instance).transpose()?;
-            (name, ServiceAction::Restart { instance })
+            if request.flag("cancel")? {
+                (name, ServiceAction::CancelRestart { instance })
+            } else {
+                (name, ServiceAction::Restart { instance })
+            }
         }
         ServiceRoute::Replace(name) => {
             let instance = check_instance(json::<ReplaceInstance>(body)?.instance)?;
@@ -196,7 +202,8 @@ fn authorize_definition(
     Ok(())
 }
 
-/// Refuses to replace an instance that may still run on a disconnected agent, unless forced.
+/// Refuses to replace an instance that may still run on a disconnected agent, or whose peers are on
+/// such agents, unless forced.
 fn check_stopped(view: &View, command: &ServiceCommand) -> Result<(), ServiceRefusal> {
     let ServiceAction::Replace { instance, is_forced: false } = &command.action else {
         return Ok(());
@@ -208,8 +215,13 @@ fn check_stopped(view: &View, command: &ServiceCommand) -> Result<(), ServiceRef
         let is_forced = service.abandonment(site).is_some_and(|it| it.is_forced);
         !is_forced && site.is_used(&view.state) && !view.is_connected(&site.agent_id)
     };
-    service.sites(&holdings, index).into_iter().find(may_run).map_or(Ok(()), |site| {
+    let sites = service.sites(&holdings, index);
+    if let Some(site) = sites.iter().copied().find(may_run) {
         let (instance, agent) = (instance.clone(), site.agent_id.to_string());
-        Err(ServiceRefusal::MayStillRun { instance, agent })
-    })
+        return Err(ServiceRefusal::MayStillRun { instance, agent });
+    }
+    if sites.is_empty() {
+        return Ok(());
+    }
+    view.budget(service).check(index, Disruption::Replace).map_err(ServiceRefusal::Budget)
 }

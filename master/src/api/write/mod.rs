@@ -8,6 +8,7 @@
 //! - `rules.rs`: executes cluster-wide rules
 //! - `admin.rs`: executes administrative commands
 //! - `dry_run.rs`: responses to `?dry_run=true`
+//! - `freezes.rs`: counts the freeze of an export against the disruption budget
 //! - `volume_tickets.rs`: authorizes and audits exports and imports
 
 pub(super) mod admin;
@@ -16,5 +17,6 @@ pub(super) mod disk_full;
 pub(super) mod dry_run;
 pub(super) mod execute;
 pub(super) mod force_destroy;
+mod freezes;
 pub(super) mod rules;
 pub(super) mod volume_tickets;

@@ -11,6 +11,7 @@ use schema::VolumeTicket;
 
 use super::admin::agent_not_found;
 use super::execute::call_leader;
+use super::freezes;
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::request::error::{ApiError, RejectionError};
@@ -38,6 +39,10 @@ pub(crate) async fn issue(app: &App, request: &ApiRequest) -> Result<Response, A
     };
     let admitted = async {
         app.config.authorizer.role(request.principal.as_ref(), action, grant.role.as_str())?;
+        if grant.overrides_budget {
+            let principal = request.principal.as_ref();
+            app.config.authorizer.role(principal, Action::ManageService, grant.role.as_str())?;
+        }
         check_volume(app, request, &grant).await
     };
     if let Err(failure) = admitted.await {
@@ -57,18 +62,27 @@ pub(crate) async fn issue(app: &App, request: &ApiRequest) -> Result<Response, A
 /// Handles `POST /api/v1/volume-tickets/redeem`. The ticket is the only credential.
 pub(crate) async fn redeem(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
     let grant = parse(request)?;
-    if !app.tickets.redeem(request.header(TICKET).unwrap_or_default(), &grant, Instant::now()) {
+    let (ticket, freeze) =
+        (request.header(TICKET).unwrap_or_default(), request.header(freezes::HEADER));
+    if let Some(step) = freeze.filter(|step| *step != "begin") {
+        return freezes::update(app, request, ticket, step).await;
+    }
+    let Some(grant) = app.tickets.redeem(ticket, &grant, Instant::now()) else {
         let text = "the ticket is used, expired, for another access or from an earlier leader; \
                     start again";
         return Err(ApiError::Forbidden(text.to_owned()));
-    }
+    };
     check_volume(app, request, &grant).await?;
+    if freeze.is_some() && !grant.is_import {
+        return freezes::begin(app, request, ticket, &grant).await;
+    }
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 fn parse(request: &ApiRequest) -> Result<Grant, ApiError> {
     let query = request.query()?;
-    if let Some(name) = query.keys().find(|name| !PARAMETERS.contains(&name.as_str())) {
+    if let Some(name) = query.keys().find(|it| !PARAMETERS.contains(&it.as_str()) && *it != "force")
+    {
         return Err(ApiError::bad_request(format!("Unknown query parameter '{name}'")));
     }
     let missing = |name| ApiError::bad_request(format!("Missing '{name}' query parameter"));
@@ -79,6 +93,7 @@ fn parse(request: &ApiRequest) -> Result<Grant, ApiError> {
         agent_id: AgentId::parse(agent_id?).map_err(|error| malformed(&error))?,
         role: Role::parse(role?).map_err(|error| malformed(&error))?,
         id: VolumeId::parse(id?).map_err(|error| malformed(&error))?,
+        overrides_budget: request.flag("force")?,
         is_import: match access?.as_str() {
             "import" => true,
             "export" => false,

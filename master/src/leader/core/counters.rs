@@ -243,7 +243,7 @@ impl SchedulerRequest {
     pub const fn name(&self) -> &'static str {
         match self {
             Self::Teardown => "TEARDOWN",
-            Self::Accept { .. } => "ACCEPT",
+            Self::Accept { .. } | Self::UseReserved(_) => "ACCEPT",
             Self::Decline { .. } => "DECLINE",
             Self::Revive(_) => "REVIVE",
             Self::Suppress(_) => "SUPPRESS",

@@ -20,7 +20,7 @@ use thiserror::Error;
 
 use super::request::ProposeFailure;
 use crate::allocator::obstacle::Finding;
-use crate::state::command::accept::Step;
+use crate::state::command::accept::{Accept, Step};
 use crate::state::command::{Notice, SourceAddr, Subscription};
 
 /// A validated and authorized SUBSCRIBE call.
@@ -67,6 +67,9 @@ pub enum SchedulerRequest {
         /// Duration of the filter for unused resources.
         refuse: Duration,
     },
+    /// Use reserved resources without an offer. Only the scheduler of services makes this call, for
+    /// the reservations of an instance.
+    UseReserved(Box<Accept>),
     /// Decline offers.
     Decline {
         /// The offers to decline.

@@ -4,6 +4,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use resources::cluster::transfer::Scheme;
 use resources::cluster::usage::{UsageReport, VolumeUsage, size_bytes};
 use resources::containers::trie::Trie;
 use resources::resource::Resource;
@@ -13,7 +14,10 @@ use resources::types::time::Timestamp;
 use thiserror::Error;
 
 use crate::leader::types::event::SessionView;
-use crate::state::{Agent, LeaderRecord, StateSnapshot};
+use crate::state::services::Service;
+use crate::state::services::budget::Budget;
+use crate::state::services::holdings::Holdings;
+use crate::state::{Agent, LeaderRecord, StateSnapshot, Task};
 
 /// The leadership as seen by the API layer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -150,6 +154,18 @@ impl View {
     #[must_use]
     pub fn is_outdated(&self, agent_id: &AgentId) -> bool {
         self.sessions.get(agent_id).is_some_and(|session| session.transfer_scheme.is_none())
+    }
+    /// Returns the protocol of an agent that is connected and can take part in a move.
+    #[must_use]
+    pub fn transfer_scheme(&self, agent_id: &AgentId) -> Option<Scheme> {
+        self.sessions.get(agent_id)?.transfer_scheme
+    }
+    /// Returns a service's disruption budget, against which disconnected agents count too.
+    #[must_use]
+    pub fn budget<'a>(&self, service: &'a Service) -> Budget<'a> {
+        let holdings = Holdings::of(&self.state, service.name());
+        let is_connected = |task: &Task| self.is_connected(&task.agent_id);
+        Budget::new(&self.state, service, &holdings, self.now, &is_connected)
     }
     /// Returns whether the agent has registered with this leader.
     #[must_use]

@@ -17,7 +17,7 @@ use crate::state::services::definition::{
 };
 
 /// The top-level keys.
-pub(super) const KEYS: [&str; 15] = [
+pub(super) const KEYS: [&str; 16] = [
     "name",
     "role",
     "instances",
@@ -33,6 +33,7 @@ pub(super) const KEYS: [&str; 15] = [
     "placement",
     "wait_for_peers",
     "stop_grace",
+    "max_unavailable",
 ];
 
 /// The variables that every instance gets, apart from those of its ports.
@@ -76,8 +77,16 @@ pub(super) fn definition(node: &Node) -> Result<Definition, InvalidFile> {
         placement: file.optional("placement", placement)?.unwrap_or_default(),
         wait_for_peers: file.optional("wait_for_peers", wait_for_peers)?.unwrap_or(false),
         stop_grace_ms: file.optional("stop_grace", duration)?,
+        max_unavailable: file.optional("max_unavailable", max_unavailable)?,
         ports,
     })
+}
+
+fn max_unavailable(field: Field<'_>) -> Result<u32, InvalidFile> {
+    match field.count(INSTANCES_MAX)? {
+        0 => Err(field.error("must be at least 1, or no instance could ever be updated or moved")),
+        count => Ok(count),
+    }
 }
 
 /// Reads a value that contains no white space.

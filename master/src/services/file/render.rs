@@ -35,6 +35,7 @@ pub fn render(definition: &Definition) -> ServiceDefinition {
         placement: Some(placement).filter(|it| *it != Placement::default()),
         wait_for_peers: definition.wait_for_peers,
         stop_grace: definition.stop_grace_ms.map(format_duration),
+        max_unavailable: definition.max_unavailable,
     }
 }
 

@@ -1,6 +1,7 @@
 //! Deactivation and draining of agents. Neither kind of agent is offered, and the tasks of a
 //! draining agent are killed. The setting survives leader changes and agent outages. The agent does
-//! not know of the drain: it only receives a kill for each task.
+//! not know of the drain: it only receives a kill for each task. `moves/drains.rs` decides when the
+//! instances of services get theirs.
 
 use std::fmt;
 use std::time::Duration;
@@ -127,29 +128,37 @@ impl State {
         }
     }
 
-    /// Starts a drain, or replaces the parameters of an earlier one.
+    /// Rejects the drain of an agent whose machine is scheduled for maintenance, as Mesos does.
+    pub(crate) fn check_drainable(&self, agent: &Agent) -> Result<(), Rejection> {
+        if self.unavailability(&agent.info).is_some() || self.machine_down(&agent.info).is_some() {
+            let (agent_id, refusal) = (agent.id.clone(), ActivationRefusal::Scheduled);
+            return Err(Rejection::Activation { agent_id, refusal });
+        }
+        Ok(())
+    }
+
+    /// Marks an agent as draining, and kills its tasks.
     pub(crate) fn drain(
         &mut self,
         now: Moment,
-        agent_id: &AgentId,
+        agent: &Agent,
         max_grace: Option<Duration>,
         mark_gone: bool,
-    ) -> Result<(Response, Vec<Effect>), Rejection> {
-        let agent = self.known_agent(agent_id)?;
-        let info = &agent.info;
-        if self.unavailability(info).is_some() || self.machine_down(info).is_some() {
-            let (agent_id, refusal) = (agent_id.clone(), ActivationRefusal::Scheduled);
-            return Err(Rejection::Activation { agent_id, refusal });
-        }
-        let names: Vec<TaskName> = agent.tasks.keys().cloned().collect();
+    ) -> Vec<Effect> {
         let drain = Drain { max_grace, mark_gone, since: now.wall };
-        let mut effects = self.set_activation(agent_id, Activation::Draining(drain));
-        for name in names {
-            effects.extend(self.drain_task(agent_id, &name, max_grace));
+        let mut effects = self.set_activation(&agent.id, Activation::Draining(drain));
+        for name in agent.tasks.keys() {
+            effects.extend(self.drain_task(&agent.id, name, max_grace));
         }
-        let kills = self.known_agent(agent_id)?.drain_kills();
-        effects.extend(kills.map(|kill| Effect::Instruct(agent_id.clone(), Box::new(kill))));
-        Ok((Response::Done, effects))
+        let kills = self.agent(&agent.id).into_iter().flat_map(Agent::drain_kills);
+        effects.extend(kills.map(|kill| Effect::Instruct(agent.id.clone(), Box::new(kill))));
+        effects
+    }
+
+    /// Returns whether an agent's drain can complete. A spared instance may be between two tasks.
+    #[must_use]
+    pub fn can_complete_drain(&self, agent: &Agent) -> bool {
+        agent.can_complete_drain() && self.spared_instances(agent).next().is_none()
     }
 
     /// Completes a drain. The leader's proposal may be stale, so the condition is checked again.
@@ -158,32 +167,37 @@ impl State {
         now: Moment,
         agent_id: &AgentId,
     ) -> (Response, Vec<Effect>) {
-        let drained = self.agent(agent_id).filter(|agent| agent.can_complete_drain());
+        let drained = self.agent(agent_id).filter(|agent| self.can_complete_drain(agent));
         let Some(drain) = drained.and_then(|agent| agent.activation.drain()) else {
             return (Response::Done, Vec::new());
         };
         let mut effects = self.set_activation(agent_id, Activation::Drained(drain));
+        self.clear_spared(agent_id);
         if drain.mark_gone {
             effects.extend(self.remove_as_gone(now, agent_id));
         }
         (Response::Done, crate::state::frameworks::tasks::dedup_capacity_changes(effects))
     }
 
-    fn set_activation(&mut self, agent_id: &AgentId, activation: Activation) -> Vec<Effect> {
+    pub(crate) fn set_activation(
+        &mut self,
+        agent_id: &AgentId,
+        activation: Activation,
+    ) -> Vec<Effect> {
         let Some(agent) = self.agent_mut(agent_id) else { return Vec::new() };
         agent.activation = activation;
         vec![Effect::Change(Change::AgentUpdated(agent_id.clone()))]
     }
 
     /// Kills a task and records the request, so that it is resent whenever the agent reconnects.
-    fn drain_task(
+    pub(crate) fn drain_task(
         &mut self,
         agent_id: &AgentId,
         name: &TaskName,
         max_grace: Option<Duration>,
     ) -> Option<Effect> {
         let task = self.task(&name.framework_id, &name.task_id)?;
-        if task.is_ended() {
+        if task.is_ended() || self.is_spared(task) {
             return None;
         }
         let grace = drain_grace(task, max_grace);

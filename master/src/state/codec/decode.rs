@@ -134,6 +134,10 @@ impl Reader {
                 self.finish_agent()?;
                 self.state.moves.insert(*job);
             }
+            Row::Drain(job) => {
+                self.finish_agent()?;
+                self.state.moves.drains.insert_mut(job.checkpoint_id.clone(), job);
+            }
             Row::Key(entry) => {
                 self.finish_agent()?;
                 self.state.keys.can_insert(&entry).then_some(()).ok_or(out_of_place)?;
@@ -234,6 +238,7 @@ impl Reader {
             | Row::Transaction(_)
             | Row::Key(_)
             | Row::Move(_)
+            | Row::Drain(_)
             | Row::Framework(_)
             | Row::Task(_)
             | Row::CompletedTask { .. }

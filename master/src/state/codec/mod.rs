@@ -15,7 +15,7 @@
 //! Settled (number, record)*, oldest first
 //! Transaction*, by id
 //! Key*, oldest first
-//! Move*, the running ones first
+//! Move*, the running ones first; Drain*, by work directory
 //! per framework, by id:  Framework · Task* · CompletedTask (number, task)*
 //!     · Unacknowledged (record)*, by framework-assigned id
 //! the same for each retained removed framework, oldest first, with its number
@@ -61,6 +61,7 @@ use super::cluster::maintenance::Maintenance;
 use super::cluster::members::MemberOperation;
 use super::frameworks::tasks::{Executor, Hold, Process, TaskRow};
 use super::moves::Move;
+use super::moves::drains::DrainJob;
 use super::operations::OperationRecord;
 use super::operations::idempotency::KeyEntry;
 use super::operations::transactions::TransactionRecord;
@@ -188,6 +189,7 @@ enum Row {
     Purge(Box<Purge>),
     MemberOperation(Box<MemberOperation>),
     Stopping(Box<StoppingRow>),
+    Drain(Arc<DrainJob>),
 }
 
 /// One hold of a stopping process. A process without holds has a single row with `hold: None`.
@@ -355,6 +357,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         .chain(transactions)
         .chain(keys)
         .chain(state.moves().map(|job| Row::Move(Box::new(job.clone()))))
+        .chain(state.moves.drains.values().cloned().map(Row::Drain))
         .chain(frameworks::rows(state))
         .chain(quotas)
         .chain(weights)

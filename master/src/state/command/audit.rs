@@ -89,6 +89,7 @@ impl CommandKind {
             | Self::Deactivate { agent_id }
             | Self::Reactivate { agent_id }
             | Self::SetAgentPrincipal { agent_id, .. }
+            | Self::Move(super::moves::MoveCommand::Drain(agent_id, _))
             | Self::Drain { agent_id, .. } => Some(agent_id),
             Self::Accept { accept, .. } => Some(&accept.agent_id),
             Self::Transact { members, .. } => {

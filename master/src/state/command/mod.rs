@@ -420,13 +420,13 @@ impl CommandKind {
     pub fn required_level(&self) -> u32 {
         match self {
             Self::SetRule(rule) => rule.required_level(),
-            Self::Service(_) => level::SERVICES,
+            Self::Service(command) => command.required_level(),
             Self::RecordRequests { requests, .. }
                 if requests.iter().any(|it| it.outcome == EdgeOutcome::Started) =>
             {
                 level::OWNERSHIP
             }
-            Self::Move(_) => level::MOVES,
+            Self::Move(command) => command.required_level(),
             Self::RegisterAgent(it) if it.imported.is_some() => level::MESOS_IMPORT,
             Self::RegisterAgent(agent) if agent.info.domain.is_some() => level::DOMAINS,
             Self::RecordRequests { .. } => level::SECURITY,

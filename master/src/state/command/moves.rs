@@ -1,4 +1,4 @@
-//! The commands of moves. `state/moves/` applies them.
+//! The commands of moves and drains. `state/moves/` applies them.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,6 +8,8 @@ use resources::resource::Label;
 use resources::types::id::{AgentId, VolumeId};
 use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
+
+use super::level;
 
 /// A command that starts, advances or ends a move. Those of the leader are checked again when they
 /// are applied, so a late or repeated one does nothing.
@@ -39,6 +41,43 @@ pub enum MoveCommand {
     },
     /// Destroy and unreserve what ended moves have left on an agent.
     Release(AgentId),
+    /// Start, advance or end the drain of an agent.
+    Drain(AgentId, DrainAction),
+}
+
+/// A change to the drain of an agent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DrainAction {
+    /// Start the drain, or replace the parameters of the running one.
+    Start(DrainRequest),
+    /// End the drain and its running move.
+    Cancel,
+    /// From the leader: start the drain's next move.
+    Move(Box<MoveRequest>),
+    /// From the leader: take the step that follows from the state.
+    Advance,
+}
+
+/// The parameters of a drain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DrainRequest {
+    /// How instances move to other agents first. `None` stops them where they are.
+    pub copy: Option<CopyOptions>,
+    /// Upper bound on the kill grace period of the tasks that do not move.
+    pub max_grace: Option<Duration>,
+    /// Whether to mark the agent gone when the drain completes.
+    pub mark_gone: bool,
+    /// Whether instances stop regardless of their disruption budgets.
+    pub overrides_budget: bool,
+}
+
+/// The parameters that all moves of a drain share.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyOptions {
+    /// The limit on the rate of each copy.
+    pub bytes_per_second: Option<u64>,
+    /// How long the source's volumes stay in the trash.
+    pub grace: Duration,
 }
 
 /// The parameters of a move.
@@ -58,6 +97,9 @@ pub struct MoveRequest {
     pub scheme: Scheme,
     /// Authenticates the target to the source. Cleared when the move ends.
     pub secret: Secret,
+    /// Whether the instance stops regardless of its disruption budget.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub overrides_budget: bool,
 }
 
 /// The object of a move.
@@ -78,7 +120,33 @@ impl MoveCommand {
     /// Returns whether the command comes from an operator.
     #[must_use]
     pub const fn is_request(&self) -> bool {
-        matches!(self, Self::Start(_) | Self::Cancel(_))
+        matches!(
+            self,
+            Self::Start(_)
+                | Self::Cancel(_)
+                | Self::Drain(_, DrainAction::Start(_) | DrainAction::Cancel)
+        )
+    }
+
+    /// Returns the feature level that introduced everything in this command.
+    pub(super) fn required_level(&self) -> u32 {
+        let is_forced = matches!(self, Self::Start(request) if request.overrides_budget);
+        if is_forced || matches!(self, Self::Drain(..)) {
+            level::DISRUPTION_BUDGET
+        } else {
+            level::MOVES
+        }
+    }
+}
+
+impl MoveSubject {
+    /// Returns the name of the instance or the id of the volume.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Volume(_, id) => id.as_str(),
+            Self::Instance { name, .. } => name,
+        }
     }
 }
 
@@ -93,10 +161,20 @@ impl fmt::Display for MoveSubject {
 
 impl fmt::Display for MoveCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let flag = |is_set: bool, text| if is_set { text } else { "" };
         match self {
-            Self::Start(request) => {
-                write!(f, "move {} from {} to {}", request.subject, request.source, request.target)
+            Self::Start(request) | Self::Drain(_, DrainAction::Move(request)) => {
+                let MoveRequest { subject, source, target, overrides_budget, .. } = &**request;
+                let force = flag(*overrides_budget, " by force");
+                write!(f, "move {subject} from {source} to {target}{force}")
             }
+            Self::Drain(agent_id, DrainAction::Start(request)) => {
+                let moves = flag(request.copy.is_some(), " with moves");
+                let force = flag(request.overrides_budget, " by force");
+                write!(f, "drain {agent_id}{moves}{force}{}", flag(request.mark_gone, " then gone"))
+            }
+            Self::Drain(agent_id, DrainAction::Cancel) => write!(f, "cancel-drain {agent_id}"),
+            Self::Drain(agent_id, DrainAction::Advance) => write!(f, "advance-drain {agent_id}"),
             Self::Cancel(id) => write!(f, "cancel-move {id}"),
             Self::Advance(id) => write!(f, "advance-move {id}"),
             Self::Copied { move_id, pass, .. } => write!(f, "complete-pass {pass} of {move_id}"),

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use resources::resource::Resource;
 use resources::types::id::{AgentId, CheckpointId};
 
-use super::Move;
+use super::{Move, Phase};
 use crate::state::agents::Agent;
 use crate::state::command::Effect;
 use crate::state::command::moves::MoveSubject;
@@ -15,12 +15,16 @@ use crate::state::services::{Lifecycle, Service};
 use crate::state::{Moment, State};
 
 impl State {
-    fn service_of_instance(&self, name: &str) -> Option<(&Service, u32)> {
+    /// Returns the service and index of an instance.
+    #[must_use]
+    pub fn service_of_instance(&self, name: &str) -> Option<(&Service, u32)> {
         let service = self.service(name.rsplit_once('-')?.0)?;
         Some((service, service.index_of(name)?))
     }
 
-    fn service_of_subject(&self, subject: &MoveSubject) -> Option<(&Service, u32)> {
+    /// Returns the service and index of the instance that a subject names.
+    #[must_use]
+    pub fn service_of_subject(&self, subject: &MoveSubject) -> Option<(&Service, u32)> {
         let MoveSubject::Instance { name, .. } = subject else { return None };
         self.service_of_instance(name)
     }
@@ -43,21 +47,43 @@ impl State {
     }
 
     /// Checks the placement on the target, also against the targets of other running moves.
-    pub(super) fn check_placement(
+    pub(crate) fn check_placement(
         &self,
         subject: &MoveSubject,
         target: &Agent,
     ) -> Result<(), String> {
-        let found = self.service_of_subject(subject);
-        let Some((service, index)) = found.filter(|(it, index)| *index < it.desired()) else {
+        let Some((service, index)) = self.service_of_subject(subject) else { return Ok(()) };
+        let holdings = Holdings::of(self, service.name());
+        let is_occupied = service.sites(&holdings, index).iter().any(|it| it.is_occupied());
+        if index >= service.desired() && !(self.has_budget() && is_occupied) {
             return Ok(());
+        }
+        let taken = self.taken_domains(service, &holdings, |other, _| other != index);
+        service.definition.placement.check(target, &taken).map_err(|it| format!("it {it}"))
+    }
+
+    /// Returns whether a move can begin its final pass as soon as its instance has stopped.
+    #[must_use]
+    pub fn awaits_stop(&self, job: &Move) -> bool {
+        let mut records = job.operation_ids.iter().filter_map(|id| self.operation(id));
+        let has_nothing_to_copy = job.phase == Phase::Preparing
+            && job.volumes.is_empty()
+            && records.all(|record| record.is_settled());
+        let is_ready = |id: &CheckpointId| {
+            self.agent_by_checkpoint(id).is_some_and(|it| it.check_ready_to_move().is_ok())
         };
-        let placement = &service.definition.placement;
-        let targets = self.moves_of_service(service.name());
-        let targets = targets.filter_map(|job| self.agent_by_checkpoint(&job.target));
-        let taken = targets.filter_map(|agent| placement.domain(agent)).collect();
-        let admitted = self.admits_instance(service, index, target);
-        admitted.and_then(|()| placement.check(target, &taken)).map_err(|it| format!("it {it}"))
+        (has_nothing_to_copy || job.copied_at.is_some())
+            && is_ready(&job.source)
+            && is_ready(&job.target)
+    }
+
+    /// Returns whether a move may lock its source. A task that has not been told to stop is the
+    /// disruption budget's to kill.
+    pub(super) fn may_stop(&self, job: &Move) -> bool {
+        let found = self.service_of_subject(&job.request.subject).filter(|_| self.has_budget());
+        let Some((service, index)) = found else { return true };
+        let is_stopped = || self.live_tasks(service).get(&index).is_none_or(|it| it.kill.is_some());
+        self.awaits_stop(job) && (job.request.overrides_budget || is_stopped())
     }
 
     /// Checks that the service is not giving up the instance's place or volumes on these agents.

@@ -14,6 +14,7 @@ use crate::state::reservations::ownership::locks::{Lock, LockKind};
 use crate::state::reservations::safeguards::{
     SafeguardAction, SafeguardKind, VolumeName, volume_name,
 };
+use crate::state::services::holdings::owner;
 
 impl Lock {
     pub(super) fn resources(&self) -> impl Iterator<Item = &Resource> {
@@ -138,8 +139,14 @@ impl State {
             let mut locks = agent.ownership.locks.values().filter(|lock| lock.covers(volume));
             let current =
                 locks.find_map(Lock::moved_to).and_then(|it| self.agent_by_checkpoint(it));
+            // The copy of an instance's volume may have another id, but it has the same labels.
+            let mut others = current.into_iter().flat_map(|agent| agent.total.volumes());
+            let is_labelled = self.has_budget() && owner(volume).is_some();
             let found = current.zip(volume_name(volume));
-            found.is_some_and(|(agent, (role, id))| agent.total.find_volume(&role, &id).is_some())
+            is_labelled && others.any(|it| it.reservations == volume.reservations)
+                || found.is_some_and(|(agent, (role, id))| {
+                    agent.total.find_volume(&role, &id).is_some()
+                })
         };
         let moved = volumes.iter().filter(has_current_copy).cloned().collect();
         agent.reject_guarded(SafeguardKind::Moved, moved)

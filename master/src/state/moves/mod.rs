@@ -15,8 +15,10 @@
 //! - `progress.rs`: the phases and the switch
 //! - `locks.rs`: what a lock forbids
 //! - `instances.rs`: what a service requires of a move
+//! - `drains.rs`: the job that moves or stops all instances of an agent
 //! - `release.rs`: destroys and unreserves what an ended move has left
 
+pub mod drains;
 mod instances;
 mod locks;
 mod progress;
@@ -25,6 +27,7 @@ mod start;
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use resources::cluster::transfer::MoveId;
 use resources::containers::persistent::PersistentMap;
@@ -35,6 +38,7 @@ use resources::types::role::Role;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use self::drains::DrainJob;
 use super::agents::Agent;
 use super::command::moves::{MoveCommand, MoveRequest, MoveSubject};
 use super::command::{Effect, Rejection, Response};
@@ -42,6 +46,8 @@ use super::{Moment, State};
 
 /// Running moves in the cluster. The leader checks each of them at every tick.
 pub const RUNNING_MOVES_MAX: usize = 256;
+/// The age at which the copy of a waiting move is brought up to date.
+const COPY_AGAIN_AFTER: Duration = Duration::from_secs(60);
 /// Retained moves that have ended.
 const ENDED_MOVES_MAX: usize = 1_000;
 
@@ -76,6 +82,9 @@ pub struct Move {
     pub stopped_at: Option<Timestamp>,
     /// Wall time of its end, for display.
     pub ended_at: Option<Timestamp>,
+    /// Cluster time at which the live copy was complete, while the instance has yet to stop.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copied_at: Option<Timestamp>,
 }
 
 /// The phase of a move.
@@ -129,6 +138,14 @@ impl Move {
         }
     }
 
+    /// Returns whether the report of a completed pass changes the move. A move that waits for its
+    /// instance to stop copies again from time to time, so that the final pass stays short.
+    #[must_use]
+    pub fn accepts_report(&self, now: Timestamp) -> bool {
+        matches!(self.phase, Phase::Copying | Phase::Syncing)
+            && self.copied_at.is_none_or(|at| now.since(at) >= COPY_AGAIN_AFTER)
+    }
+
     /// Returns whether the move keeps its instance from running.
     #[must_use]
     pub fn stops_instance(&self) -> bool {
@@ -149,6 +166,8 @@ impl fmt::Display for Move {
 pub(crate) struct Moves {
     running: PersistentMap<MoveId, Arc<Move>>,
     ended: PersistentMap<MoveId, Arc<Move>>,
+    /// The latest drain of each agent, until the agent is reactivated.
+    pub(crate) drains: PersistentMap<CheckpointId, Arc<DrainJob>>,
 }
 
 impl Moves {
@@ -211,6 +230,9 @@ impl State {
             }
             MoveCommand::Fail { move_id, reason } => {
                 self.abandon_move(now, *move_id, Phase::Failed(reason.clone()))
+            }
+            MoveCommand::Drain(agent_id, action) => {
+                self.apply_drain(now, principal, agent_id, action)?
             }
             MoveCommand::Release(agent_id) => self.release_moved(now, agent_id),
         };

@@ -91,7 +91,11 @@ impl State {
                 let mut records = job.operation_ids.iter().filter_map(|id| self.operation(id));
                 let is_live = job.instance().is_some() && !job.volumes.is_empty();
                 let next = if is_live { Phase::Copying } else { Phase::Stopping };
-                records.all(|record| record.is_settled()).then_some(Step::Enter(next))
+                let is_due = records.all(|it| it.is_settled()) && (is_live || self.may_stop(job));
+                is_due.then_some(Step::Enter(next))
+            }
+            Phase::Copying if job.copied_at.is_some() => {
+                self.may_stop(job).then_some(Step::Enter(Phase::Stopping))
             }
             // The tasks of an agent that is unreachable or out of sync may still be running.
             Phase::Stopping if source.is_unused() => {
@@ -119,7 +123,7 @@ impl State {
         }
     }
 
-    fn running_move(&self, id: MoveId) -> Option<Move> {
+    pub(super) fn running_move(&self, id: MoveId) -> Option<Move> {
         self.find_move(id).filter(|job| job.is_running()).cloned()
     }
 
@@ -154,7 +158,7 @@ impl State {
         } else {
             job.pass += 1;
         }
-        self.moves.insert(Move { phase, ..job });
+        self.moves.insert(Move { phase, copied_at: None, ..job });
         effect
     }
 
@@ -172,15 +176,27 @@ impl State {
         let is_current = |job: &Move| {
             let target = self.agent_by_checkpoint(&job.target);
             job.pass == pass
-                && matches!(job.phase, Phase::Copying | Phase::Syncing)
+                && job.accepts_report(now.clock)
                 && target.is_some_and(|it| {
                     it.boot_counter == boot_counter && it.accepts_operations().is_ok()
                 })
         };
         let Some(mut job) = self.running_move(id).filter(is_current) else { return effects };
+        if job.copied_at.is_some() {
+            effects.extend(self.enter_phase(now, job, Phase::Copying));
+            return effects;
+        }
         job.copied_bytes = job.copied_bytes.saturating_add(bytes);
-        if job.phase == Phase::Syncing {
+        // An ACCEPT that was in flight when the move started may have taken the failure domain.
+        let target = self.agent_by_checkpoint(&job.target).filter(|_| self.has_budget());
+        if let Some(Err(rule)) = target.map(|it| self.check_placement(&job.request.subject, it)) {
+            let reason = format!("the target no longer satisfies the placement: {rule}");
+            effects.extend(self.abandon_move(now, id, Phase::Failed(reason)));
+        } else if job.phase == Phase::Syncing {
             effects.extend(self.switch(now, job));
+        } else if self.has_budget() {
+            self.moves.insert(Move { copied_at: Some(now.clock), ..job });
+            effects.extend(self.advance_move(now, id));
         } else {
             effects.extend(self.enter_phase(now, job, Phase::Stopping));
             effects.extend(self.advance_move(now, id));
@@ -193,9 +209,9 @@ impl State {
         let names: Vec<VolumeName> = job.volumes.iter().filter_map(volume_name).collect();
         let source = self.agent_by_checkpoint_mut(&job.source).expect("sides() found it");
         let mut protected = Vec::new();
-        for name in &names {
+        for (position, name) in names.iter().enumerate() {
             if source.ownership.safeguards.get(name) == Some(&Safeguard::Protected) {
-                protected.push(name.clone());
+                protected.push(position);
             }
             let (until, principal) = (now.clock + job.request.grace, job.principal.clone());
             let trashed = Safeguard::Trashed { until, principal };
@@ -206,8 +222,9 @@ impl State {
         let source_id = source.id.clone();
 
         let target = self.agent_by_checkpoint_mut(&job.target).expect("sides() found it");
+        let copies = target.volumes_of_move(job.id);
         target.ownership.locks.remove_mut(&job.id);
-        for name in protected {
+        for name in protected.into_iter().filter_map(|at| volume_name(copies.get(at)?)) {
             target.ownership.safeguards.insert_mut(name, Safeguard::Protected);
         }
         target.bump_version(now.index);
@@ -240,6 +257,6 @@ impl State {
 
     fn end_move(&mut self, now: Moment, mut job: Move, phase: Phase) {
         job.request.secret = Secret::default();
-        self.moves.insert(Move { phase, ended_at: Some(now.wall), ..job });
+        self.moves.insert(Move { phase, copied_at: None, ended_at: Some(now.wall), ..job });
     }
 }

@@ -9,7 +9,7 @@ use resources::operation::Operation;
 use resources::resource::value::{Range, Ranges, Value};
 use resources::resource::{Disk, DiskSourceKind, ReservationKind, Resource};
 use resources::set::Resources;
-use resources::types::id::{AgentId, OperationId, Principal};
+use resources::types::id::{AgentId, OperationId, Principal, VolumeId};
 use resources::types::role::Role;
 
 use super::{Move, Phase, RUNNING_MOVES_MAX};
@@ -46,7 +46,7 @@ impl Agent {
     }
 
     /// Checks that an agent can take part in a new move.
-    fn check_ready_to_move(&self) -> Result<(), Rejection> {
+    pub(super) fn check_ready_to_move(&self) -> Result<(), Rejection> {
         if !self.presence.is_present() {
             let reason = "the agent is absent; wait until it is back".to_owned();
             return Err(refusal(&self.id, reason));
@@ -62,6 +62,14 @@ impl State {
         principal: Option<&Principal>,
         request: &MoveRequest,
     ) -> Result<(Response, Vec<Effect>), Rejection> {
+        let running = self.move_of_instance(request.subject.name());
+        let running = running.filter(|it| it.request.subject == request.subject);
+        if let Some(job) = running.filter(|it| it.request.target == request.target)
+            && request.overrides_budget
+        {
+            let move_id = job.id;
+            return Ok((Response::MoveStarted { move_id }, self.force_move(now, move_id)));
+        }
         let source = Arc::clone(self.known_agent(&request.source)?);
         let target_agent = self.known_agent(&request.target)?;
         source.check_no_holds()?;
@@ -81,7 +89,12 @@ impl State {
 
         let (mut draft, id) = (self.clone(), self.moves.next_id());
         let mut effects = draft.release_older_copies(now, &source, &request.target, &volumes);
-        let placed = place(draft.known_agent(&request.target)?, &wanted)?;
+        let target_agent = draft.known_agent(&request.target)?;
+        let mut copies = wanted.clone();
+        if self.has_budget() && self.service_of_subject(&request.subject).is_some() {
+            copies.iter_mut().for_each(|it| _ = avoid_trashed_ids(target_agent, it));
+        }
+        let placed = place(target_agent, &copies)?;
         let operation_ids = draft.prepare_target(now, id, request, &placed, &mut effects)?;
         draft.check_quota_of_move(&request.target, &role, &placed)?;
 
@@ -114,9 +127,18 @@ impl State {
             started_at: now.wall,
             stopped_at: None,
             ended_at: None,
+            copied_at: None,
         });
         *self = draft;
         Ok((Response::MoveStarted { move_id: id }, dedup_capacity_changes(effects)))
+    }
+
+    /// Lets a running move override the disruption budget.
+    pub(super) fn force_move(&mut self, now: Moment, id: MoveId) -> Vec<Effect> {
+        let Some(mut job) = self.running_move(id) else { return Vec::new() };
+        job.request.overrides_budget = true;
+        self.moves.insert(job);
+        self.advance_move(now, id)
     }
 
     fn check_agents_of_move(&self, request: &MoveRequest) -> Result<(), Rejection> {
@@ -193,8 +215,9 @@ impl State {
         let ids = ids.map(|it| self.order_for_move(now, id, &request.target, it, effects));
         let ids = ids.collect::<Result<_, _>>()?;
         let ownership = &mut self.agent_mut(&request.target).expect("found above").ownership;
-        for Part { resource, .. } in placed {
-            if let Some((name, creator)) = volume_name(resource).zip(source.owner(resource)) {
+        let originals = source.resources_to_move(&request.subject);
+        for (Part { resource, .. }, original) in placed.iter().zip(&originals) {
+            if let Some((name, creator)) = volume_name(resource).zip(source.owner(original)) {
                 ownership.creators.insert_mut(name, creator.clone());
             }
             let stack = &resource.reservations;
@@ -232,6 +255,23 @@ impl State {
         }
         Ok(())
     }
+}
+
+/// Gives the copy of an instance's volume a higher serial number than the volumes that a replacement
+/// left in the target's trash, as a new volume would get. They stay restorable.
+fn avoid_trashed_ids(target: &Agent, volume: &mut Resource) -> Option<()> {
+    fn split(volume: &Resource) -> Option<(&str, u64)> {
+        let id = volume.volume_id()?.as_str();
+        let numbered = id.rsplit_once('.').and_then(|(stem, it)| Some((stem, it.parse().ok()?)));
+        Some(numbered.unwrap_or((id, 1)))
+    }
+    let (stem, own) = split(volume)?;
+    let trashed = target.trashed().filter(|it| it.reservation_role() == volume.reservation_role());
+    let serials = trashed.filter_map(split).filter(|(other, _)| *other == stem);
+    let last = serials.map(|(_, serial)| serial).max().filter(|last| *last >= own)?;
+    let id = VolumeId::parse(format!("{stem}.{}", last.saturating_add(1))).ok()?;
+    Arc::make_mut(volume.disk.as_mut()?).persistence.as_mut()?.id = id;
+    Some(())
 }
 
 /// Chooses the target's counterpart of each resource.

@@ -33,13 +33,17 @@ impl Service {
     }
 
     /// Starts a new revision. Every instance stays on its own until its turn.
-    pub(super) fn start_rollout(&mut self) -> Result<(), ServiceRefusal> {
+    pub(super) fn start_rollout(&mut self, state: &State) -> Result<(), ServiceRefusal> {
         let mut rollout = self.rollout.take().unwrap_or_default();
         for index in 0..self.desired() {
             rollout.behind.entry(index).or_insert(self.revision);
         }
         rollout.definitions.insert(self.revision, Arc::clone(&self.definition));
         rollout.remove(|_| false);
+        if state.has_budget() {
+            rollout.checked.extend(self.definition.health.as_ref().map(|_| self.revision));
+            rollout.overrides_budget = false;
+        }
         if rollout.definitions.len() > REVISIONS_MAX {
             return Err(ServiceRefusal::Busy(format!(
                 "has instances on {REVISIONS_MAX} earlier revisions, which is the limit; let the \
@@ -50,6 +54,26 @@ impl Service {
         rollout.has_started = false;
         self.rollout = Some(rollout).filter(|rollout| !rollout.behind.is_empty());
         Ok(())
+    }
+
+    /// Takes the selected instances out of the update if they already run the current definition.
+    /// This is how an update or a restart is cancelled.
+    pub(super) fn keep_unchanged(&mut self, state: &State, is_selected: impl Fn(u32) -> bool) {
+        let mut kept = BTreeSet::new();
+        for (index, task) in state.live_tasks(self) {
+            let (revision, definition) = self.target(index);
+            let is_unchanged = revision != self.revision
+                && self.parse_task_id(&task.task_id) == Some((index, revision))
+                && !definition.needs_restart(&self.definition);
+            let written = self.split_task_id(&task.task_id);
+            if let Some((_, written)) = written.filter(|_| is_unchanged && is_selected(index)) {
+                self.aliases.insert(index, (written, self.revision));
+                kept.insert(index);
+            }
+        }
+        if let Some(rollout) = &mut self.rollout {
+            rollout.remove(|index| kept.contains(&index));
+        }
     }
 
     /// Marks for the trash the volumes that an instance loses by leaving the `old` definition.
@@ -107,6 +131,9 @@ impl State {
             shrinkable: BTreeSet::new(),
             abandoned: Vec::new(),
             discarded: BTreeSet::new(),
+            restarts: BTreeSet::new(),
+            freezes: BTreeMap::new(),
+            aliases: BTreeMap::new(),
         };
         // Volumes on gone agents belong to an earlier service of this name.
         let holdings = Holdings::of(self, &definition.name);
@@ -129,23 +156,27 @@ impl State {
         let sites = old.all_sites(&holdings);
         let is_active = old.lifecycle == Lifecycle::Active;
         let has_data = is_active || sites.iter().any(|site| !old.volumes(self, site).is_empty());
-        let losses = if has_data { old.definition.losses(new) } else { Vec::new() };
+        let actual = self.with_actual_sizes(old, &sites);
+        let losses = if has_data { actual.losses(new) } else { Vec::new() };
         if !losses.is_empty() && !allows_data_loss {
             return Err(ServiceRefusal::DataLoss(losses));
         }
         self.check_growth(old, &sites, principal, new)?;
         let mut service = old.clone();
         if old.definition.needs_restart(new) || !is_active {
-            service.start_rollout()?;
+            service.start_rollout(self)?;
         }
         service.roles.insert(new.role.clone());
         if service.roles.len() > ROLES_MAX {
             let text = format!("it has had {ROLES_MAX} roles, which is the limit");
             return Err(ServiceRefusal::Invalid(text));
         }
-        service.shrinkable = shrinkable(old, new);
+        service.shrinkable = shrinkable(old, &actual, new);
         service.definition = Arc::new(new.clone());
         service.scale(new.instances);
+        if self.has_budget() && service.revision != old.revision {
+            service.keep_unchanged(self, |_| true);
+        }
         (service.lifecycle, service.principal) = (Lifecycle::Active, principal.cloned());
         let mut all_lost = service.clone();
         all_lost.discard_lost(self, &sites, &old.definition);
@@ -195,6 +226,19 @@ impl State {
         Ok(())
     }
 
+    /// Returns the definition without the growth that no volume has had, which can be undone
+    /// without a loss.
+    fn with_actual_sizes(&self, service: &Service, sites: &[&Site]) -> Definition {
+        let mut definition = Definition::clone(&service.definition);
+        for volume in definition.volumes.iter_mut().filter(|_| self.has_budget()) {
+            let existing = sites.iter().flat_map(|site| service.volumes(self, site));
+            let existing = existing.filter(|(name, _)| *name == volume.name);
+            let largest = existing.map(|(_, it)| it.value.quantity()).max();
+            volume.size = volume.size.min(largest.unwrap_or_default());
+        }
+        definition
+    }
+
     /// Adds a service's framework. The scheduler completes its info when it subscribes.
     pub(super) fn add_service_framework(
         &mut self,
@@ -224,9 +268,9 @@ impl State {
 }
 
 /// Returns the volumes that may shrink under the new definition.
-fn shrinkable(old: &Service, new: &Definition) -> BTreeSet<String> {
+fn shrinkable(old: &Service, actual: &Definition, new: &Definition) -> BTreeSet<String> {
     let volumes = new.volumes.iter().filter(|volume| {
-        old.definition.volume(&volume.name).is_some_and(|before| {
+        actual.volume(&volume.name).is_some_and(|before| {
             let was_shrinkable = old.shrinkable.contains(&volume.name);
             volume.size < before.size || volume.size == before.size && was_shrinkable
         })

@@ -20,6 +20,7 @@ impl Definition {
             instances: 0,
             placement: Placement::default(),
             wait_for_peers: false,
+            max_unavailable: None,
             ..definition.clone()
         };
         task_part(self) != task_part(new)
@@ -63,6 +64,7 @@ impl Definition {
         compare("ports", &|it| Some(it.ports.join(", ")).filter(|names| !names.is_empty()));
         compare("wait_for_peers", &|it| Some(it.wait_for_peers.to_string()));
         compare("stop_grace", &|it| it.stop_grace_ms.map(|ms| format!("{ms} ms")));
+        compare("max_unavailable", &|it| it.max_unavailable.map(|it| it.to_string()));
         let both = [self, new];
         for name in both.iter().flat_map(|it| it.resources.keys()).collect::<BTreeSet<_>>() {
             let amount = |it: &Self| it.resources.get(name).map(ToString::to_string);

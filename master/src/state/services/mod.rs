@@ -4,11 +4,13 @@
 //! - `record.rs`: the record of a service
 //! - `holdings.rs`: finds the reservations and volumes of instances by their labels
 //! - `apply.rs`, `changes.rs`: applies and compares definitions
+//! - `budget.rs`: the disruption budget, which every voluntary stop passes
 //! - `placement.rs`: checks agents against placement constraints
 //! - `unlabeled.rs`: volumes that an instance would pass over
 //! - `cleanup.rs`: trashes volumes and ends deletions
 
 mod apply;
+pub mod budget;
 mod changes;
 mod cleanup;
 pub mod holdings;
@@ -27,7 +29,7 @@ pub use self::record::{Abandoned, Discarded, Home, Lifecycle, Rollout, Service};
 use super::command::rejection::Rejection;
 pub use super::command::service::definition;
 use super::command::service::{
-    ServiceAction, ServiceChange, ServiceCommand, ServiceOutcome, ServiceRefusal,
+    Disruption, ServiceAction, ServiceChange, ServiceCommand, ServiceOutcome, ServiceRefusal,
 };
 use super::command::{Change, Effect, Response};
 use super::reservations::safeguards::Safeguard;
@@ -52,6 +54,13 @@ struct Revised {
     service: Service,
     change: ServiceChange,
     differences: Vec<String>,
+}
+
+impl Service {
+    fn desired_index(&self, instance: &str) -> Result<u32, ServiceRefusal> {
+        let index = self.index_of(instance).filter(|index| *index < self.desired());
+        index.ok_or_else(|| ServiceRefusal::UnknownInstance(instance.to_owned()))
+    }
 }
 
 impl State {
@@ -95,16 +104,21 @@ impl State {
             return Ok((Response::Done, self.clean_up_service(now, name)));
         }
         let refuse = |refusal| Rejection::Service { name: name.clone(), refusal };
+        if let ServiceAction::Stop { index, task_id, cause } = &command.action {
+            let effects = self.stop_instance(now, name, (*index, task_id.as_ref()), *cause);
+            return Ok((Response::Done, effects));
+        }
+        if let ServiceAction::Freeze { token, step } = &command.action {
+            self.record_freeze(name, (token, step), command.overrides_budget).map_err(refuse)?;
+            return Ok((Response::Done, Vec::new()));
+        }
         let Revised { mut service, change, differences } =
             self.revise(principal, command).map_err(refuse)?;
         let mut effects = self.sync_framework(now, &mut service).map_err(refuse)?;
         if let ServiceAction::Restart { instance: Some(instance) } = &command.action {
-            let framework = self.framework(&service.framework_id).into_iter();
-            let tasks = framework.flat_map(|framework| framework.tasks.values());
-            let tasks = tasks.filter(|task| task.name.as_str() == instance);
-            for task_id in tasks.map(|task| task.task_id.clone()).collect::<Vec<_>>() {
-                effects.extend(self.kill(&service.framework_id, &task_id, None).1);
-            }
+            effects.extend(self.restart(&mut service, instance, command.overrides_budget));
+        } else if let Some(rollout) = &mut service.rollout {
+            rollout.overrides_budget |= command.overrides_budget;
         }
         let outcome = ServiceOutcome { change, revision: service.revision, differences };
         self.services.insert_mut(name.clone(), Arc::new(service));
@@ -113,6 +127,39 @@ impl State {
             effects.extend(self.clean_up_service(now, name));
         }
         Ok((Response::Service(Box::new(outcome)), effects))
+    }
+
+    /// Kills an instance's task, or leaves that to the scheduler if it needs the budget.
+    fn restart(&mut self, service: &mut Service, instance: &str, is_forced: bool) -> Vec<Effect> {
+        let framework_id = service.framework_id.clone();
+        let tasks = self.framework(&framework_id).into_iter().flat_map(|it| it.tasks.values());
+        let tasks = tasks.filter(|task| task.name.as_str() == instance);
+        let task_ids: Vec<_> = tasks.map(|task| task.task_id.clone()).collect();
+        if is_forced || !self.has_budget() {
+            return task_ids.iter().flat_map(|id| self.kill(&framework_id, id, None).1).collect();
+        }
+        service.restarts.retain(|task_id| self.task(&framework_id, task_id).is_some());
+        service.restarts.extend(task_ids);
+        Vec::new()
+    }
+
+    /// Withdraws the restarts that have not begun, and describes them.
+    fn cancel_restarts(
+        &self,
+        service: &mut Service,
+        instance: Option<&String>,
+    ) -> Result<Vec<String>, ServiceRefusal> {
+        let only = instance.map(|name| service.desired_index(name)).transpose()?;
+        let is_selected = |index| only.is_none_or(|only| only == index);
+        let behind = |it: &Service| it.rollout.as_ref().map_or(0, |it| it.behind.len());
+        let mut count = behind(service);
+        service.keep_unchanged(self, is_selected);
+        count -= behind(service);
+        for (index, task) in self.live_tasks(service) {
+            let is_waiting = is_selected(index) && task.kill.is_none();
+            count += usize::from(is_waiting && service.restarts.remove(&task.task_id));
+        }
+        Ok((count > 0).then(|| format!("cancelled restarts: {count}")).into_iter().collect())
     }
 
     /// Returns the volumes that a request would move to the trash or shrink.
@@ -226,16 +273,20 @@ impl State {
                 old.definition.differences(&service.definition)
             }
             ServiceAction::Restart { instance: None } => {
-                service.start_rollout()?;
+                service.start_rollout(self)?;
                 vec!["all instances restart in turn".to_owned()]
             }
             ServiceAction::Restart { instance: Some(instance) } => {
-                let index = old.index_of(instance).filter(|index| *index < old.desired());
-                index.ok_or_else(|| ServiceRefusal::UnknownInstance(instance.clone()))?;
+                old.desired_index(instance)?;
                 vec![format!("{instance} restarts")]
+            }
+            ServiceAction::CancelRestart { instance } => {
+                self.cancel_restarts(&mut service, instance.as_ref())?
             }
             ServiceAction::Apply { .. }
             | ServiceAction::Delete { .. }
+            | ServiceAction::Stop { .. }
+            | ServiceAction::Freeze { .. }
             | ServiceAction::Advance { .. }
             | ServiceAction::CleanUp => Vec::new(),
         };
@@ -256,6 +307,9 @@ impl State {
         let mut sites = old.sites(&holdings, index);
         if index >= old.desired() && sites.is_empty() {
             return Err(unknown());
+        }
+        if self.has_budget() && !is_forced && !sites.is_empty() {
+            self.budget(&old).check(index, Disruption::Replace).map_err(ServiceRefusal::Budget)?;
         }
         let is_awaited = |site: &&holdings::Site| {
             site.is_used(self) && old.abandonment(site).is_some_and(|it| !it.is_forced)

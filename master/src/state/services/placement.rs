@@ -6,7 +6,7 @@ use resources::cluster::message::AttributeValue;
 
 use super::Service;
 use super::definition::{Placement, Spread};
-use super::holdings::Holdings;
+use super::holdings::{Holdings, Part, Site};
 use crate::state::State;
 use crate::state::agents::Agent;
 
@@ -51,22 +51,41 @@ impl Placement {
     }
 }
 
+impl Site {
+    /// Returns whether the instance can run here, as opposed to having only kept volumes.
+    #[must_use]
+    pub fn is_occupied(&self) -> bool {
+        self.parts.iter().any(|(part, _)| *part == Part::Amounts)
+    }
+}
+
 impl State {
-    /// Checks that an instance could be placed on an agent. Scans the cluster's resources.
-    ///
-    /// # Errors
-    /// States the constraint that the agent fails, as a predicate of the agent.
-    pub fn admits_instance(
+    /// Returns the failure domains that the selected instances have or are moving to. `is_selected`
+    /// gets an index, and whether that instance occupies the domain and has not only volumes there.
+    #[must_use]
+    pub fn taken_domains(
         &self,
         service: &Service,
-        index: u32,
-        agent: &Agent,
-    ) -> Result<(), String> {
-        let holdings = Holdings::of(self, service.name());
+        holdings: &Holdings,
+        is_selected: impl Fn(u32, bool) -> bool,
+    ) -> BTreeSet<String> {
         let placement = &service.definition.placement;
-        let others = (0..service.definition.instances).filter(|other| *other != index);
-        let homes = others.filter_map(|other| service.home(self, &holdings, other).site());
-        let agents = homes.filter_map(|site| self.agent(&site.agent_id));
-        placement.check(agent, &agents.filter_map(|it| placement.domain(it)).collect())
+        if placement.spread.is_none() {
+            return BTreeSet::new();
+        }
+        let indexes: BTreeSet<u32> =
+            service.all_sites(holdings).iter().map(|it| it.index).collect();
+        let homes = indexes.into_iter().filter_map(|it| service.home(self, holdings, it).site());
+        // An instance that a scale-down has not released yet restarts in place if that is undone.
+        let homes = homes.filter(|site| {
+            site.index < service.definition.instances || self.has_budget() && site.is_occupied()
+        });
+        let homes = homes.filter(|site| is_selected(site.index, site.is_occupied()));
+        let targets = self.running_moves().filter_map(|job| {
+            let index = service.index_of(job.instance()?)?;
+            self.agent_by_checkpoint(&job.target).filter(|_| is_selected(index, true))
+        });
+        let agents = homes.filter_map(|site| self.agent(&site.agent_id)).chain(targets);
+        agents.filter_map(|agent| placement.domain(agent)).collect()
     }
 }

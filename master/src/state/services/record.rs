@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use resources::resource::Resource;
-use resources::types::id::{CheckpointId, FrameworkId, Principal, VolumeId};
+use resources::types::id::{CheckpointId, FrameworkId, Principal, TaskId, VolumeId};
 use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
 
+use super::budget::Freeze;
 use super::definition::Definition;
 use super::holdings::{Holdings, Part, Site};
 use crate::state::State;
@@ -35,6 +36,16 @@ pub struct Service {
     pub abandoned: Vec<Abandoned>,
     /// Volumes that go to the trash as soon as they are unused.
     pub discarded: BTreeSet<Discarded>,
+    /// Tasks whose restart waits for the disruption budget.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub restarts: BTreeSet<TaskId>,
+    /// The exports that have frozen tasks, by token.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub freezes: BTreeMap<String, Freeze>,
+    /// Instances whose update was undone before their turn: the revision in the id of their task,
+    /// and the equal revision that it counts as.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub aliases: BTreeMap<u32, (u64, u64)>,
 }
 
 /// Whether a service is wanted.
@@ -61,6 +72,12 @@ pub struct Rollout {
     pub definitions: BTreeMap<u64, Arc<Definition>>,
     /// Whether any instance has been switched to the current revision.
     pub has_started: bool,
+    /// Whether instances stop regardless of the disruption budget.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub overrides_budget: bool,
+    /// The earlier revisions that have a health check. Their tasks outlast `definitions`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub checked: BTreeSet<u64>,
 }
 
 /// The sites of an instance on one agent, which `replace` has given up.
@@ -132,6 +149,30 @@ impl Service {
     pub fn index_of(&self, instance: &str) -> Option<u32> {
         let digits = instance.strip_prefix(self.name())?.strip_prefix('-')?;
         digits.parse().ok().filter(|index: &u32| index.to_string() == digits)
+    }
+
+    /// Returns the index and revision as they are written in a task id.
+    pub(super) fn split_task_id(&self, task_id: &TaskId) -> Option<(u32, u64)> {
+        let mut parts = task_id.as_str().split('.');
+        Some((self.index_of(parts.next()?)?, parts.next()?.parse().ok()?))
+    }
+
+    /// Returns the index and revision of a task.
+    #[must_use]
+    pub fn parse_task_id(&self, task_id: &TaskId) -> Option<(u32, u64)> {
+        let (index, revision) = self.split_task_id(task_id)?;
+        let alias = self.aliases.get(&index).filter(|(written, _)| *written == revision);
+        Some((index, alias.map_or(revision, |(_, current)| *current)))
+    }
+
+    /// Returns whether a task was launched with a health check.
+    #[must_use]
+    pub fn has_check(&self, task_id: &TaskId) -> bool {
+        let Some((index, revision)) = self.parse_task_id(task_id) else { return false };
+        match self.target(index) {
+            (target, definition) if target == revision => definition.health.is_some(),
+            _ => self.rollout.as_ref().is_some_and(|it| it.checked.contains(&revision)),
+        }
     }
 
     /// Returns the revision and definition that an instance should run.

@@ -32,6 +32,7 @@ pub(super) fn kind(line: &Line<'_>) -> Option<CommandKind> {
             grace: Duration::from_secs(line.number("keep", 100)),
             scheme: Scheme::Http,
             secret: Secret("secret".to_owned()),
+            overrides_budget: false,
         })),
         ["advance-move", number] => MoveCommand::Advance(id(number)),
         ["cancel-move", number] => MoveCommand::Cancel(id(number)),

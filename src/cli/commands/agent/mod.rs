@@ -1,8 +1,10 @@
 //! `holdfast agent list|inspect`.
 //!
-//! - `lifecycle.rs`: drain, deactivate, reactivate, gone and set-principal
+//! - `drain.rs`: starts, follows and cancels drains
+//! - `lifecycle.rs`: deactivate, reactivate, gone and set-principal
 //! - `reconcile.rs`: resolves differences between an agent's disk and the masters' state
 
+mod drain;
 mod lifecycle;
 mod reconcile;
 
@@ -47,7 +49,7 @@ pub(crate) enum Command {
     },
     /// Deactivate an agent and kill its tasks; its reservations and volumes remain
     #[command(after_help = "Example: holdfast agent drain S0 --wait")]
-    Drain(lifecycle::Drain),
+    Drain(drain::Drain),
     /// Stop offering an agent's resources; its tasks keep running
     #[command(after_help = "Example: holdfast agent deactivate S0")]
     Deactivate(lifecycle::Change),
@@ -91,7 +93,7 @@ pub(crate) async fn run(
             reconcile.run(client, output, agent).await
         }
         Command::SetPrincipal(command) => lifecycle::set_principal(client, output, command).await,
-        Command::Drain(drain) => lifecycle::drain(client, output, drain).await,
+        Command::Drain(drain) => drain.run(client, output).await,
         Command::Deactivate(change) => lifecycle::deactivate(client, output, change).await,
         Command::Reactivate(change) => lifecycle::reactivate(client, output, change).await,
         Command::Gone(gone) => lifecycle::gone(client, output, gone).await,

@@ -50,6 +50,9 @@ pub(crate) enum Command {
         /// Confirm a change that can lose data: a smaller or removed volume, or another role
         #[arg(long)]
         allow_data_loss: bool,
+        /// Stop instances although the service's disruption budget is used up
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         change: Change,
     },
@@ -82,6 +85,12 @@ pub(crate) enum Command {
         /// Name of the service or of one instance
         #[arg(value_parser = name, value_name = "NAME")]
         service: String,
+        /// Stop instances although the service's disruption budget is used up
+        #[arg(long)]
+        force: bool,
+        /// Withdraw the restarts that have not begun
+        #[arg(long, conflicts_with = "force")]
+        cancel: bool,
         #[command(flatten)]
         change: Change,
     },
@@ -91,7 +100,8 @@ pub(crate) enum Command {
         /// Name of the instance
         #[arg(value_parser = name)]
         instance: String,
-        /// Replace it although its agent is unreachable and its task may still be running
+        /// Replace it although its agent is unreachable and its task may still be running, or
+        /// although the disruption budget is used up
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -130,15 +140,15 @@ pub(crate) async fn run(
             let fetch = async |client: &mut Client| show::inspect(client, output, &service).await;
             return watch.show(client, fetch).await;
         }
-        Command::Apply { file, allow_data_loss, change } => {
+        Command::Apply { file, allow_data_loss, force, change } => {
             let request = Request::post(PATH.to_owned(), Value::String(file::read(&file)?));
-            (change, request.flag("allow_data_loss", allow_data_loss))
+            (change, request.flag("allow_data_loss", allow_data_loss).flag("force", force))
         }
         Command::Scale { service, instances, change } => {
             let body = json!({"instances": instances});
             (change, Request::post(format!("{PATH}/{service}/scale"), body))
         }
-        Command::Restart { service: name, change } => {
+        Command::Restart { service: name, force, cancel, change } => {
             // A service may itself have a name like `cache-1`, and then takes precedence.
             let (service, body) = match service_of(&name) {
                 Some(service) if client.find(&format!("{PATH}/{name}")).await?.is_none() => {
@@ -146,7 +156,8 @@ pub(crate) async fn run(
                 }
                 Some(_) | None => (name.as_str(), json!({})),
             };
-            (change, Request::post(format!("{PATH}/{service}/restart"), body))
+            let request = Request::post(format!("{PATH}/{service}/restart"), body);
+            (change, request.flag("force", force).flag("cancel", cancel))
         }
         Command::Replace { instance, force, change } => {
             let service = service_of(&instance).ok_or_else(|| {

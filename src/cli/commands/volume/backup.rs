@@ -44,6 +44,9 @@ pub(crate) struct Export {
     /// Pause the tasks that use the volume while it is read, for a crash-consistent copy
     #[arg(long)]
     freeze: bool,
+    /// Freeze an instance although its service's disruption budget is used up
+    #[arg(long, requires = "freeze")]
+    force: bool,
 }
 
 /// Flags of `volume import`.
@@ -98,7 +101,8 @@ impl Export {
         volume: &Volume,
         file: &mut (dyn Write + Send),
     ) -> Result<u64, Failure> {
-        let (agent, request) = begin(client, volume, "export", ("freeze", self.freeze)).await?;
+        let (agent, request) =
+            begin(client, volume, "export", ("freeze", self.freeze), self.force).await?;
         let mut meter = Meter::start(format!("exporting {}", volume.id), None);
         let response = request.send().await.map_err(|error| agent.failure(&error))?;
         let mut response = check(&agent, response).await?;
@@ -131,7 +135,7 @@ impl Import {
         let size = size_of_file(&file).filter(|_| filter.is_none());
         let volume = self.which.find(client).await?;
         let option = ("allow_external_links", self.allow_external_links);
-        let (agent, request) = begin(client, &volume, "import", option).await?;
+        let (agent, request) = begin(client, &volume, "import", option, false).await?;
         let ((chunks, body), sent) = (streamed_body(), Arc::<AtomicU64>::default());
         // A blocking task of the runtime would delay the exit while standard input is idle.
         let counter = Arc::clone(&sent);
@@ -182,10 +186,12 @@ async fn begin(
     volume: &Volume,
     access: &str,
     (option, is_set): (&str, bool),
+    force: bool,
 ) -> Result<(AgentClient, RequestBuilder), Failure> {
     let agent = client.agent(&volume.agent_id).await?;
     let name = [("role", volume.role.as_str()), ("id", volume.id.as_str())];
     let target = [("agent_id", volume.agent_id.as_str()), ("access", access)];
+    let target = target.into_iter().chain(force.then_some(("force", "true")));
     let call = MutatingCall {
         path: query("/api/v1/volume-tickets", name.into_iter().chain(target)),
         body: &json!({}),

@@ -1,7 +1,5 @@
-//! `holdfast volume move`, `holdfast service move` and `holdfast move list|inspect|cancel`, and the
-//! moves of `holdfast agent drain --move-volumes`.
+//! `holdfast volume move`, `holdfast service move` and `holdfast move list|inspect|cancel`.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -10,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::cli::client::Client;
-use crate::cli::client::call::{Key, MutatingCall, query};
+use crate::cli::client::call::{MutatingCall, query};
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{self, Mutation};
 use crate::cli::output::{Output, abbreviate, print_data, print_line, text, time};
@@ -59,6 +57,9 @@ pub(crate) struct MoveVolume {
 pub(crate) struct MoveInstance {
     /// Name of the instance, such as cache-1
     instance: String,
+    /// Stop it although the service's disruption budget is used up; also applies to a running move
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     start: Start,
 }
@@ -66,7 +67,7 @@ pub(crate) struct MoveInstance {
 /// Flags of the commands that start one move.
 #[derive(Debug, Args)]
 #[command(mut_arg("wait", |wait| {
-    wait.help("With a bare --wait, wait until the move has ended")
+    wait.help("With a bare --wait, wait until the move has ended and a moved instance is healthy")
         .hide_possible_values(true)
         .hide_default_value(true)
 }))]
@@ -100,7 +101,8 @@ impl CopyFlags {
         self.rate_limit.is_some() || self.keep_source.is_some()
     }
 
-    fn add_to(&self, mut body: Value) -> Value {
+    /// Adds the flags to the body of a request.
+    pub(in crate::cli) fn add_to(&self, mut body: Value) -> Value {
         body["bytes_per_second"] = json!(self.rate_limit);
         body["grace"] = json!(self.keep_source.map(|grace| format!("{}ms", grace.as_millis())));
         body
@@ -149,7 +151,7 @@ impl MoveVolume {
     ) -> Result<(), Failure> {
         let found = self.which.find(client).await?;
         let volume = json!({"agent_id": found.agent_id, "role": found.role, "id": found.id});
-        self.start.run(client, output, json!({"volume": volume})).await
+        self.start.run(client, output, json!({"volume": volume}), false).await
     }
 }
 
@@ -159,17 +161,24 @@ impl MoveInstance {
         client: &mut Client,
         output: Output,
     ) -> Result<(), Failure> {
-        self.start.run(client, output, json!({"instance": self.instance})).await
+        self.start.run(client, output, json!({"instance": self.instance}), self.force).await
     }
 }
 
 impl Start {
-    async fn run(&self, client: &mut Client, output: Output, body: Value) -> Result<(), Failure> {
+    async fn run(
+        &self,
+        client: &mut Client,
+        output: Output,
+        body: Value,
+        force: bool,
+    ) -> Result<(), Failure> {
         let mut body = self.copy.add_to(body);
         if let Some(name) = &self.to {
             body["to"] = json!(agent::resolve(client, name).await?);
         }
-        let call = MutatingCall { wait: Duration::ZERO, ..self.mutation.call(PATH, &body) };
+        let mut call = MutatingCall { wait: Duration::ZERO, ..self.mutation.call(PATH, &body) };
+        call.path = query(&call.path, force.then_some(("force", "true")));
         let job = client.execute(&call).await?.body.unwrap_or_default();
         if self.mutation.is_dry_run() {
             if output.is_data() {
@@ -184,103 +193,55 @@ impl Start {
         let deadline = Instant::now() + timeout;
         let job = follow(client, job, deadline).await?;
         show(&job, output)?;
-        check_finished(&job)
+        check_finished(&job)?;
+        match job["instance"].as_str() {
+            Some(name) => wait_until_healthy(client, name, deadline).await,
+            None => Ok(()),
+        }
     }
 }
 
-/// Moves every instance of a service off an agent, one at a time. Each runs again before the next
-/// one stops, so that a replicated service keeps its quorum. With `dry_run`, only checks each move.
-pub(in crate::cli) async fn evacuate(
+/// Reads a path after a pause. Waits for a leader until the deadline, because jobs outlast one.
+pub(in crate::cli) async fn poll(
     client: &mut Client,
-    output: Output,
-    agent_id: &str,
-    copy: &CopyFlags,
-    dry_run: bool,
+    path: &str,
+    deadline: Instant,
+) -> Result<Option<Value>, Failure> {
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        match client.find(path).await {
+            Err(Failure::NoLeader(_) | Failure::Unknown(_)) if Instant::now() < deadline => {}
+            result => return result,
+        }
+    }
+}
+
+/// Waits until a moved instance is healthy, unless it is not meant to run.
+async fn wait_until_healthy(
+    client: &mut Client,
+    name: &str,
+    deadline: Instant,
 ) -> Result<(), Failure> {
-    // Join the moves of an earlier, interrupted run of the command.
-    let earlier = client.list(&query(PATH, [("from", agent_id)])).await?;
-    let deadline = Instant::now() + Duration::from_secs(u64::from(u32::MAX));
-    for instance in instances_on(client, agent_id).await? {
-        let body = copy.add_to(json!({"instance": instance}));
-        let mut call = mutation::dry_run_call(PATH, &body);
-        let running = earlier.iter().find(|it| it["instance"] == instance && is_running(it));
-        let job = match running {
-            Some(job) => job.clone(),
-            None if dry_run => client.execute(&call).await?.body.unwrap_or_default(),
-            None => {
-                call.path = PATH.to_owned();
-                call.key = Key::Generated(format!("cli-{:032x}", rand::random::<u128>()));
-                client.execute(&call).await?.body.unwrap_or_default()
-            }
-        };
-        if !dry_run {
-            let was_healthy = is_healthy(client, &instance).await?;
-            check_finished(&follow(client, job.clone(), deadline).await?)?;
-            if was_healthy {
-                wait_until_healthy(client, &instance, &job["to"]).await?;
-            }
-        }
-        if !output.is_data() {
-            let verb = if dry_run { "would move" } else { "moved" };
-            print_line(&format!("{verb} {instance} {}", route(&job)))?;
-        }
-    }
-    Ok(())
-}
-
-/// Returns the instances that have their place on an agent, including those that a scale-down
-/// stopped and whose volumes were kept.
-async fn instances_on(client: &mut Client, agent_id: &str) -> Result<BTreeSet<String>, Failure> {
-    let mut names = BTreeSet::new();
-    let services = client.get("/api/v1/services").await?;
-    for service in services["services"].as_array().into_iter().flatten() {
-        let instances = service["instances"].as_array().into_iter().flatten();
-        names.extend(instances.filter(|it| it["agent_id"] == agent_id).map(|it| text(&it["name"])));
-    }
-    for volume in client.list(&query("/api/v1/volumes", [("agent_id", agent_id)])).await? {
-        let label = |key: &str| {
-            let mut labels = volume["labels"].as_array()?.iter();
-            labels.find(|label| label["key"] == key)?["value"].as_str()
-        };
-        let is_usable = volume["restorable_for"].is_null() && volume["incoming"] != true;
-        if let Some((service, index)) = label("holdfast.service").zip(label("holdfast.instance"))
-            && is_usable
-        {
-            names.insert(format!("{service}-{index}"));
-        }
-    }
-    Ok(names)
-}
-
-async fn find_instance(client: &mut Client, name: &str) -> Result<Value, Failure> {
-    let (service, _) = name.rsplit_once('-').unwrap_or_default();
-    let service = client.find(&format!("/api/v1/services/{service}")).await?.unwrap_or_default();
-    let mut instances = service["instances"].as_array().into_iter().flatten();
-    Ok(instances.find(|instance| instance["name"] == name).cloned().unwrap_or_default())
-}
-
-async fn is_healthy(client: &mut Client, name: &str) -> Result<bool, Failure> {
-    Ok(find_instance(client, name).await?["healthy"] == true)
-}
-
-/// Waits until a moved instance is healthy on its new agent.
-async fn wait_until_healthy(client: &mut Client, name: &str, to: &Value) -> Result<(), Failure> {
-    const TIMEOUT: Duration = Duration::from_secs(600);
-    let deadline = Instant::now() + TIMEOUT;
+    /// Failures on the target that end the wait.
+    const FAILURES_MAX: u64 = 3;
+    let path = format!("/api/v1/services/{}", name.rsplit_once('-').unwrap_or_default().0);
     let _progress = Progress::start(format!("waiting for {name} to become healthy"));
     loop {
-        let instance = find_instance(client, name).await?;
-        if instance.is_null() || (instance["healthy"] == true && instance["agent_id"] == *to) {
+        let service = poll(client, &path, deadline).await?.unwrap_or_default();
+        let mut instances = service["instances"].as_array().into_iter().flatten();
+        let Some(instance) = instances.find(|it| it["name"] == name && it["healthy"] != true)
+        else {
             return Ok(());
+        };
+        let reason = instance["reason"].as_str().or(instance["state"].as_str()).unwrap_or_default();
+        let text = format!("{name} was moved, but is not healthy: {reason}");
+        let has_failed_here = instance["last_exit"]["agent_id"] == instance["agent_id"];
+        if has_failed_here && instance["failures"].as_u64() >= Some(FAILURES_MAX) {
+            return Err(Failure::Refused(text));
         }
         if Instant::now() >= deadline {
-            return Err(Failure::Unknown(format!(
-                "{name} was moved, but is not healthy after {TIMEOUT:?}: {}; no further instance \
-                 was moved",
-                text(&instance["reason"])
-            )));
+            return Err(Failure::Unknown(text));
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -293,8 +254,8 @@ async fn follow(client: &mut Client, mut job: Value, deadline: Instant) -> Resul
     let number = text(&job["move_id"]);
     let progress = Progress::start(format!("move {number}"));
     while is_running(&job) && Instant::now() < deadline {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        job = client.get(&format!("{PATH}/{number}")).await?;
+        let found = poll(client, &format!("{PATH}/{number}"), deadline).await?;
+        job = found.ok_or_else(|| Failure::Unknown(format!("move {number} is no longer known")))?;
         progress.set_text(|| {
             let (state, reason) = (text(&job["state"]).to_lowercase(), text(&job["reason"]));
             format!("move {number}: {state}, {} copied {reason}", copied(&job)).trim().to_owned()
@@ -312,7 +273,8 @@ fn check_finished(job: &Value) -> Result<(), Failure> {
             Err(Failure::Refused(format!("move {number} failed: {}", text(&job["reason"]))))
         }
         _ => Err(Failure::Unknown(format!(
-            "move {number} is still running; see: holdfast move inspect {number}"
+            "move {number} is still {}; see: holdfast move inspect {number}",
+            job["reason"].as_str().unwrap_or("running")
         ))),
     }
 }
@@ -322,7 +284,8 @@ fn short(agent_id: &Value) -> String {
     abbreviate::short(&id).unwrap_or(&id).to_owned()
 }
 
-fn route(job: &Value) -> String {
+/// Describes the agents of a move.
+pub(in crate::cli) fn route(job: &Value) -> String {
     format!("from {} to {}", short(&job["from"]), short(&job["to"]))
 }
 

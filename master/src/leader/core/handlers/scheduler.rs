@@ -86,6 +86,13 @@ impl Core {
             return self.accept(state, framework, request_id, call, now);
         }
         let SchedulerCall { principal, source, request, .. } = *call;
+        if let SchedulerRequest::UseReserved(accept) = request {
+            // `apply` checks that the resources are free. An offer that has them is then rescinded,
+            // as after an operator's call.
+            self.counts.messages.launches += 1;
+            let proposal = Proposal::Accept { principal, source, accept };
+            return vec![Action::Propose(Origin::Scheduler(request_id), proposal)];
+        }
         let (origin, kind) = match self.process_call(state, framework, request, now) {
             CallOutcome::Log(kind) => (Origin::Scheduler(request_id), kind),
             CallOutcome::Suppress(kind) => {
@@ -110,9 +117,9 @@ impl Core {
     ) -> CallOutcome {
         let framework_id = framework.id.clone();
         match request {
-            SchedulerRequest::Accept { .. } | SchedulerRequest::Request => {
-                CallOutcome::Done(Vec::new())
-            }
+            SchedulerRequest::Accept { .. }
+            | SchedulerRequest::UseReserved(_)
+            | SchedulerRequest::Request => CallOutcome::Done(Vec::new()),
             SchedulerRequest::RespondToInverseOffers { offer_ids, is_accepted, refuse } => {
                 self.respond_to_inverse_offers(&framework_id, &offer_ids, is_accepted, refuse, now);
                 CallOutcome::Done(Vec::new())
@@ -126,6 +133,10 @@ impl Core {
             SchedulerRequest::Decline { offer_ids, refuse } => {
                 let declined = self.offers.decline(&framework_id, &offer_ids, refuse, now);
                 self.count_declined(&framework_id, declined);
+                // Otherwise each pending service would hold an agent for a whole interval.
+                if declined > 0 && state.service_of(&framework_id).is_some() {
+                    self.offers.request_cycle();
+                }
                 CallOutcome::Done(Vec::new())
             }
             SchedulerRequest::Revive(roles) => {

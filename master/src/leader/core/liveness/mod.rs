@@ -287,7 +287,7 @@ impl Liveness {
     fn propose_drained(&mut self, state: &State) -> Vec<Action> {
         let is_empty = |id: &&AgentId| {
             let agent = state.agent(id);
-            !self.silent.contains(id) && agent.is_some_and(Agent::can_complete_drain)
+            !self.silent.contains(id) && agent.is_some_and(|it| state.can_complete_drain(it))
         };
         let empty: Vec<AgentId> = self.draining.iter().filter(is_empty).cloned().collect();
         let drained = empty.into_iter().filter_map(|agent_id| {

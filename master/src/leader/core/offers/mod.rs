@@ -140,6 +140,10 @@ impl Offers {
     pub(super) fn is_cycle_due(&self, now: Timestamp) -> bool {
         self.is_ready && (now >= self.next_cycle_at || self.is_urgent)
     }
+    /// Makes an allocation cycle due now.
+    pub(super) const fn request_cycle(&mut self) {
+        self.is_urgent = true;
+    }
     /// Returns the time by which the next cycle is overdue.
     pub(super) fn cycle_delay(&self, now: Timestamp) -> Duration {
         let is_first = self.next_cycle_at == Timestamp::default();

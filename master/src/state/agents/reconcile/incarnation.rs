@@ -18,7 +18,7 @@ impl State {
     ) -> (Response, Vec<Effect>) {
         self.incarnation = self.incarnation.max(incarnation);
         self.is_restored = false;
-        (Response::Done, Vec::new())
+        (Response::Done, self.end_restored_drains())
     }
 
     /// Returns whether the agent's fence is from an earlier incarnation.

@@ -54,6 +54,9 @@ pub struct Definition {
     pub wait_for_peers: bool,
     /// Time between SIGTERM and SIGKILL when an instance is stopped. `None` is 30 seconds.
     pub stop_grace_ms: Option<u64>,
+    /// A voluntary stop waits while this many instances are unavailable. `None` is 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_unavailable: Option<u32>,
 }
 
 /// A file to fetch before an instance starts.
@@ -209,6 +212,9 @@ impl Definition {
             return Err(format!(
                 "wait_for_peers allows at most {PEERS_MAX} instances, not {instances}"
             ));
+        }
+        if self.max_unavailable == Some(0) {
+            return Err("max_unavailable must be at least 1".to_owned());
         }
         if self.command.is_none() && self.image.is_none() {
             return Err("a service needs a command or an image".to_owned());

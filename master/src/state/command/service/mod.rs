@@ -8,11 +8,13 @@ mod refusal;
 
 use std::fmt;
 
+use resources::types::id::TaskId;
 use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
 
 use self::definition::Definition;
-pub use self::refusal::ServiceRefusal;
+pub use self::refusal::{Blocked, Outage, ServiceRefusal};
+use super::level;
 
 /// A change to one service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +26,9 @@ pub struct ServiceCommand {
     pub authorized_role: Option<Role>,
     /// The change to make.
     pub action: ServiceAction,
+    /// Whether the stops that it causes override the disruption budget.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub overrides_budget: bool,
 }
 
 /// The change that a [`ServiceCommand`] makes.
@@ -67,13 +72,102 @@ pub enum ServiceAction {
     },
     /// From the scheduler: run the cleanup steps that are due.
     CleanUp,
+    /// Withdraw the restart of one instance, or all restarts, that have not begun.
+    CancelRestart {
+        /// The instance's name.
+        instance: Option<String>,
+    },
+    /// From the scheduler: stop an instance, if the cause still holds and the budget allows it.
+    Stop {
+        /// The instance's index.
+        index: u32,
+        /// Its expected live task. The command is ignored if it has another.
+        task_id: Option<TaskId>,
+        /// The operation that needs the stop.
+        cause: Disruption,
+    },
+    /// From an agent: begin, renew or end the freeze of a task.
+    Freeze {
+        /// The hash of the export's ticket.
+        token: String,
+        /// The change to the freeze.
+        step: FreezeStep,
+    },
+}
+
+/// An operation that makes an instance unavailable on purpose.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Disruption {
+    /// A new revision, which includes resizes and the restart of all instances.
+    Update,
+    /// The restart of one instance.
+    Restart,
+    /// The final pass of a move.
+    Move,
+    /// A drain that leaves the instance's volumes on the agent.
+    Drain,
+    /// A replacement.
+    Replace,
+    /// An export of a volume in use.
+    Freeze,
+}
+
+/// A change to a freeze.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FreezeStep {
+    /// The agent is about to freeze this task.
+    Begin(TaskId),
+    /// The task is still frozen.
+    Renew,
+    /// The task runs again.
+    End,
+}
+
+impl fmt::Display for Disruption {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Update => "update",
+            Self::Restart => "restart",
+            Self::Move => "move",
+            Self::Drain => "drain",
+            Self::Replace => "replacement",
+            Self::Freeze => "freeze",
+        })
+    }
 }
 
 impl ServiceCommand {
     /// Returns whether the command comes from an external request and not from the scheduler.
     #[must_use]
     pub const fn is_request(&self) -> bool {
-        !matches!(self.action, ServiceAction::Advance { .. } | ServiceAction::CleanUp)
+        !matches!(
+            self.action,
+            ServiceAction::Advance { .. }
+                | ServiceAction::CleanUp
+                | ServiceAction::Stop { .. }
+                | ServiceAction::Freeze { .. }
+        )
+    }
+
+    /// Returns the feature level that introduced everything in this command.
+    pub(super) fn required_level(&self) -> u32 {
+        let uses_budget = match &self.action {
+            ServiceAction::Apply { definition, .. } => definition.max_unavailable.is_some(),
+            ServiceAction::CancelRestart { .. }
+            | ServiceAction::Stop { .. }
+            | ServiceAction::Freeze { .. } => true,
+            ServiceAction::Scale { .. }
+            | ServiceAction::Restart { .. }
+            | ServiceAction::Replace { .. }
+            | ServiceAction::Delete { .. }
+            | ServiceAction::Advance { .. }
+            | ServiceAction::CleanUp => false,
+        };
+        if uses_budget || self.overrides_budget {
+            level::DISRUPTION_BUDGET
+        } else {
+            level::SERVICES
+        }
     }
 }
 
@@ -99,7 +193,19 @@ impl fmt::Display for ServiceCommand {
                 write!(f, "advance-service {name} {indexes:?} to revision {revision}")
             }
             ServiceAction::CleanUp => write!(f, "clean-up-service {name}"),
-        }
+            ServiceAction::CancelRestart { instance } => {
+                write!(f, "cancel-restart {}", instance.as_ref().unwrap_or(name))
+            }
+            ServiceAction::Stop { index, cause, .. } => {
+                write!(f, "stop-instance {name}-{index} for its {cause}")
+            }
+            ServiceAction::Freeze { step, .. } => match step {
+                FreezeStep::Begin(task_id) => write!(f, "begin-freeze {task_id}"),
+                FreezeStep::Renew => write!(f, "renew-freeze {name}"),
+                FreezeStep::End => write!(f, "end-freeze {name}"),
+            },
+        }?;
+        f.write_str(flag(&self.overrides_budget, " by force"))
     }
 }
 

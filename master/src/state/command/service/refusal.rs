@@ -1,5 +1,7 @@
 //! The reasons for which a command on a service is rejected.
 
+use std::fmt;
+
 use resources::types::id::{Principal, VolumeId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -47,6 +49,50 @@ pub enum ServiceRefusal {
     /// Another change prevents this one for now.
     #[error("{0}")]
     Busy(String),
+    /// The disruption budget does not allow another stop now.
+    #[error("must wait for {0}")]
+    Budget(Blocked),
+}
+
+/// The instances that a voluntary stop waits for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Blocked {
+    /// The service's budget.
+    pub max_unavailable: u32,
+    /// The first few unavailable instances, by name.
+    pub instances: Vec<(String, Outage)>,
+}
+
+/// The reason that an instance counts against the disruption budget.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Outage {
+    /// It has no running task.
+    Down,
+    /// Its task was told to stop.
+    Stopping,
+    /// Its health check does not pass.
+    Unhealthy,
+    /// An export has frozen it.
+    Frozen,
+    /// It may be serving, but its agent is silent or it has only just started.
+    Unconfirmed,
+}
+
+impl fmt::Display for Blocked {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the disruption budget (max_unavailable {})", self.max_unavailable)?;
+        for (position, (name, outage)) in self.instances.iter().enumerate() {
+            let outage = match outage {
+                Outage::Down => "down",
+                Outage::Stopping => "stopping",
+                Outage::Unhealthy => "not healthy",
+                Outage::Frozen => "frozen by an export",
+                Outage::Unconfirmed => "not known to be healthy",
+            };
+            write!(f, "{} {name} is {outage}", if position == 0 { ':' } else { ',' })?;
+        }
+        Ok(())
+    }
 }
 
 impl ServiceRefusal {
@@ -61,6 +107,7 @@ impl ServiceRefusal {
             Self::OtherReserver { .. } => "the principal of the reservation",
             Self::MayStillRun { .. } => "an instance that is known to have stopped",
             Self::OwnsFramework => "a framework that belongs to no service",
+            Self::Budget(_) => "fewer unavailable instances",
             Self::Busy(_) => "a service with no other change in progress",
         }
     }
@@ -76,6 +123,7 @@ impl ServiceRefusal {
             Self::OtherReserver { .. } => "Apply it as the principal who created the service",
             Self::MayStillRun { .. } => "Bring the agent back, or make sure that it stays off",
             Self::OwnsFramework => "Use `holdfast service delete`, which keeps the volumes",
+            Self::Budget(_) => "Wait until they are healthy, or override the budget with --force",
             Self::Busy(_) => "Check `holdfast service inspect` and try again",
         }
     }

@@ -78,6 +78,7 @@ impl State {
         }
         match agent.activation {
             Activation::Active => {}
+            _ if self.is_restart_during_drain(&agent, accept) => {}
             Activation::Deactivated => return void(VoidAccept::AGENT_DEACTIVATED),
             Activation::Draining(_) | Activation::Drained(_) => {
                 return void(VoidAccept::AGENT_DRAINING);
@@ -122,6 +123,16 @@ impl State {
             applier.step(step)?;
         }
         Ok(self.install(accept, &offered, applier.finish()))
+    }
+
+    /// Returns whether an ACCEPT only restarts instances whose turn in a drain has not come.
+    fn is_restart_during_drain(&self, agent: &Agent, accept: &Accept) -> bool {
+        let is_restart = |name: &str| self.restarts_in_place(agent, &accept.framework_id, name);
+        let allows = |step: &Step| match step {
+            Step::Launch { tasks } => tasks.iter().all(|it| is_restart(&it.task.name)),
+            Step::Operate { .. } | Step::LaunchGroup { .. } => false,
+        };
+        self.drain_of(agent).is_some() && accept.steps.iter().all(allows)
     }
 
     /// Stores the result of the steps and builds the response.

@@ -1,7 +1,10 @@
 //! Runs the scheduler against the real state machine, with offers of everything that is free and
 //! agents that obey at once.
+//!
+//! - `budget.rs`: the disruption budget, drains and resizes
+//! - `restores.rs`: the holds after a restore
 
-#[path = "restore_tests.rs"]
+mod budget;
 mod restores;
 
 use std::collections::BTreeSet;
@@ -45,6 +48,7 @@ struct World {
     outdated: BTreeSet<AgentId>,
     /// Whether every pass is the first of a new leader, which starts from a snapshot.
     fails_over: bool,
+    has_offers: bool,
 }
 
 fn agent(number: u32) -> AgentId {
@@ -80,6 +84,7 @@ impl World {
             disconnected,
             outdated,
             fails_over,
+            has_offers: true,
         };
         world.apply(CommandKind::FormCluster { cluster_id: "c".parse().unwrap() });
         world.apply(CommandKind::RaiseLevel { level: level::SERVICES });
@@ -109,7 +114,12 @@ impl World {
 
     fn request(&mut self, action: ServiceAction) -> Result<(), String> {
         let authorized_role = self.state.service("db").map(|it| it.definition.role.clone());
-        let command = ServiceCommand { name: "db".to_owned(), authorized_role, action };
+        let command = ServiceCommand {
+            name: "db".to_owned(),
+            authorized_role,
+            action,
+            overrides_budget: false,
+        };
         self.try_apply(CommandKind::Service(Box::new(command)))
     }
 
@@ -133,7 +143,8 @@ impl World {
         let is_connected = |id: &AgentId| !self.disconnected.contains(id);
         let is_outdated = |id: &AgentId| self.outdated.contains(id);
         let mut offers = Vec::new();
-        for agent in self.state.agents().filter(|agent| is_connected(&agent.id)) {
+        for agent in self.state.agents().filter(|agent| self.has_offers && is_connected(&agent.id))
+        {
             let mut free = agent.total.clone();
             free.subtract_all(&agent.used);
             free.subtract_all(&agent.withheld_unused());
@@ -155,12 +166,14 @@ impl World {
             holdings,
             service,
             is_connected: &is_connected,
+            has_registered: &|_| true,
             is_outdated: &is_outdated,
             now,
         };
         let counts = &mut ServiceCounts::default();
         let plan = plan(&context, &mut self.memory, &offers, self.index, counts);
-        let answered = plan.declines.len() + plan.accepts.len();
+        let answered =
+            plan.declines.len() + plan.accepts.iter().map(|it| it.offer_ids.len()).sum::<usize>();
         assert_eq!(answered, offers.len(), "every offer is answered");
         plan
     }
@@ -252,6 +265,7 @@ impl World {
             holdings,
             service,
             is_connected: &is_connected,
+            has_registered: &|_| true,
             is_outdated: &is_outdated,
             now,
         };
@@ -308,6 +322,9 @@ fn offers_are_wanted_only_while_an_instance_is_pending() {
     let mut world = World::new(&["rack:a"]);
     world.deploy(&json!({"resources": {"cpus": 3}}));
     assert_eq!(world.reason(1), "agent c-S0 has too little free for cpus:3");
+    assert_eq!(world.plan().flow, None, "an instance that fits nowhere takes no offers");
+    world.add_agent("rack:b", plain(AGENT));
+    (world.now, world.has_offers) = (world.now + Duration::from_secs(1), false);
     assert_eq!(world.plan().flow, Some(Flow::Revive));
     world.request(ServiceAction::Scale { instances: 1 }).unwrap();
     let framework_id = world.state.service("db").unwrap().framework_id.clone();

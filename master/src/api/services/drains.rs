@@ -1,0 +1,280 @@
+//! `/api/v1/drains`: starts, previews, shows and cancels drains. Also proposes their steps, in each
+//! pass of the scheduler. The job itself is in `state/moves/drains.rs`.
+
+use std::collections::BTreeMap;
+
+use axum::response::Response;
+use http::StatusCode;
+use resources::format::parse;
+use resources::resource::Resource;
+use resources::types::id::AgentId;
+use resources::types::role::Role;
+use schema::{DrainList, DrainPreview, DrainState, DrainStatus, StartDrain};
+
+use crate::api::app::App;
+use crate::api::moves;
+use crate::api::render::{respond, unversioned};
+use crate::api::request::error::{ApiError, RejectionError};
+use crate::api::request::options::{Options, RunMode};
+use crate::api::request::{ApiRequest, negotiate};
+use crate::api::write::admin::{self, agent_not_found};
+use crate::auth::{Action, Forbidden, Viewer};
+use crate::leader::{Consistency, Request, View};
+use crate::moves::targets::Planner;
+use crate::state::command::level;
+use crate::state::command::moves::{
+    CopyOptions, DrainAction, DrainRequest, MoveCommand, MoveRequest,
+};
+use crate::state::command::service::Disruption;
+use crate::state::moves::drains::{DrainJob, DrainPhase, DrainStep};
+use crate::state::services::holdings::owner;
+use crate::state::{self, Activation, Agent, CommandKind, Moment, Rejection, State};
+
+/// Maximum number of moves that are tried before a drain starts.
+const PREVIEWED_MOVES_MAX: usize = 64;
+
+fn command(agent_id: &AgentId, action: DrainAction) -> CommandKind {
+    CommandKind::Move(MoveCommand::Drain(agent_id.clone(), action))
+}
+
+/// Handles `POST /api/v1/drains`. Returns 202 with the drain's status once it is committed.
+pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
+    let options = Options::for_cluster(request)?;
+    let body: StartDrain = negotiate::json_object(&request.bytes().await?)
+        .map_err(|error| ApiError::bad_request(format!("Invalid drain: {error}")))?;
+    let request = &*request;
+    let agent_id =
+        AgentId::parse(&body.agent_id).map_err(|it| ApiError::invalid("agent_id", it))?;
+    let wanted = parameters(&body, request.flag("force")?)?;
+    let kind = command(&agent_id, DrainAction::Start(wanted));
+    request.set_command(&kind);
+    authorize(app, request, Action::DrainAgent, "drain")?;
+    if wanted.mark_gone {
+        authorize(app, request, Action::MarkAgentGone, "mark gone")?;
+    }
+    app.check_level(level::DISRUPTION_BUDGET)?;
+    let view = app.view(request, Consistency::Linearizable).await?;
+    let agent = view.state.agent(&agent_id).ok_or_else(agent_not_found)?;
+    if wanted.copy.is_some() && roles(agent).next().is_some() {
+        roles(agent).try_for_each(|role| moves::authorize(app, request, role))?;
+        moves::scheme(&view, &agent_id)?;
+    }
+    // A running drain takes new parameters even while it has no target.
+    if options.run_mode == RunMode::DryRun || !view.state.is_evacuating(agent) {
+        let targets = preview(&view, request, agent, wanted).map_err(|rejection| {
+            ApiError::Rejected(Box::new(RejectionError::new(rejection, &app.viewer(request))))
+        })?;
+        if options.run_mode == RunMode::DryRun {
+            return respond::json(request, &DrainPreview { dry_run: true, targets });
+        }
+    }
+    admin::execute_cluster(app, request, options, kind).await?;
+    app.services.changed.notify_one();
+    // A stale read suffices: the leader applies every write before it responds.
+    let view = app.view(request, Consistency::Stale).await?;
+    let mut response = show(app, &view, request, agent_id.as_str())?;
+    *response.status_mut() = StatusCode::ACCEPTED;
+    Ok(response)
+}
+
+fn parameters(body: &StartDrain, is_forced: bool) -> Result<DrainRequest, ApiError> {
+    let has_moves = body.move_volumes.unwrap_or(true);
+    if !has_moves && (body.bytes_per_second.is_some() || body.grace.is_some()) {
+        let text = "'bytes_per_second' and 'grace' apply only with 'move_volumes'";
+        return Err(ApiError::bad_request(text));
+    }
+    let bytes_per_second = moves::check_rate(body.bytes_per_second)?;
+    let copy = CopyOptions { bytes_per_second, grace: moves::grace(body.grace.as_deref())? };
+    let max_grace = body.max_grace_period.as_deref().map(parse::duration).transpose();
+    let malformed = |error| ApiError::bad_request(format!("Malformed 'max_grace_period': {error}"));
+    Ok(DrainRequest {
+        copy: has_moves.then_some(copy),
+        max_grace: max_grace.map_err(malformed)?,
+        mark_gone: body.mark_gone,
+        overrides_budget: body.force || is_forced,
+    })
+}
+
+/// Starts a drain and all its moves on a copy of the state, so that a drain without room is refused
+/// before it moves anything. Returns the target of each subject.
+fn preview(
+    view: &View,
+    request: &ApiRequest,
+    agent: &Agent,
+    wanted: DrainRequest,
+) -> Result<BTreeMap<String, String>, Rejection> {
+    let now = Moment { index: view.applied, clock: view.now, wall: view.now };
+    let apply = |draft: &mut State, kind| match draft
+        .apply(now, &request.caller(None).command(BTreeMap::new(), kind))
+        .0
+    {
+        state::Response::Rejected(rejection) => Err(rejection),
+        _ => Ok(()),
+    };
+    let (mut draft, mut targets) = (State::clone(&view.state), BTreeMap::new());
+    apply(&mut draft, command(&agent.id, DrainAction::Start(wanted)))?;
+    let Some(copy) = wanted.copy else { return Ok(targets) };
+    for subject in view.state.subjects_on(agent).into_iter().take(PREVIEWED_MOVES_MAX) {
+        let name = subject.name().to_owned();
+        if let Some(job) = view.state.running_moves().find(|it| it.request.subject == subject) {
+            targets.insert(name, job.request.target.to_string());
+            continue;
+        }
+        let planner = Planner { state: &draft, scheme: &|id| view.transfer_scheme(id) };
+        let planned = planner.evacuate(&agent.id, subject, copy, &[])?;
+        targets.insert(name, planned.target.to_string());
+        apply(&mut draft, CommandKind::Move(MoveCommand::Start(Box::new(planned))))?;
+    }
+    Ok(targets)
+}
+
+/// Handles `DELETE /api/v1/drains/{agent_id}` and returns the resulting status.
+pub(crate) async fn cancel(
+    app: &App,
+    request: &ApiRequest,
+    id: &str,
+) -> Result<Response, ApiError> {
+    let options = Options::for_cluster(request)?;
+    let kind = command(&AgentId::parse(id).map_err(|_| agent_not_found())?, DrainAction::Cancel);
+    request.set_command(&kind);
+    authorize(app, request, Action::DrainAgent, "drain")?;
+    let current = show(app, &app.view(request, Consistency::Linearizable).await?, request, id)?;
+    if options.run_mode == RunMode::DryRun {
+        return Ok(current);
+    }
+    admin::execute_cluster(app, request, options, kind).await?;
+    show(app, &app.view(request, Consistency::Stale).await?, request, id)
+}
+
+fn authorize(
+    app: &App,
+    request: &ApiRequest,
+    action: Action,
+    verb: &'static str,
+) -> Result<(), Forbidden> {
+    let principal = request.principal.as_ref();
+    let is_allowed = app.config.authorizer.may(principal, action, None);
+    if is_allowed { Ok(()) } else { Err(Forbidden::of(principal, verb, "agents")) }
+}
+
+/// Returns the roles in which services have reserved on an agent, with repeats.
+fn roles(agent: &Agent) -> impl Iterator<Item = &Role> {
+    agent.total.iter().filter(|it| owner(it).is_some()).filter_map(Resource::reservation_role)
+}
+
+/// Handles `GET /api/v1/drains`.
+pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Response, ApiError> {
+    let viewer = app.viewer(request);
+    let drains = view.state.drains().map(|(agent, job)| entry(view, &viewer, agent, job));
+    respond::json(request, &DrainList { drains: drains.collect() })
+}
+
+/// Handles `GET /api/v1/drains/{agent_id}`.
+pub(crate) fn show(
+    app: &App,
+    view: &View,
+    request: &ApiRequest,
+    id: &str,
+) -> Result<Response, ApiError> {
+    let found = view.state.drains().find(|(agent, _)| agent.id.as_str() == id);
+    let missing = || ApiError::NotFound("No drain found for the specified agent".to_owned());
+    let (agent, job) = found.ok_or_else(missing)?;
+    respond::json(request, &entry(view, &app.viewer(request), agent, job))
+}
+
+fn entry(view: &View, viewer: &Viewer<'_>, agent: &Agent, job: &DrainJob) -> DrainStatus {
+    let spared = view.state.spared_instances(agent);
+    let mut remaining: Vec<_> =
+        spared.map(|(it, index)| it.definition.instance_name(index)).collect();
+    let (state, (mut reason, blocked)) = match &job.phase {
+        DrainPhase::Moving => {
+            remaining.extend(view.state.subjects_on(agent).iter().map(|it| it.name().to_owned()));
+            (DrainState::Moving, delay_of_moves(view, agent, job))
+        }
+        DrainPhase::Stopping if matches!(agent.activation, Activation::Draining(_)) => {
+            (DrainState::Stopping, delay_of_stops(view, agent))
+        }
+        DrainPhase::Stopping => (DrainState::Finished, (None, false)),
+        DrainPhase::Cancelled => (DrainState::Cancelled, (None, false)),
+        DrainPhase::Failed(reason) => (DrainState::Failed, (Some(reason.clone()), false)),
+    };
+    let moved = job.moves.last().and_then(|id| view.state.find_move(*id)).map(|it| &it.role);
+    if !roles(agent).chain(moved).all(|role| viewer.can_view_role(role.as_str())) {
+        remaining.clear();
+        reason = reason.map(|_| "the details concern a role that you may not view".to_owned());
+    }
+    let (agent_id, started_at) = (agent.id.to_string(), unversioned::seconds(job.started_at));
+    let moves = job.moves.iter().map(|id| id.0).collect();
+    DrainStatus { agent_id, state, reason, blocked, moves, remaining, started_at }
+}
+
+/// Returns what a drain's moves wait for, and whether that is more than their own progress.
+fn delay_of_moves(view: &View, agent: &Agent, job: &DrainJob) -> (Option<String>, bool) {
+    match view.state.drain_step(agent, job) {
+        DrainStep::AwaitMove(running) => {
+            let reason = moves::entry(view, running).reason;
+            let is_blocked = reason.is_some();
+            let reason = reason.unwrap_or_else(|| running.phase.name().to_lowercase());
+            (
+                Some(format!("move {} of {} is {reason}", running.id, running.request.subject)),
+                is_blocked,
+            )
+        }
+        DrainStep::AwaitHealth(last) => {
+            let MoveRequest { subject, target, .. } = &last.request;
+            (Some(format!("{subject} has moved to {target}, and is not healthy there yet")), true)
+        }
+        DrainStep::Move(subjects) => {
+            let planner = Planner { state: &view.state, scheme: &|id| view.transfer_scheme(id) };
+            let reason = planner.next_move(&agent.id, job, subjects).err();
+            let is_blocked = reason.is_some();
+            (reason, is_blocked)
+        }
+        DrainStep::Enter(_) => (None, false),
+    }
+}
+
+/// Returns what a draining agent waits for, and whether that is more than the end of its tasks.
+fn delay_of_stops(view: &View, agent: &Agent) -> (Option<String>, bool) {
+    if !view.is_connected(&agent.id) {
+        return (Some("waiting for the agent to connect".to_owned()), true);
+    }
+    for (service, index) in view.state.spared_instances(agent) {
+        if let Err(blocked) = view.budget(service).check(index, Disruption::Drain) {
+            let name = service.definition.instance_name(index);
+            return (Some(format!("instance {name} is waiting for {blocked}")), true);
+        }
+    }
+    let (tasks, operations) = (agent.tasks.len(), agent.pending.len());
+    (Some(format!("{tasks} tasks and {operations} operations are left")), false)
+}
+
+/// Proposes the steps of drains that are due. One that is lost or refused is due again next time.
+pub(super) async fn advance(app: &App, view: &View) {
+    for kind in due_steps(view) {
+        tracing::info!("{kind}");
+        if let Err(error) = app.handle.execute(Request::internal(kind)).await {
+            tracing::debug!(?error, "a step of a drain was not applied");
+        }
+    }
+}
+
+fn due_steps(view: &View) -> Vec<CommandKind> {
+    let planner = Planner { state: &view.state, scheme: &|id| view.transfer_scheme(id) };
+    let moving = view.state.drains().filter(|(_, job)| job.phase == DrainPhase::Moving);
+    let steps = moving.filter_map(|(agent, job)| {
+        let action = match view.state.drain_step(agent, job) {
+            DrainStep::AwaitMove(_) | DrainStep::AwaitHealth(_) => return None,
+            DrainStep::Enter(_) => DrainAction::Advance,
+            DrainStep::Move(subjects) => {
+                let planned = planner.next_move(&agent.id, job, subjects).ok()?;
+                DrainAction::Move(Box::new(MoveRequest {
+                    secret: moves::fresh_secret(),
+                    ..planned
+                }))
+            }
+        };
+        Some(command(&agent.id, action))
+    });
+    steps.collect()
+}

@@ -1,0 +1,104 @@
+//! Compares what instances need with what their agents have free. A change that does not fit, or a
+//! resize that fails, must keep no instance from running as it is.
+
+use resources::operation::Operation;
+
+use super::instance::{Context, Instance};
+use super::layout::{Need, Tenant};
+use crate::state::Agent;
+use crate::state::operations::{OperationRecord, OperationState};
+
+/// ACCEPTs with a resize after which an instance starts without it, although no agent has reported
+/// a failure. The master may be refusing it.
+const RESIZE_ATTEMPTS_MAX: u32 = 3;
+
+/// Returns the first need that an agent's unreserved resources cannot meet.
+pub(super) fn shortage(tenant: Tenant<'_>, missing: &[Need], agent: &Agent) -> Option<Need> {
+    missing.first()?;
+    let mut free = agent.total.unreserved();
+    free.subtract_all(&agent.used);
+    tenant.reserve(missing, &free).err()
+}
+
+impl<'a> Context<'a> {
+    /// Decides whether a placed instance can take its turn in an update, and its new sizes.
+    pub(super) fn check_room(&self, instance: &mut Instance<'a>) {
+        let Some(agent) = instance.agent else { return };
+        let (tenant, is_active) = (instance.tenant, agent.activation.is_active());
+        let next = Tenant { definition: &self.service.definition, ..tenant };
+        if instance.revision != self.service.revision
+            && next.definition.role == tenant.definition.role
+        {
+            // Once it has switched, it could not restart after a crash.
+            let layout = next.layout(&instance.held);
+            let is_same = layout.missing.is_empty() && layout.resizes.is_empty();
+            let obstacle = match shortage(next, &layout.missing, agent) {
+                Some(need) => Some(format!("has too little free for {need}")),
+                None => self.obstacle(agent).filter(|_| !is_active && !is_same).map(str::to_owned),
+            };
+            instance.lacks_room = obstacle.is_some();
+            instance.reason =
+                obstacle.map(|it| format!("its update waits: agent {} {it}", agent.id));
+        }
+        if instance.task.is_some() || instance.layout.resizes.is_empty() {
+            return;
+        }
+        let attempts = instance.history.resizes;
+        if instance.is_locked
+            || !is_active
+            || attempts >= RESIZE_ATTEMPTS_MAX
+            || attempts > 0 && self.failed_resize(instance).is_some()
+            || matches!(shortage(tenant, &instance.layout.missing, agent), Some(Need::Growth(..)))
+        {
+            instance.tenant.keeps_sizes = true;
+            instance.layout = instance.tenant.layout(&instance.held);
+        }
+    }
+
+    /// Returns the latest failure of a resize that an instance still needs. Scans all operations.
+    fn failed_resize(&self, instance: &Instance<'_>) -> Option<&'a OperationRecord> {
+        let agent_id = &instance.agent?.id;
+        let failed = self.state.operations().filter(|it| it.state == OperationState::Failed);
+        let own = failed.filter(|record| {
+            let mut wanted = instance.layout.resizes.iter();
+            record.agent_id == *agent_id
+                && wanted.any(|it| resized(it) == resized(&record.operation))
+        });
+        own.max_by_key(|record| record.seq)
+    }
+
+    /// Explains an instance that runs with a volume at its old size.
+    pub(super) fn old_size_reason(&self, instance: &Instance<'_>) -> Option<String> {
+        let volume = resized(instance.layout.resizes.first().filter(|_| instance.has_old_size())?)?;
+        let need = shortage(instance.tenant, &instance.layout.missing, instance.agent?);
+        let cause = need.map(|need| format!("its agent has too little free for {need}"));
+        let cause = cause.or_else(|| self.failed_resize(instance)?.message.clone());
+        Some(format!(
+            "its volume {volume} could not be resized and keeps its old size{}; restart the instance \
+             to try again, or apply the old size",
+            cause.map(|it| format!(" ({it})")).unwrap_or_default()
+        ))
+    }
+
+    /// Returns whether an offer could meet the needs of an instance.
+    pub(super) fn has_room(&self, instance: &Instance<'_>) -> bool {
+        let fits = |agent| shortage(instance.tenant, &instance.layout.missing, agent).is_none();
+        if let Some(agent) = instance.agent {
+            return fits(agent);
+        }
+        let domains = self.domains();
+        self.state.agents().any(|agent| {
+            self.obstacle(agent).is_none()
+                && self.admits(instance.tenant.index, agent, &domains).is_ok()
+                && fits(agent)
+        })
+    }
+}
+
+/// Returns the id of the volume that an operation resizes.
+fn resized(operation: &Operation) -> Option<&str> {
+    let (Operation::Grow { volume, .. } | Operation::Shrink { volume, .. }) = operation else {
+        return None;
+    };
+    Some(volume.volume_id()?.as_str())
+}

@@ -1,0 +1,106 @@
+//! Decides which instances stop next: their turns in an update, and the stops that the disruption
+//! budget (`state/services/budget.rs`) allows.
+
+use std::collections::BTreeSet;
+
+use super::instance::{Context, Instance, Phase};
+use crate::state::Task;
+use crate::state::command::service::Disruption;
+use crate::state::services::budget::Budget;
+
+impl<'a> Context<'a> {
+    /// Returns the budget, in which an instance is available only if this leader sees it healthy.
+    fn budget(&self, instances: &[Instance<'_>]) -> Budget<'a> {
+        let healthy = instances.iter().filter(|it| it.is_healthy).filter_map(|it| it.task);
+        let healthy: BTreeSet<_> = healthy.map(|task| &task.task_id).collect();
+        let is_confirmed = |task: &Task| healthy.contains(&task.task_id);
+        Budget::new(self.state, self.service, self.holdings, self.now, &is_confirmed)
+    }
+
+    /// Returns the operations that wait for an instance to stop and could use that now.
+    fn disruptions(&self, instance: &Instance<'_>) -> Vec<Disruption> {
+        let (state, index) = (self.state, instance.tenant.index);
+        let has_target = || {
+            let job = state.move_of_instance(&self.service.definition.instance_name(index));
+            let target = job.and_then(|job| state.agent_by_checkpoint(&job.target));
+            target.is_some_and(|agent| (self.is_connected)(&agent.id))
+        };
+        let causes = [Disruption::Drain, Disruption::Move, Disruption::Restart].into_iter();
+        let causes = causes.filter(|cause| {
+            state.needs_stop(self.service, index, instance.task, *cause)
+                && (*cause != Disruption::Move || has_target())
+        });
+        causes.chain(instance.disruption).filter(|_| !instance.is_held).collect()
+    }
+
+    /// Marks the instances that may stop now, and tells the others what they wait for.
+    pub(super) fn schedule_stops(&self, instances: &mut [Instance<'a>]) {
+        let wanted: Vec<_> = instances.iter().map(|it| self.disruptions(it)).collect();
+        if wanted.iter().all(Vec::is_empty) && self.service.rollout.is_none() {
+            return;
+        }
+        let mut budget = self.budget(instances);
+        for (instance, causes) in instances.iter_mut().zip(wanted) {
+            let index = instance.tenant.index;
+            let allowed = causes.iter().find(|cause| budget.check(index, **cause).is_ok());
+            instance.disruption = allowed.or(causes.first()).copied();
+            // A kill for a disconnected agent would arrive at a time that nobody has checked.
+            if instance.task.is_some_and(|task| !(self.is_connected)(&task.agent_id)) {
+                continue;
+            }
+            let is_behind = instance.revision != self.service.revision && instance.reason.is_none();
+            let cause = instance.disruption.or(is_behind.then_some(Disruption::Update));
+            if allowed.is_some() {
+                instance.may_stop = true;
+                budget.spend(index);
+            } else if let Some((cause, Err(blocked))) =
+                cause.map(|it| (it, budget.check(index, it)))
+            {
+                instance.reason = Some(format!("its {cause} waits for {blocked}"));
+            }
+        }
+    }
+
+    /// Returns the instances whose turn has come in an update, or an empty set to end it.
+    pub(super) fn next_in_update(&self, instances: &[Instance<'_>]) -> Option<BTreeSet<u32>> {
+        let (service, rollout) = (self.service, self.service.rollout.as_ref()?);
+        let desired = instances.iter().filter(|it| it.tenant.index < service.desired());
+        let (behind, mut switching): (Vec<&Instance<'_>>, Vec<&Instance<'_>>) =
+            desired.partition(|it| rollout.behind.contains_key(&it.tenant.index));
+        // This reads only the log: right after a failover, no agent is connected.
+        let is_down = |it: &&&Instance<'_>| {
+            !it.is_locked && !it.lacks_room && it.task.is_none_or(|task| !service.is_passing(task))
+        };
+        let mut down = behind.iter().filter(is_down).map(|it| it.tenant.index).peekable();
+        if !rollout.has_started && down.peek().is_some() {
+            // These serve nobody, and the new revision may be their repair. They go together, because
+            // the members of a quorum become healthy only together.
+            return Some(down.collect());
+        }
+        switching.retain(|it| {
+            let was_never_placed = it.home.is_none() && it.task.is_none();
+            !(was_never_placed || it.is_ready() && it.history.failures == 0)
+        });
+        if behind.is_empty() {
+            return switching.is_empty().then(BTreeSet::new);
+        }
+        if rollout.overrides_budget {
+            // The next one goes as soon as the last one has started, or is known not to.
+            switching.retain(|it| {
+                let is_underway =
+                    matches!(it.phase, Phase::Stopping | Phase::Pending | Phase::Starting);
+                it.history.failures == 0 && (it.may_stop || is_underway)
+            });
+        }
+        let has_failed = switching.iter().any(|it| it.history.failures > 0 || it.has_old_size());
+        if has_failed || switching.len() >= service.max_unavailable() as usize {
+            return None;
+        }
+        if let Some(index) = down.next() {
+            return Some([index].into());
+        }
+        // Until the budget has room, an instance that crashes restarts on the revision that works.
+        let next = behind.iter().find(|it| !it.is_locked).filter(|it| !it.lacks_room)?.tenant.index;
+        self.budget(instances).check(next, Disruption::Update).ok().map(|()| [next].into())
+    }
+}

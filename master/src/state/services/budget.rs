@@ -1,0 +1,268 @@
+//! The disruption budget: the gate that every voluntary stop of an instance passes.
+//!
+//! An update, restart, move or drain only records that it needs a stop. The scheduler then proposes
+//! `ServiceAction::Stop`, and `apply` checks the budget and kills the task in the same command, so
+//! the next command already counts the instance as unavailable. The leader runs the same check
+//! first, with what the log lacks: which agents are connected.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use resources::task::TaskState;
+use resources::types::id::TaskId;
+use resources::types::time::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::Service;
+use super::holdings::Holdings;
+use crate::state::command::service::{Blocked, Disruption, FreezeStep, Outage, ServiceRefusal};
+use crate::state::command::{Effect, level};
+use crate::state::{Moment, State, Task};
+
+/// How long a freeze counts after its agent last renewed it.
+const FREEZE_LEASE: Duration = Duration::from_secs(30);
+/// Maximum number of simultaneous freezes in one service.
+const FREEZES_MAX: usize = 256;
+/// Maximum number of instances that a refusal names.
+const NAMED_MAX: usize = 8;
+
+/// An export that has frozen a task.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Freeze {
+    /// The frozen task.
+    pub task_id: TaskId,
+    /// Cluster time at which the freeze ends unless it is renewed. A task is thawed when its agent
+    /// dies, and nobody reports that.
+    pub until: Timestamp,
+}
+
+/// The unavailable instances of a service.
+#[derive(Debug)]
+pub struct Budget<'a> {
+    service: &'a Service,
+    outages: BTreeMap<u32, Outage>,
+}
+
+impl Service {
+    /// Returns the number of unavailable instances at which voluntary stops wait.
+    #[must_use]
+    pub fn max_unavailable(&self) -> u32 {
+        self.definition.max_unavailable.unwrap_or(1)
+    }
+
+    /// Returns whether an export has frozen a task.
+    #[must_use]
+    pub fn is_frozen(&self, task_id: &TaskId, now: Timestamp) -> bool {
+        self.freezes.values().any(|it| it.task_id == *task_id && now < it.until)
+    }
+
+    /// Returns whether the log shows a task as running and, if it has a check, as passing it.
+    #[must_use]
+    pub fn is_passing(&self, task: &Task) -> bool {
+        let healthy = task.status().and_then(|status| status.healthy);
+        let is_healthy = healthy.unwrap_or_else(|| !self.has_check(&task.task_id));
+        task.state == TaskState::Running && task.kill.is_none() && is_healthy
+    }
+}
+
+impl<'a> Budget<'a> {
+    /// Finds the unavailable instances. `is_confirmed` can doubt a task that the log shows as healthy.
+    #[must_use]
+    pub fn new(
+        state: &State,
+        service: &'a Service,
+        holdings: &Holdings,
+        now: Timestamp,
+        is_confirmed: &dyn Fn(&Task) -> bool,
+    ) -> Self {
+        let tasks = state.live_tasks(service);
+        let framework = state.framework(&service.framework_id).into_iter();
+        let ended = framework.flat_map(|it| it.completed_tasks.values());
+        let have_run: BTreeSet<u32> =
+            ended.filter_map(|it| Some(service.parse_task_id(&it.task_id)?.0)).collect();
+        let outage = |index: u32| {
+            let Some(task) = tasks.get(&index) else {
+                // An instance that never found room is no member yet, unless the others need its
+                // address in order to start again.
+                let is_new =
+                    !have_run.contains(&index) && service.sites(holdings, index).is_empty();
+                return (!is_new || service.definition.wait_for_peers).then_some(Outage::Down);
+            };
+            let agent = state.agent(&task.agent_id).filter(|it| it.presence.is_present());
+            if task.kill.is_some() || task.state == TaskState::Killing {
+                Some(Outage::Stopping)
+            } else if service.is_frozen(&task.task_id, now) {
+                Some(Outage::Frozen)
+            } else if agent.is_none() {
+                Some(Outage::Unconfirmed)
+            } else if !service.is_passing(task) {
+                Some(Outage::Unhealthy)
+            } else {
+                (!is_confirmed(task)).then_some(Outage::Unconfirmed)
+            }
+        };
+        let outages = (0..service.desired()).filter_map(|index| Some((index, outage(index)?)));
+        Self { service, outages: outages.collect() }
+    }
+
+    /// Returns whether an instance does not count against the budget.
+    #[must_use]
+    pub fn is_available(&self, index: u32) -> bool {
+        !self.outages.contains_key(&index)
+    }
+
+    /// Returns whether an instance is known to serve nobody.
+    #[must_use]
+    pub fn is_down(&self, index: u32) -> bool {
+        let outage = self.outages.get(&index);
+        index >= self.service.desired()
+            || matches!(outage, Some(Outage::Down | Outage::Stopping | Outage::Unhealthy))
+    }
+
+    /// Counts a stop that is about to be proposed.
+    pub fn spend(&mut self, index: u32) {
+        self.outages.insert(index, Outage::Stopping);
+    }
+
+    /// Checks that an instance may be disrupted now.
+    ///
+    /// # Errors
+    /// Names the instances to wait for.
+    pub fn check(&self, index: u32, cause: Disruption) -> Result<(), Blocked> {
+        let (service, max_unavailable) = (self.service, self.service.max_unavailable());
+        let is_forced = service.rollout.as_ref().is_some_and(|it| it.overrides_budget);
+        let is_frozen = self.outages.get(&index) == Some(&Outage::Frozen);
+        let is_exempt = match cause {
+            Disruption::Update => is_forced || self.is_down(index),
+            Disruption::Freeze => is_frozen || self.is_down(index),
+            Disruption::Restart | Disruption::Move | Disruption::Replace => self.is_down(index),
+            // The instance was serving when the drain began, and a drain keeps it down. A crash or
+            // one failed check while it waits must not turn into a lasting loss of the quorum.
+            Disruption::Drain => false,
+        };
+        let others = self.outages.len() - usize::from(!self.is_available(index));
+        if is_exempt || !is_frozen && others < max_unavailable as usize {
+            return Ok(());
+        }
+        let named = self.outages.iter().filter(|(other, _)| **other != index || is_frozen);
+        let named =
+            named.map(|(other, outage)| (service.definition.instance_name(*other), *outage));
+        Err(Blocked { max_unavailable, instances: named.take(NAMED_MAX).collect() })
+    }
+}
+
+impl State {
+    /// Returns whether all masters enforce the disruption budget.
+    #[must_use]
+    pub const fn has_budget(&self) -> bool {
+        self.level >= level::DISRUPTION_BUDGET
+    }
+
+    /// Returns a service's budget according to the log alone. Scans the cluster's resources.
+    #[must_use]
+    pub fn budget<'a>(&self, service: &'a Service) -> Budget<'a> {
+        Budget::new(self, service, &Holdings::of(self, service.name()), self.clock, &|_| true)
+    }
+
+    /// Returns the task of each instance that has one, without those that were replaced.
+    #[must_use]
+    pub fn live_tasks(&self, service: &Service) -> BTreeMap<u32, &Task> {
+        let framework = self.framework(&service.framework_id).into_iter();
+        let tasks = framework.flat_map(|it| it.tasks.values()).filter(|it| !it.is_ended());
+        let own = tasks.filter_map(|task| {
+            let task: &Task = task;
+            let (index, _) = service.parse_task_id(&task.task_id)?;
+            let place = &self.agent(&task.agent_id)?.checkpoint_id;
+            let mut abandoned = service.abandoned.iter();
+            let is_replaced = abandoned.any(|it| it.index == index && it.checkpoint_id == *place);
+            (!is_replaced).then_some((index, task))
+        });
+        own.collect()
+    }
+
+    /// Returns whether an operation waits for the stop of an instance, whose live task is given.
+    #[must_use]
+    pub fn needs_stop(
+        &self,
+        service: &Service,
+        index: u32,
+        task: Option<&Task>,
+        cause: Disruption,
+    ) -> bool {
+        let name = || service.definition.instance_name(index);
+        let task_id = task.filter(|it| it.kill.is_none()).map(|it| &it.task_id);
+        match (cause, task_id) {
+            (Disruption::Drain, _) => self.drain_awaiting(service, index).is_some(),
+            (Disruption::Update, Some(id)) => {
+                service.parse_task_id(id) != Some((index, service.target(index).0))
+            }
+            (Disruption::Restart, Some(id)) => service.restarts.contains(id),
+            (Disruption::Move, Some(_)) => {
+                self.move_of_instance(&name()).is_some_and(|job| self.awaits_stop(job))
+            }
+            (Disruption::Replace | Disruption::Freeze, _) | (_, None) => false,
+        }
+    }
+
+    /// Applies `ServiceAction::Stop`. The proposal may be stale, so everything is checked again.
+    pub(super) fn stop_instance(
+        &mut self,
+        now: Moment,
+        name: &str,
+        (index, task_id): (u32, Option<&TaskId>),
+        cause: Disruption,
+    ) -> Vec<Effect> {
+        let Some(service) = self.services.get(name).cloned() else { return Vec::new() };
+        let task = self.live_tasks(&service).remove(&index);
+        if task.map(|it| &it.task_id) != task_id
+            || !self.needs_stop(&service, index, task, cause)
+            || self.budget(&service).check(index, cause).is_err()
+        {
+            return Vec::new();
+        }
+        let mut effects = match task_id {
+            _ if cause == Disruption::Drain => self.drain_instance(&service, index),
+            Some(task_id) => self.kill(&service.framework_id, task_id, None).1,
+            None => Vec::new(),
+        };
+        // A move locks the source in the same command, so the instance cannot start there again.
+        effects.extend(self.review_moves_of_service(now, name));
+        effects
+    }
+
+    /// Applies `ServiceAction::Freeze`.
+    pub(super) fn record_freeze(
+        &mut self,
+        name: &str,
+        (token, step): (&str, &FreezeStep),
+        overrides_budget: bool,
+    ) -> Result<(), ServiceRefusal> {
+        let mut service = self.service(name).ok_or(ServiceRefusal::Unknown)?.clone();
+        service.freezes.retain(|_, freeze| self.clock < freeze.until);
+        let until = self.clock + FREEZE_LEASE;
+        match step {
+            FreezeStep::Begin(task_id) => {
+                let found = service.parse_task_id(task_id).filter(|_| !overrides_budget);
+                if let Some((index, _)) = found {
+                    let checked = self.budget(&service).check(index, Disruption::Freeze);
+                    checked.map_err(ServiceRefusal::Budget)?;
+                }
+                if service.freezes.len() >= FREEZES_MAX {
+                    let text = format!("has {FREEZES_MAX} freezes, which is the limit");
+                    return Err(ServiceRefusal::Busy(text));
+                }
+                service
+                    .freezes
+                    .insert(token.to_owned(), Freeze { task_id: task_id.clone(), until });
+            }
+            FreezeStep::Renew => {
+                let expired = || ServiceRefusal::Busy("no longer counts this freeze".to_owned());
+                service.freezes.get_mut(token).ok_or_else(expired)?.until = until;
+            }
+            FreezeStep::End => _ = service.freezes.remove(token),
+        }
+        self.services.insert_mut(name.to_owned(), Arc::new(service));
+        Ok(())
+    }
+}
