@@ -74,8 +74,8 @@ impl<'a> Context<'a> {
         let cause = need.map(|need| format!("its agent has too little free for {need}"));
         let cause = cause.or_else(|| self.failed_resize(instance)?.message.clone());
         Some(format!(
-            "its volume {volume} could not be resized and keeps its old size{}; restart the instance \
-             to try again, or apply the old size",
+            "its volume {volume} could not be resized and keeps its old size{}; restart the \
+             instance to try again, or apply the old size",
             cause.map(|it| format!(" ({it})")).unwrap_or_default()
         ))
     }

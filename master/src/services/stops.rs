@@ -73,7 +73,7 @@ impl<'a> Context<'a> {
         };
         let mut down = behind.iter().filter(is_down).map(|it| it.tenant.index).peekable();
         if !rollout.has_started && down.peek().is_some() {
-            // These serve nobody, and the new revision may be their repair. They go together, because
+            // These serve nobody, and the new revision may repair them. They go together, because
             // the members of a quorum become healthy only together.
             return Some(down.collect());
         }

@@ -1,4 +1,4 @@
-//! Counts the freeze of an instance against its disruption budget. The agent reports the freeze when
+//! Counts the freeze of an instance against its disruption budget. The agent reports it when
 //! it redeems the export's ticket, and uses the same call and ticket to renew and to end it.
 
 use axum::response::{IntoResponse as _, Response};

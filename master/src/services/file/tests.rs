@@ -143,7 +143,7 @@ const MISTAKES: [(&str, &str, usize, &str); 41] = [
     ("tcp: main", "tcp: main, interval: 5", 9, "did you mean 5s?"),
     ("cache", "My Cache", 1, "did you mean 'my-cache'?"),
     ("role: db", "role: null", 2, "the service has no role"),
-    ("user: nobody", "user:", 4, "user: expected a user name, found nothing"),
+    ("user: nobody", "user:", 4, "user: expected a user name or id, found nothing"),
     ("name: ", "name:\u{a0}", 2, "line 1 has a space that is not ASCII"),
     ("name:", "// mine\nname:", 2, "start the comment on line 1 with #"),
     ("instances: 2", "instances: -2", 3, "a whole number from 0 to 10000"),

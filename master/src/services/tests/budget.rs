@@ -1,4 +1,4 @@
-//! Tests the disruption budget, and that instances keep running through changes that cannot proceed.
+//! Tests the disruption budget, and that instances keep running through blocked changes.
 
 use super::*;
 use crate::state::command::service::{Disruption, FreezeStep};

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! While it is `Moving`, the agent is deactivated and one move runs at a time. `Stopping` is Mesos'
-//! drain (`agents/activation.rs`), except that each serving instance is spared until the budget lets
+//! drain (`agents/activation.rs`), except that a serving instance is spared until the budget lets
 //! it stop. A drain without moves starts there. Until its turn, an instance restarts in place.
 
 use std::collections::BTreeSet;
@@ -65,7 +65,7 @@ pub enum DrainPhase {
     Failed(String),
 }
 
-/// What a drain in the phase `Moving` does next.
+/// The next step of a drain in the phase `Moving`.
 #[derive(Debug)]
 pub enum DrainStep<'a> {
     /// Wait for the end of a move from the agent.
@@ -97,7 +97,7 @@ impl State {
         self.drain_of(agent).is_some_and(|job| job.phase == DrainPhase::Moving)
     }
 
-    /// Returns the instances that the drain of an agent has yet to stop. One that has been replaced,
+    /// Returns the instances that the drain of an agent has yet to stop. One that was replaced,
     /// moved or scaled away since no longer counts.
     pub fn spared_instances<'a>(
         &'a self,
@@ -398,7 +398,7 @@ impl State {
         task.and_then(|name| self.drain_task(&agent_id, &name, max_grace)).into_iter().collect()
     }
 
-    /// Forgets the instances that a completed drain did not have to stop, so that none starts there.
+    /// Forgets the instances that a completed drain did not stop, so that none starts there.
     pub(crate) fn clear_spared(&mut self, agent_id: &AgentId) {
         if let Some(job) = self.agent(agent_id).and_then(|it| self.drain_of(it)).cloned() {
             self.store_drain(DrainJob { spared: BTreeSet::new(), ..job });

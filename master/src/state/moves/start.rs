@@ -257,7 +257,7 @@ impl State {
     }
 }
 
-/// Gives the copy of an instance's volume a higher serial number than the volumes that a replacement
+/// Gives the copy of an instance's volume a higher serial number than those that a replacement
 /// left in the target's trash, as a new volume would get. They stay restorable.
 fn avoid_trashed_ids(target: &Agent, volume: &mut Resource) -> Option<()> {
     fn split(volume: &Resource) -> Option<(&str, u64)> {

@@ -67,7 +67,7 @@ impl Service {
 }
 
 impl<'a> Budget<'a> {
-    /// Finds the unavailable instances. `is_confirmed` can doubt a task that the log shows as healthy.
+    /// Finds the unavailable instances. `is_confirmed` can doubt a task that looks healthy.
     #[must_use]
     pub fn new(
         state: &State,
