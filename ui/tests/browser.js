@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { appendFileSync, writeFileSync } from "node:fs";
+import { appendFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { join } from "node:path";
 import { after, afterEach, test } from "node:test";
@@ -315,6 +315,47 @@ test("masters and agents refuse cross-site requests, but not other clients", asy
   }
   assert.deepEqual(await reservations("forged"), []);
   assert.equal((await page.request.post(`http://${master}/reserve`, { form })).status(), 202);
+});
+
+test("a drain with moves shows what blocks it, is cancelled, and then finishes", async () => {
+  // Its pending instance would use up its disruption budget, and block every drain.
+  await cli("service", "delete", "feed", "--delete-volumes", "--wait");
+  const command = `test ! -e ${root}/$HOLDFAST_INSTANCE.sick`;
+  const service = {
+    name: "pair",
+    role: "db",
+    instances: 2,
+    command: "exec sleep 3600",
+    resources: { cpus: 0.1 },
+    volumes: [{ name: "data", size: "8MiB" }],
+    health: { command, interval: "500ms", failures: 1000 },
+  };
+  await cli("service", "apply", "-f", file("pair.json", service), "--wait");
+  const status = () => cli("service", "inspect", "pair");
+  const home = async () => (await status()).instances[0].agent_id;
+  const [source, sick] = [await home(), file("pair-1.sick", true)];
+  await until("pair-1 is unhealthy", async () => (await status()).ready === 1);
+
+  await page.goto(`/ui/agents/${source}`);
+  await click("Drain with moves");
+  await preview({ "Rate limit": "50" });
+  await see("#preview", "pair-0 would move to agent");
+  await click("Move instances and drain");
+  await see(".notice", /The drain is blocked.*pair-1.*Still on this agent: pair-0/s);
+  await page.goto("/ui/");
+  await see(".notice", /The drain of agent S\d is blocked/);
+  await click("View agent");
+  await act("Cancel drain", null, "Drain cancelled");
+  await see(".title .badge", /^active$/);
+  assert.equal(await home(), source);
+
+  rmSync(sick);
+  await act("Drain with moves", {}, "Drain started");
+  await see(".notice", "The drain has finished");
+  await see('[data-key="Moves"] tr', /pair-0.*finished/s);
+  assert.notEqual(await home(), source);
+  await act("Reactivate", null, "Agent reactivated");
+  await cli("service", "delete", "pair", "--delete-volumes", "--wait");
 });
 
 test("an agent is drained and reactivated, also under a host name", async () => {
