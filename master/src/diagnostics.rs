@@ -26,7 +26,7 @@ const CRASHES_MIN: usize = 3;
 /// The longest backoff of the scheduler, plus some time for a launch.
 const RESTART_TIME: Duration = Duration::from_secs(90);
 
-/// Returns the wall time since `time`.
+/// Returns the elapsed real time since `time`.
 fn age(time: Timestamp) -> Duration {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     now.saturating_sub(time.since(Timestamp::default()))

@@ -82,7 +82,7 @@ pub struct Finding {
     pub severity: Severity,
     /// Its check.
     pub kind: Kind,
-    /// What it is about.
+    /// The affected object.
     pub subject: Subject,
     /// The observation.
     pub message: String,
