@@ -10,6 +10,7 @@
 #![allow(missing_docs, reason = "criterion's macros write undocumented functions")]
 #![allow(clippy::unwrap_used, reason = "a benchmark stops where it fails")]
 
+#[path = "../core/benches/rig/mod.rs"]
 mod rig;
 
 use std::hint::black_box;
@@ -17,8 +18,8 @@ use std::time::{Duration, Instant};
 
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
 use master::machine::Replica;
-use master::state::StateSnapshot;
-use master::state::command::{Command, Response, limits};
+use master_core::state::StateSnapshot;
+use master_core::state::command::{Command, Response, limits};
 use raft::{Batch, Machine};
 use resources::operation::Operation;
 use resources::resource::value::{Scalar, Value};

@@ -4,9 +4,7 @@
 //! Every replica applies it to its state, and the leader sends the effects to agents and
 //! schedulers. This file starts and stops the process.
 //!
-//! - [`state`]: the replicated state; commands in, responses and effects out (pure)
-//! - [`allocator`]: decides which resources are offered to which framework (pure)
-//! - [`moves`]: the leader's part in moving volumes between agents (pure)
+//! - [`state`], [`allocator`], [`moves`]: the pure core, from the `master_core` crate
 //! - [`history`]: recent events for subscribers
 //! - [`machine`]: adapts the state to the `raft` crate
 //! - [`leader`]: sessions, offers, proposals and reads
@@ -18,21 +16,14 @@
 //! - `metrics`: metric names and values
 //! - `process`: threads, startup wiring and `--join`
 
-// The test support code shared with the benchmarks refers to this crate by name.
-#[cfg(test)]
-extern crate self as master;
-
-pub mod allocator;
 pub mod config;
 mod diagnostics;
 pub mod history;
 pub mod leader;
 pub mod machine;
-pub mod moves;
 pub mod offline;
 mod process;
 pub mod services;
-pub mod state;
 
 pub mod api;
 mod metrics;
@@ -43,6 +34,7 @@ use std::time::Duration;
 
 pub use edge::auth;
 use futures::future::BoxFuture;
+pub use master_core::{allocator, moves, state};
 use raft::adapter::env::TlsNetwork;
 use raft::{Leadership, Node, StartError};
 use thiserror::Error;

@@ -9,20 +9,21 @@ use super::{Source, assert_none, root, sources};
 
 /// Each folder with its modules, lowest layer first. A module may import only those before it, and
 /// items defined in the folder's root file.
-const LAYERS: [(&str, &str); 10] = [
+const LAYERS: [(&str, &str); 12] = [
+    ("master/core/src", "state moves allocator leader"),
+    ("master/core/src/leader", "constraints types core"),
     (
         "master/src",
-        "state moves allocator history machine leader services config diagnostics metrics api \
-         process offline",
+        "history machine leader services config diagnostics metrics api process offline",
     ),
     (
         "master/src/api",
         "dns request render app write scheduler unversioned extension moves services operator \
          search grpc zk server",
     ),
-    ("master/src/leader", "constraints types core runtime handle"),
+    ("master/src/leader", "runtime handle"),
     (
-        "master/src/state",
+        "master/core/src/state",
         "command agents operations frameworks reservations cluster services moves restore queries \
          codec",
     ),
@@ -48,7 +49,7 @@ fn module_of(path: &str) -> &str {
 }
 
 /// Returns the targets of all `crate::`, `super::` and `self::` paths in a file, written like
-/// `master/src/state/State`.
+/// `master/core/src/state/State`.
 fn referenced_paths(source: &Source, pattern: &Regex) -> Vec<String> {
     let code: String = source.code().map(|(_, line)| format!("{line}\n")).collect();
     let crate_root = &source.path[..source.path.find("src/").unwrap() + "src".len()];

@@ -22,16 +22,16 @@ const PURE: [(&str, &[&str]); 8] = [
         ],
     ),
     (
-        "master/src/state/mod.rs",
+        "master/core/src/state/mod.rs",
         &["resources", "serde", "thiserror", "rmp_serde", "sha2", "crate::state", "super", "self"],
     ),
     (
-        "master/src/allocator/mod.rs",
+        "master/core/src/allocator/mod.rs",
         &["regex", "resources", "crate::state", "crate::allocator", "super", "self"],
     ),
-    ("master/src/leader/types/mod.rs", LEADER_IMPORTS),
-    ("master/src/leader/core/mod.rs", LEADER_IMPORTS),
-    ("master/src/moves/mod.rs", &["resources", "crate::state"]),
+    ("master/core/src/leader/types/mod.rs", LEADER_IMPORTS),
+    ("master/core/src/leader/core/mod.rs", LEADER_IMPORTS),
+    ("master/core/src/moves/mod.rs", &["resources", "crate::state"]),
     (
         "master/src/services/mod.rs",
         &[

@@ -5,23 +5,19 @@
 //! while it executes actions. All leader state is soft and is discarded when the term ends;
 //! anything that must survive a failover is proposed to the Raft log.
 //!
-//! - `types/`: events, actions, requests and views (pure)
-//! - `core/`: the decisions, as a function from state, event and time to actions (pure)
+//! - [`types`], [`core`]: the decisions, from the `master_core` crate
 //! - `runtime/`: the event loop: batching, clocks, queues and leadership changes
 //! - `handle/`: the interface that the API layer uses to reach the loop and to read the state
-//! - `constraints.rs`: decodes offer constraints for the allocator
 
-pub mod constraints;
-pub mod core;
 mod handle;
 mod runtime;
 #[cfg(test)]
 mod tests;
-pub mod types;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+pub use master_core::leader::{constraints, core, types};
 use resources::cluster::weight::Weight;
 use resources::types::role::Role;
 

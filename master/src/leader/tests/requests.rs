@@ -1,6 +1,6 @@
 //! Tests idempotency keys, preconditions, transactions and dry runs against a real Raft node.
 
-use resources::types::id::{OperationId, Term};
+use resources::types::id::OperationId;
 
 use super::*;
 use crate::state::operations::transactions::TransactionState;
@@ -112,38 +112,6 @@ async fn rejections_and_dry_runs_write_nothing() {
     let accepted = Accepted::of(within(master.handle.execute(call)).await.unwrap());
     assert!(accepted.resource_version > version);
     master.stop().await;
-}
-
-/// The leader proposes a call that breaks an invariant, so that `apply` raises the alarm.
-#[test]
-fn call_that_breaks_an_invariant_is_proposed() {
-    use crate::leader::core::{Core, Pings, Settings};
-    use crate::leader::types::event::{Action, CallId, Event, Origin, Proposal};
-    use crate::state::tests::{agent_id, corrupted, invariant_breaking_operation};
-
-    let state = corrupted();
-    let mut core = Core::new(Settings {
-        pings: Pings { interval: DEADLINE, missed_max: 1 },
-        allocator: allocator::Settings::default(),
-        offer_timeout: None,
-        agent_reregister_timeout: DEADLINE,
-        weights: BTreeMap::new(),
-        removal: crate::leader::RemovalPolicy::default(),
-        agent_gc: crate::leader::AgentGcPolicy::default(),
-    });
-    let (term, wall) = (Term(1), Timestamp::default());
-    core.step(&state, Event::BecameLeader { term, wall }, Timestamp::default());
-    let caller = Caller { principal: None, ..ops(None) };
-    let kind = Mutation::Operate(agent_id(), invariant_breaking_operation());
-    let request = Box::new(Request::new(caller, kind));
-    let call_id = CallId(1);
-    let arrived = Event::CallArrived { call_id, request };
-    let actions = core.step(&state, arrived, Timestamp::default());
-    assert!(
-        matches!(&actions[..], [Action::Propose(Origin::Call(id), Proposal::Request(_))]
-            if *id == call_id),
-        "{actions:?}"
-    );
 }
 
 #[tokio::test]

@@ -6,6 +6,8 @@
 
 mod budget;
 mod restores;
+#[path = "../../../core/benches/rig/mod.rs"]
+mod rig;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -32,7 +34,6 @@ use crate::state::command::{Command, CommandKind, Response, level};
 use crate::state::frameworks::tasks::master_status;
 use crate::state::reservations::safeguards::SafeguardAction;
 use crate::state::services::holdings::Holdings;
-use crate::state::tests::rig;
 use crate::state::{Moment, State, codec};
 
 const AGENT: &str = "cpus:4;mem:1024;disk:1024;ports:[100-199]";

@@ -1,0 +1,302 @@
+//! Volume protection and the trash (see docs/volumes.md). A protected volume cannot be destroyed.
+//! A trashed volume cannot be used, but keeps its data and can be restored until its deadline, when
+//! the leader proposes `EmptyTrash`.
+
+use std::fmt;
+use std::time::Duration;
+
+use resources::operation::Operation;
+use resources::resource::Resource;
+use resources::types::id::{AgentId, OperationId, Principal, VolumeId};
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::state::agents::Agent;
+use crate::state::command::rejection::{Rejection, list};
+use crate::state::command::{Change, Effect, Response, level};
+use crate::state::{Moment, State};
+
+/// Identifies a volume on an agent, where volume ids are unique per role.
+pub type VolumeName = (Role, VolumeId);
+
+/// The safeguard on a volume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Safeguard {
+    /// The volume cannot be destroyed.
+    Protected,
+    /// The volume is destroyed at a deadline unless it is restored.
+    Trashed {
+        /// Cluster time until which it can be restored.
+        until: Timestamp,
+        /// The principal that trashed the volume.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        principal: Option<Principal>,
+    },
+}
+
+impl Safeguard {
+    /// Returns the safeguard without its details.
+    #[must_use]
+    pub const fn kind(&self) -> SafeguardKind {
+        match self {
+            Self::Protected => SafeguardKind::Protected,
+            Self::Trashed { .. } => SafeguardKind::Trashed,
+        }
+    }
+}
+
+/// The kind of a safeguard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SafeguardKind {
+    /// The volume is protected.
+    Protected,
+    /// The volume is in the trash.
+    Trashed,
+    /// A move has locked the volume.
+    Moving,
+    /// A move left the volume in the trash, and its current copy is on another agent.
+    Moved,
+}
+
+impl fmt::Display for SafeguardKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Protected => "protected",
+            Self::Trashed => "in the trash",
+            Self::Moving => "locked by a move",
+            Self::Moved => "left behind by a move",
+        })
+    }
+}
+
+/// A change to the safeguards of volumes. Each can be repeated; `Trash` then resets the deadline.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SafeguardAction {
+    /// Prevent the volumes from being destroyed.
+    Protect,
+    /// Remove the protection.
+    Unprotect,
+    /// Move the volumes to the trash.
+    Trash {
+        /// How long they can be restored, in cluster time.
+        grace: Duration,
+    },
+    /// Take the volumes out of the trash.
+    Restore,
+}
+
+impl fmt::Display for SafeguardAction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Protect => f.write_str("protect"),
+            Self::Unprotect => f.write_str("unprotect"),
+            Self::Trash { grace } => write!(f, "trash for {grace:?}"),
+            Self::Restore => f.write_str("restore"),
+        }
+    }
+}
+
+/// The event for a change of safeguards.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SafeguardChange {
+    /// The agent that has the volumes.
+    pub agent_id: AgentId,
+    /// The volumes, in stored form.
+    pub volumes: Vec<Resource>,
+    /// The change that was made.
+    pub action: SafeguardAction,
+}
+
+impl fmt::Display for SafeguardChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.action, list(&self.volumes))
+    }
+}
+
+impl Agent {
+    /// Returns the safeguard of a volume, if it has one.
+    #[must_use]
+    pub fn safeguard(&self, volume: &Resource) -> Option<&Safeguard> {
+        if self.ownership.safeguards.is_empty() {
+            None
+        } else {
+            self.ownership.safeguards.get(&volume_name(volume)?)
+        }
+    }
+
+    /// Returns the names of trashed volumes with their deadlines.
+    pub fn trash(&self) -> impl Iterator<Item = (&VolumeName, Timestamp)> {
+        self.ownership.safeguards.iter().filter_map(|(name, safeguard)| match safeguard {
+            Safeguard::Protected => None,
+            Safeguard::Trashed { until, .. } => Some((name, *until)),
+        })
+    }
+
+    /// Returns the trashed volumes as resources.
+    pub fn trashed(&self) -> impl Iterator<Item = &Resource> {
+        self.trash().filter_map(|((role, id), _)| self.total.find_volume(role, id))
+    }
+
+    /// Returns `false` if the agent reported the volume's directory as missing or replaced.
+    #[must_use]
+    pub fn is_available(&self, volume: &VolumeName) -> bool {
+        !self.unavailable.iter().filter_map(volume_name).any(|name| name == *volume)
+    }
+
+    /// Checks that none of these volumes has this kind of safeguard.
+    pub(crate) fn check_no_safeguard(
+        &self,
+        guard: SafeguardKind,
+        volumes: &[Resource],
+    ) -> Result<(), Rejection> {
+        let is_guarded = |volume: &&Resource| {
+            self.safeguard(volume).is_some_and(|safeguard| safeguard.kind() == guard)
+        };
+        let volumes: Vec<Resource> = volumes.iter().filter(is_guarded).cloned().collect();
+        if volumes.is_empty() {
+            Ok(())
+        } else {
+            Err(Rejection::VolumesGuarded { agent_id: self.id.clone(), volumes, guard })
+        }
+    }
+
+    /// Clears the safeguards of created or destroyed volumes, so that none passes to a later volume
+    /// with the same id.
+    pub(crate) fn drop_safeguards(&mut self, operation: &Operation) {
+        if self.ownership.safeguards.is_empty() {
+            return;
+        }
+        match operation {
+            Operation::Create { volumes } | Operation::Destroy { volumes } => {
+                for name in volumes.iter().filter_map(volume_name) {
+                    self.ownership.safeguards.remove_mut(&name);
+                }
+            }
+            Operation::Reserve { .. }
+            | Operation::Unreserve { .. }
+            | Operation::Grow { .. }
+            | Operation::Shrink { .. }
+            | Operation::Launch(_) => {}
+        }
+    }
+
+    fn apply_safeguard(
+        &mut self,
+        name: VolumeName,
+        action: SafeguardAction,
+        now: Moment,
+        caller: Option<&Principal>,
+    ) {
+        let current = self.ownership.safeguards.get(&name).map(Safeguard::kind);
+        match (action, current) {
+            (SafeguardAction::Protect, _) => {
+                self.ownership.safeguards.insert_mut(name, Safeguard::Protected)
+            }
+            (SafeguardAction::Trash { grace }, _) => {
+                let (until, principal) = (now.clock + grace, caller.cloned());
+                self.ownership.safeguards.insert_mut(name, Safeguard::Trashed { until, principal });
+            }
+            (SafeguardAction::Unprotect, Some(SafeguardKind::Protected))
+            | (SafeguardAction::Restore, Some(SafeguardKind::Trashed)) => {
+                self.ownership.safeguards.remove_mut(&name);
+            }
+            (SafeguardAction::Unprotect | SafeguardAction::Restore, _) => {}
+        }
+    }
+}
+
+impl State {
+    /// Changes the safeguards of all listed volumes, or of none.
+    pub(crate) fn safeguard(
+        &mut self,
+        now: Moment,
+        principal: Option<&Principal>,
+        agent_id: &AgentId,
+        volumes: &[Resource],
+        action: SafeguardAction,
+    ) -> Result<(Response, Vec<Effect>), Rejection> {
+        let checked = self.known_agent(agent_id)?.check_safeguard_action(volumes, action);
+        let volumes = checked.map_err(|rejection| self.with_blocking_tasks(rejection))?;
+        self.check_safeguard_of_moved(agent_id, &volumes, action)?;
+        if action == SafeguardAction::Restore {
+            self.unlock_restored(agent_id, &volumes);
+        }
+        if let Some(agent) = self.agent_mut(agent_id) {
+            for name in volumes.iter().filter_map(volume_name) {
+                agent.apply_safeguard(name, action, now, principal);
+            }
+            if matches!(action, SafeguardAction::Protect | SafeguardAction::Trash { .. }) {
+                agent.unclaim(&volumes);
+            }
+            agent.bump_version(now.index);
+        }
+        let mut effects = vec![Effect::CapacityChanged(agent_id.clone())];
+        // Gated by level, because event cursors must be the same on all masters.
+        if self.level() >= level::AUDIT_DETAILS {
+            let change = SafeguardChange { agent_id: agent_id.clone(), volumes, action };
+            effects.push(Effect::Change(Change::SafeguardChanged(Box::new(change))));
+        }
+        Ok((Response::Done, effects))
+    }
+
+    /// Destroys a trashed volume at its deadline. Skips one that was restored or trashed again
+    /// since the proposal.
+    pub(crate) fn empty_trash(
+        &mut self,
+        now: Moment,
+        agent_id: &AgentId,
+        operation_id: &OperationId,
+        name: &VolumeName,
+        expected: Timestamp,
+    ) -> Result<(Response, Vec<Effect>), Rejection> {
+        let no_op = Ok((Response::Done, Vec::new()));
+        let Some(agent) = self.agent_mut(agent_id).filter(|it| !it.holds_deletions()) else {
+            return no_op;
+        };
+        let principal = match agent.ownership.safeguards.get(name) {
+            Some(Safeguard::Trashed { until, principal }) if *until == expected => {
+                principal.clone()
+            }
+            Some(Safeguard::Trashed { .. } | Safeguard::Protected) | None => return no_op,
+        };
+        let Some(volume) = agent.total.find_volume(&name.0, &name.1).cloned() else {
+            agent.ownership.safeguards.remove_mut(name);
+            return no_op;
+        };
+        let destroy = Operation::Destroy { volumes: vec![volume] };
+        self.operate(now, principal.as_ref(), agent_id, operation_id, &destroy)
+    }
+}
+
+impl Agent {
+    /// Checks that the action is allowed, and returns the volumes in stored form.
+    fn check_safeguard_action(
+        &self,
+        volumes: &[Resource],
+        action: SafeguardAction,
+    ) -> Result<Vec<Resource>, Rejection> {
+        // Only trashing leads to an order. The other actions must also work while the agent is
+        // absent.
+        if matches!(action, SafeguardAction::Trash { .. }) {
+            self.accepts_operations()?;
+        }
+        let volumes = self.stored_volumes(volumes)?;
+        match action {
+            SafeguardAction::Protect => {
+                self.check_no_safeguard(SafeguardKind::Trashed, &volumes)?
+            }
+            SafeguardAction::Trash { .. } => {
+                self.check_no_safeguard(SafeguardKind::Protected, &volumes)?;
+                self.check_unused(&volumes)?;
+            }
+            SafeguardAction::Unprotect | SafeguardAction::Restore => {}
+        }
+        Ok(volumes)
+    }
+}
+
+/// Returns a volume's role and id, or `None` for any other resource.
+pub fn volume_name(volume: &Resource) -> Option<VolumeName> {
+    Some((volume.reservation_role()?.clone(), volume.volume_id()?.clone()))
+}

@@ -1,0 +1,403 @@
+//! Services: replicated definitions, and the requests that change them (see docs/services.md). The
+//! scheduler in `master::services` makes the cluster follow them, through one framework per service.
+//!
+//! - `record.rs`: the record of a service
+//! - `holdings.rs`: finds the reservations and volumes of instances by their labels
+//! - `apply.rs`, `changes.rs`: applies and compares definitions
+//! - `budget.rs`: the disruption budget, which every voluntary stop passes
+//! - `placement.rs`: checks agents against placement constraints
+//! - `unlabeled.rs`: volumes that an instance would pass over
+//! - `cleanup.rs`: trashes volumes and ends deletions
+
+mod apply;
+pub mod budget;
+mod changes;
+mod cleanup;
+pub mod holdings;
+mod placement;
+mod record;
+mod unlabeled;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use resources::types::id::{FrameworkId, Principal};
+
+use self::holdings::Holdings;
+pub use self::record::{Abandoned, Discarded, Home, Lifecycle, Rollout, Service};
+use super::command::rejection::Rejection;
+pub use super::command::service::definition;
+use super::command::service::{
+    Disruption, ServiceAction, ServiceChange, ServiceCommand, ServiceOutcome, ServiceRefusal,
+};
+use super::command::{Change, Effect, Response};
+use super::reservations::safeguards::Safeguard;
+use super::{Moment, State};
+
+/// The failover timeout of a service's framework: 100 years, since only a deletion removes it.
+pub const FAILOVER_TIMEOUT: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
+/// The start of the name of a service's framework.
+const FRAMEWORK_PREFIX: &str = "service:";
+/// Maximum encoded size of a record that a request leaves. Cleanup adds at most the volumes of
+/// ACCEPTs in flight, so the record always fits a snapshot chunk.
+const RECORD_BYTES_MAX: usize = 768 << 10;
+
+/// Returns the name of a service's framework.
+#[must_use]
+pub fn framework_name(service: &str) -> String {
+    format!("{FRAMEWORK_PREFIX}{service}")
+}
+
+/// A service as a request would leave it.
+struct Revised {
+    service: Service,
+    change: ServiceChange,
+    differences: Vec<String>,
+}
+
+impl Service {
+    fn desired_index(&self, instance: &str) -> Result<u32, ServiceRefusal> {
+        let index = self.index_of(instance).filter(|index| *index < self.desired());
+        index.ok_or_else(|| ServiceRefusal::UnknownInstance(instance.to_owned()))
+    }
+}
+
+impl State {
+    /// Returns all records by name, including those of deleted services.
+    pub fn services(&self) -> impl Iterator<Item = &Service> {
+        self.services.values().map(Arc::as_ref)
+    }
+
+    /// Looks up the record of a service, which may be deleted.
+    #[must_use]
+    pub fn service(&self, name: &str) -> Option<&Service> {
+        self.services.get(name).map(Arc::as_ref)
+    }
+
+    /// Returns the service that a framework belongs to, if any.
+    #[must_use]
+    pub fn service_of(&self, framework_id: &FrameworkId) -> Option<&Service> {
+        let name = self.framework(framework_id)?.info.name.strip_prefix(FRAMEWORK_PREFIX)?;
+        self.service(name).filter(|service| service.framework_id == *framework_id)
+    }
+
+    /// Rejects the removal of a service's framework.
+    pub(super) fn check_no_service(&self, framework_id: &FrameworkId) -> Result<(), Rejection> {
+        let Some(service) = self.service_of(framework_id) else { return Ok(()) };
+        let (name, refusal) = (service.name().to_owned(), ServiceRefusal::OwnsFramework);
+        Err(Rejection::Service { name, refusal })
+    }
+
+    pub(super) fn change_service(
+        &mut self,
+        now: Moment,
+        principal: Option<&Principal>,
+        command: &ServiceCommand,
+    ) -> Result<(Response, Vec<Effect>), Rejection> {
+        let name = &command.name;
+        if let ServiceAction::Advance { revision, indexes } = &command.action {
+            self.advance(name, *revision, indexes);
+            return Ok((Response::Done, Vec::new()));
+        }
+        if command.action == ServiceAction::CleanUp {
+            return Ok((Response::Done, self.clean_up_service(now, name)));
+        }
+        let refuse = |refusal| Rejection::Service { name: name.clone(), refusal };
+        if let ServiceAction::Stop { index, task_id, cause } = &command.action {
+            let effects = self.stop_instance(now, name, (*index, task_id.as_ref()), *cause);
+            return Ok((Response::Done, effects));
+        }
+        if let ServiceAction::Freeze { token, step } = &command.action {
+            self.record_freeze(name, (token, step), command.overrides_budget).map_err(refuse)?;
+            return Ok((Response::Done, Vec::new()));
+        }
+        let Revised { mut service, change, differences } =
+            self.revise(principal, command).map_err(refuse)?;
+        let mut effects = self.sync_framework(now, &mut service).map_err(refuse)?;
+        if let ServiceAction::Restart { instance: Some(instance) } = &command.action {
+            effects.extend(self.restart(&mut service, instance, command.overrides_budget));
+        } else if let Some(rollout) = &mut service.rollout {
+            rollout.overrides_budget |= command.overrides_budget;
+        }
+        let outcome = ServiceOutcome { change, revision: service.revision, differences };
+        self.services.insert_mut(name.clone(), Arc::new(service));
+        effects.extend(self.review_moves_of_service(now, name));
+        if change == ServiceChange::Deleted {
+            effects.extend(self.clean_up_service(now, name));
+        }
+        Ok((Response::Service(Box::new(outcome)), effects))
+    }
+
+    /// Kills an instance's task, or leaves that to the scheduler if it needs the budget.
+    fn restart(&mut self, service: &mut Service, instance: &str, is_forced: bool) -> Vec<Effect> {
+        let framework_id = service.framework_id.clone();
+        let tasks = self.framework(&framework_id).into_iter().flat_map(|it| it.tasks.values());
+        let tasks = tasks.filter(|task| task.name.as_str() == instance);
+        let task_ids: Vec<_> = tasks.map(|task| task.task_id.clone()).collect();
+        if is_forced || !self.has_budget() {
+            return task_ids.iter().flat_map(|id| self.kill(&framework_id, id, None).1).collect();
+        }
+        service.restarts.retain(|task_id| self.task(&framework_id, task_id).is_some());
+        service.restarts.extend(task_ids);
+        Vec::new()
+    }
+
+    /// Withdraws the restarts that have not begun, and describes them.
+    fn cancel_restarts(
+        &self,
+        service: &mut Service,
+        instance: Option<&String>,
+    ) -> Result<Vec<String>, ServiceRefusal> {
+        let only = instance.map(|name| service.desired_index(name)).transpose()?;
+        let is_selected = |index| only.is_none_or(|only| only == index);
+        let behind = |it: &Service| it.rollout.as_ref().map_or(0, |it| it.behind.len());
+        let mut count = behind(service);
+        service.keep_unchanged(self, is_selected);
+        count -= behind(service);
+        for (index, task) in self.live_tasks(service) {
+            let is_waiting = is_selected(index) && task.kill.is_none();
+            count += usize::from(is_waiting && service.restarts.remove(&task.task_id));
+        }
+        Ok((count > 0).then(|| format!("cancelled restarts: {count}")).into_iter().collect())
+    }
+
+    /// Returns the volumes that a request would move to the trash or shrink.
+    ///
+    /// # Errors
+    /// Returns the refusal that `apply` would give now.
+    pub fn volumes_at_risk(
+        &self,
+        principal: Option<&Principal>,
+        command: &ServiceCommand,
+    ) -> Result<Vec<Discarded>, ServiceRefusal> {
+        let mut new = self.revise(principal, command)?.service;
+        let Some(old) = self.service(&command.name) else { return Ok(Vec::new()) };
+        let holdings = Holdings::of(self, old.name());
+        let sites = old.all_sites(&holdings);
+        new.discard_lost(self, &sites, &old.definition);
+        let shrinks = new.shrinkable.difference(&old.shrinkable).cloned().collect::<Vec<_>>();
+        new.discard(self, &sites, |name| shrinks.iter().any(|it| it == name));
+        Ok(new.discarded.difference(&old.discarded).cloned().collect())
+    }
+
+    /// Checks a request and returns the resulting record, without changing the state.
+    fn revise(
+        &self,
+        principal: Option<&Principal>,
+        command: &ServiceCommand,
+    ) -> Result<Revised, ServiceRefusal> {
+        let old = self.service(&command.name);
+        if old.is_some_and(|old| command.authorized_role.as_ref() != Some(&old.definition.role)) {
+            return Err(ServiceRefusal::Busy("was changed at the same time".to_owned()));
+        }
+        let mut revised = match (&command.action, old) {
+            (ServiceAction::Apply { definition, allows_data_loss }, _) => {
+                apply::check(definition)?;
+                match old {
+                    Some(old) => {
+                        self.updated_service(old, principal, (definition, *allows_data_loss))?
+                    }
+                    None => self.new_service(principal, definition)?,
+                }
+            }
+            (ServiceAction::Delete { deletes_volumes }, Some(old)) => {
+                self.deleted_service(old, principal, *deletes_volumes)?
+            }
+            (action, Some(old)) if old.lifecycle != Lifecycle::Deleted => {
+                self.adjusted_service(old, action)?
+            }
+            (_, Some(_) | None) => return Err(ServiceRefusal::Unknown),
+        };
+        revised.differences.extend(self.unlabeled_warning(&revised.service, &command.action));
+        let bytes = rmp_serde::to_vec_named(&revised.service).map_or(usize::MAX, |it| it.len());
+        if bytes > RECORD_BYTES_MAX {
+            return Err(ServiceRefusal::Busy(format!(
+                "would take {bytes} bytes, more than {RECORD_BYTES_MAX}; destroy some of its \
+                 volumes first"
+            )));
+        }
+        Ok(revised)
+    }
+
+    fn deleted_service(
+        &self,
+        old: &Service,
+        principal: Option<&Principal>,
+        deletes_volumes: bool,
+    ) -> Result<Revised, ServiceRefusal> {
+        let mut service = Service { principal: principal.cloned(), rollout: None, ..old.clone() };
+        if deletes_volumes {
+            let holdings = Holdings::of(self, old.name());
+            let sites = old.all_sites(&holdings);
+            service.discard(self, &sites, |_| true);
+            self.check_unprotected(&service)?;
+            for site in sites.iter().filter(|site| self.agent(&site.agent_id).is_none()) {
+                service.abandon(site, false);
+            }
+        }
+        service.lifecycle = match old.lifecycle {
+            Lifecycle::Active => Lifecycle::Deleting { deletes_volumes },
+            Lifecycle::Deleting { deletes_volumes: earlier } => {
+                Lifecycle::Deleting { deletes_volumes: deletes_volumes || earlier }
+            }
+            Lifecycle::Deleted if service.discarded != old.discarded => Lifecycle::Deleted,
+            Lifecycle::Deleted => return Err(ServiceRefusal::Unknown),
+        };
+        let differences = trash_lines(old, &service);
+        Ok(Revised { service, change: ServiceChange::Deleted, differences })
+    }
+
+    /// Handles the requests that keep the definition, apart from the number of instances.
+    fn adjusted_service(
+        &self,
+        old: &Service,
+        action: &ServiceAction,
+    ) -> Result<Revised, ServiceRefusal> {
+        let mut service = old.clone();
+        let differences = match action {
+            // A forced replacement also lets a deletion end while an agent is away.
+            ServiceAction::Replace { instance, is_forced } => {
+                self.replace(&mut service, instance, *is_forced)?
+            }
+            _ if old.lifecycle != Lifecycle::Active => {
+                return Err(ServiceRefusal::Busy("is being deleted".to_owned()));
+            }
+            ServiceAction::Scale { instances } => {
+                let holdings = Holdings::of(self, old.name());
+                for index in *instances..old.desired() {
+                    service.discard_lost(self, &old.sites(&holdings, index), old.target(index).1);
+                }
+                service.scale(*instances);
+                apply::check(&service.definition)?;
+                old.definition.differences(&service.definition)
+            }
+            ServiceAction::Restart { instance: None } => {
+                service.start_rollout(self)?;
+                vec!["all instances restart in turn".to_owned()]
+            }
+            ServiceAction::Restart { instance: Some(instance) } => {
+                old.desired_index(instance)?;
+                vec![format!("{instance} restarts")]
+            }
+            ServiceAction::CancelRestart { instance } => {
+                self.cancel_restarts(&mut service, instance.as_ref())?
+            }
+            ServiceAction::Apply { .. }
+            | ServiceAction::Delete { .. }
+            | ServiceAction::Stop { .. }
+            | ServiceAction::Freeze { .. }
+            | ServiceAction::Advance { .. }
+            | ServiceAction::CleanUp => Vec::new(),
+        };
+        let change =
+            if differences.is_empty() { ServiceChange::Unchanged } else { ServiceChange::Updated };
+        Ok(Revised { service, change, differences })
+    }
+
+    fn replace(
+        &self,
+        service: &mut Service,
+        instance: &str,
+        is_forced: bool,
+    ) -> Result<Vec<String>, ServiceRefusal> {
+        let unknown = || ServiceRefusal::UnknownInstance(instance.to_owned());
+        let index = service.index_of(instance).ok_or_else(unknown)?;
+        let (old, holdings) = (service.clone(), Holdings::of(self, service.name()));
+        let mut sites = old.sites(&holdings, index);
+        if index >= old.desired() && sites.is_empty() {
+            return Err(unknown());
+        }
+        if self.has_budget() && !is_forced && !sites.is_empty() {
+            self.budget(&old).check(index, Disruption::Replace).map_err(ServiceRefusal::Budget)?;
+        }
+        let is_awaited = |site: &&holdings::Site| {
+            site.is_used(self) && old.abandonment(site).is_some_and(|it| !it.is_forced)
+        };
+        if sites.iter().any(is_awaited) {
+            // The last replacement is not complete, so this request only confirms it.
+            sites.retain(is_awaited);
+        }
+        let mut lines = Vec::new();
+        for site in &sites {
+            let is_left = site.plain().next().is_none() && site.volumes(self).next().is_none();
+            let earlier = old.abandonment(site);
+            if !is_left && earlier.is_none_or(|it| is_forced && !it.is_forced) {
+                service.abandon(site, is_forced);
+                lines.push(format!("{instance} leaves agent {}", site.agent_id));
+            }
+        }
+        // A deletion that keeps the volumes also keeps those of a replaced instance.
+        if old.lifecycle == Lifecycle::Active {
+            service.discard(self, &sites, |_| true);
+        }
+        self.check_unprotected(service)?;
+        if let Some(rollout) = &mut service.rollout {
+            rollout.remove(|other| other == index);
+        }
+        lines.extend(trash_lines(&old, service));
+        Ok(lines)
+    }
+
+    fn check_unprotected(&self, service: &Service) -> Result<(), ServiceRefusal> {
+        let protected = service.discarded.iter().find(|it| {
+            let Some(agent) = self.agent_by_checkpoint(&it.checkpoint_id) else { return false };
+            let volume = agent.total.find_volume(&it.role, &it.volume_id);
+            volume.and_then(|volume| agent.safeguard(volume)) == Some(&Safeguard::Protected)
+        });
+        protected.map_or(Ok(()), |it| Err(ServiceRefusal::Protected(it.volume_id.clone())))
+    }
+
+    /// Gives a service that is not deleted a framework of its principal.
+    fn sync_framework(
+        &mut self,
+        now: Moment,
+        service: &mut Service,
+    ) -> Result<Vec<Effect>, ServiceRefusal> {
+        if service.lifecycle == Lifecycle::Deleted {
+            return Ok(Vec::new());
+        }
+        if self.service(service.name()).is_none_or(|old| old.lifecycle == Lifecycle::Deleted) {
+            return self.add_service_framework(now, service);
+        }
+        let framework = self.frameworks.get_mut(&service.framework_id);
+        let Some(framework) = framework.filter(|it| it.info.principal != service.principal) else {
+            return Ok(Vec::new());
+        };
+        Arc::make_mut(&mut Arc::make_mut(framework).info).principal.clone_from(&service.principal);
+        Ok(vec![Effect::Change(Change::FrameworkUpdated(service.framework_id.clone()))])
+    }
+
+    /// Puts instances on the current revision, or ends an update in which none is behind.
+    fn advance(&mut self, name: &str, revision: u64, indexes: &[u32]) {
+        let Some(old) = self.service(name).filter(|it| it.revision == revision) else { return };
+        let mut service = old.clone();
+        let mut earlier = old.rollout.iter().flat_map(|rollout| rollout.definitions.values());
+        if earlier.any(|definition| !definition.losses(&old.definition).is_empty()) {
+            let holdings = Holdings::of(self, name);
+            for index in indexes {
+                service.discard_lost(self, &old.sites(&holdings, *index), old.target(*index).1);
+            }
+        }
+        drop(earlier);
+        if let Some(rollout) = &mut service.rollout {
+            let indexes: BTreeSet<u32> = indexes.iter().copied().collect();
+            rollout.remove(|index| indexes.contains(&index));
+            rollout.has_started = true;
+            if indexes.is_empty() && rollout.behind.is_empty() {
+                service.rollout = None;
+            }
+        }
+        self.services.insert_mut(name.to_owned(), Arc::new(service));
+    }
+}
+
+/// Describes the volumes that a request sends to the trash.
+fn trash_lines(old: &Service, new: &Service) -> Vec<String> {
+    const LINES_MAX: usize = 16;
+    let mut volumes = new.discarded.difference(&old.discarded);
+    let line = |it: &Discarded| format!("volume {} goes to the trash", it.volume_id);
+    let mut lines: Vec<String> = volumes.by_ref().take(LINES_MAX).map(line).collect();
+    lines.extend(Some(volumes.count()).filter(|more| *more > 0).map(|it| format!("and {it} more")));
+    lines
+}
