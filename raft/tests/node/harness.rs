@@ -50,12 +50,12 @@ static PORTS: AtomicU16 = AtomicU16::new(0);
 /// Lock files of the ports in use, held until the process exits.
 static PORT_LOCKS: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
-/// Returns an unused address below the ephemeral port range. A lock file keeps other test processes
+/// Returns an unused address below the ports of tasks. A lock file keeps other test processes
 /// off the port while nothing listens on it.
 pub(crate) fn free_address() -> String {
-    for _ in 0..5_400 {
+    for _ in 0..4_000 {
         let next = u32::from(PORTS.fetch_add(1, Ordering::Relaxed));
-        let port = 30_000 + (std::process::id() * 7 + next) % 2_700;
+        let port = 29_000 + (std::process::id() * 7 + next) % 2_000;
         let lock = std::env::temp_dir().join(format!("holdfast-test-ports-{port}"));
         let lock = File::create(lock).unwrap();
         let address = format!("127.0.0.1:{port}");

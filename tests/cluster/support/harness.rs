@@ -27,12 +27,12 @@ const PORT_LOCKS_MAX: usize = 100;
 static PORT_LOCKS: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
 /// Reserves a free block of 40 ports and returns the first. The peer ports (+1,000) and `zk://`
-/// ports (+2,000) are free too. Blocks are disjoint and below the ephemeral range. A lock file
-/// keeps the block reserved while its cluster is down.
+/// ports (+2,000) are free too. Blocks are disjoint and below the Raft tests' ports. A lock
+/// file keeps the block reserved while its cluster is down.
 pub(crate) fn free_port() -> u16 {
     for _ in 0..1000 {
         let block =
-            (std::process::id() * 7 + NEXT_PORT_BLOCK.fetch_add(1, Ordering::Relaxed)) % 168;
+            (std::process::id() * 7 + NEXT_PORT_BLOCK.fetch_add(1, Ordering::Relaxed)) % 144;
         let port = u16::try_from(11_000 + block / 24 * 3_000 + block % 24 * 40).unwrap();
         let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
         let lock = std::env::temp_dir().join(format!("holdfast-test-ports-{port}"));
