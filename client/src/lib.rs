@@ -5,14 +5,16 @@
 #![doc = include_str!("../examples/volume.rs")]
 //! ```
 //!
-//! [`Client`] has a method for each of Holdfast's own routes. Mesos' calls take a [`Request`] with
-//! any JSON body. The layers, lowest first:
+//! [`Client::call`] calls any route in [`schema::routes`], and [`Client::send`] takes a [`Request`]
+//! for any other path. The layers, lowest first:
 //!
 //! - `request.rs`, `response.rs`, `error.rs`: the messages, and the reasons for a failure
 //! - `transport.rs`: one attempt at one address
 //! - `leader.rs`: leader discovery and retries
-//! - `reads.rs`, `writes.rs`: the typed routes
+//! - `call.rs`: typed calls and their replies
+//! - `reads.rs`, `writes.rs`: shorthands for common routes
 
+mod call;
 mod error;
 mod leader;
 mod reads;
@@ -24,12 +26,13 @@ mod transport;
 mod writes;
 
 pub use reqwest::{Method, StatusCode};
+pub use schema::routes::query;
 pub use {schema, tls};
 
+pub use crate::call::{Call, Reply};
 pub use crate::error::{Cause, ConfigError, Error};
 pub use crate::leader::Client;
 pub use crate::reads::Filters;
-pub use crate::request::{Request, query};
+pub use crate::request::Request;
 pub use crate::response::{Response, redirect_target};
 pub use crate::transport::{Credential, SendError, Transport, root_cause};
-pub use crate::writes::Call;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use reqwest::Method;
+use schema::routes::query;
 
 /// A request. Reads and requests with a key are repeated after a lost response; others are not.
 #[derive(Debug, Clone)]
@@ -94,17 +95,4 @@ impl Request {
     pub(crate) fn is_repeatable(&self) -> bool {
         self.is_read || self.key.is_some()
     }
-}
-
-/// Appends percent-encoded query parameters to `path`, which may already have a query.
-pub fn query<'a>(path: &str, pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
-    pairs.into_iter().fold(path.to_owned(), |path, (name, value)| {
-        let separator = if path.contains('?') { '&' } else { '?' };
-        format!("{path}{separator}{}={}", encode(name), encode(value).replace("%2F", "/"))
-    })
-}
-
-/// Percent-encodes a segment of a path or a part of a query.
-pub(crate) fn encode(text: &str) -> String {
-    form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>().replace('+', "%20")
 }

@@ -130,6 +130,21 @@ async fn lists_follow_links_and_values_are_encoded() {
     assert_eq!(paths, [first, "/l?after=1", "/api/v1/agents/a%2Fb%3F"]);
 }
 
+#[tokio::test]
+async fn a_reply_keeps_the_keys_and_states_of_a_newer_master() {
+    let member = serde_json::json!(
+        {"id": 1, "role": "witness", "leader": false, "peer": "a:1", "zone": "b"}
+    );
+    let more = "200 \r\nlink: </l>; rel=\"next\"";
+    let (empty, full) = (format!("{more}|[ ]"), format!("{more}| [{member}]\n"));
+    let master = Master::start(&[&empty, &full, &full, "200|[]"]).await;
+    let reply = master.client().call(schema::routes::list_servers()).pages().await.unwrap();
+    assert_eq!(reply.json(), serde_json::json!([member, member]));
+    let (typed, raw) = reply.entries().remove(1);
+    assert_eq!((typed.role, raw), (schema::MemberRole::Learner, member));
+    assert!(serde_json::from_str::<schema::SafeguardChange>("\"SHRED\"").is_err());
+}
+
 #[test]
 fn addresses_are_checked() {
     let new = |masters: &[&str]| Client::new(masters, None, None);

@@ -61,7 +61,7 @@ string_enum! {
         Unreachable = "UNREACHABLE",
         Unregistered = "UNREGISTERED",
         Gone = "GONE",
-    }
+    } else Away
 }
 
 string_enum! {
@@ -71,7 +71,7 @@ string_enum! {
         Deactivated = "DEACTIVATED",
         Draining = "DRAINING",
         Drained = "DRAINED",
-    }
+    } else Deactivated
 }
 
 /// The settings of a running or finished drain.
@@ -216,7 +216,7 @@ string_enum! {
     HeldAgentState {
         Awaited = "awaited",
         Unreconciled = "unreconciled",
-    }
+    } else Awaited
 }
 
 /// An agent that the restored masters have not caught up with.

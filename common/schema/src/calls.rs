@@ -12,25 +12,21 @@ use crate::resource::{Id, Resource};
 #[serde(tag = "type", rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum OperatorCall {
     /// Finds the first failing check on each agent. Changes nothing.
-    #[schema(title = "ExplainCall")]
     Explain {
         /// The arguments.
         explain: Explain,
     },
     /// Protects, unprotects, trashes or restores volumes.
-    #[schema(title = "SafeguardVolumesCall")]
     SafeguardVolumes {
         /// The arguments.
         safeguard_volumes: SafeguardVolumes,
     },
     /// Turns the owner guard of a role on or off.
-    #[schema(title = "GuardRoleCall")]
     GuardRole {
         /// The arguments.
         guard_role: GuardRole,
     },
     /// Restarts the leases of reservations.
-    #[schema(title = "RenewReservationsCall")]
     RenewReservations {
         /// The arguments.
         renew_reservations: RenewReservations,

@@ -48,7 +48,7 @@ string_enum! {
         Registered = "registered",
         Unreachable = "unreachable",
         Unregistered = "unregistered",
-    }
+    } else Unreachable
 }
 
 /// A persistent volume.

@@ -96,7 +96,7 @@ string_enum! {
         Finished = "FINISHED",
         Cancelled = "CANCELLED",
         Failed = "FAILED",
-    }
+    } else Preparing
 }
 
 /// Drains an agent within the disruption budgets of its services.
@@ -171,7 +171,7 @@ string_enum! {
         Finished = "FINISHED",
         Cancelled = "CANCELLED",
         Failed = "FAILED",
-    }
+    } else Moving
 }
 
 /// The scope of a purge: an object with exactly one key.
@@ -243,7 +243,7 @@ string_enum! {
         Running = "RUNNING",
         Finished = "FINISHED",
         Cancelled = "CANCELLED",
-    }
+    } else Running
 }
 
 /// A volume or a reserved resource, and what a purge does with it.
@@ -265,5 +265,5 @@ string_enum! {
         Destroy = "destroy",
         Unreserve = "unreserve",
         Keep = "keep",
-    }
+    } else Destroy
 }

@@ -5,15 +5,36 @@
 //! - `servers.rs`, `agents.rs`, `inventory.rs`, `operations.rs`, `jobs.rs`, `services.rs`,
 //!   `security.rs`, `overview.rs`, `search.rs`, `diagnostics.rs`: one group of routes each
 //! - `calls.rs`: Holdfast's calls on `POST /api/v1`
-//! - `filters.rs`: the fields that lists can be filtered by
-//! - `openapi/`: the routes and the document
+//! - `routes/`: the declaration of each route
+//! - `openapi/`: the document
 
-/// Defines an enum that is one of these strings in JSON.
+/// Defines an enum that is one of these strings in JSON. With `else`, a string from a newer master
+/// decodes as that variant; an added `Unknown` variant would break the matches of callers.
 macro_rules! string_enum {
-    ($(#[doc = $doc:tt])+ $name:ident { $($variant:ident = $text:tt,)+ }) => {
+    (
+        $(#[doc = $doc:tt])+
+        $name:ident { $($(#[doc = $about:tt])* $variant:ident = $text:tt,)+ } $(else $other:ident)?
+    ) => {
         $(#[doc = $doc])+
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-        pub enum $name { $(#[doc = $text] #[serde(rename = $text)] $variant,)+ }
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
+        pub enum $name {
+            $($(#[doc = $about])* #[doc = ""] #[doc = $text] #[serde(rename = $text)] $variant,)+
+        }
+
+        impl<'de> Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+                let text = String::deserialize(input)?;
+                let known = [$(Self::$variant),+].into_iter().find(|it| it.as_str() == text);
+                known $(.or(Some(Self::$other)))?
+                    .ok_or_else(|| serde::de::Error::unknown_variant(&text, &[$($text),+]))
+            }
+        }
+
+        impl std::fmt::Display for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.pad(self.as_str())
+            }
+        }
 
         impl $name {
             /// Returns the value as it is written in JSON.
@@ -28,7 +49,6 @@ macro_rules! string_enum {
 mod agents;
 mod calls;
 mod diagnostics;
-pub mod filters;
 mod inventory;
 mod jobs;
 pub mod openapi;
@@ -36,6 +56,7 @@ mod operations;
 mod outcome;
 mod overview;
 mod resource;
+pub mod routes;
 mod search;
 mod security;
 mod servers;
@@ -50,6 +71,7 @@ pub use crate::operations::*;
 pub use crate::outcome::*;
 pub use crate::overview::*;
 pub use crate::resource::*;
+pub use crate::routes::filters;
 pub use crate::search::*;
 pub use crate::security::*;
 pub use crate::servers::*;

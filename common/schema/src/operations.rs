@@ -34,37 +34,31 @@ pub struct AgentOperation {
 #[serde(tag = "type", rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum Operation {
     /// Reserves resources.
-    #[schema(title = "ReserveOperation")]
     Reserve {
         /// The arguments.
         reserve: ResourceList,
     },
     /// Releases reserved resources.
-    #[schema(title = "UnreserveOperation")]
     Unreserve {
         /// The arguments.
         unreserve: ResourceList,
     },
     /// Creates volumes on reserved disk.
-    #[schema(title = "CreateOperation")]
     Create {
         /// The arguments.
         create: VolumeList,
     },
     /// Destroys volumes and their data.
-    #[schema(title = "DestroyOperation")]
     Destroy {
         /// The arguments.
         destroy: VolumeList,
     },
     /// Enlarges a volume.
-    #[schema(title = "GrowVolumeOperation")]
     GrowVolume {
         /// The arguments.
         grow_volume: Box<GrowVolume>,
     },
     /// Shrinks a volume.
-    #[schema(title = "ShrinkVolumeOperation")]
     ShrinkVolume {
         /// The arguments.
         shrink_volume: Box<ShrinkVolume>,
@@ -144,7 +138,7 @@ string_enum! {
         Finished = "TRANSACTION_FINISHED",
         Partial = "TRANSACTION_PARTIAL",
         Failed = "TRANSACTION_FAILED",
-    }
+    } else Committed
 }
 
 /// The status of an operation on resources or of a membership change.
@@ -186,7 +180,7 @@ string_enum! {
         Finished = "OPERATION_FINISHED",
         Failed = "OPERATION_FAILED",
         GoneByOperator = "OPERATION_GONE_BY_OPERATOR",
-    }
+    } else Pending
 }
 
 impl TransactionRequest {

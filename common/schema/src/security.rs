@@ -111,7 +111,7 @@ string_enum! {
         Refused = "refused",
         Tried = "tried",
         Begun = "begun",
-    }
+    } else Begun
 }
 
 /// A part of the audit log whose digest chain is intact.

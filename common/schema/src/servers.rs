@@ -58,7 +58,7 @@ string_enum! {
         Leader = "leader",
         Follower = "follower",
         Candidate = "candidate",
-    }
+    } else Follower
 }
 
 /// A state digest that differs from the majority's.
@@ -131,7 +131,7 @@ string_enum! {
     MemberRole {
         Voter = "voter",
         Learner = "learner",
-    }
+    } else Learner
 }
 
 /// Names the member to promote or remove.

@@ -203,40 +203,40 @@ pub struct ServiceStatus {
     pub kept_volumes: Vec<KeptVolume>,
 }
 
-/// The state of a service.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum ServiceState {
-    /// All desired instances are healthy on the current revision, and no other runs.
-    Ready,
-    /// Instances are being placed, started or removed.
-    Deploying,
-    /// Instances are restarting in turn on a new revision.
-    Updating,
-    /// An update has stopped, because an instance fails on the new revision.
-    Halted,
-    /// An instance fails or waits for its agent.
-    Degraded,
-    /// The service is being deleted.
-    Deleting,
+string_enum! {
+    /// The state of a service.
+    ServiceState {
+        /// All desired instances are healthy on the current revision, and no other runs.
+        Ready = "ready",
+        /// Instances are being placed, started or removed.
+        Deploying = "deploying",
+        /// Instances are restarting in turn on a new revision.
+        Updating = "updating",
+        /// An update has stopped, because an instance fails on the new revision.
+        Halted = "halted",
+        /// An instance fails or waits for its agent.
+        Degraded = "degraded",
+        /// The service is being deleted.
+        Deleting = "deleting",
+    } else Deploying
 }
 
-/// The state of an instance.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum InstanceState {
-    /// It needs an offer.
-    Pending,
-    /// Its task is launched and does not run yet.
-    Starting,
-    /// Its task runs.
-    Running,
-    /// Its task is being stopped.
-    Stopping,
-    /// It has failed repeatedly and restarts after a delay.
-    Backoff,
-    /// It waits for its agent, its previous task or its peers.
-    Waiting,
+string_enum! {
+    /// The state of an instance.
+    InstanceState {
+        /// It needs an offer.
+        Pending = "pending",
+        /// Its task is launched and does not run yet.
+        Starting = "starting",
+        /// Its task runs.
+        Running = "running",
+        /// Its task is being stopped.
+        Stopping = "stopping",
+        /// It has failed repeatedly and restarts after a delay.
+        Backoff = "backoff",
+        /// It waits for its agent, its previous task or its peers.
+        Waiting = "waiting",
+    } else Waiting
 }
 
 /// An instance of a service.
@@ -340,5 +340,5 @@ string_enum! {
         Updated = "updated",
         Unchanged = "unchanged",
         Deleted = "deleted",
-    }
+    } else Updated
 }

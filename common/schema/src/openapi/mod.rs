@@ -1,15 +1,15 @@
-//! Builds the OpenAPI 3.1 document. A test of the master's router compares its paths, methods and
-//! authentication with this document, and `tests/openapi/run` checks a running cluster against it.
+//! Builds the OpenAPI 3.1 document from the declared routes. `tests/openapi/run` checks a running
+//! cluster against it, and runs a generated client.
 //!
-//! - `routes.rs`: every route with its parameters and body types
-//! - `endpoint.rs`: the builder of one route, with the options and errors that routes share
+//! - `operation.rs`: the builder of one operation, with the options and errors that routes share
 
-mod endpoint;
-mod routes;
+pub(crate) mod operation;
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+
+use crate::routes::Route;
 
 const DESCRIPTION: &str = "The routes that Holdfast adds to the HTTP APIs of a Mesos master. Each \
     also works with the prefix `/master`, and each GET route accepts HEAD. A follower answers 307 \
@@ -19,14 +19,15 @@ const DESCRIPTION: &str = "The routes that Holdfast adds to the HTTP APIs of a M
 #[must_use]
 pub fn document() -> Value {
     let (mut paths, mut schemas, mut tags) = (json!({}), BTreeMap::new(), Vec::new());
-    for (tag, endpoints) in routes::all() {
-        tags.push(json!({"name": tag}));
-        for mut endpoint in endpoints {
-            endpoint.operation["tags"] = json!([tag]);
-            paths[endpoint.path][endpoint.method] = endpoint.operation;
-            schemas.extend(endpoint.schemas);
-        }
+    for route in Route::ALL {
+        let (declared, built) = (route.declaration(), route.operation());
+        tags.push(json!({"name": built.operation["tags"][0]}));
+        paths[declared.path][declared.method.to_lowercase()] = built.operation;
+        schemas.extend(built.schemas.into_iter().map(|(name, schema)| (name, json!(schema))));
     }
+    tags.dedup();
+    let schemas: BTreeMap<_, _> =
+        schemas.iter().map(|(name, schema)| (name, flatten(schema, &schemas))).collect();
     let mut document = json!({
         "openapi": "3.1.0",
         "info": {
@@ -41,12 +42,41 @@ pub fn document() -> Value {
         "security": [{"basic": []}, {}],
         "components": {
             "schemas": schemas,
-            "responses": endpoint::error_responses(),
+            "responses": operation::error_responses(),
             "securitySchemes": {"basic": {"type": "http", "scheme": "basic"}},
         },
     });
     mark_unsigned(&mut document);
     document
+}
+
+/// Merges the objects of an `allOf` or `oneOf` into one, because generators mishandle both. An enum
+/// then looks like a Mesos message: its `type`, and an optional field for each variant.
+fn flatten(schema: &Value, schemas: &BTreeMap<String, Value>) -> Value {
+    if let Some((_, name)) = schema["$ref"].as_str().and_then(|it| it.rsplit_once('/')) {
+        return flatten(&schemas[name], schemas);
+    }
+    let Some(parts) = schema["allOf"].as_array().or(schema["oneOf"].as_array()) else {
+        return schema.clone();
+    };
+    let parts: Vec<Value> = parts.iter().map(|part| flatten(part, schemas)).collect();
+    let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
+    let (mut properties, mut required) = (json!({}), Vec::new());
+    for (name, field) in parts.iter().filter_map(|it| it["properties"].as_object()).flatten() {
+        if let Some(Value::Array(tags)) = properties[name].get_mut("enum") {
+            tags.extend(list(&field["enum"]));
+            continue;
+        }
+        properties[name] = field.clone();
+        let count = parts.iter().filter(|it| list(&it["required"]).contains(&json!(name))).count();
+        if count == parts.len() || (count > 0 && schema["allOf"].is_array()) {
+            required.push(name);
+        }
+    }
+    json!({
+        "type": "object", "description": schema["description"],
+        "properties": properties, "required": required,
+    })
 }
 
 /// Corrects the format of unsigned integers, which utoipa gives the range of the signed type.
@@ -90,11 +120,21 @@ mod tests {
     }
 
     #[test]
-    fn operations_have_unique_ids_and_declare_their_path_parameters() {
-        let mut ids = BTreeSet::new();
-        for endpoint in routes::all().into_iter().flat_map(|(_, endpoints)| endpoints) {
-            let (path, operation) = (endpoint.path, endpoint.operation);
-            assert!(ids.insert(operation["operationId"].to_string()), "{path}");
+    fn enums_and_flattened_fields_are_plain_objects() {
+        let schemas = &document()["components"]["schemas"];
+        assert!(!schemas.to_string().contains("allOf"));
+        let operation = &schemas["AgentOperation"];
+        assert_eq!(operation["required"], json!(["type", "agent_id"]));
+        assert_eq!(operation["properties"]["type"]["enum"][2], "CREATE");
+        assert_eq!(operation["properties"]["create"]["$ref"], "#/components/schemas/VolumeList");
+    }
+
+    #[test]
+    fn routes_are_unique_and_declare_their_path_parameters() {
+        let mut seen = BTreeSet::new();
+        for route in Route::ALL {
+            let (path, operation) = (route.declaration().path, route.operation().operation);
+            assert!(seen.insert((route.declaration().method, path)), "{path}");
             let parameters = operation["parameters"].as_array().unwrap();
             let declared = parameters.iter().filter(|it| it["in"] == "path").count();
             assert_eq!(declared, path.matches('{').count(), "{path}");

@@ -5,7 +5,9 @@ use utoipa::openapi::{RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
 
 use crate::filters::{BOOLEAN, GONE, LABEL};
+use crate::inventory::VolumeAccess;
 use crate::outcome::ErrorBody;
+use crate::routes::{Declaration, Realm, Route, ServedBy};
 
 const JSON: &str = "application/json";
 
@@ -64,43 +66,57 @@ fn choice(values: &[&str]) -> Value {
 }
 
 /// An operation, and the schemas that it refers to.
-pub(super) struct Endpoint {
-    pub(super) method: &'static str,
-    pub(super) path: &'static str,
+pub(crate) struct Builder {
+    path: &'static str,
     pub(super) operation: Value,
     pub(super) schemas: Vec<(String, RefOr<Schema>)>,
 }
 
-impl Endpoint {
+/// Registers the types of a body and returns its schema, or null if it has none.
+type BodySchema = fn(&mut Builder) -> Value;
+
+impl Builder {
     /// Starts an operation. `id` becomes the name of the function in generated clients.
-    pub(super) fn new(method: &'static str, path: &'static str, id: &str, summary: &str) -> Self {
-        let operation = json!({"operationId": id, "summary": summary, "parameters": []});
-        let mut endpoint = Self { method, path, operation, schemas: Vec::new() };
-        endpoint.register::<ErrorBody>();
+    pub(crate) fn new(route: Route, tag: &str, id: &str) -> Self {
+        let Declaration { path, realm, served_by, summary, .. } = route.declaration();
+        let mut operation =
+            json!({"operationId": id, "tags": [tag], "summary": summary, "parameters": []});
+        if realm == Realm::Open {
+            operation["security"] = json!([]);
+        }
+        let mut builder = Self { path, operation, schemas: Vec::new() };
+        builder.register::<ErrorBody>();
         let format = json!({"type": "string", "examples": ["json"]});
-        endpoint
+        let builder = builder
             .parameter("header", "Holdfast-Errors", format, "`json` selects JSON errors over text.")
-            .errors(&[400, 401, 403, 503])
+            .errors(&[400, 401, 403, 503]);
+        match served_by {
+            ServedBy::AnyMaster => builder,
+            ServedBy::LeaderOrStale => builder.errors(&[307]).may_be_stale(),
+            ServedBy::Leader => builder.errors(&[307]),
+        }
     }
 
-    fn register<T: ToSchema>(&mut self) -> Value {
+    pub(crate) fn register<T: ToSchema>(&mut self) -> Value {
         self.schemas.push((T::name().into_owned(), T::schema()));
         T::schemas(&mut self.schemas);
         reference(&T::name())
     }
 
-    /// Marks a route that never needs credentials.
-    pub(super) fn open(mut self) -> Self {
-        self.operation["security"] = json!([]);
-        self
+    pub(crate) fn list<T: ToSchema>(&mut self) -> Value {
+        json!({"type": "array", "items": self.register::<T>()})
     }
 
-    pub(super) fn describe(mut self, description: &str) -> Self {
+    pub(crate) fn nullable<T: ToSchema>(&mut self) -> Value {
+        json!({"anyOf": [self.register::<T>(), {"type": "null"}]})
+    }
+
+    pub(crate) fn describe(mut self, description: &str) -> Self {
         self.operation["description"] = json!(description);
         self
     }
 
-    pub(super) fn errors(mut self, statuses: &[u16]) -> Self {
+    pub(crate) fn errors(mut self, statuses: &[u16]) -> Self {
         for (status, name, _) in ERRORS.iter().filter(|(status, ..)| statuses.contains(status)) {
             *self.response(*status) = json!({"$ref": format!("#/components/responses/{name}")});
         }
@@ -118,12 +134,12 @@ impl Endpoint {
     }
 
     /// Adds an optional query parameter.
-    pub(super) fn query<T: PartialSchema>(self, name: &str, text: &str) -> Self {
+    pub(crate) fn query<T: PartialSchema>(self, name: &str, text: &str) -> Self {
         self.parameter("query", name, json!(T::schema()), text)
     }
 
     /// Adds a required parameter in the `query`, a `header` or the `path`.
-    pub(super) fn requires<T: PartialSchema>(self, location: &str, name: &str, text: &str) -> Self {
+    pub(crate) fn requires<T: PartialSchema>(self, location: &str, name: &str, text: &str) -> Self {
         self.push(json!({
             "in": location, "name": name, "schema": T::schema(), "description": text,
             "required": true,
@@ -131,27 +147,20 @@ impl Endpoint {
     }
 
     /// Declares the type of the parameter in the path.
-    pub(super) fn id<T: PartialSchema>(self) -> Self {
+    pub(crate) fn id<T: PartialSchema>(self) -> Self {
         let name = self.path.split(['{', '}']).nth(1).expect("the path has a parameter");
         self.requires::<T>("path", name, "The full id or name.").errors(&[404])
     }
 
-    /// Marks a read that the leader serves, unless it may be stale.
-    pub(super) fn consistent(self) -> Self {
+    fn may_be_stale(self) -> Self {
         let text = "With `stale`, any master responds from its local state.";
         self.parameter("query", "consistency", choice(&["linearizable", "stale"]), text)
-            .errors(&[307])
-    }
-
-    /// Marks a read of the replicated state.
-    pub(super) fn reads_state(self) -> Self {
-        self.consistent()
             .header(200, "Holdfast-Applied-Index", "The last log entry in a stale read.")
             .header(200, "Holdfast-Age-Ms", "The time since a stale read was known to be current.")
     }
 
     /// Marks a list with pages and these filters.
-    pub(super) fn paged(self, filters: &[&str]) -> Self {
+    pub(crate) fn paged(self, filters: &[&str]) -> Self {
         let filtered = filters.iter().fold(self, |endpoint, name| match *name {
             LABEL => endpoint.query::<String>(name, "Required labels, such as `env=prod,team`."),
             GONE => endpoint.query::<bool>(name, "Lists the agents that were marked gone instead."),
@@ -163,26 +172,50 @@ impl Endpoint {
             .parameter("query", "limit", positive, "The page size. By default there is one page.")
             .query::<String>("after", "The cursor from the previous page's `Link` header.")
             .header(200, "Link", "The URL of the next page, if there is one (RFC 8288).")
-            .reads_state()
     }
 
-    /// Marks a call that changes the state.
-    pub(super) fn mutating(self) -> Self {
+    /// Marks a call that changes the state, and whose dry run returns `P`.
+    pub(crate) fn mutating<P: ToSchema>(self) -> Self {
         let key = json!({"type": "string", "minLength": 1, "maxLength": 128});
         self.parameter("header", "Idempotency-Key", key, "Executes the call at most once.")
             .query::<bool>("dry_run", "Authorizes and checks the call without executing it.")
-            .errors(&[307, 409, 413, 422, 429, 504, 507])
+            .errors(&[409, 413, 422, 429, 504, 507])
+            .returns(Self::register::<P>, "With `dry_run`, the predicted outcome.")
+    }
+
+    /// Marks a call that responds with 202, because its work continues after the commit.
+    pub(crate) fn accepted(mut self) -> Self {
+        *self.response(202) = self.response(200).take();
+        self
+    }
+
+    pub(crate) fn changes_members(self) -> Self {
+        self.errors(&[404]).header(200, "Holdfast-Operation-Id", "The id of the change.")
+    }
+
+    pub(crate) fn accesses_volume(self) -> Self {
+        self.requires::<String>("query", "agent_id", "The volume's agent.")
+            .requires::<String>("query", "role", "The volume's role.")
+            .requires::<String>("query", "id", "The volume's persistence id.")
+            .requires::<VolumeAccess>("query", "access", "The access to grant.")
+            .errors(&[404, 409, 504])
+    }
+
+    pub(crate) fn sets_acls(self) -> Self {
+        self.describe("`null` reverts to the ACLs in each master's flags.")
+            .query::<bool>("force", "Accepts ACLs that the caller could not change again.")
+            .header(200, "Holdfast-Warning", "Names the services that could no longer restart.")
     }
 
     /// Marks a call on one agent.
-    pub(super) fn versioned(self) -> Self {
+    pub(crate) fn versioned(self) -> Self {
         let version = json!({"type": "string", "pattern": r#"^(\*|[0-9]+|"[0-9]+")$"#});
         let text = "The `resource_version` that the agent must have.";
         self.parameter("header", "If-Match", version, text).errors(&[412])
     }
 
     /// Marks a call that can wait for its agents.
-    pub(super) fn waits(self) -> Self {
+    pub(crate) fn waits(self) -> Self {
         let text = "With `checkpointed`, responds once the change is on the agents' disks.";
         let duration = json!({"type": "string", "default": "5s"});
         self.parameter("query", "wait", choice(&["committed", "checkpointed"]), text).parameter(
@@ -193,65 +226,60 @@ impl Endpoint {
         )
     }
 
-    pub(super) fn body<T: ToSchema>(mut self) -> Self {
-        let schema = self.register::<T>();
+    pub(crate) fn body(mut self, schema: BodySchema) -> Self {
+        let schema = schema(&mut self);
         self.operation["requestBody"] =
             json!({"required": true, "content": {JSON: {"schema": schema}}});
         self.errors(&[415])
     }
 
     /// Allows an empty body in place of `{}`.
-    pub(super) fn or_no_body(mut self) -> Self {
+    pub(crate) fn or_no_body(mut self) -> Self {
         self.operation["requestBody"]["required"] = json!(false);
         self
     }
 
-    /// Allows `null` as the body.
-    pub(super) fn or_null(mut self) -> Self {
-        let schema = &mut self.operation["requestBody"]["content"][JSON]["schema"];
-        add_alternative(schema, json!({"type": "null"}));
-        self
+    /// Adds a form of the 200 response. It goes first, because generated clients take the first
+    /// form that they can decode, and some decode any object as `Empty`.
+    pub(crate) fn returns(mut self, schema: BodySchema, text: &str) -> Self {
+        let new = schema(&mut self);
+        if new.is_null() {
+            return self;
+        }
+        let schema = &mut self.response(200)["content"][JSON]["schema"];
+        if let Some(Value::Array(alternatives)) = schema.get_mut("anyOf") {
+            alternatives.insert(0, new);
+        } else if schema.is_null() || *schema == new {
+            *schema = new;
+        } else {
+            *schema = json!({"anyOf": [new, schema.take()]});
+        }
+        self.status(200, text)
     }
 
-    /// Adds a response. Several with the same status are alternatives.
-    pub(super) fn returns<T: ToSchema>(mut self, status: u16, text: &str) -> Self {
-        let schema = self.register::<T>();
-        self.content(status, JSON, schema, text)
-    }
-
-    pub(super) fn returns_list<T: ToSchema>(mut self, text: &str) -> Self {
-        let schema = json!({"type": "array", "items": self.register::<T>()});
-        self.content(200, JSON, schema, text)
-    }
-
-    pub(super) fn content(mut self, status: u16, media: &str, schema: Value, text: &str) -> Self {
-        add_alternative(&mut self.response(status)["content"][media]["schema"], schema);
-        self.status(status, text)
+    /// Describes a `Raw` response.
+    pub(crate) fn file(mut self, media: &str, text: &str) -> Self {
+        self.response(200)["content"][media]["schema"] = match media {
+            JSON => json!({"type": "object"}),
+            "text/plain" => json!({"type": "string"}),
+            _ => json!({"type": "string", "format": "binary"}),
+        };
+        self.status(200, text)
     }
 
     /// Adds a response without a body, or extends the description of an existing one.
-    pub(super) fn status(mut self, status: u16, text: &str) -> Self {
+    pub(crate) fn status(mut self, status: u16, text: &str) -> Self {
         let description = &mut self.response(status)["description"];
         *description = json!(format!("{} {text}", description.as_str().unwrap_or_default()).trim());
         self
     }
 
-    pub(super) fn header(mut self, status: u16, name: &str, text: &str) -> Self {
+    pub(crate) fn header(mut self, status: u16, name: &str, text: &str) -> Self {
         self.response(status)["headers"][name] = header(text);
         self
     }
 
     fn response(&mut self, status: u16) -> &mut Value {
         &mut self.operation["responses"][status.to_string()]
-    }
-}
-
-fn add_alternative(schema: &mut Value, other: Value) {
-    if let Some(Value::Array(alternatives)) = schema.get_mut("anyOf") {
-        alternatives.push(other);
-    } else if schema.is_null() {
-        *schema = other;
-    } else {
-        *schema = json!({"anyOf": [schema.take(), other]});
     }
 }
