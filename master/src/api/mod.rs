@@ -5,11 +5,11 @@
 //! Endpoints:
 //!
 //! - `operator/`: the Mesos v1 operator API
-//! - `scheduler/`: the Mesos v1 scheduler API
+//! - `scheduler/`: the Mesos v1 scheduler API, and the driver of the built-in scheduler
 //! - `unversioned/`: `/state`, `/slaves`, `/reserve` and the other unversioned endpoints
 //! - `extension/`: endpoints that Mesos does not have
 //! - `search/`: search, sorting and paging
-//! - `services/`: the endpoints of services, and the driver of their scheduler
+//! - `services/`: the endpoints of services and drains
 //! - `moves.rs`: moves of volumes and of the instances of services
 //! - `grpc/`: agent sessions and the operator stream
 //! - `zk/`: leader detection over the ZooKeeper protocol

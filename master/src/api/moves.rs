@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use axum::response::Response;
 use http::StatusCode;
-use raft::adapter::runtime::random;
-use resources::cluster::transfer::{MoveId, Scheme, Secret, TransferReport, TransferStatus};
+use resources::cluster::transfer::{MoveId, Scheme, TransferReport, TransferStatus};
 use resources::format::parse;
 use resources::resource::Resource;
 use resources::types::id::{AgentId, CheckpointId, VolumeId};
@@ -19,7 +18,7 @@ use crate::api::render::{respond, unversioned};
 use crate::api::request::error::{ApiError, RejectionError, capitalize};
 use crate::api::request::options::{Options, RunMode};
 use crate::api::request::{ApiRequest, negotiate};
-use crate::api::write::{admin, rules};
+use crate::api::write::{admin, fresh_secret, rules};
 use crate::auth::{Action, Forbidden};
 use crate::leader::{Consistency, View};
 use crate::moves::targets::{Planner, try_move};
@@ -229,10 +228,6 @@ pub(super) fn scheme(view: &View, agent_id: &AgentId) -> Result<Scheme, ApiError
         },
     };
     Err(ApiError::bad_request(text))
-}
-
-pub(super) fn fresh_secret() -> Secret {
-    Secret(format!("{:016x}{:016x}", random(), random()))
 }
 
 pub(super) fn entry<'a>(view: &'a View, job: &'a Move) -> MoveStatus {

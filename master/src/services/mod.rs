@@ -1,4 +1,4 @@
-//! The scheduler of services, as a pure core. `api/services/driver.rs` runs it on the leader, as
+//! The scheduler of services, as a pure core. `api/scheduler/services/` runs it on the leader, as
 //! one ordinary framework per service. See docs/services.md.
 //!
 //! Each pass derives every instance from the replicated state and returns the next steps. The core

@@ -7,6 +7,7 @@
 //! - `subscribe.rs`, `encode/`: the event stream
 //! - `calls.rs`, `accept.rs`: all other calls
 //! - `outdated.rs`: task fields that need an upgraded agent
+//! - `services/`: the driver of the built-in scheduler, which makes the same calls in process
 //! - `v0/`: the adapter for libmesos' scheduler driver
 
 pub(super) mod accept;
@@ -16,6 +17,7 @@ mod encode;
 pub(super) mod framework;
 mod outdated;
 mod patterns;
+pub(super) mod services;
 pub(super) mod subscribe;
 pub(super) mod v0;
 

@@ -65,7 +65,7 @@ impl Service {
 
     /// Returns the task that schedules services while this master leads.
     pub(crate) fn schedule_services(&self) -> impl Future<Output = ()> + Send + use<> {
-        crate::api::services::driver::run(Arc::clone(&self.app))
+        crate::api::scheduler::services::run(Arc::clone(&self.app))
     }
 
     /// Handles a request from the client at `source`.

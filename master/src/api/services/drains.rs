@@ -1,5 +1,4 @@
-//! `/api/v1/drains`: starts, previews, shows and cancels drains. Also proposes their steps, in each
-//! pass of the scheduler. The job itself is in `state/moves/drains.rs`.
+//! `/api/v1/drains`: starts, previews, shows and cancels drains.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +18,7 @@ use crate::api::request::options::{Options, RunMode};
 use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::admin::{self, agent_not_found};
 use crate::auth::{Action, Forbidden, Viewer};
-use crate::leader::{Consistency, Request, View};
+use crate::leader::{Consistency, View};
 use crate::moves::targets::Planner;
 use crate::state::command::level;
 use crate::state::command::moves::{
@@ -247,34 +246,4 @@ fn delay_of_stops(view: &View, agent: &Agent) -> (Option<String>, bool) {
     }
     let (tasks, operations) = (agent.tasks.len(), agent.pending.len());
     (Some(format!("{tasks} tasks and {operations} operations are left")), false)
-}
-
-/// Proposes the steps of drains that are due. One that is lost or refused is due again next time.
-pub(super) async fn advance(app: &App, view: &View) {
-    for kind in due_steps(view) {
-        tracing::info!("{kind}");
-        if let Err(error) = app.handle.execute(Request::internal(kind)).await {
-            tracing::debug!(?error, "a step of a drain was not applied");
-        }
-    }
-}
-
-fn due_steps(view: &View) -> Vec<CommandKind> {
-    let planner = Planner { state: &view.state, scheme: &|id| view.transfer_scheme(id) };
-    let moving = view.state.drains().filter(|(_, job)| job.phase == DrainPhase::Moving);
-    let steps = moving.filter_map(|(agent, job)| {
-        let action = match view.state.drain_step(agent, job) {
-            DrainStep::AwaitMove(_) | DrainStep::AwaitHealth(_) => return None,
-            DrainStep::Enter(_) => DrainAction::Advance,
-            DrainStep::Move(subjects) => {
-                let planned = planner.next_move(&agent.id, job, subjects).ok()?;
-                DrainAction::Move(Box::new(MoveRequest {
-                    secret: moves::fresh_secret(),
-                    ..planned
-                }))
-            }
-        };
-        Some(command(&agent.id, action))
-    });
-    steps.collect()
 }

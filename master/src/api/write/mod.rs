@@ -20,3 +20,11 @@ pub(super) mod force_destroy;
 mod freezes;
 pub(super) mod rules;
 pub(super) mod volume_tickets;
+
+use raft::adapter::runtime::random;
+use resources::cluster::transfer::Secret;
+
+/// Returns the secret with which the two agents of a new move authenticate its copy.
+pub(super) fn fresh_secret() -> Secret {
+    Secret(format!("{:016x}{:016x}", random(), random()))
+}

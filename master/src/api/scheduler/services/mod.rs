@@ -1,5 +1,13 @@
 //! Runs the scheduler of services while this master leads. A pass subscribes the frameworks that
 //! have no session, plans on one view of the state, and waits for the answer to every call.
+//!
+//! - `session.rs`: the subscription and calls of one service's framework
+//! - `wire.rs`: builds the Mesos messages that an external framework would send
+//! - `drains.rs`: proposes the steps of drains
+
+mod drains;
+mod session;
+mod wire;
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -13,8 +21,7 @@ use resources::types::id::{AgentId, FrameworkId, LogIndex};
 use resources::types::time::Timestamp;
 use tokio::time::{Instant, sleep};
 
-use super::session::{Executor, Failure, Session};
-use super::{drains, wire};
+use self::session::{Executor, Failure, Session};
 use crate::api::app::App;
 use crate::leader::{Consistency, Leadership, View};
 use crate::services::instance::Context;
