@@ -14,7 +14,7 @@ use resources::types::id::VolumeId;
 use crate::state::Agent;
 use crate::state::services::Service;
 use crate::state::services::definition::{Definition, Volume};
-use crate::state::services::holdings::{Owner, Part};
+use crate::state::services::holdings::{Owner, Part, last_serial, split_serial};
 
 /// A resource that an instance has yet to reserve.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,12 +86,6 @@ fn mounted(resource: &Resource, volume: &Volume) -> Resource {
     Resource { disk: Some(Arc::new(disk)), ..resource.clone() }
 }
 
-/// Returns the number after the dot in a volume's id, which is higher for newer volumes.
-fn serial(volume: &Resource) -> u64 {
-    let digits = volume.volume_id().and_then(|id| id.as_str().rsplit_once('.'));
-    digits.and_then(|(_, digits)| digits.parse().ok()).unwrap_or(1)
-}
-
 impl Tenant<'_> {
     /// Lays out the reservations, from which the caller has removed the volumes in the trash.
     pub(super) fn layout(&self, held: &[(Part, Resource)]) -> Layout {
@@ -119,7 +113,7 @@ impl Tenant<'_> {
         for volume in &self.definition.volumes {
             let part = Part::Volume(volume.name.clone());
             let existing = volumes.iter().filter(|(own, _)| *own == part).map(|(_, it)| it);
-            match existing.max_by_key(|it| serial(it)) {
+            match existing.max_by_key(|it| split_serial(it).map(|(_, serial)| serial)) {
                 Some(existing) => self.keep_volume(volume, existing, &mut spare, &mut layout),
                 None => add_volume(volume, &mut spare, &mut layout),
             }
@@ -221,12 +215,8 @@ impl Tenant<'_> {
     pub(super) fn volume_id(&self, agent: &Agent, volume: &Volume) -> Option<VolumeId> {
         let usual = format!("{}-{}", self.definition.instance_name(self.index), volume.name);
         let role = &self.definition.role;
-        let is_earlier = |it: &&Resource| {
-            let rest = it.volume_id().and_then(|id| id.as_str().strip_prefix(&usual));
-            it.reservation_role() == Some(role)
-                && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
-        };
-        match agent.total.volumes().filter(is_earlier).map(serial).max() {
+        let volumes = agent.total.volumes().filter(|it| it.reservation_role() == Some(role));
+        match last_serial(volumes, &usual) {
             None => VolumeId::parse(usual).ok(),
             Some(last) => VolumeId::parse(format!("{usual}.{}", last.saturating_add(1))).ok(),
         }

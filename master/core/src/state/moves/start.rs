@@ -20,6 +20,7 @@ use crate::state::frameworks::tasks::dedup_capacity_changes;
 use crate::state::reservations::ownership::locks::{Lock, LockKind, Part};
 use crate::state::reservations::ownership::purges::Scope;
 use crate::state::reservations::safeguards::{SafeguardKind, volume_name};
+use crate::state::services::holdings::{last_serial, split_serial};
 use crate::state::{Moment, State};
 
 fn refusal(agent_id: &AgentId, reason: String) -> Rejection {
@@ -260,15 +261,9 @@ impl State {
 /// Gives the copy of an instance's volume a higher serial number than those that a replacement
 /// left in the target's trash, as a new volume would get. They stay restorable.
 fn avoid_trashed_ids(target: &Agent, volume: &mut Resource) -> Option<()> {
-    fn split(volume: &Resource) -> Option<(&str, u64)> {
-        let id = volume.volume_id()?.as_str();
-        let numbered = id.rsplit_once('.').and_then(|(stem, it)| Some((stem, it.parse().ok()?)));
-        Some(numbered.unwrap_or((id, 1)))
-    }
-    let (stem, own) = split(volume)?;
+    let (stem, own) = split_serial(volume)?;
     let trashed = target.trashed().filter(|it| it.reservation_role() == volume.reservation_role());
-    let serials = trashed.filter_map(split).filter(|(other, _)| *other == stem);
-    let last = serials.map(|(_, serial)| serial).max().filter(|last| *last >= own)?;
+    let last = last_serial(trashed, stem).filter(|last| *last >= own)?;
     let id = VolumeId::parse(format!("{stem}.{}", last.saturating_add(1))).ok()?;
     Arc::make_mut(volume.disk.as_mut()?).persistence.as_mut()?.id = id;
     Some(())

@@ -80,6 +80,20 @@ pub fn owner(resource: &Resource) -> Option<Owner<'_>> {
     Some(Owner { service, index, part })
 }
 
+/// Splits the id of an instance's volume, `STEM` or `STEM.SERIAL`. The serial number is higher for
+/// newer volumes, and 1 if it is not written.
+#[must_use]
+pub fn split_serial(volume: &Resource) -> Option<(&str, u64)> {
+    let id = volume.volume_id()?.as_str();
+    let numbered = id.rsplit_once('.').and_then(|(stem, it)| Some((stem, it.parse().ok()?)));
+    Some(numbered.unwrap_or((id, 1)))
+}
+
+/// Returns the highest serial number among the volumes whose id has this stem.
+pub fn last_serial<'a>(volumes: impl Iterator<Item = &'a Resource>, stem: &str) -> Option<u64> {
+    volumes.filter_map(split_serial).filter(|it| it.0 == stem).map(|(_, serial)| serial).max()
+}
+
 /// What one instance has reserved in one role on one agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Site {
