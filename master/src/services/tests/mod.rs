@@ -2,9 +2,11 @@
 //! agents that obey at once.
 //!
 //! - `budget.rs`: the disruption budget, drains and resizes
+//! - `overlaps.rs`: operations during moves and after failures
 //! - `restores.rs`: the holds after a restore
 
 mod budget;
+mod overlaps;
 mod restores;
 #[path = "../../../core/benches/rig/mod.rs"]
 mod rig;
@@ -50,6 +52,9 @@ struct World {
     /// Whether every pass is the first of a new leader, which starts from a snapshot.
     fails_over: bool,
     has_offers: bool,
+    fails_resizes: bool,
+    /// Whether the disconnected agents have never had a session with the leader.
+    is_new_leader: bool,
 }
 
 fn agent(number: u32) -> AgentId {
@@ -86,6 +91,8 @@ impl World {
             outdated,
             fails_over,
             has_offers: true,
+            fails_resizes: false,
+            is_new_leader: false,
         };
         world.apply(CommandKind::FormCluster { cluster_id: "c".parse().unwrap() });
         world.apply(CommandKind::RaiseLevel { level: level::SERVICES });
@@ -167,7 +174,7 @@ impl World {
             holdings,
             service,
             is_connected: &is_connected,
-            has_registered: &|_| true,
+            has_registered: &|_| !self.is_new_leader,
             is_outdated: &is_outdated,
             now,
         };
@@ -210,7 +217,15 @@ impl World {
             if self.disconnected.contains(&agent.id) {
                 continue;
             }
-            self.apply(rig::confirm(agent.id.clone(), agent.last_issued().0));
+            let failed = state.operations().filter(|it| {
+                let is_pending = it.agent_id == agent.id && it.seq > agent.confirmed_seq;
+                let is_resize =
+                    matches!(it.operation, Operation::Grow { .. } | Operation::Shrink { .. });
+                self.fails_resizes && is_pending && is_resize
+            });
+            let exceptions = failed.map(|it| (it.seq, "no space left".to_owned())).collect();
+            let (agent_id, upto) = (agent.id.clone(), agent.last_issued());
+            self.apply(CommandKind::Confirm { agent_id, upto, exceptions });
             for name in agent.tasks.keys() {
                 let task = state.task(&name.framework_id, &name.task_id).unwrap();
                 let latest =
@@ -266,7 +281,7 @@ impl World {
             holdings,
             service,
             is_connected: &is_connected,
-            has_registered: &|_| true,
+            has_registered: &|_| !self.is_new_leader,
             is_outdated: &is_outdated,
             now,
         };

@@ -26,7 +26,7 @@ impl World {
         self.state.agents().filter(|it| !it.used.is_empty()).map(|it| it.id.clone()).collect()
     }
 
-    fn begin_move(&mut self, to: u32) {
+    pub(super) fn begin_move(&mut self, to: u32) {
         let (subject, source) = self.state.locate_instance("db-0").unwrap();
         let request = json!({
             "subject": subject, "source": source, "target": agent(to), "secret": "",
@@ -36,7 +36,7 @@ impl World {
         self.settle();
     }
 
-    fn complete_move(&mut self) {
+    pub(super) fn complete_move(&mut self) {
         let move_id = self.state.running_moves().next().unwrap().id;
         for pass in 1..=2 {
             self.apply(CommandKind::Move(MoveCommand::Copied {
@@ -50,7 +50,7 @@ impl World {
         assert_eq!(self.state.find_move(move_id).unwrap().phase.name(), "FINISHED");
     }
 
-    fn relocate(&mut self, to: u32) {
+    pub(super) fn relocate(&mut self, to: u32) {
         self.begin_move(to);
         self.complete_move();
     }
