@@ -100,7 +100,7 @@ fn services() {
         let change = service(&json!({"state": state, "ready": ready, "reason": "why"}), &json!({}));
         check(change, severity, kind, &format!("({ready} of 3 healthy): why"));
     }
-    let instance = json!({"reason": "its agent is reconnecting"});
+    let instance = json!({"reason": "its agent is reconnecting after a change of leader"});
     let after_failover = service(&json!({"state": "deploying", "ready": 0}), &instance);
     check(after_failover, Warning, Kind::Unchecked, "db cannot be checked yet");
     check(service(&json!({}), &json!({"failures": 3})), Problem, Kind::CrashLoop, "db-0");

@@ -7,6 +7,7 @@ use serde_json::Number;
 use utoipa::ToSchema;
 
 /// A service file in its canonical form. Requests may also use YAML and the file's short forms.
+/// Releases add keys, so end a Rust literal of it with `..Default::default()`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ServiceDefinition {
     /// The service's name.
@@ -268,6 +269,11 @@ pub struct InstanceStatus {
     pub failures: u32,
     /// Its last failure.
     pub last_exit: Option<InstanceExit>,
+}
+
+impl InstanceStatus {
+    /// The end of `reason` while the instance's agent has yet to find a new leader.
+    pub const RECONNECTING: &str = "is reconnecting after a change of leader";
 }
 
 /// The last task of an instance that ended without being asked to.

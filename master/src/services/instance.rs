@@ -23,7 +23,7 @@ use crate::state::{Activation, Agent, AgentStatus, Framework, State, Task};
 const NEEDS_UPGRADE: &str = "must be upgraded to run an image or mount a volume";
 
 /// The predicate of an agent that has yet to find a new leader.
-const RECONNECTING: &str = "is reconnecting after a change of leader";
+const RECONNECTING: &str = schema::InstanceStatus::RECONNECTING;
 
 /// The inputs of a pass over one service.
 #[derive(Clone, Copy)]

@@ -34,7 +34,7 @@ const fn is_down(service: &ServiceStatus) -> bool {
 /// A new leader does not know the health of an instance until its agent has registered.
 fn is_reconnecting(instance: &InstanceStatus) -> bool {
     instance.state == InstanceState::Running
-        && instance.reason.as_ref().is_some_and(|reason| reason.contains("is reconnecting"))
+        && instance.reason.as_ref().is_some_and(|it| it.ends_with(InstanceStatus::RECONNECTING))
 }
 
 fn availability(service: &ServiceStatus) -> Option<Finding> {
