@@ -3,7 +3,7 @@
 use edge::input::closest;
 
 use super::tree::{Entry, Node, Value};
-use super::{InvalidFile, quote};
+use super::{InvalidFile, STANDARD_RESOURCES, excerpt, quote};
 
 /// Keys of Kubernetes, Compose and Marathon in lowercase, with the key that replaces each here.
 const SYNONYMS: [(&str, &str); 25] = [
@@ -40,7 +40,7 @@ const PLACES: [(&[&str], &str); 5] = [
     (&["tcp", "http", "interval", "timeout", "grace", "failures"], "under health"),
     (&["spread", "attributes"], "under placement"),
     (&["size"], "in an entry of volumes"),
-    (&super::read::KEYS, "at the top level"),
+    (super::keys::KEYS, "at the top level"),
 ];
 
 /// A value with the key under which it was found.
@@ -52,7 +52,7 @@ pub(super) struct Field<'a> {
 
 impl<'a> Field<'a> {
     pub(super) fn error(self, message: impl std::fmt::Display) -> InvalidFile {
-        InvalidFile::at(self.node.line, format!("{}: {message}", self.key))
+        InvalidFile::at(self.node.line, format!("{}: {message}", excerpt(self.key)))
     }
 
     fn mismatch(self, expected: &str) -> InvalidFile {
@@ -183,8 +183,30 @@ impl<'a> Fields<'a> {
         self.get(key).map(read).transpose()
     }
 
-    pub(super) fn required(self, key: &str, example: &str) -> Result<Field<'a>, InvalidFile> {
-        self.get(key).ok_or_else(|| {
+    pub(super) fn or<T>(
+        self,
+        key: &str,
+        default: T,
+        read: impl FnOnce(Field<'a>) -> Result<T, InvalidFile>,
+    ) -> Result<T, InvalidFile> {
+        self.get(key).map_or(Ok(default), read)
+    }
+
+    pub(super) fn or_default<T: Default>(
+        self,
+        key: &str,
+        read: impl FnOnce(Field<'a>) -> Result<T, InvalidFile>,
+    ) -> Result<T, InvalidFile> {
+        self.or(key, T::default(), read)
+    }
+
+    pub(super) fn required<T>(
+        self,
+        key: &str,
+        example: &str,
+        read: impl FnOnce(Field<'a>) -> Result<T, InvalidFile>,
+    ) -> Result<T, InvalidFile> {
+        self.optional(key, read)?.ok_or_else(|| {
             let Field { key: parent, node } = self.parent;
             let empty = self.entries.iter().find(|entry| entry.key == key);
             let message = format!("{parent} has no {key}; add, for example, `{key}: {example}`");
@@ -199,7 +221,9 @@ fn key_hint(key: &str, known: &[&str]) -> String {
         return "a comma starts the next key, so write decimals with a point, as in 1.5".to_owned();
     }
     if let Some((name, value)) = key.split_once([':', '=']) {
-        return format!("did you mean `{}: {}`?", name.trim(), value.trim());
+        let is_amount = STANDARD_RESOURCES.contains(&name.trim());
+        let value = if is_amount { value.trim() } else { "…" };
+        return format!("did you mean `{}: {}`?", excerpt(name.trim()), excerpt(value));
     }
     if key.starts_with(char::is_whitespace) {
         return "indent with plain spaces".to_owned();

@@ -4,20 +4,26 @@
 //! - `tree.rs`: text to a tree with line numbers
 //! - `fields.rs`: typed access to the tree, and hints for unknown keys
 //! - `units.rs`: sizes, CPU amounts and durations
-//! - `read.rs`: the tree to a definition
-//! - `render.rs`: a definition to the shape of its file
+//! - `keys.rs`: the table of top-level keys
+//! - `read.rs`, `write.rs`: their values, from the tree and back to the shape of the file
+//! - `check.rs`: the rules between keys
+//! - `compare.rs`: the differences between two definitions
 
+mod check;
+mod compare;
 mod fields;
+mod keys;
 mod read;
-mod render;
 #[cfg(test)]
 mod tests;
 mod tree;
 mod units;
+mod write;
 
 use std::fmt;
 
-pub use self::render::render;
+pub use self::compare::differences;
+pub use self::keys::render;
 use crate::state::services::definition::{DEFINITION_BYTES_MAX, Definition};
 
 /// The keys of `resources`. Any other resource is written under `resources.custom`.
@@ -56,7 +62,7 @@ impl fmt::Display for InvalidFile {
 
 impl std::error::Error for InvalidFile {}
 
-/// Parses a definition in YAML or JSON.
+/// Parses and validates a definition in YAML or JSON. Every definition in the log has passed it.
 ///
 /// # Errors
 /// Reports the first error.
@@ -68,14 +74,23 @@ pub fn parse(text: &str) -> Result<Definition, InvalidFile> {
             text.len()
         )));
     }
-    let definition = read::definition(&tree::read(text.trim_start_matches('\u{feff}'))?)?;
-    definition.check().map_err(InvalidFile::whole)?;
-    Ok(definition)
+    let root = tree::read(text.trim_start_matches('\u{feff}'))?;
+    let definition = keys::definition(&root)?;
+    match check::violation(&definition) {
+        Some((path, message)) => Err(InvalidFile::at(root.line_of(&path), message)),
+        None => Ok(definition),
+    }
 }
 
-/// Quotes a value for a message. It is shortened, and invisible characters are escaped.
-fn quote(text: &str) -> String {
-    let start: String = text.chars().take(QUOTE_CHARS_MAX).collect();
+/// Shortens input for a message, and escapes invisible characters. It ends at the first `=` or `:`,
+/// since the rest of a mistyped `NAME=value` may be a password.
+fn excerpt(text: &str) -> String {
+    let name = text.split_inclusive(['=', ':']).next().unwrap_or_default();
+    let start: String = name.chars().take(QUOTE_CHARS_MAX).collect();
     let ellipsis = if start.len() < text.len() { "…" } else { "" };
-    format!("'{}{ellipsis}'", start.escape_debug())
+    format!("{}{ellipsis}", start.escape_debug())
+}
+
+fn quote(text: &str) -> String {
+    format!("'{}'", excerpt(text))
 }

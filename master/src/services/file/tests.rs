@@ -44,6 +44,7 @@ health:
 placement: {spread: rack, attributes: {zone: 1}}
 wait_for_peers: true
 stop_grace: 0
+max_unavailable: 2
 ";
 
 #[test]
@@ -80,7 +81,7 @@ fn every_key_is_read() {
         "health": {"http": {"port": "admin", "path": "/"}, "interval": "500ms", "timeout": "2s",
             "grace": "300s", "failures": 3},
         "placement": {"spread": "rack", "attributes": {"zone": "1"}},
-        "wait_for_peers": true, "stop_grace": "0s",
+        "wait_for_peers": true, "stop_grace": "0s", "max_unavailable": 2,
     });
     assert_eq!(render(&parse(EVERY_KEY).unwrap()), expected);
 }
@@ -111,7 +112,7 @@ fn sizes_are_binary_in_every_spelling() {
 }
 
 /// Text of `CACHE`, its replacement, the line of the error, and a part of its message.
-const MISTAKES: [(&str, &str, usize, &str); 41] = [
+const MISTAKES: [(&str, &str, usize, &str); 49] = [
     ("instances", "instnaces", 3, "'instnaces' in the service; did you mean 'instances'?"),
     ("instances", "replicas", 3, "did you mean 'instances'?"),
     ("health", "healthCheck", 9, "did you mean 'health'?"),
@@ -152,6 +153,14 @@ const MISTAKES: [(&str, &str, usize, &str); 41] = [
     ("exec redis-server", "echo a: b", 5, "write `command: |`"),
     ("exec redis-server", "! redis-server", 5, "in quotes"),
     ("spread: agent", "spread: agents", 10, "did you mean 'agent'?"),
+    ("tcp: main", "http: {path: /,\n  port: web}", 10, "no port is named 'web'"),
+    ("user: nobody", "env:\n  A: b\n  HOLDFAST_HOST: c", 6, "Holdfast sets this variable"),
+    ("instances: 2", "instances: 101\nwait_for_peers: on", 4, "at most 100 instances, not 101"),
+    ("command:", "command: null #", 5, "the service has no command"),
+    ("user: nobody", "<<: base", 4, "expected a mapping; merge with `<<: *anchor`"),
+    ("user: nobody", "<<: {}\n<<: {}", 5, "`<<: [*first, *second]`"),
+    ("user: nobody", "x-a: &a {usr: b}\n<<: *a", 4, "did you mean 'user'?"),
+    ("user: nobody", "x-user: nobody", 4, "unknown key 'x-user'"),
     ("agent}\n", "agent}\n---\nname: b\n", 12, "a second document"),
 ];
 
@@ -164,6 +173,85 @@ fn mistakes_are_refused_with_their_line_and_a_hint() {
         }
     });
     assert_eq!(wrong.collect::<Vec<_>>(), [""; 0]);
+}
+
+#[test]
+fn errors_do_not_repeat_the_value_of_a_mistyped_variable() {
+    for mistake in [
+        "env:\n  PWD=hidden",
+        "env:\n  PWD:hidden",
+        "env:\n  A: b\n  PWD=hidden",
+        "env: {PWD=hidden}",
+        "env: {PWD:hidden}",
+        "env: {PWD=hidden, PWD=hidden}",
+        "env: [PWD=hidden]",
+        "env: {PWD: !hidden }",
+        "env: {PWD: *hidden}",
+        "env: {PWD: 'hidden}",
+        "PWD=hidden: x",
+        "uris: https://me:hidden@example.com",
+    ] {
+        let error = parse(&format!("{CACHE}{mistake}\n")).unwrap_err();
+        assert!(error.line > Some(10) && !error.message.contains("hidden"), "{mistake}: {error}");
+    }
+}
+
+#[test]
+fn merge_keys_add_the_keys_that_a_mapping_lacks() {
+    let text = "\
+x-first: &first {A: first, B: first}
+x-second: &second {<<: {D: nested}, B: second, C: second}
+<<: {name: db, role: base, command: serve, resources: {cpus: 1}, user: nobody}
+role: own
+user: null
+env: {A: own, <<: [*first, *second]}
+volumes:
+- &disk {name: data, size: 1GiB}
+- !!merge <<: *disk
+  name: wal
+";
+    let expected = json!({
+        "name": "db", "role": "own", "instances": 1, "command": "serve", "resources": {"cpus": 1},
+        "env": {"A": "own", "B": "first", "C": "second", "D": "nested"},
+        "volumes": [{"name": "data", "path": "data", "size": "1GiB"},
+            {"name": "wal", "path": "wal", "size": "1GiB"}],
+    });
+    assert_eq!(render(&parse(text).unwrap()), expected);
+}
+
+#[test]
+fn each_key_has_its_difference_and_its_effect_on_instances() {
+    let volumes = "volumes: [{name: a, size: 1G}, {name: b, size: 1G}]";
+    let base = format!("<<: {{name: db, role: r, command: c, resources: {{mem: 1G}}, {volumes}}}");
+    let old = parse(&base).unwrap();
+    let changes = [
+        ("name: other", "name: db -> other", true),
+        ("role: s", "role: r -> s", true),
+        ("instances: 1", "", false),
+        ("instances: 3", "instances: 1 -> 3", false),
+        ("user: nobody", "user: none -> nobody", true),
+        ("image: redis:7", "image: none -> redis:7", true),
+        ("command: hidden", "command: changed", true),
+        ("env: {A: hidden, name: hidden}", "env.A: changed; env.name: changed", true),
+        ("uris: [/hidden]", "uris: changed", true),
+        ("resources: {mem: 2G}", "resources.mem: 1GiB -> 2GiB", true),
+        ("ports: [a, b]", "ports: none -> a, b", true),
+        (&volumes.replacen("1G", "2G", 1), "volumes.a.size: 1GiB -> 2GiB", true),
+        ("volumes: [{name: b, size: 1G}, {name: a, size: 1G}]", "volumes: reordered", true),
+        ("health: {command: hidden}", "health.command: changed", true),
+        ("placement: {spread: rack}", "placement.spread: none -> rack", false),
+        ("wait_for_peers: true", "wait_for_peers: false -> true", false),
+        ("stop_grace: 1m", "stop_grace: none -> 60s", true),
+        ("max_unavailable: 2", "max_unavailable: none -> 2", false),
+    ];
+    for (change, lines, restarts) in changes {
+        let new = parse(&format!("{base}\n{change}")).unwrap();
+        assert_eq!(differences(&old, &new).join("; "), lines);
+        assert_eq!(old.needs_restart(&new), restarts, "{change}");
+    }
+    for key in keys::KEYS {
+        assert!(changes.iter().any(|it| it.0.starts_with(&format!("{key}:"))), "add {key}");
+    }
 }
 
 #[test]

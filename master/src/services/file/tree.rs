@@ -11,6 +11,8 @@ use crate::state::services::definition::DEFINITION_BYTES_MAX;
 /// Maximum nesting. The format itself needs three levels.
 const DEPTH_MAX: usize = 8;
 
+const MERGE_HINT: &str = "merge with `<<: *anchor`, or `<<: [*first, *second]`";
+
 /// A value and the line, counted from 1, on which it starts.
 #[derive(Debug, Clone)]
 pub(super) struct Node {
@@ -39,6 +41,12 @@ pub(super) struct Entry {
 }
 
 impl Node {
+    /// Returns the line of the value at a path of keys, or of the last one on the way that exists.
+    pub(super) fn line_of(&self, path: &[&str]) -> usize {
+        let (Value::Map(entries), [key, rest @ ..]) = (&self.value, path) else { return self.line };
+        entries.iter().find(|it| it.key == *key).map_or(self.line, |it| it.node.line_of(rest))
+    }
+
     /// Returns a lower bound of the bytes that it takes to write the node without aliases.
     fn size(&self) -> usize {
         1 + match &self.value {
@@ -86,10 +94,10 @@ impl Reader<'_> {
                 let message = format!("values are nested more than {DEPTH_MAX} levels deep");
                 return Err(InvalidFile::at(line, message));
             }
-            if let Some(tag) = event.tag().filter(|tag| !tag.is_yaml_core_schema_tag("str")) {
-                let tag = quote(&tag.original());
-                let message =
-                    format!("{tag} is a YAML tag; put a value that starts with ! in quotes");
+            let tag = event.tag().filter(|tag| !tag.is_yaml_core_schema_tag("str"));
+            // yq writes merge keys as `!!merge <<`.
+            if tag.is_some_and(|tag| tag.original() != "!!merge") {
+                let message = "found a YAML tag; put a value that starts with ! in quotes";
                 return Err(InvalidFile::at(line, message));
             }
             let anchor = event.anchor_id();
@@ -120,7 +128,7 @@ impl Reader<'_> {
     }
 
     fn map(&mut self, depth: usize) -> Result<Vec<Entry>, InvalidFile> {
-        let mut entries = Vec::new();
+        let (mut entries, mut merged) = (Vec::new(), Vec::new());
         let mut lines = BTreeMap::new();
         while let Some(Node { line, value }) = self.node(depth)? {
             let Value::Text(key) = value else {
@@ -128,11 +136,11 @@ impl Reader<'_> {
                 return Err(InvalidFile::at(line, message));
             };
             if let Some(first) = lines.insert(key.clone(), line) {
-                let key = quote(&key);
-                let message =
-                    format!("the key {key} is already on line {first}; remove one of them");
+                let hint = if key == "<<" { MERGE_HINT } else { "remove one of them" };
+                let message = format!("the key {} is already on line {first}; {hint}", quote(&key));
                 return Err(InvalidFile::at(line, message));
             }
+            let anchors = self.anchors.len();
             let node = match self.node(depth)? {
                 // The parser locates an omitted value at the token after it.
                 None | Some(Node { value: Value::Omitted, .. }) => {
@@ -140,8 +148,17 @@ impl Reader<'_> {
                 }
                 Some(node) => node,
             };
-            entries.push(Entry { key, line, node });
+            // As in Compose, a top-level `x-` key may exist only to define anchors.
+            let is_extension = depth == 1 && key.starts_with("x-") && self.anchors.len() > anchors;
+            if key == "<<" {
+                merged = entries_to_merge(node)?;
+            } else if !is_extension {
+                entries.push(Entry { key, line, node });
+            }
         }
+        // The mapping's own keys win wherever they stand, and then the earlier of two merged ones.
+        merged.retain(|it| lines.insert(it.key.clone(), it.line).is_none());
+        entries.append(&mut merged);
         Ok(entries)
     }
 
@@ -155,6 +172,16 @@ impl Reader<'_> {
         }
         Ok(node.value.clone())
     }
+}
+
+/// Returns the entries in the value of a merge key, which is a mapping or a list of them.
+fn entries_to_merge(node: Node) -> Result<Vec<Entry>, InvalidFile> {
+    let sources = if let Value::List(nodes) = node.value { nodes } else { vec![node] };
+    let sources = sources.into_iter().map(|source| match source.value {
+        Value::Map(entries) => Ok(entries),
+        _ => Err(InvalidFile::at(source.line, format!("<<: expected a mapping; {MERGE_HINT}"))),
+    });
+    Ok(sources.collect::<Result<Vec<_>, _>>()?.concat())
 }
 
 /// Adds the usual cause to the parser's message. The parser often notices it one line late.

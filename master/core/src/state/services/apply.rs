@@ -7,7 +7,7 @@ use resources::task::framework::FrameworkInfo;
 use resources::types::id::{FrameworkId, Principal};
 use resources::types::raw_message::RawMessage;
 
-use super::definition::{DEFAULT_USER, DEFINITION_BYTES_MAX, Definition};
+use super::definition::{DEFAULT_USER, DEFINITION_BYTES_MAX, Definition, INSTANCES_MAX, PEERS_MAX};
 use super::holdings::{Holdings, Site};
 use super::record::{Lifecycle, Rollout, Service};
 use super::{FAILOVER_TIMEOUT, Revised, framework_name};
@@ -95,12 +95,20 @@ impl Rollout {
     }
 }
 
-/// Checks a definition without the state.
+/// Checks the limits that the parser of files cannot: those on scaling and on the stored size.
 ///
 /// # Errors
 /// States the first rule or limit that it breaks.
 pub(super) fn check(definition: &Definition) -> Result<(), ServiceRefusal> {
-    definition.check().map_err(ServiceRefusal::Invalid)?;
+    let instances = definition.instances;
+    if instances > INSTANCES_MAX {
+        let text = format!("{instances} instances exceed the limit of {INSTANCES_MAX}");
+        return Err(ServiceRefusal::Invalid(text));
+    }
+    if definition.wait_for_peers && instances > PEERS_MAX {
+        let text = format!("wait_for_peers allows at most {PEERS_MAX} instances, not {instances}");
+        return Err(ServiceRefusal::Invalid(text));
+    }
     let bytes = rmp_serde::to_vec(definition).map_or(usize::MAX, |encoded| encoded.len());
     if bytes > DEFINITION_BYTES_MAX {
         let text = format!("it has {bytes} bytes, more than {DEFINITION_BYTES_MAX}");

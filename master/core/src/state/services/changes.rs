@@ -5,25 +5,13 @@ use std::collections::BTreeSet;
 
 use resources::types::truncate;
 
-use super::definition::{Definition, Placement, Volume};
+use super::definition::{Definition, Volume};
 
 impl Definition {
     /// Returns the volume of this name.
     #[must_use]
     pub fn volume(&self, name: &str) -> Option<&Volume> {
         self.volumes.iter().find(|volume| volume.name == name)
-    }
-
-    /// Returns whether running instances must restart to follow the new definition.
-    pub(super) fn needs_restart(&self, new: &Self) -> bool {
-        let task_part = |definition: &Self| Self {
-            instances: 0,
-            placement: Placement::default(),
-            wait_for_peers: false,
-            max_unavailable: None,
-            ..definition.clone()
-        };
-        task_part(self) != task_part(new)
     }
 
     /// Describes the data that the new definition would lose, one line each.

@@ -13,7 +13,7 @@ use proto::mesos::v1::volume::source;
 use resources::format::wire::Format;
 
 use crate::services::offers::{Acceptance, Launch};
-use crate::state::services::definition::{Health, Probe};
+use crate::state::services::definition::{Definition, Health, Probe, Uri};
 use crate::state::services::{FAILOVER_TIMEOUT, Service, framework_name};
 
 const STOP_GRACE_MS: u64 = 30_000;
@@ -40,7 +40,8 @@ pub(super) fn framework_info(service: &Service) -> v1::FrameworkInfo {
     let no_minimum = v1::OfferFilters { min_allocatable_resources: Some(Default::default()) };
     v1::FrameworkInfo {
         name: framework_name(service.name()),
-        // Only checked: a subscription cannot change the user that the framework was added with.
+        // The tasks' default user stays the one that the framework was added with. This one is
+        // checked, and decides who may view the framework (`Viewer::can_view_framework`).
         user: service.definition.acl_user().to_owned(),
         principal: service.principal.as_ref().map(ToString::to_string),
         failover_timeout: Some(FAILOVER_TIMEOUT.as_secs_f64()),
@@ -73,40 +74,56 @@ pub(super) fn accept(call: &Acceptance) -> call::Accept {
 }
 
 fn task_info(call: &Acceptance, launch: &Launch) -> v1::TaskInfo {
-    let definition = &launch.definition;
+    // No `..`, so that a new key must be passed on or listed as one that the scheduler handles.
+    let Definition {
+        name,
+        command: script,
+        user,
+        image,
+        uris,
+        health,
+        stop_grace_ms,
+        role: _,
+        instances: _,
+        env: _,
+        resources: _,
+        ports: _,
+        volumes: _,
+        placement: _,
+        wait_for_peers: _,
+        max_unavailable: _,
+    } = &*launch.definition;
     let resources = launch.resources.iter().map(|resource| {
         convert::resource::to_wire(&resource.clone().allocated_to(&call.role), Format::Post)
     });
-    let uris = definition.uris.iter().map(|uri| v1::command_info::Uri {
-        value: uri.value.clone(),
-        executable: Some(uri.executable),
-        extract: Some(uri.extract),
-        cache: Some(uri.cache),
-        output_file: uri.output_file.clone(),
-    });
+    let uris =
+        uris.iter().cloned().map(|Uri { value, executable, extract, cache, output_file }| {
+            let [executable, extract, cache] = [executable, extract, cache].map(Some);
+            v1::command_info::Uri { value, executable, extract, cache, output_file }
+        });
     let ports = launch.ports.iter().map(|(name, number)| v1::Port {
         number: port_number(*number),
         name: Some(name.clone()),
         ..v1::Port::default()
     });
-    let grace = definition.stop_grace_ms.unwrap_or(STOP_GRACE_MS).saturating_mul(1_000_000);
+    let grace = stop_grace_ms.unwrap_or(STOP_GRACE_MS).saturating_mul(1_000_000);
     let grace = v1::DurationInfo { nanoseconds: i64::try_from(grace).unwrap_or(i64::MAX) };
     v1::TaskInfo {
-        name: definition.instance_name(launch.index),
+        name: launch.definition.instance_name(launch.index),
         task_id: v1::TaskId { value: launch.task_id.to_string() },
         agent_id: v1::AgentId { value: call.agent_id.to_string() },
         resources: resources.collect(),
         command: Some(v1::CommandInfo {
             uris: uris.collect(),
-            user: definition.user.clone(),
-            ..command(definition.command.as_ref(), &launch.environment)
+            user: user.clone(),
+            ..command(script.as_ref(), &launch.environment)
         }),
-        container: container(launch),
-        health_check: definition.health.as_ref().map(|health| health_check(health, launch)),
+        container: container(image.as_ref(), launch),
+        health_check: health.as_ref().map(|health| health_check(health, launch)),
         kill_policy: Some(v1::KillPolicy { grace_period: Some(grace) }),
         discovery: Some(v1::DiscoveryInfo {
             visibility: v1::discovery_info::Visibility::Cluster.into(),
-            name: Some(definition.name.clone()),
+            name: Some(name.clone()),
             ports: Some(v1::Ports { ports: ports.collect() }),
             ..v1::DiscoveryInfo::default()
         }),
@@ -132,8 +149,8 @@ fn command(script: Option<&String>, environment: &BTreeMap<String, String>) -> v
     }
 }
 
-fn container(launch: &Launch) -> Option<v1::ContainerInfo> {
-    let image = launch.definition.image.as_ref().map(|name| v1::Image {
+fn container(image: Option<&String>, launch: &Launch) -> Option<v1::ContainerInfo> {
+    let image = image.map(|name| v1::Image {
         r#type: v1::image::Type::Docker.into(),
         docker: Some(v1::image::Docker { name: name.clone(), ..Default::default() }),
         ..v1::Image::default()
@@ -160,17 +177,18 @@ fn container(launch: &Launch) -> Option<v1::ContainerInfo> {
 }
 
 fn health_check(health: &Health, launch: &Launch) -> v1::HealthCheck {
+    let Health { probe, interval_ms, timeout_ms, grace_ms, failures } = health;
     let seconds = |ms: u64| Some(Duration::from_millis(ms).as_secs_f64());
     let port = |name: &String| port_number(launch.ports.get(name).copied().unwrap_or_default());
     let mut check = v1::HealthCheck {
         delay_seconds: seconds(HEALTH_DELAY_MS),
-        interval_seconds: seconds(health.interval_ms.unwrap_or(HEALTH_INTERVAL_MS)),
-        timeout_seconds: seconds(health.timeout_ms.unwrap_or(HEALTH_TIMEOUT_MS)),
-        grace_period_seconds: seconds(health.grace_ms.unwrap_or(HEALTH_GRACE_MS)),
-        consecutive_failures: Some(health.failures.unwrap_or(HEALTH_FAILURES)),
+        interval_seconds: seconds(interval_ms.unwrap_or(HEALTH_INTERVAL_MS)),
+        timeout_seconds: seconds(timeout_ms.unwrap_or(HEALTH_TIMEOUT_MS)),
+        grace_period_seconds: seconds(grace_ms.unwrap_or(HEALTH_GRACE_MS)),
+        consecutive_failures: Some(failures.unwrap_or(HEALTH_FAILURES)),
         ..v1::HealthCheck::default()
     };
-    let kind = match &health.probe {
+    let kind = match probe {
         Probe::Tcp { port: name } => {
             check.tcp = Some(v1::health_check::TcpCheckInfo { port: port(name), protocol: None });
             v1::health_check::Type::Tcp

@@ -1,10 +1,12 @@
 //! The definition of a service, as the log stores it. `services::file` parses it from YAML or JSON.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use resources::resource::value::Scalar;
 use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
+
+use crate::state::command::level;
 
 /// Maximum length of the name of a service, port or volume.
 pub const NAME_BYTES_MAX: usize = 48;
@@ -161,23 +163,6 @@ pub fn port_variable(port: &str) -> String {
     port.to_ascii_uppercase().replace('-', "_")
 }
 
-fn check_names<'a>(
-    what: &str,
-    names: impl ExactSizeIterator<Item = &'a String>,
-) -> Result<(), String> {
-    if names.len() > ITEMS_MAX {
-        return Err(format!("{} {what} are more than the limit of {ITEMS_MAX}", names.len()));
-    }
-    let mut seen = BTreeSet::new();
-    for name in names {
-        check_name(name)?;
-        if !seen.insert(port_variable(name)) {
-            return Err(format!("two {what} are named '{name}'"));
-        }
-    }
-    Ok(())
-}
-
 impl Definition {
     /// Returns the name of an instance.
     #[must_use]
@@ -192,51 +177,74 @@ impl Definition {
         self.user.as_deref().unwrap_or(DEFAULT_USER)
     }
 
-    /// Checks the rules that the scheduler relies on. The parser checks most of them first, because
-    /// it knows the line.
-    ///
-    /// # Errors
-    /// States the first rule that is broken.
-    pub fn check(&self) -> Result<(), String> {
-        check_name(&self.name)?;
-        check_names("ports", self.ports.iter())?;
-        check_names("volumes", self.volumes.iter().map(|volume| &volume.name))?;
-        let instances = self.instances;
-        if self.role.is_star() {
-            return Err("the role '*' cannot reserve resources; choose another role".to_owned());
-        }
-        if instances > INSTANCES_MAX {
-            return Err(format!("{instances} instances exceed the limit of {INSTANCES_MAX}"));
-        }
-        if self.wait_for_peers && instances > PEERS_MAX {
-            return Err(format!(
-                "wait_for_peers allows at most {PEERS_MAX} instances, not {instances}"
-            ));
-        }
-        if self.max_unavailable == Some(0) {
-            return Err("max_unavailable must be at least 1".to_owned());
-        }
-        if self.command.is_none() && self.image.is_none() {
-            return Err("a service needs a command or an image".to_owned());
-        }
-        if self.resources.is_empty() {
-            return Err("a service needs resources, such as {cpus: 0.5, mem: 256MiB}".to_owned());
-        }
-        if self.resources.len().max(self.uris.len()) > ITEMS_MAX {
-            return Err(format!("a service has at most {ITEMS_MAX} resources and as many URIs"));
-        }
-        if self.resources.contains_key("ports") {
-            return Err("ports are not an amount; name them, as in ports: [main]".to_owned());
-        }
-        let sizes = self.volumes.iter().map(|volume| (&volume.name, &volume.size));
-        if let Some((name, _)) = sizes.chain(&self.resources).find(|it| !it.1.is_positive()) {
-            return Err(format!("the amount of '{name}' must be more than zero"));
-        }
-        match self.health.as_ref().map(|health| &health.probe) {
-            Some(Probe::Tcp { port } | Probe::Http { port, .. }) if !self.ports.contains(port) => {
-                Err(format!("the health check uses the port '{port}', which is not in ports"))
+    /// Returns whether running instances must restart to follow the new definition.
+    #[must_use]
+    pub fn needs_restart(&self, new: &Self) -> bool {
+        // No `..`, so that each new field is put in one of the two groups.
+        let task_part = |it: Self| Self {
+            name: it.name,
+            role: it.role,
+            command: it.command,
+            user: it.user,
+            image: it.image,
+            env: it.env,
+            uris: it.uris,
+            resources: it.resources,
+            ports: it.ports,
+            volumes: it.volumes,
+            health: it.health,
+            stop_grace_ms: it.stop_grace_ms,
+            // These change without a restart.
+            instances: 0,
+            placement: Placement::default(),
+            wait_for_peers: false,
+            max_unavailable: None,
+        };
+        task_part(self.clone()) != task_part(new.clone())
+    }
+
+    /// Returns the feature level that introduced every key in use. An older master would drop a
+    /// field that it does not know, and diverge. No pattern has `..`, so that none is forgotten.
+    pub(super) fn required_level(&self) -> u32 {
+        let Self {
+            name: _,
+            role: _,
+            instances: _,
+            command: _,
+            user: _,
+            image: _,
+            env: _,
+            uris,
+            resources: _,
+            ports: _,
+            volumes,
+            health,
+            placement: Placement { spread, attributes: _ },
+            wait_for_peers: _,
+            stop_grace_ms: _,
+            max_unavailable,
+        } = self;
+        let first = level::SERVICES;
+        let levels = [
+            uris.iter()
+                .map(|Uri { value: _, executable: _, extract: _, cache: _, output_file: _ }| first)
+                .max(),
+            volumes.iter().map(|Volume { name: _, path: _, size: _ }| first).max(),
+            spread.as_ref().map(|(Spread::Agent | Spread::Attribute(_))| first),
+            health.as_ref().map(Health::required_level),
+            max_unavailable.map(|_| level::DISRUPTION_BUDGET),
+        ];
+        levels.into_iter().flatten().fold(first, u32::max)
+    }
+}
+
+impl Health {
+    const fn required_level(&self) -> u32 {
+        let Self { probe, interval_ms: _, timeout_ms: _, grace_ms: _, failures: _ } = self;
+        match probe {
+            Probe::Tcp { port: _ } | Probe::Http { port: _, path: _ } | Probe::Command(_) => {
+                level::SERVICES
             }
-            Some(_) | None => Ok(()),
         }
     }
 }

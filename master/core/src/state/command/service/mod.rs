@@ -151,23 +151,19 @@ impl ServiceCommand {
 
     /// Returns the feature level that introduced everything in this command.
     pub(super) fn required_level(&self) -> u32 {
-        let uses_budget = match &self.action {
-            ServiceAction::Apply { definition, .. } => definition.max_unavailable.is_some(),
+        let needed = match &self.action {
+            ServiceAction::Apply { definition, .. } => definition.required_level(),
             ServiceAction::CancelRestart { .. }
             | ServiceAction::Stop { .. }
-            | ServiceAction::Freeze { .. } => true,
+            | ServiceAction::Freeze { .. } => level::DISRUPTION_BUDGET,
             ServiceAction::Scale { .. }
             | ServiceAction::Restart { .. }
             | ServiceAction::Replace { .. }
             | ServiceAction::Delete { .. }
             | ServiceAction::Advance { .. }
-            | ServiceAction::CleanUp => false,
+            | ServiceAction::CleanUp => level::SERVICES,
         };
-        if uses_budget || self.overrides_budget {
-            level::DISRUPTION_BUDGET
-        } else {
-            level::SERVICES
-        }
+        if self.overrides_budget { needed.max(level::DISRUPTION_BUDGET) } else { needed }
     }
 }
 
