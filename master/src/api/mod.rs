@@ -83,7 +83,8 @@ fn finish(app: &App, error_format: ErrorFormat, outcome: Result<Response, ApiErr
         if let ApiError::Internal(reason) = &failure {
             tracing::error!(reason, "request failed with an internal error");
         }
-        tracing::debug!(status = failure.status().as_u16(), ?failure, "request refused");
+        let status = failure.status().as_u16();
+        tracing::debug!(status, failure = ?failure.without_input(), "request refused");
         failure.into_response(error_format)
     });
     app.counters.count(response.status());

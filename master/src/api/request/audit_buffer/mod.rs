@@ -93,7 +93,9 @@ impl AuditBuffer {
             is_dry_run: request.query().is_ok_and(|query| form::is_dry_run(query) == Ok(true)),
             is_logged: request.headers().contains_key(IDEMPOTENCY_KEY),
         };
-        let Some(outcome) = mode.outcome(failure) else { return };
+        // Without a command, the failure may be that of decoding the body.
+        let redacted = failure.filter(|_| request.command().is_none()).map(ApiError::without_input);
+        let Some(outcome) = mode.outcome(redacted.as_ref().or(failure)) else { return };
         if let Some(kind) = request.command() {
             self.add_command(request, kind, kind.agent_id(), outcome);
         } else if let Some(call) = call_name(request) {

@@ -157,6 +157,17 @@ impl ApiError {
         }
     }
 
+    /// Returns the error as logs may record it. The text of a 400 is cut after its context, such
+    /// as `line 7`, because decoders quote their input, which may contain a password.
+    pub(crate) fn without_input(&self) -> Self {
+        if let Self::BadRequest { text, .. } = self
+            && let Some((context, _)) = text.split_once(": ")
+        {
+            return Self::bad_request(format!("{context}: invalid input, which is not recorded"));
+        }
+        self.clone()
+    }
+
     /// Returns the HTTP status code.
     pub(crate) fn status(&self) -> StatusCode {
         match self {
