@@ -1,11 +1,11 @@
 //! Authenticates HTTP clients and filters the agent's state by their ACLs. See `docs/security.md`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use edge::auth::{Action, Realm, Viewer};
+use edge::auth::{Action, Realm, Viewer, is_service};
 use proto::mesos::v1;
 use resources::task::ExecutorName;
 use resources::types::id::{FrameworkId, Principal};
@@ -80,8 +80,15 @@ pub(super) fn filter_view(mut view: View, viewer: &Viewer<'_>) -> View {
         return view;
     }
     let users = Users::of(&view);
-    let can_view_framework =
-        |id: &FrameworkId| viewer.may(Action::ViewFramework, users.framework(id));
+    let own_services = users.commands.iter().filter_map(|(name, user)| {
+        let id = &name.framework_id;
+        let framework = render::framework_info(id, view.frameworks.get(id)?);
+        (is_service(&framework.name) && viewer.may(Action::ViewFramework, Some(user))).then_some(id)
+    });
+    let own_services: BTreeSet<&FrameworkId> = own_services.collect();
+    let can_view_framework = |id: &FrameworkId| {
+        own_services.contains(id) || viewer.may(Action::ViewFramework, users.framework(id))
+    };
     let can_view_executor = |executor: &ExecutorView| {
         can_view_framework(&executor.name.framework_id)
             && viewer.may(Action::ViewExecutor, users.executor(executor))

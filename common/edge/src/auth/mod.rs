@@ -31,4 +31,4 @@ pub use authz::{AclSnapshot, Authorizer, Forbidden};
 pub use cram_md5::Challenge;
 pub use credentials::{Credentials, InvalidCredentials};
 pub use hashes::hash;
-pub use viewer::Viewer;
+pub use viewer::{Viewer, is_service};

@@ -1,6 +1,8 @@
 //! Decides which roles, resources, operations, frameworks, tasks, executors and flags a principal
 //! may view. Every read endpoint filters its response through it.
 
+use proto::json::decode_binary;
+use proto::mesos::v1;
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::set::Resources;
@@ -9,6 +11,14 @@ use resources::types::id::Principal;
 
 use super::action::Action;
 use super::authz::Authorizer;
+
+/// Returns whether a framework's name is that of a service's. The user of such a framework is
+/// always root, the default for its tasks, so it is also visible by the user of its instances. A
+/// scheduler that takes such a name exposes only its own framework.
+#[must_use]
+pub fn is_service(framework_name: &str) -> bool {
+    framework_name.starts_with("service:")
+}
 
 /// The view permissions of one principal.
 #[derive(Debug, Clone, Copy)]
@@ -90,10 +100,14 @@ impl<'a> Viewer<'a> {
             || operation.consumed().iter().chain(&operation.converted()).all(|r| self.can_view(r))
     }
 
-    /// Returns whether a framework is visible, based on its user.
+    /// Returns whether a framework is visible, based on its user. See also [`is_service`].
     #[must_use]
     pub fn can_view_framework(&self, framework: &FrameworkInfo) -> bool {
-        self.may(Action::ViewFramework, Some(&framework.user))
+        let may_view = |user: &str| self.may(Action::ViewFramework, Some(user));
+        // A service subscribes with the user of its current definition.
+        let subscribed = || decode_binary::<v1::FrameworkInfo>(framework.wire.as_bytes());
+        may_view(&framework.user)
+            || is_service(&framework.name) && subscribed().is_ok_and(|it| may_view(&it.user))
     }
 
     /// Returns whether all tasks are visible, so that per-task checks can be skipped.
