@@ -5,9 +5,9 @@
 name: counter
 role: demo
 command: |
-  echo $$ > pid
   count=$(cat data/count 2>/dev/null)
   echo "$HOLDFAST_INSTANCE started at ${count:=0}" >> data/history
+  echo $$ > pid
   while :; do
     count=$((count + 1))
     echo $count > data/next && mv data/next data/count
@@ -17,4 +17,4 @@ command: |
 resources: {cpus: 0.1, mem: 64MiB}
 volumes:
   - {name: data, path: data, size: 64MiB}
-health: {command: test -s data/count}
+health: {command: test -s pid && test -s data/count}
