@@ -211,6 +211,27 @@ fn links_and_source_paths_of_the_pages_exist() {
     assert_none("links and paths", &found);
 }
 
+#[test]
+fn links_to_sections_have_a_heading() {
+    let link = Regex::new(r"\]\(([^):#]*)#([^)]+)\)").unwrap();
+    let anchor = |heading: &str| {
+        let text = heading.trim_start_matches(['#', ' ']).to_lowercase().replace(' ', "-");
+        text.replace(|c: char| !c.is_alphanumeric() && c != '-' && c != '_', "")
+    };
+    let mut found = Vec::new();
+    for (name, text) in texts().into_iter().filter(|(name, _)| name.ends_with(".md")) {
+        for (whole, [file, section]) in link.captures_iter(&text).map(|link| link.extract()) {
+            let page = root().join(&name);
+            let target = if file.is_empty() { page } else { page.with_file_name(file) };
+            let target = fs::read_to_string(target).unwrap_or_default();
+            if !target.lines().any(|line| line.starts_with('#') && anchor(line) == section) {
+                found.push(format!("{name}: {whole}"));
+            }
+        }
+    }
+    assert_none("links to sections", &found);
+}
+
 /// The man pages and `--help` come from the same definitions through different code.
 #[test]
 fn help_names_the_flags_of_the_manual() {

@@ -6,10 +6,9 @@
 //! - `purity.rs`: pure modules and library boundaries
 //! - `formats.rs`: serialized names, which are a storage format
 //! - `wording.rs`: retired terms and references to documents outside the repository
-//! - `docs.rs`, `clients.rs`, `field_reports.rs`: everything that the docs name exists
+//! - `docs.rs`, `field_reports.rs`: everything that the docs name exists
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
-mod clients;
 mod docs;
 mod field_reports;
 mod formats;
