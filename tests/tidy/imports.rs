@@ -24,8 +24,8 @@ const LAYERS: [(&str, &str); 12] = [
     ("master/src/leader", "runtime handle"),
     (
         "master/core/src/state",
-        "command agents operations frameworks reservations cluster services moves restore queries \
-         codec",
+        "values command agents operations frameworks reservations cluster services moves restore \
+         queries codec",
     ),
     (
         "raft/src",

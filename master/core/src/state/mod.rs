@@ -6,6 +6,7 @@
 //! `apply` does, including the texts that it stores or returns, therefore needs a new feature level
 //! (`command/level.rs`).
 //!
+//! - `values/`: the plain values that commands carry
 //! - `command/`: commands, responses, effects, rejections, feature levels and limits
 //! - `queries.rs`: read-only access
 //! - `agents/`: registration, confirmation of orders, presence, draining and removal
@@ -38,6 +39,7 @@ pub mod restore;
 pub mod services;
 #[cfg(test)]
 pub(crate) mod tests;
+pub mod values;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Deref;

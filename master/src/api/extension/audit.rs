@@ -18,7 +18,7 @@ use crate::api::request::audit_buffer::{TRANSACTION, command_name};
 use crate::api::request::error::ApiError;
 use crate::auth::Action;
 use crate::state::Response as Outcome;
-use crate::state::command::audit_diff::AuditDiff;
+use crate::state::command::audit::AuditDiff;
 use crate::state::command::{Command, CommandKind, EdgeOutcome, EdgeRequest};
 use crate::state::operations::name;
 use crate::state::reservations::ownership::ReclaimOrder;

@@ -20,7 +20,7 @@ use crate::state::State;
 use crate::state::cluster::rules::Rule;
 use crate::state::codec::encoded_bytes;
 use crate::state::command::CommandKind;
-use crate::state::command::audit_diff::AuditDiff;
+use crate::state::command::audit::AuditDiff;
 use crate::state::operations::dry_run::{AgentChange, FailedCheck};
 
 /// The list of failing checks ends after this many bytes. Each check may quote a long list of the

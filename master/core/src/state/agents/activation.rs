@@ -3,80 +3,18 @@
 //! not know of the drain: it only receives a kill for each task. `moves/drains.rs` decides when the
 //! instances of services get theirs.
 
-use std::fmt;
 use std::time::Duration;
 
 use resources::cluster::message::Instruction;
 use resources::task::kill_policy::grace_period;
 use resources::types::id::AgentId;
-use resources::types::time::Timestamp;
-use serde::{Deserialize, Serialize};
 
 use super::Agent;
 use crate::state::command::rejection::{ActivationRefusal, Rejection};
 use crate::state::command::{Change, Effect, Response};
 use crate::state::frameworks::tasks::{KillRequest, Task, TaskName};
+pub use crate::state::values::{Activation, Drain};
 use crate::state::{Moment, State};
-
-/// Whether an agent's resources are offered.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Activation {
-    /// The agent is offered.
-    #[default]
-    Active,
-    /// The agent is not offered, but its tasks keep running.
-    Deactivated,
-    /// The agent is not offered, and its tasks are being killed.
-    Draining(Drain),
-    /// The drain is complete and no task is left.
-    Drained(Drain),
-}
-
-/// Parameters of a drain.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Drain {
-    /// Upper bound on each task's kill grace period. `None` leaves it to the task's kill policy.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub max_grace: Option<Duration>,
-    /// Whether to mark the agent gone when the drain completes.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub mark_gone: bool,
-    /// Wall time at which the drain started, for display.
-    pub since: Timestamp,
-}
-
-impl Activation {
-    /// Returns whether the agent is offered.
-    #[must_use]
-    pub const fn is_active(&self) -> bool {
-        match self {
-            Self::Active => true,
-            Self::Deactivated | Self::Draining(_) | Self::Drained(_) => false,
-        }
-    }
-    /// Returns the parameters of the running or completed drain.
-    #[must_use]
-    pub const fn drain(&self) -> Option<Drain> {
-        match self {
-            Self::Draining(drain) | Self::Drained(drain) => Some(*drain),
-            Self::Active | Self::Deactivated => None,
-        }
-    }
-}
-
-impl fmt::Display for Activation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (name, drain) = match self {
-            Self::Active => return f.write_str("ACTIVE"),
-            Self::Deactivated => return f.write_str("DEACTIVATED"),
-            Self::Draining(drain) => ("DRAINING", drain),
-            Self::Drained(drain) => ("DRAINED", drain),
-        };
-        f.write_str(name)?;
-        drain.max_grace.map_or(Ok(()), |grace| write!(f, " within {grace:?}"))?;
-        if drain.mark_gone { f.write_str(" then gone") } else { Ok(()) }
-    }
-}
 
 impl Agent {
     /// Returns whether a running drain can complete: the agent is present and has no pending order

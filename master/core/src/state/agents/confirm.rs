@@ -13,9 +13,10 @@ use resources::types::id::{AgentId, OperationId, Seq};
 use resources::types::time::Timestamp;
 
 use super::{Agent, AgentStatus};
+use crate::state::command::records::OperationRecord;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Change, Effect, Response};
-use crate::state::operations::{OperationRecord, OperationState};
+use crate::state::values::OperationState;
 use crate::state::{Moment, State};
 
 /// The result of confirming a prefix of orders.

@@ -10,10 +10,11 @@ use resources::types::id::{AgentId, CheckpointId};
 use resources::types::time::Timestamp;
 
 use super::presence::GONE;
+use crate::state::command::records::OperationRecord;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Change, Effect, Response, limits};
 use crate::state::frameworks::tasks::dedup_capacity_changes;
-use crate::state::operations::{OperationRecord, OperationState};
+use crate::state::values::OperationState;
 use crate::state::{Moment, State};
 
 /// An agent that was marked gone.

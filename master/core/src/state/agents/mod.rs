@@ -47,9 +47,9 @@ pub use self::sync_status::{AgentStatus, Divergence, Regression};
 use super::command::rejection::{RegistrationRefusal, Rejection};
 use super::command::{Change, Effect, Response, SyncStatus};
 use super::frameworks::tasks::{Executor, StoppingTable, TaskName, dedup_capacity_changes};
-use super::operations::OperationRecord;
 use super::reservations::ownership::Ownership;
 use super::{Moment, State};
+use crate::state::command::records::OperationRecord;
 
 /// A registered agent. Invariant: `total = fold(confirmed, pending)`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,22 +1,13 @@
 //! Replicated access control lists. Once set, they override the lists in each master's flags. The
 //! state stores them as text; the API layer parses and enforces them.
 
-use std::fmt;
-
 use resources::types::shared_str::SharedStr;
-use serde::{Deserialize, Serialize};
 
 use crate::state::State;
 use crate::state::command::limits::ACL_BYTES_MAX;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Change, Effect};
-
-/// Replaces the replicated ACLs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AclUpdate {
-    /// The ACLs in Mesos' JSON format. `None` reverts to each master's flags.
-    pub text: Option<SharedStr>,
-}
+pub use crate::state::values::AclUpdate;
 
 impl AclUpdate {
     /// Checks the size limit. The API layer has already parsed the text.
@@ -26,15 +17,6 @@ impl AclUpdate {
             Err(Rejection::TooLarge { bytes, bytes_max: ACL_BYTES_MAX })
         } else {
             Ok(())
-        }
-    }
-}
-
-impl fmt::Display for AclUpdate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.text {
-            Some(text) => write!(f, "set-acls of {} bytes", text.len()),
-            None => f.write_str("reset-acls"),
         }
     }
 }

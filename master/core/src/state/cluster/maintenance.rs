@@ -3,7 +3,6 @@
 //! reservations and volumes stay recorded. See docs/reference/operator-api.md.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 
 use resources::cluster::machine::{
@@ -19,6 +18,7 @@ use crate::state::agents::presence::Presence;
 use crate::state::command::rejection::{MaintenanceRefusal, Rejection};
 use crate::state::command::{Change, Effect};
 use crate::state::frameworks::tasks::dedup_capacity_changes;
+pub use crate::state::values::MaintenanceUpdate;
 use crate::state::{Moment, State};
 
 /// The maintenance state of all machines.
@@ -59,17 +59,6 @@ impl Maintenance {
     }
 }
 
-/// A change to the maintenance state.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum MaintenanceUpdate {
-    /// Replace the schedule.
-    Schedule(Vec<Window>),
-    /// Take scheduled machines down.
-    Start(Vec<MachineId>),
-    /// Bring machines back up and remove them from the schedule.
-    Stop(Vec<MachineId>),
-}
-
 impl MaintenanceUpdate {
     pub(crate) fn check_form(&self) -> Result<(), Rejection> {
         let checked = match self {
@@ -77,34 +66,6 @@ impl MaintenanceUpdate {
             Self::Start(machines) | Self::Stop(machines) => check_machines(machines),
         };
         checked.map_err(|error| refuse(MaintenanceRefusal::Invalid { reason: error.to_string() }))
-    }
-}
-
-impl fmt::Display for MaintenanceUpdate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let list = |machines: &[MachineId]| {
-            let names: Vec<String> = machines.iter().map(ToString::to_string).collect();
-            names.join(", ")
-        };
-        match self {
-            Self::Schedule(windows) => {
-                f.write_str("schedule-maintenance")?;
-                windows.iter().try_for_each(|window| {
-                    write!(
-                        f,
-                        " [{} from {}",
-                        list(&window.machines),
-                        window.unavailability.start_ns
-                    )?;
-                    match window.unavailability.duration_ns {
-                        Some(duration) => write!(f, " for {duration}]"),
-                        None => f.write_str("]"),
-                    }
-                })
-            }
-            Self::Start(machines) => write!(f, "start-maintenance {}", list(machines)),
-            Self::Stop(machines) => write!(f, "stop-maintenance {}", list(machines)),
-        }
     }
 }
 

@@ -4,34 +4,15 @@
 use std::fmt;
 
 use resources::cluster::members::{MemberChange, MembershipError};
-use resources::types::id::{LogIndex, MasterId, OperationId, Principal, Term};
+use resources::types::id::{LogIndex, MasterId, Principal, Term};
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::state::command::Response;
 use crate::state::command::limits::{MEMBER_OPERATIONS_MAX, MEMBER_OPERATIONS_PENDING_MAX};
 use crate::state::operations::OperationState;
+pub use crate::state::values::{ChangeId, Outcome};
 use crate::state::{Moment, State};
-
-/// Sequence number of a membership change, from 1. Its operation id is `members-<number>`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct ChangeId(pub u64);
-
-impl fmt::Display for ChangeId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "members-{}", self.0)
-    }
-}
-
-impl From<ChangeId> for OperationId {
-    fn from(id: ChangeId) -> Self {
-        Self::parse(id.to_string()).expect("`members-<number>` is a valid id")
-    }
-}
-
-/// The result of a membership change.
-pub type Outcome = Result<(), MembershipError>;
 
 /// A pending or completed membership change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,8 +7,10 @@
 //! - `maintenance.rs`: the maintenance schedule and machines that are down
 //! - `acls.rs`: replicated access control lists
 //! - `members.rs`: the queue and history of Raft membership changes
+//! - `audit_diff.rs`: the values before and after a command, for the audit log
 
 pub mod acls;
+mod audit_diff;
 pub mod maintenance;
 pub mod members;
 pub mod quota;

@@ -2,7 +2,6 @@
 //! count as consumption here. See docs/reference/operator-api.md.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 
 use resources::cluster::quota::{Quota, QuotaConfig};
@@ -10,49 +9,12 @@ use resources::resource::Resource;
 use resources::resource::quantity::Quantities;
 use resources::resource::value::{Scalar, Value};
 use resources::types::role::Role;
-use serde::{Deserialize, Serialize};
 
 use crate::state::State;
 use crate::state::agents::Agent;
 use crate::state::command::rejection::{QuotaRefusal, Rejection};
 use crate::state::command::{Change, Effect, level};
-
-/// An atomic update of role quotas.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct QuotaUpdate {
-    /// The new quota of each role. An empty quota removes the existing one.
-    pub configs: Vec<QuotaConfig>,
-    /// Whether to skip the consumption and capacity checks.
-    #[serde(default, skip_serializing_if = "is_false")]
-    pub force: bool,
-    /// Precondition on the roles' existing quotas.
-    #[serde(default, skip_serializing_if = "QuotaPrecondition::is_any")]
-    pub prior: QuotaPrecondition,
-}
-
-/// Whether a role must already have a quota.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub enum QuotaPrecondition {
-    /// No precondition (UPDATE_QUOTA).
-    #[default]
-    Any,
-    /// The role must not have a quota (SET_QUOTA).
-    Without,
-    /// The role must have a quota (REMOVE_QUOTA).
-    With,
-}
-
-impl QuotaPrecondition {
-    #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-    const fn is_any(&self) -> bool {
-        matches!(self, Self::Any)
-    }
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-const fn is_false(flag: &bool) -> bool {
-    !*flag
-}
+pub use crate::state::values::{QuotaPrecondition, QuotaUpdate};
 
 impl QuotaUpdate {
     pub(crate) fn check_form(&self) -> Result<(), Rejection> {
@@ -69,19 +31,6 @@ impl QuotaUpdate {
             }
         }
         Ok(())
-    }
-}
-
-impl fmt::Display for QuotaUpdate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self.prior {
-            QuotaPrecondition::Any => "update-quota",
-            QuotaPrecondition::Without => "set-quota",
-            QuotaPrecondition::With => "remove-quota",
-        })?;
-        let mut configs = self.configs.iter();
-        configs.try_for_each(|config| write!(f, " [{} {}]", config.role, config.quota))?;
-        if self.force { f.write_str(" by force") } else { Ok(()) }
     }
 }
 

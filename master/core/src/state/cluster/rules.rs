@@ -1,46 +1,14 @@
 //! Cluster-wide settings that operators change with one command each: quota, weights, maintenance,
 //! ACLs and role guards. A rule is checked before it is proposed and again in `apply`.
 
-use std::fmt;
-
-use serde::{Deserialize, Serialize};
-
-use super::acls::AclUpdate;
-use super::maintenance::MaintenanceUpdate;
-use super::quota::QuotaUpdate;
-use super::weights::WeightUpdate;
-use crate::state::command::audit_diff::{AuditDiff, Lines};
+use super::audit_diff::Lines;
+use crate::state::command::audit::AuditDiff;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Effect, Response, level};
-use crate::state::reservations::owner_guard::GuardUpdate;
+pub use crate::state::values::Rule;
 use crate::state::{Moment, State};
 
-/// An update of a cluster-wide setting.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Rule {
-    /// Role quotas.
-    Quota(QuotaUpdate),
-    /// Role weights.
-    Weights(WeightUpdate),
-    /// Machine maintenance.
-    Maintenance(MaintenanceUpdate),
-    /// Access control lists.
-    Acls(AclUpdate),
-    /// The role guard of a role.
-    Guard(GuardUpdate),
-}
-
 impl Rule {
-    /// Returns the feature level that introduced this rule.
-    #[must_use]
-    pub const fn required_level(&self) -> u32 {
-        match self {
-            Self::Quota(_) | Self::Weights(_) | Self::Maintenance(_) => level::FIRST,
-            Self::Acls(_) => level::SECURITY,
-            Self::Guard(_) => level::OWNER_GUARD,
-        }
-    }
-
     /// Runs the validation that does not depend on the state.
     ///
     /// # Errors
@@ -51,18 +19,6 @@ impl Rule {
             Self::Weights(_) | Self::Guard(_) => Ok(()),
             Self::Maintenance(update) => update.check_form(),
             Self::Acls(update) => update.check_form(),
-        }
-    }
-}
-
-impl fmt::Display for Rule {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Quota(update) => update.fmt(f),
-            Self::Weights(update) => update.fmt(f),
-            Self::Maintenance(update) => update.fmt(f),
-            Self::Acls(update) => update.fmt(f),
-            Self::Guard(update) => update.fmt(f),
         }
     }
 }

@@ -1,29 +1,12 @@
 //! Role weights, which scale a role's fair share relative to its siblings. The default is 1. See
 //! docs/reference/allocation.md.
 
-use std::collections::BTreeMap;
-use std::fmt;
-
 use resources::cluster::weight::Weight;
 use resources::types::role::Role;
-use serde::{Deserialize, Serialize};
 
 use crate::state::State;
 use crate::state::command::{Change, Effect};
-
-/// An update of role weights. Roles that are not listed keep theirs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WeightUpdate {
-    /// The new weight of each role.
-    pub weights: BTreeMap<Role, Weight>,
-}
-
-impl fmt::Display for WeightUpdate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("update-weights")?;
-        self.weights.iter().try_for_each(|(role, weight)| write!(f, " {role}={weight}"))
-    }
-}
+pub use crate::state::values::WeightUpdate;
 
 impl State {
     /// Returns a role's weight, if one was set.

@@ -34,7 +34,6 @@ mod frameworks;
 mod ownership;
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 
 use resources::cluster::message::AgentInfo;
@@ -48,7 +47,6 @@ use resources::types::role::Role;
 use resources::types::shared_str::SharedStr;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 use thiserror::Error;
 
 use super::agents::activation::Activation;
@@ -74,6 +72,8 @@ use super::{Alarm, LEVEL, LeaderRecord, State, StateSnapshot};
 pub use self::decode::from_chunks;
 use self::frameworks::FrameworkRow;
 use self::ownership::OwnershipRow;
+use crate::state::values::encode_into;
+pub use crate::state::values::encoded_bytes;
 
 /// Maximum size of a chunk. Every row fits, because command sizes are limited.
 pub const CHUNK_BYTES_MAX: usize = 1 << 20;
@@ -432,33 +432,4 @@ fn gone_rows(gone: &GoneAgent) -> impl Iterator<Item = Row> + '_ {
     let resources = resources
         .map(|(resource, count)| Row::GoneHeld { resource: Box::new(resource.clone()), count });
     std::iter::once(Row::Gone(Box::new(row))).chain(resources)
-}
-
-/// Returns the SHA-256 of a value's encoding.
-pub(super) fn digest(value: &impl Serialize) -> [u8; 32] {
-    let mut hash = Sha256::new();
-    encode_into(&mut hash, value);
-    hash.finalize().into()
-}
-
-/// Returns the size of a value's encoding without allocating it.
-pub fn encoded_bytes(value: &impl Serialize) -> u64 {
-    struct Count(u64);
-    impl io::Write for Count {
-        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0 += bytes.len() as u64;
-            Ok(bytes.len())
-        }
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-    }
-    let mut count = Count(0);
-    encode_into(&mut count, value);
-    count.0
-}
-
-fn encode_into(writer: &mut impl io::Write, value: &impl Serialize) {
-    rmp_serde::encode::write_named(writer, value)
-        .expect("all values are serializable and the writers cannot fail");
 }

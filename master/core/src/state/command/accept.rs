@@ -78,7 +78,7 @@ pub struct TaskRefusal {
 
 impl fmt::Display for Accept {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        use crate::state::operations::describe;
+        use crate::state::values::describe;
         write!(f, "accept {} {} as {}", self.framework_id, self.agent_id, self.role)?;
         for step in &self.steps {
             match step {

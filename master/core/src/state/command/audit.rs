@@ -154,3 +154,13 @@ impl CommandKind {
         }
     }
 }
+
+/// The lines that a command removed and added. They are part of the digest, so their wording can
+/// change only with a feature level.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditDiff {
+    /// Lines that were true only before the command.
+    pub before: Vec<String>,
+    /// Lines that are true only after it.
+    pub after: Vec<String>,
+}

@@ -4,10 +4,9 @@ use std::fmt;
 
 use resources::set::digest;
 
-use super::super::operations::describe;
 use super::CommandKind;
 use super::rejection::list;
-use crate::state::operations::transactions::Member;
+use crate::state::values::{Member, describe};
 
 impl fmt::Display for CommandKind {
     #[expect(clippy::too_many_lines, reason = "one simple arm for each command")]

@@ -12,13 +12,11 @@ use resources::types::id::{
 use resources::types::role::Role;
 
 use super::notice::Notice;
-use crate::state::agents::presence::Presence;
-use crate::state::frameworks::tasks::Task;
-use crate::state::operations::transactions::{TransactionId, TransactionState};
-use crate::state::operations::{OperationRecord, OperationState, describe};
-use crate::state::reservations::ownership::leases::LeaseWarning;
-use crate::state::reservations::ownership::purges::{PurgeId, Scope};
-use crate::state::reservations::safeguards::SafeguardChange;
+use crate::state::command::records::{OperationRecord, Task};
+use crate::state::values::{
+    LeaseWarning, OperationState, Presence, PurgeId, SafeguardChange, Scope, TransactionId,
+    TransactionState, describe,
+};
 
 /// An action for the leader to take after a command. Effects are not stored: a new leader derives
 /// what it must resend from the state.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::state::operations::idempotency::{KeyLimits, KeyUsage};
+use crate::state::values::{KeyLimits, KeyUsage};
 
 /// Unconfirmed orders per agent. Further operations are rejected.
 pub const PENDING_ORDERS_MAX: usize = 4_096;
@@ -12,8 +12,6 @@ pub const PENDING_ORDERS_MAX: usize = 4_096;
 pub const SETTLED_OPERATIONS_MAX: usize = 100_000;
 /// Operations per transaction.
 pub const TRANSACTION_OPERATIONS_MAX: usize = 1_024;
-/// Bytes of an idempotency key.
-pub const KEY_BYTES_MAX: usize = 128;
 /// Retention of a key in cluster time, unless the table is crowded.
 pub const KEY_RETENTION: Duration = Duration::from_secs(3_600);
 /// Retention of a key when the table is crowded.

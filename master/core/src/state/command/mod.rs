@@ -7,19 +7,20 @@
 //! - `restore.rs`: an operator's decisions after a restore
 //! - `response.rs`, `rejection/`: replicated results
 //! - `effect.rs`, `notice.rs`: messages and events that the leader sends afterwards
-//! - `audit.rs`, `audit_diff.rs`: data for the audit log
+//! - `records/`: the records of operations and tasks, which effects carry
+//! - `audit.rs`: data for the audit log
 //! - `level.rs`, `limits.rs`: feature levels and size limits
 //! - `display.rs`: one-line formatting
 
 pub mod accept;
 pub mod audit;
-pub mod audit_diff;
 mod display;
 pub mod effect;
 pub mod level;
 pub mod limits;
 pub mod moves;
 pub mod notice;
+pub mod records;
 pub mod rejection;
 mod response;
 pub mod restore;
@@ -54,14 +55,11 @@ pub use self::rejection::{RegistrationRefusal, Rejection};
 pub use self::response::{Response, SyncStatus};
 use self::restore::RestoreCommand;
 use self::service::ServiceCommand;
-use super::agents::presence::Away;
-use super::agents::reconcile::{Choice, DiskState};
-use super::cluster::members::{ChangeId, Outcome};
-use super::cluster::rules::Rule;
-pub use super::operations::idempotency::IdempotencyKey;
-use super::operations::transactions::{Member, TransactionId};
-use super::reservations::ownership::purges::{PurgeId, Scope};
-use super::reservations::safeguards::{SafeguardAction, VolumeName};
+pub use super::values::IdempotencyKey;
+use crate::state::values::{
+    Away, ChangeId, Choice, DiskState, Member, Outcome, PurgeId, Rule, SafeguardAction, Scope,
+    TransactionId, VolumeName,
+};
 
 /// The origin of a command: the caller's `address:port`, or the name of an internal component.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -439,6 +437,18 @@ impl CommandKind {
             Self::Restore(_) => level::RESTORE_HOLDS,
             Self::BindAgent { .. } | Self::SetAgentPrincipal { .. } => level::HARDENING,
             _ => level::FIRST,
+        }
+    }
+}
+
+impl Rule {
+    /// Returns the feature level that introduced this rule.
+    #[must_use]
+    pub const fn required_level(&self) -> u32 {
+        match self {
+            Self::Quota(_) | Self::Weights(_) | Self::Maintenance(_) => level::FIRST,
+            Self::Acls(_) => level::SECURITY,
+            Self::Guard(_) => level::OWNER_GUARD,
         }
     }
 }

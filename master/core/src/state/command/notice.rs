@@ -8,7 +8,7 @@ use resources::resource::Resource;
 use resources::task::TaskStatus;
 use resources::types::id::{AgentId, OperationId, UpdateId};
 
-use crate::state::operations::OperationState;
+use crate::state::values::OperationState;
 
 /// A message to a framework, other than an offer.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -9,13 +9,10 @@ use resources::resource::Resource;
 use resources::types::id::{AgentId, FrameworkId, OperationId};
 use serde::{Deserialize, Serialize};
 
-use super::audit_diff::AuditDiff;
+use super::audit::AuditDiff;
 use super::rejection::{Rejection, list};
 use super::service::ServiceOutcome;
-use crate::state::cluster::members::ChangeId;
-use crate::state::operations::transactions::TransactionId;
-use crate::state::reservations::ownership::ReclaimOrder;
-use crate::state::reservations::ownership::purges::PurgeId;
+use crate::state::values::{ChangeId, PurgeId, ReclaimOrder, TransactionId};
 
 /// The result of a command. Every master computes the same one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -18,7 +18,7 @@ use crate::state::agents::{Agent, AgentStatus};
 use crate::state::command::limits;
 use crate::state::command::rejection::{InUse, Rejection};
 use crate::state::frameworks::tasks::TaskName;
-use crate::state::reservations::safeguards::SafeguardKind;
+use crate::state::values::SafeguardKind;
 
 impl Agent {
     /// Runs all checks of an operation against this agent.

@@ -12,10 +12,10 @@ use super::OrderContext;
 use super::checks::check_form;
 use super::transactions::{Draft, check_size, member_rejection, placeholder_id};
 use crate::state::agents::usage::matching_entries;
-use crate::state::cluster::rules::Rule;
-use crate::state::command::audit_diff::AuditDiff;
+use crate::state::command::audit::AuditDiff;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Command, CommandKind, Response, SourceAddr};
+use crate::state::values::Rule;
 use crate::state::{Moment, State};
 
 /// A request to check before it is proposed.

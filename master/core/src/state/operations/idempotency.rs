@@ -1,117 +1,19 @@
 //! Idempotency keys, each stored with its command's digest and response. A key is kept for an hour
 //! of cluster time, or for five minutes when the table is crowded; the oldest expires first.
 
-use std::fmt;
-use std::str::FromStr;
 use std::sync::Arc;
 
 use resources::containers::persistent::PersistentMap;
 use resources::types::id::{LogIndex, Principal};
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 
 use crate::state::Moment;
-use crate::state::codec::{digest, encoded_bytes};
 use crate::state::command::moves::{MoveCommand, MoveRequest};
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Command, CommandKind, Response, level, limits};
-
-/// A caller-chosen key that makes a command safe to retry. It has 1 to [`limits::KEY_BYTES_MAX`]
-/// bytes without control characters, and is scoped to the principal.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct IdempotencyKey(String);
-
-/// The reason that a string is not a valid key.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum InvalidKey {
-    /// The key is empty.
-    #[error("idempotency key is empty")]
-    Empty,
-    /// The key is too long.
-    #[error("idempotency key has {bytes} bytes, more than {}", limits::KEY_BYTES_MAX)]
-    TooLong {
-        /// The length in bytes.
-        bytes: usize,
-    },
-    /// The key contains a control character.
-    #[error("idempotency key contains the control character {character:?}")]
-    Character {
-        /// The first control character.
-        character: char,
-    },
-}
-
-impl IdempotencyKey {
-    /// Validates a key.
-    ///
-    /// # Errors
-    /// Fails if the text is empty, too long or contains a control character.
-    pub fn parse(text: impl Into<String>) -> Result<Self, InvalidKey> {
-        let text = text.into();
-        if text.is_empty() {
-            return Err(InvalidKey::Empty);
-        }
-        if text.len() > limits::KEY_BYTES_MAX {
-            return Err(InvalidKey::TooLong { bytes: text.len() });
-        }
-        match text.chars().find(|c| c.is_control()) {
-            Some(character) => Err(InvalidKey::Character { character }),
-            None => Ok(Self(text)),
-        }
-    }
-    /// Returns the key as a string.
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-}
-
-impl fmt::Display for IdempotencyKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl FromStr for IdempotencyKey {
-    type Err = InvalidKey;
-    fn from_str(text: &str) -> Result<Self, InvalidKey> {
-        Self::parse(text)
-    }
-}
-
-impl TryFrom<String> for IdempotencyKey {
-    type Error = InvalidKey;
-    fn try_from(text: String) -> Result<Self, InvalidKey> {
-        Self::parse(text)
-    }
-}
-
-impl From<IdempotencyKey> for String {
-    fn from(key: IdempotencyKey) -> Self {
-        key.0
-    }
-}
-
-/// The scope of a limit on idempotency keys.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum KeyQuota {
-    /// All callers together.
-    Cluster,
-    /// One principal, or with `None` all unauthenticated callers.
-    Caller(Option<Principal>),
-}
-
-impl fmt::Display for KeyQuota {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Cluster => f.write_str("all callers together"),
-            Self::Caller(Some(principal)) => write!(f, "caller '{principal}'"),
-            Self::Caller(None) => f.write_str("callers without a principal"),
-        }
-    }
-}
+pub use crate::state::values::{IdempotencyKey, InvalidKey, KeyLimits, KeyQuota, KeyUsage};
+use crate::state::values::{digest, encoded_bytes};
 
 /// An idempotency key with the principal that it is scoped to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -149,28 +51,6 @@ pub struct KeyTable {
     usage: PersistentMap<Option<Principal>, KeyUsage>,
     total_usage: KeyUsage,
     next_number: u64,
-}
-
-/// The size of a set of keys.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct KeyUsage {
-    /// Number of keys.
-    pub keys: u64,
-    /// The encoded size of their entries.
-    pub bytes: u64,
-}
-
-/// Limits of the key table.
-#[derive(Debug, Clone, Copy)]
-pub struct KeyLimits {
-    /// The usage from which keys expire after [`limits::KEY_RETENTION_MIN`]. It is below the other
-    /// two limits, so that only younger keys can fill the table.
-    pub crowded: Option<KeyUsage>,
-    /// The usage from which new keys of one principal, or of all unauthenticated callers, are
-    /// rejected.
-    pub principal: KeyUsage,
-    /// The usage from which all new keys are rejected.
-    pub cluster: KeyUsage,
 }
 
 impl KeyLimits {

@@ -15,184 +15,20 @@ mod feedback;
 pub mod idempotency;
 pub mod transactions;
 
-use std::fmt;
 use std::sync::Arc;
 
-use resources::cluster::message::Order;
 use resources::operation::Operation;
 use resources::operation::conversion::ConversionError;
-use resources::resource::stable_id::operation_uuid;
-use resources::resource::value::Value;
-use resources::types::id::{AgentId, FrameworkId, LogIndex, OperationId, Principal, Seq};
-use resources::types::time::Timestamp;
-use serde::{Deserialize, Serialize};
+use resources::types::id::{AgentId, OperationId, Principal};
 
-use self::transactions::TransactionId;
 use super::agents::Agent;
 use super::command::rejection::Rejection;
 use super::command::{Effect, Response, level};
 use super::{Moment, State};
-
-/// The state of an operation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum OperationState {
-    /// Committed, and not yet confirmed by its agent.
-    Pending,
-    /// Durable on its agent.
-    Finished,
-    /// The operation had no effect, and its inputs are free again.
-    Failed,
-    /// An operator marked the agent gone before it confirmed the operation.
-    GoneByOperator,
-}
-
-impl fmt::Display for OperationState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Pending => "OPERATION_PENDING",
-            Self::Finished => "OPERATION_FINISHED",
-            Self::Failed => "OPERATION_FAILED",
-            Self::GoneByOperator => "OPERATION_GONE_BY_OPERATOR",
-        })
-    }
-}
-
-/// The record of an accepted operation.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OperationRecord {
-    /// The cluster-wide operation id.
-    pub operation_id: OperationId,
-    /// The target agent.
-    pub agent_id: AgentId,
-    /// The sequence number among the agent's orders.
-    pub seq: Seq,
-    /// The operation, with volumes in their stored form and not as requested.
-    pub operation: Operation,
-    /// The current state.
-    pub state: OperationState,
-    /// The principal that requested the operation.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub principal: Option<Principal>,
-    /// Index of the log entry that accepted it.
-    pub index: LogIndex,
-    /// Wall time of its acceptance, for display.
-    pub submitted_at: Timestamp,
-    /// Wall time at which it settled, for display.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub settled_at: Option<Timestamp>,
-    /// The reason for a failure.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub message: Option<String>,
-    /// The transaction that it is part of.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub transaction_id: Option<TransactionId>,
-    /// The requesting framework. `None` for an operator's request.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub framework_id: Option<FrameworkId>,
-    /// The framework-assigned operation id. Setting it requests status updates.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[serde(rename = "own_id")]
-    pub framework_operation_id: Option<OperationId>,
-    /// Whether the final status was acknowledged or no longer needs to be.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_acknowledged: bool,
-}
-
-impl OperationRecord {
-    /// Returns the UUID that Mesos clients expect, derived from the agent and operation ids.
-    #[must_use]
-    pub fn uuid(&self) -> [u8; 16] {
-        operation_uuid(self.agent_id.as_str(), &self.operation_id)
-    }
-    /// Returns the order to send to the agent.
-    #[must_use]
-    pub fn order(&self) -> Order {
-        Order {
-            seq: self.seq,
-            operation_id: self.operation_id.clone(),
-            operation: self.operation.clone(),
-        }
-    }
-    /// Returns whether this is a launch. Launches are orders too, but are not listed as operations.
-    #[must_use]
-    pub const fn is_launch(&self) -> bool {
-        match self.operation {
-            Operation::Launch(_) => true,
-            Operation::Reserve { .. }
-            | Operation::Unreserve { .. }
-            | Operation::Create { .. }
-            | Operation::Destroy { .. }
-            | Operation::Grow { .. }
-            | Operation::Shrink { .. } => false,
-        }
-    }
-    /// Returns whether the operation is in a terminal state.
-    #[must_use]
-    pub const fn is_settled(&self) -> bool {
-        match self.state {
-            OperationState::Pending => false,
-            OperationState::Finished | OperationState::Failed | OperationState::GoneByOperator => {
-                true
-            }
-        }
-    }
-}
-
-impl fmt::Display for OperationRecord {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} #{} {} {}", self.operation_id, self.seq, self.state, name(&self.operation))?;
-        self.message.as_ref().map_or(Ok(()), |message| write!(f, " ({message})"))
-    }
-}
-
-/// Returns Mesos' name for the operation type.
-#[must_use]
-pub const fn name(operation: &Operation) -> &'static str {
-    match operation {
-        Operation::Reserve { .. } => "RESERVE",
-        Operation::Unreserve { .. } => "UNRESERVE",
-        Operation::Create { .. } => "CREATE",
-        Operation::Destroy { .. } => "DESTROY",
-        Operation::Grow { .. } => "GROW_VOLUME",
-        Operation::Shrink { .. } => "SHRINK_VOLUME",
-        Operation::Launch(launch) if launch.is_group => "LAUNCH_GROUP",
-        Operation::Launch(_) => "LAUNCH",
-    }
-}
-
-/// Formats an operation on one line.
-pub(crate) fn describe(operation: &Operation) -> String {
-    use super::command::rejection::list;
-    let subject = match operation {
-        Operation::Reserve { resources, source } if source.is_empty() => list(resources),
-        Operation::Reserve { resources, source } => {
-            format!("{} from {}", list(resources), list(source))
-        }
-        Operation::Unreserve { resources } => list(resources),
-        Operation::Create { volumes } | Operation::Destroy { volumes } => list(volumes),
-        Operation::Grow { volume, addition } => format!("{volume} by {addition}"),
-        Operation::Shrink { volume, subtract } => {
-            format!("{volume} by {}", Value::Scalar(*subtract))
-        }
-        Operation::Launch(launch) => {
-            let ids: Vec<&str> = launch.tasks.iter().map(|task| task.task_id.as_str()).collect();
-            format!("{}/{}", launch.framework_id, ids.join(" "))
-        }
-    };
-    format!("{} {subject}", name(operation))
-}
-
-/// The time and caller for which orders are issued.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct OrderContext<'a> {
-    pub(super) now: Moment,
-    /// The active feature level.
-    pub(super) level: u32,
-    pub(super) principal: Option<&'a Principal>,
-    pub(super) transaction_id: Option<&'a TransactionId>,
-    /// The requesting framework and its id for the operation.
-    pub(super) framework: Option<(&'a FrameworkId, Option<&'a OperationId>)>,
-}
+pub use crate::state::command::records::OperationRecord;
+pub(crate) use crate::state::command::records::OrderContext;
+pub(crate) use crate::state::values::describe;
+pub use crate::state::values::{OperationState, name};
 
 impl Agent {
     /// Checks an operation and issues it as an order. A rejection leaves the agent unchanged.

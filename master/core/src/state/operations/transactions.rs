@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use resources::operation::Operation;
-use resources::types::id::{AgentId, InvalidId, LogIndex, OperationId, Principal};
+use resources::types::id::{AgentId, LogIndex, OperationId, Principal};
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -15,75 +15,8 @@ use super::{OperationRecord, OperationState, OrderContext};
 use crate::state::agents::Agent;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Change, Command, Effect, Response, limits};
+pub use crate::state::values::{Member, TransactionId, TransactionState};
 use crate::state::{Moment, State};
-
-/// A transaction id, `<term>-<n>`, from the same sequence as operation ids. Its operations are
-/// `<term>-<n>.1` and so on.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct TransactionId(OperationId);
-
-impl TransactionId {
-    /// Validates a transaction id.
-    ///
-    /// # Errors
-    /// Fails if the text is not a valid operation id.
-    pub fn parse(text: impl AsRef<str>) -> Result<Self, InvalidId> {
-        OperationId::parse(text).map(Self)
-    }
-    /// Returns the id as a string.
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        self.0.as_str()
-    }
-}
-
-impl From<OperationId> for TransactionId {
-    fn from(id: OperationId) -> Self {
-        Self(id)
-    }
-}
-
-impl fmt::Display for TransactionId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-/// One operation of a transaction.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Member {
-    /// The target agent.
-    pub agent_id: AgentId,
-    /// A new, unique id for the operation.
-    pub operation_id: OperationId,
-    /// The operation to run.
-    pub operation: Operation,
-}
-
-/// The state of a transaction, derived from those of its operations.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum TransactionState {
-    /// The transaction is in the log and nothing has failed, but some agents have not confirmed.
-    Committed,
-    /// Durable on every agent.
-    Finished,
-    /// Some operations failed on their agents. The others are not rolled back.
-    Partial,
-    /// Every operation failed on its agent.
-    Failed,
-}
-
-impl fmt::Display for TransactionState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Committed => "TRANSACTION_COMMITTED",
-            Self::Finished => "TRANSACTION_FINISHED",
-            Self::Partial => "TRANSACTION_PARTIAL",
-            Self::Failed => "TRANSACTION_FAILED",
-        })
-    }
-}
 
 /// The record of a transaction, kept as long as any of its operations is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

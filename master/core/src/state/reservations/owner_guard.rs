@@ -3,16 +3,15 @@
 //! that made a resource may use it. Operators are governed by ACLs instead.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::Arc;
 
 use resources::resource::Resource;
 use resources::types::id::Principal;
 use resources::types::role::Role;
-use serde::{Deserialize, Serialize};
 
 use crate::state::State;
 use crate::state::command::{Change, Effect};
+pub use crate::state::values::GuardUpdate;
 
 /// The roles that have the role guard. A guard does not extend to subroles.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -54,22 +53,6 @@ impl GuardedRoles {
 
     pub(crate) fn insert(&mut self, role: Role) {
         Arc::make_mut(&mut self.0).insert(role);
-    }
-}
-
-/// Turns the role guard of a role on or off.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GuardUpdate {
-    /// The role to change.
-    pub role: Role,
-    /// The new setting.
-    pub is_guarded: bool,
-}
-
-impl fmt::Display for GuardUpdate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verb = if self.is_guarded { "guard-role" } else { "unguard-role" };
-        write!(f, "{verb} {}", self.role)
     }
 }
 

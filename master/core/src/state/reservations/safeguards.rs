@@ -2,23 +2,17 @@
 //! A trashed volume cannot be used, but keeps its data and can be restored until its deadline, when
 //! the leader proposes `EmptyTrash`.
 
-use std::fmt;
-use std::time::Duration;
-
 use resources::operation::Operation;
 use resources::resource::Resource;
-use resources::types::id::{AgentId, OperationId, Principal, VolumeId};
-use resources::types::role::Role;
+use resources::types::id::{AgentId, OperationId, Principal};
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::state::agents::Agent;
-use crate::state::command::rejection::{Rejection, list};
+use crate::state::command::rejection::Rejection;
 use crate::state::command::{Change, Effect, Response, level};
+pub use crate::state::values::{SafeguardAction, SafeguardChange, SafeguardKind, VolumeName};
 use crate::state::{Moment, State};
-
-/// Identifies a volume on an agent, where volume ids are unique per role.
-pub type VolumeName = (Role, VolumeId);
 
 /// The safeguard on a volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,74 +37,6 @@ impl Safeguard {
             Self::Protected => SafeguardKind::Protected,
             Self::Trashed { .. } => SafeguardKind::Trashed,
         }
-    }
-}
-
-/// The kind of a safeguard.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SafeguardKind {
-    /// The volume is protected.
-    Protected,
-    /// The volume is in the trash.
-    Trashed,
-    /// A move has locked the volume.
-    Moving,
-    /// A move left the volume in the trash, and its current copy is on another agent.
-    Moved,
-}
-
-impl fmt::Display for SafeguardKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Protected => "protected",
-            Self::Trashed => "in the trash",
-            Self::Moving => "locked by a move",
-            Self::Moved => "left behind by a move",
-        })
-    }
-}
-
-/// A change to the safeguards of volumes. Each can be repeated; `Trash` then resets the deadline.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SafeguardAction {
-    /// Prevent the volumes from being destroyed.
-    Protect,
-    /// Remove the protection.
-    Unprotect,
-    /// Move the volumes to the trash.
-    Trash {
-        /// How long they can be restored, in cluster time.
-        grace: Duration,
-    },
-    /// Take the volumes out of the trash.
-    Restore,
-}
-
-impl fmt::Display for SafeguardAction {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Protect => f.write_str("protect"),
-            Self::Unprotect => f.write_str("unprotect"),
-            Self::Trash { grace } => write!(f, "trash for {grace:?}"),
-            Self::Restore => f.write_str("restore"),
-        }
-    }
-}
-
-/// The event for a change of safeguards.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SafeguardChange {
-    /// The agent that has the volumes.
-    pub agent_id: AgentId,
-    /// The volumes, in stored form.
-    pub volumes: Vec<Resource>,
-    /// The change that was made.
-    pub action: SafeguardAction,
-}
-
-impl fmt::Display for SafeguardChange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.action, list(&self.volumes))
     }
 }
 

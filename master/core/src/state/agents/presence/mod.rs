@@ -6,99 +6,17 @@
 
 mod tasks;
 
-use std::fmt;
-
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
-use serde::{Deserialize, Serialize};
 
 use super::Agent;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Change, Effect, FeedbackState, Notice, Response};
 use crate::state::frameworks::tasks::dedup_capacity_changes;
+pub use crate::state::values::{Away, Presence};
 use crate::state::{Moment, State};
 
 pub(crate) use self::tasks::GONE;
-
-/// An agent's reachability as recorded in the log.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Presence {
-    /// The agent is connected, or has not yet been silent for a ping timeout.
-    #[default]
-    #[serde(rename = "Here")]
-    Present,
-    /// The agent is silent and becomes unreachable at the deadline.
-    Away(Away),
-    /// The agent does not count as capacity until it returns. Its reservations count against quota.
-    Unreachable {
-        /// Wall time at which the agent became unreachable, for display.
-        since: Timestamp,
-    },
-    /// The agent stopped its tasks and shut down. Its reservations and volumes are kept.
-    Unregistered {
-        /// Wall time at which the agent unregistered, for display.
-        at: Timestamp,
-    },
-}
-
-/// One period of absence. A timeout that was proposed for a different period is ignored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Away {
-    /// Distinguishes this absence from the agent's earlier ones.
-    pub epoch: u64,
-    /// Cluster time at which the absence was logged.
-    pub since: Timestamp,
-    /// Cluster time at which the agent becomes unreachable.
-    pub deadline: Timestamp,
-}
-
-impl Presence {
-    /// Returns whether no absence is recorded.
-    #[must_use]
-    pub const fn is_present(&self) -> bool {
-        match self {
-            Self::Present => true,
-            Self::Away(_) | Self::Unreachable { .. } | Self::Unregistered { .. } => false,
-        }
-    }
-    /// Returns whether the agent counts towards cluster capacity and may accept operations.
-    #[must_use]
-    pub const fn is_counted(&self) -> bool {
-        match self {
-            Self::Present | Self::Away(_) => true,
-            Self::Unreachable { .. } | Self::Unregistered { .. } => false,
-        }
-    }
-    /// Returns the current absence, if the agent is away.
-    #[must_use]
-    pub const fn away(&self) -> Option<Away> {
-        match self {
-            Self::Away(away) => Some(*away),
-            Self::Present | Self::Unreachable { .. } | Self::Unregistered { .. } => None,
-        }
-    }
-    /// Returns when the agent became unreachable, in wall time.
-    #[must_use]
-    pub const fn unreachable_since(&self) -> Option<Timestamp> {
-        match self {
-            Self::Unreachable { since } => Some(*since),
-            Self::Present | Self::Away(_) | Self::Unregistered { .. } => None,
-        }
-    }
-}
-
-impl fmt::Display for Presence {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Present => f.write_str("HERE"),
-            Self::Away(Away { epoch, since: _, deadline }) => {
-                write!(f, "AWAY@{epoch} until {deadline}")
-            }
-            Self::Unreachable { since } => write!(f, "UNREACHABLE since {since}"),
-            Self::Unregistered { at } => write!(f, "UNREGISTERED at {at}"),
-        }
-    }
-}
 
 impl Agent {
     /// Returns whether the agent counts towards cluster capacity: it is neither unreachable nor

@@ -11,7 +11,6 @@
 //! log's sequence number. Pending orders up to that number fail. If the differences did not all fit
 //! in one record, the agent sends its total again and the operator makes another round of choices.
 
-use std::fmt;
 use std::sync::Arc;
 
 use resources::operation::Operation;
@@ -20,98 +19,18 @@ use resources::resource::{Reservation, ReservationKind, Resource};
 use resources::set::Resources;
 use resources::types::id::{AgentId, LogIndex, OperationId, Principal, Seq};
 use resources::types::time::Timestamp;
-use serde::{Deserialize, Serialize};
-use thiserror::Error;
 
 use super::DiskState;
 use crate::state::agents::confirm::with_final_state;
 use crate::state::agents::{Agent, AgentStatus};
-use crate::state::command::rejection::{Rejection, list};
+use crate::state::command::records::{OperationRecord, OrderContext};
+pub use crate::state::command::rejection::ReconcileRefusal;
+use crate::state::command::rejection::Rejection;
 use crate::state::command::{Change, Command, Effect, Response};
 use crate::state::frameworks::tasks::dedup_capacity_changes;
-use crate::state::operations::{OperationRecord, OperationState, OrderContext};
+pub use crate::state::values::Choice;
+use crate::state::values::OperationState;
 use crate::state::{Moment, State};
-
-/// An operator's resolution of one differing object.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Choice {
-    /// Add a foreign object to the log.
-    Adopt(Resource),
-    /// Remove a missing object from the log.
-    Forget(Resource),
-    /// Create a missing object again. A volume keeps the files that are still in its directory.
-    Recreate(Resource),
-}
-
-impl fmt::Display for Choice {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Adopt(resource) => write!(f, "adopt {resource}"),
-            Self::Forget(resource) => write!(f, "forget {resource}"),
-            Self::Recreate(resource) => write!(f, "recreate {resource}"),
-        }
-    }
-}
-
-/// The reason that a reconciliation is rejected.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Error)]
-pub enum ReconcileRefusal {
-    /// Nothing differs.
-    #[error("its resources already match the log")]
-    #[serde(rename = "InStep")]
-    InSync,
-    /// The agent has not sent its total since the difference was detected.
-    #[error("it has not reported its resources yet")]
-    #[serde(rename = "Untold")]
-    TotalUnknown,
-    /// The agent's disk state is no longer the one that the caller saw.
-    #[error("its resources have changed and are now {found}")]
-    #[serde(rename = "Moved")]
-    Stale {
-        /// The current disk state.
-        found: DiskState,
-    },
-    /// Some differing objects have no choice.
-    #[error("no choice for {}", list(objects))]
-    #[serde(rename = "Unchosen")]
-    MissingChoices {
-        /// The objects that need a choice.
-        objects: Vec<Resource>,
-    },
-    /// Some choices do not match a recorded difference.
-    #[error("no matching difference for {}", list(objects))]
-    #[serde(rename = "Unasked")]
-    UnexpectedChoices {
-        /// The objects of those choices.
-        objects: Vec<Resource>,
-    },
-    /// Live tasks use objects that would be removed.
-    #[error("tasks use {}", list(objects))]
-    InUse {
-        /// The resources in use.
-        objects: Vec<Resource>,
-    },
-    /// An unfinished restore of the masters prevents the request.
-    #[error("{0}")]
-    Restore(String),
-}
-
-impl ReconcileRefusal {
-    pub(crate) const fn hint(&self) -> &'static str {
-        match self {
-            Self::InSync => "No action is needed",
-            Self::TotalUnknown => "Wait until the agent is connected, then inspect it again",
-            Self::Stale { .. } | Self::UnexpectedChoices { .. } => {
-                "Inspect the agent again and redo the choices"
-            }
-            Self::MissingChoices { .. } => {
-                "Choose for each object, or keep every volume and reservation with --keep"
-            }
-            Self::Restore(_) => "See what waits with `holdfast restore status`",
-            Self::InUse { .. } => "End the tasks that use it first",
-        }
-    }
-}
 
 impl State {
     /// Changes an agent's record to match its disk, according to the operator's choices. Works on a

@@ -1,32 +1,15 @@
 //! Computes and records the objects that differ between an agent's reported total and the log.
 
-use std::fmt;
-
 use resources::resource::Resource;
 use resources::set::Resources;
 use resources::types::id::{AgentId, Seq};
-use serde::{Deserialize, Serialize};
 
 use crate::state::agents::{Agent, AgentStatus, Divergence, Regression};
-use crate::state::codec::encoded_bytes;
 use crate::state::command::rejection::{Rejection, list};
 use crate::state::command::{Effect, Response, level, limits};
+pub use crate::state::values::DiskState;
+use crate::state::values::encoded_bytes;
 use crate::state::{Moment, State};
-
-/// Identifies the state of an agent's disk at one point.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DiskState {
-    /// The last order that the agent had executed.
-    pub applied_seq: Seq,
-    /// `Resources::digest` of the agent's total.
-    pub digest: u128,
-}
-
-impl fmt::Display for DiskState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x} at order {}", self.digest, self.applied_seq)
-    }
-}
 
 /// The difference between an agent's reported and confirmed resources.
 #[derive(Debug, Clone, PartialEq, Eq)]

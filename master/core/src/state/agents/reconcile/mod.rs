@@ -57,7 +57,6 @@ use super::presence::Presence;
 use super::{Agent, AgentStatus, check_declared};
 use crate::state::command::rejection::RegistrationRefusal;
 use crate::state::command::{SyncStatus, level};
-use crate::state::operations::OperationRecord;
 use crate::state::{Moment, State};
 
 pub use self::choices::{Choice, ReconcileRefusal};
@@ -65,6 +64,7 @@ pub use self::difference::{Difference, DiskState};
 use self::running::ProcessDiff;
 pub use self::running::stop_unwanted;
 pub(crate) use self::running::unknown_processes;
+use crate::state::command::records::OperationRecord;
 
 /// Placeholder time for a record that is only compared and never stored.
 const PLACEHOLDER_MOMENT: Moment =

@@ -21,15 +21,14 @@ use thiserror::Error;
 
 use super::limits::{PENDING_ORDERS_MAX, TRANSACTION_OPERATIONS_MAX};
 use super::service::ServiceRefusal;
-use crate::state::agents::reconcile::ReconcileRefusal;
-use crate::state::frameworks::tasks::TaskName;
-use crate::state::operations::idempotency::{IdempotencyKey, KeyQuota};
-use crate::state::reservations::safeguards::SafeguardKind;
+pub use crate::state::values::list;
+use crate::state::values::{IdempotencyKey, KeyQuota, SafeguardKind, TaskName};
 
 pub(crate) use self::subject::{AlarmAction, InUse};
 
 pub use self::refusals::{
-    ActivationRefusal, FrameworkRefusal, MaintenanceRefusal, QuotaRefusal, RegistrationRefusal,
+    ActivationRefusal, FrameworkRefusal, MaintenanceRefusal, QuotaRefusal, ReconcileRefusal,
+    RegistrationRefusal,
 };
 
 /// The reason that a command was rejected. It is part of the replicated response.
@@ -363,15 +362,6 @@ impl Rejection {
             | Self::Fault { .. } => false,
         }
     }
-}
-
-/// Formats resources on one line, for messages.
-pub fn list(resources: &[Resource]) -> String {
-    if resources.is_empty() {
-        return "nothing".to_owned();
-    }
-    let lines: Vec<String> = resources.iter().map(ToString::to_string).collect();
-    lines.join("; ")
 }
 
 fn blocked(operations: &[OperationId]) -> String {

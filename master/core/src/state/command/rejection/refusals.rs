@@ -3,10 +3,13 @@
 
 use resources::cluster::machine::MachineId;
 use resources::cluster::message::Retry;
+use resources::resource::Resource;
 use resources::resource::value::Scalar;
 use resources::types::id::{AgentId, ClusterId, Seq};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+
+use crate::state::values::{DiskState, list};
 
 /// The reason that a framework's call is rejected. The texts are Mesos' own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Error)]
@@ -242,6 +245,66 @@ impl RegistrationRefusal {
             | Self::DigestMismatch
             | Self::MachineDown { .. }
             | Self::Incompatible { .. } => false,
+        }
+    }
+}
+
+/// The reason that a reconciliation is rejected.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Error)]
+pub enum ReconcileRefusal {
+    /// Nothing differs.
+    #[error("its resources already match the log")]
+    #[serde(rename = "InStep")]
+    InSync,
+    /// The agent has not sent its total since the difference was detected.
+    #[error("it has not reported its resources yet")]
+    #[serde(rename = "Untold")]
+    TotalUnknown,
+    /// The agent's disk state is no longer the one that the caller saw.
+    #[error("its resources have changed and are now {found}")]
+    #[serde(rename = "Moved")]
+    Stale {
+        /// The current disk state.
+        found: DiskState,
+    },
+    /// Some differing objects have no choice.
+    #[error("no choice for {}", list(objects))]
+    #[serde(rename = "Unchosen")]
+    MissingChoices {
+        /// The objects that need a choice.
+        objects: Vec<Resource>,
+    },
+    /// Some choices do not match a recorded difference.
+    #[error("no matching difference for {}", list(objects))]
+    #[serde(rename = "Unasked")]
+    UnexpectedChoices {
+        /// The objects of those choices.
+        objects: Vec<Resource>,
+    },
+    /// Live tasks use objects that would be removed.
+    #[error("tasks use {}", list(objects))]
+    InUse {
+        /// The resources in use.
+        objects: Vec<Resource>,
+    },
+    /// An unfinished restore of the masters prevents the request.
+    #[error("{0}")]
+    Restore(String),
+}
+
+impl ReconcileRefusal {
+    pub(crate) const fn hint(&self) -> &'static str {
+        match self {
+            Self::InSync => "No action is needed",
+            Self::TotalUnknown => "Wait until the agent is connected, then inspect it again",
+            Self::Stale { .. } | Self::UnexpectedChoices { .. } => {
+                "Inspect the agent again and redo the choices"
+            }
+            Self::MissingChoices { .. } => {
+                "Choose for each object, or keep every volume and reservation with --keep"
+            }
+            Self::Restore(_) => "See what waits with `holdfast restore status`",
+            Self::InUse { .. } => "End the tasks that use it first",
         }
     }
 }

@@ -4,7 +4,8 @@
 use resources::resource::Resource;
 use resources::types::id::AgentId;
 
-use super::{Rejection, TaskName};
+use super::Rejection;
+use crate::state::values::TaskName;
 
 /// The parts of a rejection needed to list the tasks that block a request.
 pub(crate) struct InUse<'a> {

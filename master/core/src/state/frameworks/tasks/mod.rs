@@ -1,21 +1,17 @@
 //! Task records, from launch until the terminal status is acknowledged. A completed task then moves
 //! to its framework's history, which keeps the last `limits::COMPLETED_TASKS_MAX`.
 //!
-//! - `record/`: the compact in-memory form of a task
 //! - `lifecycle.rs`: adds, changes and removes tasks and executors
 //! - `updates.rs`: status updates, acknowledgements and kills
 //! - `stopping.rs`, `release.rs`: keep resources in use until their process has ended
 
 mod lifecycle;
-mod record;
 mod release;
 mod stopping;
 mod updates;
 
 use std::fmt;
-use std::time::Duration;
 
-use resources::containers::trie::TrieKey;
 use resources::task::{ExecutorInfo, ExecutorName, StatusReason, StatusSource};
 use resources::task::{TaskState, TaskStatus};
 use resources::types::id::{ExecutorId, FrameworkId, Seq, TaskId};
@@ -24,41 +20,12 @@ use resources::types::role::Role;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-pub use self::record::{Task, TaskDefinition, TaskRow};
+pub use crate::state::values::{KillRequest, TaskName};
+
 pub(crate) use self::release::launched_processes;
 pub use self::stopping::{Hold, Process, Stopping, StoppingTable};
 pub(crate) use self::updates::dedup_capacity_changes;
-
-/// The cluster-wide name of a task. Task ids are unique only within a framework.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct TaskName {
-    /// The task's framework.
-    pub framework_id: FrameworkId,
-    /// The framework-assigned task id.
-    pub task_id: TaskId,
-}
-
-/// The byte order matches `Ord`, because no id contains a zero byte.
-impl TrieKey for TaskName {
-    type Bytes<'a> = Vec<u8>;
-    fn bytes(&self) -> Vec<u8> {
-        [self.framework_id.bytes(), self.task_id.bytes()].join(&0)
-    }
-}
-
-impl fmt::Display for TaskName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.framework_id, self.task_id)
-    }
-}
-
-/// A kill request, which is resent until the task ends.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KillRequest {
-    /// The kill grace period. `None` uses the task's kill policy.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub grace: Option<Duration>,
-}
+pub use crate::state::command::records::{Task, TaskDefinition, TaskRow};
 
 impl Task {
     /// Returns the task's cluster-wide name.

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use resources::resource::stable_id::{ReservationId, reservation_id};
 use resources::resource::stack::Stack;
 use resources::resource::{Resource, lease};
 use resources::set::Resources;
@@ -15,6 +14,7 @@ use super::reclaim::Step;
 use crate::state::agents::Agent;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Effect, Response, level};
+pub use crate::state::values::LeaseWarning;
 use crate::state::{Moment, State};
 
 /// The warning is issued when `1 / NOTICE_DIVISOR` of the time to live is left.
@@ -36,25 +36,6 @@ impl Lease {
     /// Returns whether the lease has expired, which it cannot before its warning.
     pub(crate) fn has_run_out(&self, now: Timestamp) -> bool {
         self.notice.is_none() && self.until <= now
-    }
-}
-
-/// A warning that a reservation is about to expire.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LeaseWarning {
-    /// The agent that has the reservation.
-    pub agent_id: AgentId,
-    /// The reservation's stack.
-    pub stack: Stack,
-    /// Cluster time that is left to renew it.
-    pub left: Duration,
-}
-
-impl LeaseWarning {
-    /// Returns the reservation's id.
-    #[must_use]
-    pub fn reservation_id(&self) -> ReservationId {
-        reservation_id(&self.agent_id, &self.stack)
     }
 }
 

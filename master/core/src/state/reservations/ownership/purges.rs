@@ -11,8 +11,7 @@ use std::sync::Arc;
 use resources::operation::Operation;
 use resources::resource::{Label, Resource};
 use resources::set::Resources;
-use resources::types::id::{AgentId, FrameworkId, Principal, Seq};
-use resources::types::role::Role;
+use resources::types::id::{AgentId, Principal, Seq};
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -20,46 +19,8 @@ use super::reclaim::Step;
 use crate::state::agents::Agent;
 use crate::state::command::{Change, Effect, Response, limits};
 use crate::state::reservations::safeguards::{SafeguardKind, volume_name};
+pub use crate::state::values::{PurgeId, Scope};
 use crate::state::{Moment, State};
-
-/// Sequence number of a purge, from 1.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct PurgeId(pub u64);
-
-impl fmt::Display for PurgeId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-/// Selects the resources of a purge. Only the top of a reservation stack counts, because a
-/// refinement belongs to another role.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Scope {
-    /// Resources reserved for this role.
-    Role(Role),
-    /// Reservations and volumes that this framework made.
-    Framework(FrameworkId),
-    /// Resources reserved with all of these labels. A label without a value matches any value.
-    Labels(Vec<Label>),
-}
-
-impl fmt::Display for Scope {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Role(role) => write!(f, "role {role}"),
-            Self::Framework(id) => write!(f, "framework {id}"),
-            Self::Labels(labels) => {
-                f.write_str("label")?;
-                labels.iter().try_for_each(|Label { key, value }| match value {
-                    Some(value) => write!(f, " {key}={value}"),
-                    None => write!(f, " {key}"),
-                })
-            }
-        }
-    }
-}
 
 /// The record of a running or recently ended purge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,9 +9,8 @@ use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::resource::stack::Stack;
 use resources::set::Resources;
-use resources::types::id::{AgentId, OperationId, Principal};
+use resources::types::id::{AgentId, OperationId};
 use resources::types::time::Timestamp;
-use serde::{Deserialize, Serialize};
 
 use super::Ownership;
 use super::leases::LeaseWarning;
@@ -20,6 +19,7 @@ use crate::state::agents::Agent;
 use crate::state::agents::usage::matching_entries;
 use crate::state::command::limits::RECLAIM_STEPS_MAX;
 use crate::state::command::{Change, Effect, Response};
+pub use crate::state::values::ReclaimOrder;
 use crate::state::{Moment, State};
 
 /// A lease or purge step that is due on an agent.
@@ -77,19 +77,6 @@ impl Agent {
             self.unclaim(&missing.iter().cloned().collect::<Vec<_>>());
         }
     }
-}
-
-/// An order issued for a lease or purge.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReclaimOrder {
-    /// The purge that issued the order. `None` for an expired lease.
-    pub purge_id: Option<PurgeId>,
-    /// The principal that started the purge.
-    pub principal: Option<Principal>,
-    /// The operation's id.
-    pub operation_id: OperationId,
-    /// The DESTROY or UNRESERVE operation.
-    pub operation: Operation,
 }
 
 /// The working state of one `Reclaim` command.

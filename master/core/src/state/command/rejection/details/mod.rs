@@ -8,9 +8,9 @@ use resources::resource::Resource;
 use resources::resource::value::Scalar;
 use resources::types::id::{AgentId, OperationId};
 
-use super::{Rejection, TaskName};
+use super::Rejection;
 use crate::state::command::limits::{PENDING_ORDERS_MAX, TRANSACTION_OPERATIONS_MAX};
-use crate::state::reservations::safeguards::SafeguardKind;
+use crate::state::values::{SafeguardKind, TaskName};
 
 impl Rejection {
     /// Returns the rejected object, such as `agent c-S0` or `volume ads/v1 on agent c-S0`.

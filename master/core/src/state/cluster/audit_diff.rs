@@ -6,21 +6,11 @@ use std::collections::BTreeSet;
 use resources::resource::Resource;
 use resources::resource::stable_id::reservation_id;
 use resources::types::id::{AgentId, FrameworkId};
-use serde::{Deserialize, Serialize};
 
-use super::{CommandKind, level};
 use crate::state::State;
+use crate::state::command::audit::AuditDiff;
+use crate::state::command::{CommandKind, level};
 use crate::state::reservations::safeguards::volume_name;
-
-/// The lines that a command removed and added. They are part of the digest, so their wording can
-/// change only with a feature level.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AuditDiff {
-    /// Lines that were true only before the command.
-    pub before: Vec<String>,
-    /// Lines that are true only after it.
-    pub after: Vec<String>,
-}
 
 /// A description of some objects, one line each.
 pub(crate) type Lines = BTreeSet<String>;

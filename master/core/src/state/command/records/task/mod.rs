@@ -16,7 +16,7 @@ use resources::types::shared_str::SharedStr;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::KillRequest;
+use crate::state::values::KillRequest;
 
 /// The flat form of a task, used at launch and in snapshots.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -250,11 +250,11 @@ impl Task {
         Arc::make_mut(&mut self.definition).kill = Some(request);
     }
     /// Changes the task's agent id. Its `TaskInfo` and last status keep the old one.
-    pub(super) fn move_to(&mut self, agent_id: AgentId) {
+    pub(crate) fn move_to(&mut self, agent_id: AgentId) {
         *self = TaskRow { agent_id, ..self.row() }.into();
     }
     /// Shares equal fields with another task, to save memory.
-    pub(super) fn share_with(&mut self, sibling: &Self) {
+    pub(crate) fn share_with(&mut self, sibling: &Self) {
         if self.definition == sibling.definition {
             return self.definition.clone_from(&sibling.definition);
         }
