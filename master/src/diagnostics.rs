@@ -160,7 +160,7 @@ pub(crate) fn failed_resizes(state: &State, viewer: &Viewer<'_>) -> Vec<FailedRe
             agent_id: agent_id.to_string(),
             role: role.to_string(),
             id: id.to_string(),
-            reason: record.message.as_deref().unwrap_or_default().to_owned(),
+            reason: record.failure().to_string(),
         })
     });
     described.take(ENTRIES_MAX).collect()

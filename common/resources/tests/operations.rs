@@ -98,7 +98,7 @@ fn create_and_destroy() {
     check(create(vec![volume("v1", "data", ""), volume("v2", "data", "")]), "ok");
     check(create(vec![volume("v1", "a", ""), volume("v1", "b", "")]), "used twice");
     for path in ["", "/data", "a/b", "..", "."] {
-        check(create(vec![volume("v", path, "")]), "no single relative name");
+        check(create(vec![volume("v", path, "")]), "a single relative name");
     }
     check(create(vec![resource("disk", 1.0, OPS, "")]), "not a persistent volume");
     let unreserved = Resource { reservations: Vec::new().into(), ..volume("v", "data", "") };
@@ -107,8 +107,8 @@ fn create_and_destroy() {
         value: resources::resource::value::Value::Scalar(Scalar::ZERO),
         ..volume("v", "a", "")
     };
-    check(create(vec![empty.clone()]), "more than nothing");
-    check(Operation::Destroy { volumes: vec![empty] }, "more than nothing");
+    check(create(vec![empty.clone()]), "greater than zero");
+    check(Operation::Destroy { volumes: vec![empty] }, "greater than zero");
     check(Operation::Destroy { volumes: vec![volume("v", "/else/where", "")] }, "ok");
     check(Operation::Destroy { volumes: Vec::new() }, "no resources");
 }
@@ -130,7 +130,7 @@ fn resize() {
     };
     check(grow(resource("disk", 1.0, OPS, "")), "ok");
     check(grow(resource("disk", 1.0, STATIC, "")), "cannot be merged");
-    check(grow(resource("disk", 0.0, OPS, "")), "more than nothing");
+    check(grow(resource("disk", 0.0, OPS, "")), "greater than zero");
 }
 
 #[test]

@@ -279,7 +279,7 @@ fn reason(
     report: Option<&TransferReport>,
 ) -> Option<String> {
     if let Phase::Failed(reason) = &job.phase {
-        return Some(reason.clone());
+        return Some(reason.to_string());
     }
     for id in agents.into_iter().filter(|_| job.is_running()) {
         if !view.is_connected(id) {

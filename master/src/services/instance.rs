@@ -408,7 +408,7 @@ impl<'a> Context<'a> {
         if self.needs_upgrade(index, &agent.id) {
             return Err(NEEDS_UPGRADE.to_owned());
         }
-        self.service.definition.placement.check(agent, domains)
+        self.service.definition.placement.check(agent, domains).map_err(|it| it.to_string())
     }
 
     /// Returns whether an instance needs a container, which the agent's release cannot provide.

@@ -72,7 +72,7 @@ impl<'a> Context<'a> {
         let volume = resized(instance.layout.resizes.first().filter(|_| instance.has_old_size())?)?;
         let need = shortage(instance.tenant, &instance.layout.missing, instance.agent?);
         let cause = need.map(|need| format!("its agent has too little free for {need}"));
-        let cause = cause.or_else(|| self.failed_resize(instance)?.message.clone());
+        let cause = cause.or_else(|| Some(self.failed_resize(instance)?.failure().to_string()));
         Some(format!(
             "its volume {volume} could not be resized and keeps its old size{}; restart the \
              instance to try again, or apply the old size",

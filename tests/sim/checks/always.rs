@@ -150,7 +150,7 @@ impl InvariantChecker {
         let is_expected = |text: &str| {
             self.disks_are_restored && old_disk_alarms.iter().any(|part| text.contains(part))
         };
-        match state.alarms().find(|alarm| !is_expected(&alarm.text)) {
+        match state.alarms().find(|alarm| !is_expected(&alarm.text.to_string())) {
             Some(alarm) => Err(format!("alarm at {}: {}", alarm.index, alarm.text)),
             None => Ok(()),
         }

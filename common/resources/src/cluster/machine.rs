@@ -39,7 +39,7 @@ pub struct Window {
 }
 
 /// An invalid maintenance schedule or machine list.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum InvalidSchedule {
     /// Neither a host name nor an address.
     #[error("a machine has neither 'hostname' nor 'ip'")]
@@ -54,7 +54,7 @@ pub enum InvalidSchedule {
     #[error("a list of machines is empty")]
     Empty,
     /// A machine is listed twice.
-    #[error("machine {0} stands there twice")]
+    #[error("machine {0} is listed twice")]
     Duplicate(MachineId),
     /// The duration is negative.
     #[error("a duration of {0} ns is negative")]

@@ -37,7 +37,7 @@ pub struct QuotaConfig {
 }
 
 /// A quota that is invalid regardless of the cluster state.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum InvalidQuota {
     /// Only top-level roles can have a quota.
     #[error("quota of a role below another is not supported")]

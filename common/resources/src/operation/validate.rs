@@ -160,7 +160,7 @@ pub enum InvalidOperation {
     LaunchByOperator,
     #[error("{list}[{index}]: {reason}")]
     Element { list: ListField, index: usize, reason: Box<InvalidOperation> },
-    #[error("the size of {} must be more than nothing", truncate::resource(.0))]
+    #[error("the size of {} must be greater than zero", truncate::resource(.0))]
     NoSize(Box<Resource>),
     #[error("the 'gpus' resource must be a whole number, not {0}")]
     FractionalGpus(Scalar),
@@ -228,7 +228,7 @@ pub enum InvalidOperation {
         describe_principal(rules::creator(resource))
     )]
     VolumePrincipal { resource: Box<Resource>, principal: Principal },
-    #[error("container path '{}' is no single relative name", truncate::text(path))]
+    #[error("container path '{}' must be a single relative name", truncate::text(path))]
     ContainerPath { path: String },
     #[error(
         "persistence ID '{}' is not unique: it is used twice for the role '{}'",
@@ -251,7 +251,7 @@ pub enum InvalidOperation {
     #[error("MOUNT volume {} cannot be shrunk", truncate::resource(.0))]
     MountShrink(Box<Resource>),
     #[error(
-        "cannot shrink {} by {subtract}: more than 0 and less than its size",
+        "cannot shrink {} by {subtract}: the amount must be more than 0 and less than its size",
         truncate::resource(volume)
     )]
     ShrinkSize { volume: Box<Resource>, subtract: Scalar },

@@ -1,5 +1,5 @@
-//! Formats a resource for people, such as `disk 192 MB (role ads, volume v1)`. Unlike the Mesos
-//! format in `display`, this text may change, so it must not enter the replicated state.
+//! Formats a resource for people, such as `disk 192 MB (role ads, volume v1)`. Masters below
+//! feature level 14 replicate this text when they refuse a move.
 
 use std::fmt;
 

@@ -10,7 +10,7 @@ use crate::state::command::moves::{CopyOptions, MoveCommand, MoveRequest, MoveSu
 use crate::state::command::service::Disruption;
 use crate::state::moves::drains::DrainJob;
 use crate::state::services::holdings::{Holdings, owner};
-use crate::state::{Agent, CommandKind, Rejection, State};
+use crate::state::{Agent, CommandKind, Message, Rejection, State};
 
 /// Agents that are tried as the target of one move.
 const CANDIDATES_MAX: usize = 64;
@@ -27,6 +27,7 @@ pub struct Planner<'a> {
 }
 
 fn refusal(agent_id: &AgentId, reason: String) -> Rejection {
+    let reason = Message::Verbatim(reason);
     Rejection::Invalid { agent_id: agent_id.clone(), operation: "MOVE".to_owned(), reason }
 }
 

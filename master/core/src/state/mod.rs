@@ -3,8 +3,8 @@
 //! not know whether this master leads. The leader executes the effects.
 //!
 //! Responses and snapshots are hashed into the digests that masters compare. Any change to what
-//! `apply` does, including the texts that it stores or returns, therefore needs a new feature level
-//! (`command/level.rs`).
+//! `apply` does therefore needs a new feature level (`command/level.rs`), and `apply` stores and
+//! returns codes instead of sentences (`command/message/`).
 //!
 //! - `values/`: the plain values that commands carry
 //! - `command/`: commands, responses, effects, rejections, feature levels and limits
@@ -71,7 +71,9 @@ use self::command::limits;
 use self::command::moves::DrainRequest;
 use self::command::rejection::AlarmAction;
 pub use self::command::rejection::{ActivationRefusal, RegistrationRefusal, Rejection};
-pub use self::command::{Change, Command, CommandKind, Effect, Response, SourceAddr, SyncStatus};
+pub use self::command::{
+    Change, Code, Command, CommandKind, Effect, Message, Response, SourceAddr, SyncStatus,
+};
 pub use self::frameworks::apply_accept::VoidAccept;
 pub use self::frameworks::tasks::{KillRequest, Task, TaskName};
 pub use self::frameworks::{Connection, Framework};
@@ -171,7 +173,7 @@ pub struct Alarm {
     /// Index of the log entry that raised the alarm.
     pub index: LogIndex,
     /// Description of the problem.
-    pub text: String,
+    pub text: Message,
 }
 
 /// An immutable view of the state. It is cheap to take, because it shares all data with the state.
@@ -271,7 +273,7 @@ impl State {
             Ok((response, mut effects)) => {
                 effects.extend(self.review_restore(&command.kind));
                 let diff = old.map(|old| self.diff_since(&old, &command.kind));
-                (diff.map_or(response, Response::Amended), effects)
+                (diff.map_or(response, Response::Amended).at_level(self.level), effects)
             }
             Err(rejection) => {
                 // A rejection carries no effects, so the event for its alarm is built here.
@@ -280,7 +282,7 @@ impl State {
                     AlarmAction::AlreadyRaised => self.alarm_effects(now.index),
                     AlarmAction::None => Vec::new(),
                 };
-                (Response::Rejected(rejection), effects)
+                (Response::Rejected(rejection).at_level(self.level), effects)
             }
         }
     }
@@ -404,7 +406,7 @@ impl State {
                     Some(agent_id) => format!("{agent_id}: {text}"),
                     None => text.clone(),
                 };
-                let effects = self.raise_alarm(now.index, text);
+                let effects = self.raise_alarm(now.index, Message::Verbatim(text));
                 Ok((Response::Done, effects))
             }
         }
@@ -431,17 +433,17 @@ impl State {
         (Response::Done, vec![Effect::Change(Change::LeaderAnnounced(master_id, term))])
     }
 
-    fn raise_alarm(&mut self, index: LogIndex, text: String) -> Vec<Effect> {
-        self.alarms.push_back(Alarm { index, text: text.clone() });
+    fn raise_alarm(&mut self, index: LogIndex, text: impl Into<Message>) -> Vec<Effect> {
+        self.alarms.push_back(Alarm { index, text: text.into().at_level(self.level) });
         if self.alarms.len() > limits::ALARMS_MAX {
             self.alarms.pop_front();
         }
-        vec![Effect::Change(Change::AlarmRaised(text))]
+        self.alarm_effects(index)
     }
 
     fn alarm_effects(&self, index: LogIndex) -> Vec<Effect> {
         let last = self.alarms.back().filter(|alarm| alarm.index == index);
-        last.map(|alarm| Effect::Change(Change::AlarmRaised(alarm.text.clone())))
+        last.map(|alarm| Effect::Change(Change::AlarmRaised(alarm.text.to_string())))
             .into_iter()
             .collect()
     }

@@ -83,7 +83,7 @@ fn broken_invariant_is_a_fault_and_changes_nothing() {
         let Response::Rejected(rejection) = response else { panic!("{response}") };
         let Rejection::Fault { index, what } = rejection.root() else { panic!("{rejection}") };
         assert_eq!(*index, LogIndex(8));
-        assert!(what.contains("changes the quantity of 'ports'"), "{what}");
+        assert!(what.to_string().contains("changes the quantity of 'ports'"), "{what}");
         assert!(matches!(&effects[..], [Effect::Change(Change::AlarmRaised(_))]), "{effects:?}");
         assert_eq!(log.state.alarms().count(), 1);
         assert!(log.state.agents().eq(before.agents()));

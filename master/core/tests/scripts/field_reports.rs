@@ -12,7 +12,7 @@ use resources::types::role::Role;
 use master_core::state::command::rejection::{FrameworkRefusal, MaintenanceRefusal, QuotaRefusal};
 use master_core::state::command::{CommandKind, IdempotencyKey, limits};
 use master_core::state::operations::idempotency::KeyQuota;
-use master_core::state::{RegistrationRefusal, Rejection, Response, TaskName};
+use master_core::state::{Message, RegistrationRefusal, Rejection, Response, TaskName};
 
 use super::lines::command;
 use super::lines::notation::list;
@@ -79,7 +79,9 @@ fn registrations() -> Vec<RegistrationRefusal> {
         RegistrationRefusal::NotDeclarable { resource: "cpus:1".to_owned() },
         RegistrationRefusal::DigestMismatch,
         RegistrationRefusal::MachineDown { machine: MachineId::parse(Some("h1"), None).unwrap() },
-        RegistrationRefusal::Incompatible { reason: "cpus:2 is not there".to_owned() },
+        RegistrationRefusal::Incompatible {
+            reason: Message::Verbatim("cpus:2 is not there".to_owned()),
+        },
     ]
 }
 
@@ -110,7 +112,7 @@ fn framework_rejections() -> Vec<Rejection> {
         FrameworkRefusal::CheckpointChanged,
     ];
     let quotas = [
-        QuotaRefusal::Invalid { reason: "cpus:-1 is negative".to_owned() },
+        QuotaRefusal::Invalid { reason: Message::Verbatim("cpus:-1 is negative".to_owned()) },
         QuotaRefusal::Exists,
         QuotaRefusal::Absent,
         QuotaRefusal::Consumed { name: "cpus".to_owned(), limit: milli(1), consumed: milli(2) },
@@ -124,7 +126,9 @@ fn framework_rejections() -> Vec<Rejection> {
     let role = Role::parse("ads").unwrap();
     let machine = || MachineId::parse(Some("h1"), None).unwrap();
     let maintenance = [
-        MaintenanceRefusal::Invalid { reason: "a list of machines is empty".to_owned() },
+        MaintenanceRefusal::Invalid {
+            reason: Message::Verbatim("a list of machines is empty".to_owned()),
+        },
         MaintenanceRefusal::Dropped { machine: machine() },
         MaintenanceRefusal::NotDraining { machine: machine() },
         MaintenanceRefusal::NotDown { machine: machine() },
@@ -170,7 +174,7 @@ fn all_rejections() -> Vec<Rejection> {
         Rejection::Invalid {
             agent_id: agent_id(),
             operation: "RESERVE".to_owned(),
-            reason: "resources[1]: negative".to_owned(),
+            reason: Message::Verbatim("resources[1]: negative".to_owned()),
         },
         Rejection::VolumeExists {
             agent_id: agent_id(),
@@ -198,7 +202,7 @@ fn all_rejections() -> Vec<Rejection> {
         Rejection::TransactionSize { operations: 1_025 },
         Rejection::ClusterFormed { cluster_id: cluster_id() },
         Rejection::NeverIssued { agent_id: agent_id(), upto: Seq(9), given: Seq(8) },
-        Rejection::Fault { index: LogIndex(7), what: "changes the quantity".to_owned() },
+        Rejection::Fault { index: LogIndex(7), what: Message::Verbatim("a bug".to_owned()) },
     ];
     let registrations = registrations().into_iter().map(Rejection::Registration);
     let plain: Vec<Rejection> =

@@ -21,8 +21,11 @@
 //! with `apply`.
 
 use std::collections::BTreeSet;
+use std::fs;
+use std::sync::LazyLock;
 use std::time::Duration;
 
+use regex::bytes::Regex;
 use resources::operation::Operation;
 use resources::operation::conversion::fold;
 use resources::resource::Resource;
@@ -33,7 +36,7 @@ use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
 use master_core::state::agents::reconcile::{Comparison, compare, stop_unwanted};
-use master_core::state::command::{Command, CommandKind};
+use master_core::state::command::{Command, CommandKind, level};
 use master_core::state::operations::dry_run::{DryRun, OperationRequest, RequestKind};
 use master_core::state::operations::explain::OperationExplanation;
 use master_core::state::{Effect, Moment, Rejection, Response, State, codec};
@@ -47,6 +50,27 @@ fn state() {
         let mut runner = Runner::default();
         move |line: &str| runner.line(line)
     });
+}
+
+/// Replays the scripts with message codes, and looks for words in everything that masters hash.
+#[test]
+fn replicated_words_come_only_from_commands() {
+    for entry in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/testscripts/state")).unwrap() {
+        let script = fs::read_to_string(entry.unwrap().path()).unwrap();
+        let mut runner = Runner { allowed_words: Some(BTreeSet::new()), ..Runner::default() };
+        runner.apply(&command(&format!("raise {}", level::MESSAGE_CODES)));
+        runner.index = 0;
+        // The scripts that fill tables are slow, and add no message.
+        if !script.contains("\nrepeat ") {
+            super::run_script(&script, |line| runner.line(line));
+        }
+    }
+}
+
+/// Returns the letters around each space between two words.
+fn word_pairs(bytes: &[u8]) -> impl Iterator<Item = String> {
+    static PAIR: LazyLock<Regex> = LazyLock::new(|| Regex::new("[a-z]{2} [a-z]{2}").unwrap());
+    PAIR.find_iter(bytes).map(|it| String::from_utf8_lossy(it.as_bytes()).into_owned())
 }
 
 /// Returns the number of snapshot rows after 100 and after 300 frameworks were added and removed.
@@ -86,6 +110,8 @@ pub(crate) struct Runner {
     index: u64,
     clock: Timestamp,
     last_rejection: Option<Rejection>,
+    /// If set, responses and snapshots may contain only these word pairs, taken from commands.
+    allowed_words: Option<BTreeSet<String>>,
 }
 
 impl Runner {
@@ -175,6 +201,13 @@ impl Runner {
             _ => early_check_request(command).map(|item| before.check(&item)),
         };
         let (response, effects) = self.state.apply(now, command);
+        if let Some(allowed) = &mut self.allowed_words {
+            allowed.extend(word_pairs(&rmp_serde::to_vec(command).unwrap()));
+            let mut hashed = rmp_serde::to_vec(&response).unwrap();
+            hashed.extend(codec::chunks(&self.state.snapshot()).flatten());
+            let found = word_pairs(&hashed).find(|it| !allowed.contains(it));
+            assert_eq!(found, None, "`{}` replicates a sentence; use a `Code`", command.kind);
+        }
         if command.key.is_none()
             && let Some(predicted) = predicted
         {

@@ -143,10 +143,11 @@ pub(crate) fn entries_of(recorded: &AppliedBatch) -> Vec<AuditRecord> {
                 }]
             }
             (_, Outcome::Amended(AuditDiff { before, after })) => {
-                vec![AuditRecord { before: before.clone(), after: after.clone(), ..entry() }]
+                let (before, after) = (to_strings(before.clone()), to_strings(after.clone()));
+                vec![AuditRecord { before, after, ..entry() }]
             }
             (_, Outcome::Service(it)) => {
-                vec![AuditRecord { after: it.differences.clone(), ..entry() }]
+                vec![AuditRecord { after: it.lines(crate::services::file::differences), ..entry() }]
             }
             (CommandKind::EmptyTrash { .. }, Outcome::Accepted { .. }) => vec![entry()],
             (kind, _) => kind.is_request().then(entry).into_iter().collect(),

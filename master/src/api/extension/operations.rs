@@ -25,7 +25,7 @@ pub(super) fn order_status(record: &OperationRecord) -> OperationStatus {
         seq: Some(record.seq.0),
         kind: name(&record.operation).to_owned(),
         state: api_state(record.state),
-        message: record.message.clone(),
+        message: record.message.as_ref().map(ToString::to_string),
         principal: record.principal.as_ref().map(ToString::to_string),
         submitted_at: unversioned::seconds(record.submitted_at),
         settled_at: record.settled_at.map(unversioned::seconds),

@@ -195,7 +195,7 @@ fn entry(view: &View, viewer: &Viewer<'_>, agent: &Agent, job: &DrainJob) -> Dra
         }
         DrainPhase::Stopping => (DrainState::Finished, (None, false)),
         DrainPhase::Cancelled => (DrainState::Cancelled, (None, false)),
-        DrainPhase::Failed(reason) => (DrainState::Failed, (Some(reason.clone()), false)),
+        DrainPhase::Failed(reason) => (DrainState::Failed, (Some(reason.to_string()), false)),
     };
     let moved = job.moves.last().and_then(|id| view.state.find_move(*id)).map(|it| &it.role);
     if !roles(agent).chain(moved).all(|role| viewer.can_view_role(role.as_str())) {

@@ -65,7 +65,8 @@ pub(crate) async fn call(
     app.services.changed.notify_one();
     match response {
         state::Response::Service(outcome) => {
-            let ServiceOutcome { change, revision, differences } = ServiceOutcome::clone(&outcome);
+            let ServiceOutcome { change, revision, .. } = *outcome;
+            let differences = outcome.lines(file::differences);
             let change = match change {
                 ServiceChange::Created => schema::ServiceChange::Created,
                 ServiceChange::Updated => schema::ServiceChange::Updated,

@@ -13,10 +13,10 @@ use crate::api::request::ApiRequest;
 use crate::api::request::error::{ApiError, RejectionError};
 use crate::api::request::options::RunMode;
 use crate::leader::Consistency;
-use crate::state::StateSnapshot;
 use crate::state::command::level;
 use crate::state::command::rejection::Rejection;
 use crate::state::operations::name;
+use crate::state::{Code, StateSnapshot};
 
 /// An operation and its target agent.
 pub(crate) type AgentOperation = (AgentId, Operation);
@@ -79,7 +79,7 @@ fn validate_operation(
     let rejection = Rejection::Invalid {
         agent_id: agent_id.clone(),
         operation: name(operation).to_owned(),
-        reason: invalid.to_string(),
+        reason: Code::InvalidOperation(invalid.clone()).into(),
     };
     let mut rejected = RejectionError::new(rejection, &app.viewer(request));
     rejected.index = invalid.location().map(|(_, index)| index);

@@ -90,7 +90,9 @@ fn result(changes: Vec<ResourceChange>, failing: Vec<CheckFailure>) -> DryRun {
 }
 
 fn with_diff(answer: DryRun, diff: AuditDiff) -> DryRun {
-    DryRun { before: Some(diff.before), after: Some(diff.after), ..answer }
+    let [before, after] =
+        [diff.before, diff.after].map(|it| Some(it.iter().map(ToString::to_string).collect()));
+    DryRun { before, after, ..answer }
 }
 
 /// Dry-runs a command on one agent or framework.

@@ -256,7 +256,7 @@ async fn wait_for_checkpoint(
             OperationState::Failed | OperationState::GoneByOperator => Err(ApiError::AgentFailed {
                 operation_id: record.operation_id.clone(),
                 agent_id: record.agent_id.clone(),
-                reason: record.message.clone().unwrap_or_default(),
+                reason: record.failure().to_string(),
             }),
             OperationState::Pending | OperationState::Finished => Ok(()),
         },

@@ -15,7 +15,7 @@ use resources::types::time::Timestamp;
 use super::{Agent, AgentStatus};
 use crate::state::command::records::OperationRecord;
 use crate::state::command::rejection::Rejection;
-use crate::state::command::{Change, Effect, Response};
+use crate::state::command::{Change, Code, Effect, Message, Response};
 use crate::state::values::OperationState;
 use crate::state::{Moment, State};
 
@@ -27,7 +27,7 @@ pub(crate) struct ConfirmOutcome {
     /// Operations that finished on the fast path. Their records are not updated yet.
     finished: Vec<Arc<OperationRecord>>,
     /// A mismatch that cannot occur if master and agent fold the same orders.
-    pub discrepancy: Option<String>,
+    pub discrepancy: Option<Code>,
 }
 
 impl ConfirmOutcome {
@@ -95,13 +95,12 @@ impl Agent {
                     outcome.settled.push(with_final_state(
                         record,
                         OperationState::Failed,
-                        Some(reason.clone()),
+                        Some(Message::Verbatim(reason.clone())),
                     ));
                 }
                 (None, true) => {
                     let id = &record.operation_id;
-                    outcome.discrepancy =
-                        Some(format!("order {seq} ({id}) failed here, done there"));
+                    outcome.discrepancy = Some(Code::FailedOrderExecuted(seq, id.clone()));
                 }
                 (None, false) => match confirmed.apply(&record.operation) {
                     Ok(()) => outcome.settled.push(with_final_state(
@@ -110,12 +109,12 @@ impl Agent {
                         None,
                     )),
                     Err(error) => {
-                        outcome.discrepancy = Some(format!("order {seq} done there: {error}"));
+                        outcome.discrepancy = Some(Code::InvalidOrderExecuted(seq, error.clone()));
                         let state = OperationState::Failed;
                         outcome.settled.push(with_final_state(
                             record,
                             state,
-                            Some(error.to_string()),
+                            Some(Code::Conversion(error).into()),
                         ));
                     }
                 },
@@ -138,13 +137,10 @@ impl Agent {
         let operations = unsettled.iter().map(|record| -> &Operation { &record.operation });
         let Fold { total, confirmed, failed: positions } = fold(confirmed, operations);
         (self.total, self.confirmed) = (total, confirmed);
-        let reason = match failed {
-            [] => "its resources are gone".to_owned(),
-            [_, ..] => {
-                let ids: Vec<&str> = failed.iter().map(OperationId::as_str).collect();
-                format!("depends on {}, which failed", ids.join(" "))
-            }
-        };
+        let reason = Message::from(match failed {
+            [] => Code::InputsGone,
+            [_, ..] => Code::DependencyFailed(failed.to_vec()),
+        });
         let mut dependents = Vec::with_capacity(positions.len());
         for position in positions {
             let record = Arc::clone(&unsettled[position]);
@@ -157,14 +153,17 @@ impl Agent {
         dependents
     }
 
-    /// Sets `settled_at` on operations that just settled.
+    /// Sets `settled_at` on operations that just settled, and gives their messages the stored form.
     pub(crate) fn set_settled_at(
         &mut self,
         settled: Vec<Arc<OperationRecord>>,
         wall: Timestamp,
+        level: u32,
     ) -> Vec<Arc<OperationRecord>> {
         let stamped = settled.into_iter().map(|mut record| {
-            Arc::make_mut(&mut record).settled_at = Some(wall);
+            let updated = Arc::make_mut(&mut record);
+            updated.settled_at = Some(wall);
+            updated.message = updated.message.take().map(|it| it.at_level(level));
             if let Some(order) = self.pending.get_mut(&record.seq) {
                 *order = Arc::clone(&record);
             }
@@ -183,7 +182,7 @@ impl OperationRecord {
 pub(crate) fn with_final_state(
     mut record: Arc<OperationRecord>,
     state: OperationState,
-    message: Option<String>,
+    message: Option<Message>,
 ) -> Arc<OperationRecord> {
     let updated = Arc::make_mut(&mut record);
     updated.state = state;
@@ -206,7 +205,7 @@ impl State {
         if upto > last_issued {
             let rejection =
                 Rejection::NeverIssued { agent_id: agent_id.clone(), upto, given: last_issued };
-            self.raise_alarm(now.index, rejection.to_string());
+            self.raise_alarm(now.index, Code::Rejected(Box::new(rejection.clone())));
             return Err(rejection);
         }
         agent.accepts_operations()?;
@@ -215,9 +214,10 @@ impl State {
             let acknowledge = Effect::Acknowledge(agent_id.clone(), agent.confirmed_seq);
             return Ok((Response::Done, vec![acknowledge]));
         }
+        let level = self.level;
         let agent = self.agent_mut(agent_id).expect("looked up above");
         let outcome = agent.confirm_upto(upto, exceptions);
-        let mut settled = agent.set_settled_at(outcome.settled, now.wall);
+        let mut settled = agent.set_settled_at(outcome.settled, now.wall, level);
         if settled.iter().any(|record| record.state == OperationState::Failed) {
             agent.bump_version(now.index);
         }
@@ -226,7 +226,8 @@ impl State {
             agent.status = AgentStatus::diverged();
         }
         if let Some(discrepancy) = outcome.discrepancy {
-            effects.extend(self.raise_alarm(now.index, format!("{agent_id}: {discrepancy}")));
+            let alarm = Code::AgentFindings(agent_id.clone(), vec![discrepancy.into()]);
+            effects.extend(self.raise_alarm(now.index, alarm));
             effects.push(Effect::Change(Change::AgentUpdated(agent_id.clone())));
             effects.push(Effect::Resync(agent_id.clone()));
         }

@@ -12,7 +12,7 @@ use resources::types::time::Timestamp;
 use super::presence::GONE;
 use crate::state::command::records::OperationRecord;
 use crate::state::command::rejection::Rejection;
-use crate::state::command::{Change, Effect, Response, limits};
+use crate::state::command::{Change, Code, Effect, Message, Response, limits};
 use crate::state::frameworks::tasks::dedup_capacity_changes;
 use crate::state::values::OperationState;
 use crate::state::{Moment, State};
@@ -52,7 +52,8 @@ impl State {
         let mut effects = self.end_all_tasks(now, agent_id, &GONE);
         let Some(agent) = self.agents.get(agent_id).cloned() else { return effects };
         let unsettled = agent.pending.values().filter(|record| !record.is_settled());
-        let settled = unsettled.map(|record| settle_as_gone(record, now.wall)).collect();
+        let settled =
+            unsettled.map(|record| settle_as_gone(record, now.wall, self.level)).collect();
         effects.extend(self.record_settled(settled));
         self.agents.remove(agent_id);
         self.agents_by_checkpoint.remove(&agent.checkpoint_id);
@@ -95,11 +96,11 @@ impl State {
 }
 
 /// Settles an order whose agent is gone. The status is sent once and needs no acknowledgement.
-fn settle_as_gone(record: &Arc<OperationRecord>, wall: Timestamp) -> Arc<OperationRecord> {
+fn settle_as_gone(record: &OperationRecord, wall: Timestamp, level: u32) -> Arc<OperationRecord> {
     Arc::new(OperationRecord {
         state: OperationState::GoneByOperator,
         settled_at: Some(wall),
-        message: Some("its agent is marked gone".to_owned()),
-        ..(**record).clone()
+        message: Some(Message::from(Code::AgentGone).at_level(level)),
+        ..record.clone()
     })
 }

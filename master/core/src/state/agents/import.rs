@@ -10,7 +10,7 @@ use resources::operation::conversion::apply_imported;
 use resources::types::id::AgentId;
 
 use super::Agent;
-use crate::state::State;
+use crate::state::{Code, State};
 
 impl State {
     /// Returns the agent's id in Mesos, unless it is taken or this cluster could issue it later.
@@ -38,9 +38,9 @@ impl Agent {
 }
 
 /// Returns the alarm for an agent that could not keep its Mesos id.
-pub(super) fn id_alarm(id: &AgentId, registration: &Registration) -> Option<String> {
+pub(super) fn id_alarm(id: &AgentId, registration: &Registration) -> Option<Code> {
     let mesos_id = mesos_id(registration).filter(|mesos_id| *mesos_id != id)?;
-    Some(format!("{id}: its Mesos id {mesos_id} is taken; was its work directory imported twice?"))
+    Some(Code::MesosIdTaken(id.clone(), mesos_id.clone()))
 }
 
 fn mesos_id(registration: &Registration) -> Option<&AgentId> {

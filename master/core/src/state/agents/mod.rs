@@ -45,7 +45,7 @@ use self::presence::Presence;
 use self::reconcile::{Comparison, DiskState, IdChange, Reregistration, compare, stop_unwanted};
 pub use self::sync_status::{AgentStatus, Divergence, Regression};
 use super::command::rejection::{RegistrationRefusal, Rejection};
-use super::command::{Change, Effect, Response, SyncStatus};
+use super::command::{Change, Code, Effect, Response, SyncStatus};
 use super::frameworks::tasks::{Executor, StoppingTable, TaskName, dedup_capacity_changes};
 use super::reservations::ownership::Ownership;
 use super::{Moment, State};
@@ -226,10 +226,8 @@ impl State {
             }
             Comparison::Refuse(refusal) => {
                 if refusal.raises_alarm() {
-                    self.raise_alarm(
-                        now.index,
-                        format!("{}: {refusal}", registration.checkpoint_id),
-                    );
+                    let id = registration.checkpoint_id.clone();
+                    self.raise_alarm(now.index, Code::RegistrationRefused(id, refusal.clone()));
                 }
                 Err(Rejection::Registration(refusal))
             }
@@ -330,7 +328,7 @@ impl State {
         if !settled.is_empty() {
             effects.push(Effect::Acknowledge(agent_id.clone(), agent.confirmed_seq));
         }
-        let stamped = agent.set_settled_at(settled, now.wall);
+        let stamped = agent.set_settled_at(settled, now.wall, self.level);
         self.agents.insert(agent_id.clone(), Arc::new(*agent));
         effects.extend(self.record_settled(stamped));
         effects.extend(self.end_lost_processes(now, &agent_id, &process_diff));

@@ -1,7 +1,7 @@
 //! Before-and-after descriptions for the audit log, for commands other than resource operations. An
 //! operation already names the resources that it consumes and produces.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use resources::resource::Resource;
 use resources::resource::stable_id::reservation_id;
@@ -9,16 +9,24 @@ use resources::types::id::{AgentId, FrameworkId};
 
 use crate::state::State;
 use crate::state::command::audit::AuditDiff;
-use crate::state::command::{CommandKind, level};
+use crate::state::command::{Code, CommandKind, Message, level};
 use crate::state::reservations::safeguards::volume_name;
+use crate::state::values::digest;
 
 /// A description of some objects, one line each.
-pub(crate) type Lines = BTreeSet<String>;
+pub(crate) type Lines = Vec<Message>;
 
 impl AuditDiff {
     pub(crate) fn between(old: &Lines, new: &Lines) -> Self {
-        let (before, after) = (old.difference(new), new.difference(old));
-        Self { before: before.cloned().collect(), after: after.cloned().collect() }
+        // Lines are compared and sorted by their frozen text, or else by their digest.
+        let [old, new]: [BTreeMap<_, _>; 2] = [old, new].map(|lines| {
+            lines.iter().map(|it| (it.frozen().ok_or_else(|| digest(it)), it)).collect()
+        });
+        let [before, after] = [(&old, &new), (&new, &old)].map(|(own, other)| {
+            let only = own.iter().filter(|(text, _)| !other.contains_key(*text));
+            only.map(|(_, line)| Message::clone(line)).collect()
+        });
+        Self { before, after }
     }
 }
 
@@ -54,31 +62,23 @@ impl State {
         AuditDiff::between(old, &self.describe_affected(kind).unwrap_or_default())
     }
 
-    fn agent_line(&self, id: &AgentId) -> String {
-        match self.agent(id) {
-            Some(agent) => format!("agent {id}: {}", agent.activation),
-            None => format!("agent {id}: GONE"),
-        }
+    fn agent_line(&self, id: &AgentId) -> Message {
+        Code::AgentActivation(id.clone(), self.agent(id).map(|it| it.activation)).into()
     }
 
-    fn volume_line(&self, agent_id: &AgentId, volume: &Resource) -> Option<String> {
+    fn volume_line(&self, agent_id: &AgentId, volume: &Resource) -> Option<Message> {
         let (role, id) = volume_name(volume)?;
-        Some(match self.agent(agent_id)?.safeguard(volume) {
-            Some(safeguard) => format!("volume {role}/{id}: {}", safeguard.kind()),
-            None => format!("volume {role}/{id}: unguarded"),
-        })
+        let kind = self.agent(agent_id)?.safeguard(volume).map(|it| it.kind());
+        Some(Code::VolumeSafeguard(role, id, kind).into())
     }
 
-    fn lease_line(&self, agent_id: &AgentId, resource: &Resource) -> Option<String> {
+    fn lease_line(&self, agent_id: &AgentId, resource: &Resource) -> Option<Message> {
         let lease = self.agent(agent_id)?.lease(&resource.reservations)?;
         let id = reservation_id(agent_id, &resource.reservations);
-        Some(format!("reservation {id}: {} s left", lease.until.since(self.clock).as_secs()))
+        Some(Code::LeaseSeconds(id.to_string(), lease.until.since(self.clock).as_secs()).into())
     }
 
-    fn framework_line(&self, id: &FrameworkId) -> String {
-        match self.framework(id) {
-            Some(framework) => format!("framework {id}: live, tasks {}", framework.tasks.len()),
-            None => format!("framework {id}: removed"),
-        }
+    fn framework_line(&self, id: &FrameworkId) -> Message {
+        Code::FrameworkTasks(id.clone(), self.framework(id).map(|it| it.tasks.len())).into()
     }
 }

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::state::agents::Agent;
 use crate::state::agents::presence::Presence;
 use crate::state::command::rejection::{MaintenanceRefusal, Rejection};
-use crate::state::command::{Change, Effect};
+use crate::state::command::{Change, Code, Effect};
 use crate::state::frameworks::tasks::dedup_capacity_changes;
 pub use crate::state::values::MaintenanceUpdate;
 use crate::state::{Moment, State};
@@ -65,7 +65,9 @@ impl MaintenanceUpdate {
             Self::Schedule(windows) => check_schedule(windows),
             Self::Start(machines) | Self::Stop(machines) => check_machines(machines),
         };
-        checked.map_err(|error| refuse(MaintenanceRefusal::Invalid { reason: error.to_string() }))
+        checked.map_err(|error| {
+            refuse(MaintenanceRefusal::Invalid { reason: Code::InvalidSchedule(error).into() })
+        })
     }
 }
 
@@ -197,7 +199,7 @@ impl State {
             let processes = self.processes_on(agent_id, |_| true);
             for name in agent.tasks.keys() {
                 let reason = StatusReason::AgentRemoved;
-                let message = "its machine is down for maintenance".to_owned();
+                let message = Code::MachineInMaintenance.into();
                 effects.extend(self.end_task(name, TaskState::Lost, reason, message, now.wall));
             }
             for name in agent.executors.keys() {

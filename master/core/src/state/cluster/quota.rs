@@ -13,7 +13,7 @@ use resources::types::role::Role;
 use crate::state::State;
 use crate::state::agents::Agent;
 use crate::state::command::rejection::{QuotaRefusal, Rejection};
-use crate::state::command::{Change, Effect, level};
+use crate::state::command::{Change, Code, Effect, level};
 pub use crate::state::values::{QuotaPrecondition, QuotaUpdate};
 
 impl QuotaUpdate {
@@ -22,12 +22,10 @@ impl QuotaUpdate {
         for config in &self.configs {
             let refuse = |refusal| Err(Rejection::Quota { role: config.role.clone(), refusal });
             if let Err(error) = config.check() {
-                return refuse(QuotaRefusal::Invalid { reason: error.to_string() });
+                return refuse(QuotaRefusal::Invalid { reason: Code::InvalidQuota(error).into() });
             }
             if !seen.insert(&config.role) {
-                // This text is part of the replicated response; rewording it needs a feature level.
-                let reason = "the role stands there twice".to_owned();
-                return refuse(QuotaRefusal::Invalid { reason });
+                return refuse(QuotaRefusal::Invalid { reason: Code::DuplicateRole.into() });
             }
         }
         Ok(())

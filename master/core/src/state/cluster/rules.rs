@@ -1,10 +1,12 @@
 //! Cluster-wide settings that operators change with one command each: quota, weights, maintenance,
 //! ACLs and role guards. A rule is checked before it is proposed and again in `apply`.
 
+use resources::types::role::Role;
+
 use super::audit_diff::Lines;
 use crate::state::command::audit::AuditDiff;
 use crate::state::command::rejection::Rejection;
-use crate::state::command::{Effect, Response, level};
+use crate::state::command::{Code, Effect, Message, Response, level};
 pub use crate::state::values::Rule;
 use crate::state::{Moment, State};
 
@@ -61,25 +63,35 @@ impl State {
     fn describe_settings(&self, rule: &Rule) -> Lines {
         match rule {
             Rule::Quota(update) => {
-                let line = |role| Some(format!("quota of {role}: {}", self.quota(role)?));
+                let line =
+                    |role: &Role| Some(Code::Quota(role.clone(), self.quota(role)?.clone()).into());
                 update.configs.iter().map(|config| &config.role).filter_map(line).collect()
             }
             Rule::Weights(update) => {
-                let line = |role| Some(format!("weight of {role}: {}", self.weight(role)?));
+                let line = |role: &Role| {
+                    Some(Code::Weight(role.clone(), self.weight(role)?.clone()).into())
+                };
                 update.weights.keys().filter_map(line).collect()
             }
             Rule::Maintenance(_) => {
                 let scheduled = self.maintenance().machines().map(|(machine, time)| {
-                    let length = time.duration_ns.map(|ns| format!(" for {ns} ns"));
-                    format!("{machine} from {} ns{}", time.start_ns, length.unwrap_or_default())
+                    Code::MachineScheduled(machine.clone(), time.start_ns, time.duration_ns)
                 });
-                let down = self.maintenance().down.iter().map(|machine| format!("{machine} down"));
-                scheduled.chain(down).collect()
+                let down = self
+                    .maintenance()
+                    .down
+                    .iter()
+                    .map(|machine| Code::MachineDown(machine.clone()));
+                scheduled.chain(down).map(Message::from).collect()
             }
-            Rule::Acls(_) => self.acls().map(ToString::to_string).into_iter().collect(),
-            Rule::Guard(_) => {
-                self.guarded_roles().iter().map(|role| format!("{role} guarded")).collect()
+            Rule::Acls(_) => {
+                self.acls().iter().map(|it| Message::Verbatim(it.to_string())).collect()
             }
+            Rule::Guard(_) => self
+                .guarded_roles()
+                .iter()
+                .map(|role| Code::RoleGuarded(role.clone()).into())
+                .collect(),
         }
     }
 }

@@ -10,6 +10,7 @@ use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::{CommandKind, SourceAddr};
+use crate::state::command::Message;
 
 /// A request that the API layer answered without a command. Identical ones are merged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -155,12 +156,11 @@ impl CommandKind {
     }
 }
 
-/// The lines that a command removed and added. They are part of the digest, so their wording can
-/// change only with a feature level.
+/// The lines that a command removed and added.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditDiff {
     /// Lines that were true only before the command.
-    pub before: Vec<String>,
+    pub before: Vec<Message>,
     /// Lines that are true only after it.
-    pub after: Vec<String>,
+    pub after: Vec<Message>,
 }

@@ -51,3 +51,5 @@ pub const GROWTH_BY_ANY_MANAGER: u32 = DISRUPTION_BUDGET;
 
 /// Holds on deletions and starts after a restore or recovery of the masters.
 pub const RESTORE_HOLDS: u32 = DISRUPTION_BUDGET;
+/// Codes and values instead of sentences, in responses and in the state.
+pub const MESSAGE_CODES: u32 = DISRUPTION_BUDGET;

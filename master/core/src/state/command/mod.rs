@@ -6,6 +6,7 @@
 //! - `moves.rs`: the commands of moves
 //! - `restore.rs`: an operator's decisions after a restore
 //! - `response.rs`, `rejection/`: replicated results
+//! - `message/`: the codes that results and records hold, and their sentences
 //! - `effect.rs`, `notice.rs`: messages and events that the leader sends afterwards
 //! - `records/`: the records of operations and tasks, which effects carry
 //! - `audit.rs`: data for the audit log
@@ -18,6 +19,7 @@ mod display;
 pub mod effect;
 pub mod level;
 pub mod limits;
+pub mod message;
 pub mod moves;
 pub mod notice;
 pub mod records;
@@ -49,6 +51,7 @@ use serde::{Deserialize, Serialize};
 pub use self::accept::Accept;
 pub use self::audit::{EdgeOutcome, EdgeRequest};
 pub use self::effect::{Change, Effect};
+pub use self::message::{Code, Message};
 use self::moves::MoveCommand;
 pub use self::notice::{FeedbackState, Notice, OperationStatus};
 pub use self::rejection::{RegistrationRefusal, Rejection};

@@ -118,6 +118,8 @@ impl fmt::Display for Response {
             Self::Service(outcome) => outcome.fmt(f),
             Self::RuleSet => f.write_str("ruled"),
             Self::Amended(AuditDiff { before, after }) => {
+                let [before, after]: [Vec<_>; 2] =
+                    [before, after].map(|it| it.iter().map(ToString::to_string).collect());
                 write!(f, "ruled {after:?} for {before:?}")
             }
             Self::MemberChangeAccepted { change_id } => write!(f, "changing as {change_id}"),

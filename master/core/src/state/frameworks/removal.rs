@@ -13,7 +13,7 @@ use super::super::command::{Absence, Change, Effect, Response};
 use super::super::{Moment, State};
 use super::tasks::{dedup_capacity_changes, master_status};
 use super::{Connection, Framework};
-use crate::state::command::{level, limits};
+use crate::state::command::{Code, Message, level, limits};
 
 impl State {
     /// Removes a framework. If `expected` is set, does so only while that absence is still current.
@@ -52,7 +52,7 @@ impl State {
             self.orphan_operation(&framework, framework_operation_id);
         }
         let mut framework = Arc::unwrap_or_clone(framework);
-        effects.extend(framework.end_tasks(now));
+        effects.extend(framework.end_tasks(now, self.level));
         framework.removed_at = Some(now.wall);
         effects.push(Effect::Change(Change::FrameworkRemoved(id.clone())));
         self.completed_frameworks.insert_mut(number, Arc::new(framework));
@@ -81,7 +81,8 @@ impl State {
 
 impl Framework {
     /// Completes all tasks, marking the live ones TASK_KILLED.
-    fn end_tasks(&mut self, now: Moment) -> Vec<Effect> {
+    fn end_tasks(&mut self, now: Moment, level: u32) -> Vec<Effect> {
+        let message = Message::from(Code::FrameworkRemoved).at_level(level);
         let mut effects = Vec::new();
         for task in std::mem::take(&mut self.tasks).values() {
             let mut task = Arc::clone(task);
@@ -92,11 +93,11 @@ impl Framework {
                     ended.task_id.clone(),
                     ended.state,
                     StatusReason::FrameworkRemoved,
-                    "its framework was removed".to_owned(),
+                    message.to_string(),
                     now.wall,
                 );
                 status.agent_id = Some(ended.agent_id.clone());
-                ended.set_status(&status);
+                ended.set_master_status(&status, Some(message.clone()));
                 effects.push(Effect::Change(Change::TaskUpdated(Arc::clone(&task))));
             }
             self.add_completed_task(task);

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Move, Phase};
 use crate::state::command::moves::{DrainAction, DrainRequest, MoveRequest, MoveSubject};
-use crate::state::command::{Effect, Rejection, Response};
+use crate::state::command::{Code, Effect, Message, Rejection, Response};
 use crate::state::reservations::safeguards::volume_name;
 use crate::state::services::Service;
 use crate::state::services::holdings::{Holdings, instance_labels, owner};
@@ -62,7 +62,7 @@ pub enum DrainPhase {
     /// An operator cancelled the drain or its move.
     Cancelled,
     /// The drain ended with this error.
-    Failed(String),
+    Failed(Message),
 }
 
 /// The next step of a drain in the phase `Moving`.
@@ -173,8 +173,12 @@ impl State {
             if last.phase == Phase::Cancelled {
                 return DrainStep::Enter(DrainPhase::Cancelled);
             }
-            if self.failed_moves(job).count() >= FAILED_MOVES_MAX {
-                return DrainStep::Enter(DrainPhase::Failed(last.to_string()));
+            if let Phase::Failed(reason) = &last.phase
+                && self.failed_moves(job).count() >= FAILED_MOVES_MAX
+            {
+                let MoveRequest { subject, source, target, .. } = last.request.clone();
+                let code = Code::MoveFailed(last.id, subject, source, target, reason.clone());
+                return DrainStep::Enter(DrainPhase::Failed(code.into()));
             }
             // Budgets are per service. This keeps a faulty target from taking an instance of each,
             // and keeps the source's copy from being marked gone before the new one has worked.
@@ -334,7 +338,7 @@ impl State {
             let request = DrainRequest { copy: None, ..job.request };
             match self.start_drain(now, job.principal.as_ref(), &agent.id, request) {
                 Ok(effects) => return effects,
-                Err(rejection) => phase = DrainPhase::Failed(rejection.to_string()),
+                Err(it) => phase = DrainPhase::Failed(Code::Rejected(Box::new(it)).into()),
             }
         }
         self.abandon_drain(now, agent, phase)
@@ -361,7 +365,7 @@ impl State {
     pub(crate) fn end_restored_drains(&mut self) -> Vec<Effect> {
         let agents: Vec<_> =
             self.drains().filter_map(|(it, _)| self.shared_agent(&it.id)).collect();
-        let phase = DrainPhase::Failed("the masters were restored from an older state".to_owned());
+        let phase = DrainPhase::Failed(Code::Restored.into());
         let mut effects = Vec::new();
         for agent in agents {
             effects.extend(self.end_drain(&agent, phase.clone()));

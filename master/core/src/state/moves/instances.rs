@@ -8,8 +8,8 @@ use resources::types::id::{AgentId, CheckpointId};
 
 use super::{Move, Phase};
 use crate::state::agents::Agent;
-use crate::state::command::Effect;
 use crate::state::command::moves::MoveSubject;
+use crate::state::command::{Code, Effect};
 use crate::state::services::holdings::{Holdings, instance_labels};
 use crate::state::services::{Lifecycle, Service};
 use crate::state::{Moment, State};
@@ -51,7 +51,7 @@ impl State {
         &self,
         subject: &MoveSubject,
         target: &Agent,
-    ) -> Result<(), String> {
+    ) -> Result<(), Code> {
         let Some((service, index)) = self.service_of_subject(subject) else { return Ok(()) };
         let holdings = Holdings::of(self, service.name());
         let is_occupied = service.sites(&holdings, index).iter().any(|it| it.is_occupied());
@@ -59,7 +59,7 @@ impl State {
             return Ok(());
         }
         let taken = self.taken_domains(service, &holdings, |other, _| other != index);
-        service.definition.placement.check(target, &taken).map_err(|it| format!("it {it}"))
+        service.definition.placement.check(target, &taken).map_err(Code::BreaksPlacement)
     }
 
     /// Returns whether a move can begin its final pass as soon as its instance has stopped.
@@ -92,16 +92,16 @@ impl State {
         subject: &MoveSubject,
         agents: [&CheckpointId; 2],
         volumes: &[Resource],
-    ) -> Result<(), String> {
+    ) -> Result<(), Code> {
         let Some((service, index)) = self.service_of_subject(subject) else { return Ok(()) };
         let mut abandoned = service.abandoned.iter().filter(|it| it.index == index);
         let mut discarded = service.discarded.iter().filter(|it| it.checkpoint_id == *agents[0]);
         if matches!(service.lifecycle, Lifecycle::Deleting { .. }) {
-            Err(format!("the service of {subject} is being deleted"))
+            Err(Code::ServiceBeingDeleted(subject.clone()))
         } else if abandoned.any(|it| agents.contains(&&it.checkpoint_id)) {
-            Err(format!("{subject} is being replaced"))
+            Err(Code::BeingReplaced(subject.clone()))
         } else if discarded.any(|it| volumes.iter().any(|v| v.volume_id() == Some(&it.volume_id))) {
-            Err(format!("a volume of {subject} is being deleted"))
+            Err(Code::VolumeBeingDeleted(subject.clone()))
         } else {
             Ok(())
         }

@@ -41,7 +41,7 @@ use serde::{Deserialize, Serialize};
 use self::drains::DrainJob;
 use super::agents::Agent;
 use super::command::moves::{MoveCommand, MoveRequest, MoveSubject};
-use super::command::{Effect, Rejection, Response};
+use super::command::{Effect, Message, Rejection, Response};
 use super::{Moment, State};
 
 /// Running moves in the cluster. The leader checks each of them at every tick.
@@ -103,7 +103,7 @@ pub enum Phase {
     /// An operator cancelled the move.
     Cancelled,
     /// The move ended with this error.
-    Failed(String),
+    Failed(Message),
 }
 
 impl Phase {
@@ -229,7 +229,7 @@ impl State {
                 self.complete_pass(now, *move_id, *pass, *boot_counter, *bytes)
             }
             MoveCommand::Fail { move_id, reason } => {
-                self.abandon_move(now, *move_id, Phase::Failed(reason.clone()))
+                self.abandon_move(now, *move_id, Phase::Failed(Message::Verbatim(reason.clone())))
             }
             MoveCommand::Drain(agent_id, action) => {
                 self.apply_drain(now, principal, agent_id, action)?

@@ -6,7 +6,7 @@ use resources::set::Resources;
 
 use super::{Move, Phase};
 use crate::state::agents::Agent;
-use crate::state::command::Effect;
+use crate::state::command::{Code, Effect, Message};
 use crate::state::frameworks::tasks::{TaskName, dedup_capacity_changes};
 use crate::state::operations::{OperationState, name};
 use crate::state::reservations::ownership::locks::{Lock, LockKind};
@@ -31,14 +31,6 @@ impl Side<'_> {
         !self.agent.has_unknown_processes()
             && !self.agent.used.iter().any(|resource| self.lock.covers(resource))
     }
-
-    fn check_available(&self, side: &str) -> Result<(), String> {
-        let mut names = self.lock.volumes().filter_map(volume_name);
-        match names.find(|name| !self.agent.is_available(name)) {
-            Some((role, id)) => Err(format!("volume {role}/{id} is unavailable on the {side}")),
-            None => Ok(()),
-        }
-    }
 }
 
 impl State {
@@ -49,34 +41,36 @@ impl State {
     }
 
     /// Returns the source and the target, or the reason that the move cannot finish.
-    fn sides(&self, job: &Move) -> Result<(Side<'_>, Side<'_>), String> {
-        let side = |checkpoint_id, name: &str| {
+    fn sides(&self, job: &Move) -> Result<(Side<'_>, Side<'_>), Code> {
+        let side = |checkpoint_id, gone: Code, unavailable: fn(_, _) -> Code| {
             let agent = self.agent_by_checkpoint(checkpoint_id);
             let found = agent.and_then(|it| Some((it, it.ownership.locks.get(&job.id)?)));
-            let (agent, lock) = found.ok_or_else(|| format!("the {name} was marked gone"))?;
-            let side = Side { agent, lock };
-            side.check_available(name).map(|()| side)
+            let (agent, lock) = found.ok_or(gone)?;
+            match lock.volumes().filter_map(volume_name).find(|name| !agent.is_available(name)) {
+                Some((role, id)) => Err(unavailable(role, id)),
+                None => Ok(Side { agent, lock }),
+            }
         };
-        let (source, target) = (side(&job.source, "source")?, side(&job.target, "target")?);
+        let source = side(&job.source, Code::SourceGone, Code::UnavailableOnSource)?;
+        let target = side(&job.target, Code::TargetGone, Code::UnavailableOnTarget)?;
         self.check_service_keeps(&job.request.subject, [&job.source, &job.target], &job.volumes)?;
         let mut records = job.operation_ids.iter().filter_map(|id| self.operation(id));
         if let Some(record) = records.find(|record| record.state == OperationState::Failed) {
-            let error = record.message.as_deref().unwrap_or_default();
-            return Err(format!("{} failed on the target: {error}", name(&record.operation)));
+            return Err(Code::FailedOnTarget(name(&record.operation).to_owned(), record.failure()));
         }
         let current: Resources =
             source.agent.resources_to_move(&job.request.subject).into_iter().collect();
         if current != source.lock.resources().collect::<Resources>() {
-            return Err(format!("the resources of {} changed on the source", job.request.subject));
+            return Err(Code::SourceChanged(job.request.subject.clone()));
         }
         if !target.agent.total.contains(&target.lock.resources().collect()) {
-            return Err("the target no longer has the resources that the move reserved".to_owned());
+            return Err(Code::TargetChanged);
         }
         if !target.agent.activation.is_active() {
-            return Err("the target was deactivated or drained".to_owned());
+            return Err(Code::TargetInactive);
         }
         if job.stops_instance() && !target.agent.is_counted() {
-            return Err("the target became unreachable while the instance was stopped".to_owned());
+            return Err(Code::TargetUnreachable);
         }
         Ok((source, target))
     }
@@ -84,7 +78,11 @@ impl State {
     fn next_step(&self, job: &Move) -> Option<Step> {
         let source = match self.sides(job) {
             Ok((source, _)) => source,
-            Err(reason) => return Some(Step::Enter(Phase::Failed(reason))),
+            Err(reason) => {
+                return Some(Step::Enter(Phase::Failed(
+                    Message::from(reason).at_level(self.level),
+                )));
+            }
         };
         match job.phase {
             Phase::Preparing => {
@@ -190,7 +188,7 @@ impl State {
         // An ACCEPT that was in flight when the move started may have taken the failure domain.
         let target = self.agent_by_checkpoint(&job.target).filter(|_| self.has_budget());
         if let Some(Err(rule)) = target.map(|it| self.check_placement(&job.request.subject, it)) {
-            let reason = format!("the target no longer satisfies the placement: {rule}");
+            let reason = Code::PlacementLost(rule.into()).into();
             effects.extend(self.abandon_move(now, id, Phase::Failed(reason)));
         } else if job.phase == Phase::Syncing {
             effects.extend(self.switch(now, job));
@@ -238,7 +236,7 @@ impl State {
     }
 
     /// Ends a running move without a switch: unlocks the source and discards the target's copy.
-    pub(super) fn abandon_move(&mut self, now: Moment, id: MoveId, phase: Phase) -> Vec<Effect> {
+    pub(crate) fn abandon_move(&mut self, now: Moment, id: MoveId, phase: Phase) -> Vec<Effect> {
         let mut effects = Vec::new();
         let Some(job) = self.running_move(id) else { return effects };
         if let Some(source) = self.agent_by_checkpoint_mut(&job.source) {

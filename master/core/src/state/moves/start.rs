@@ -15,7 +15,7 @@ use resources::types::role::Role;
 use super::{Move, Phase, RUNNING_MOVES_MAX};
 use crate::state::agents::Agent;
 use crate::state::command::moves::{MoveRequest, MoveSubject};
-use crate::state::command::{Effect, Rejection, Response};
+use crate::state::command::{Code, Effect, Rejection, Response};
 use crate::state::frameworks::tasks::dedup_capacity_changes;
 use crate::state::reservations::ownership::locks::{Lock, LockKind, Part};
 use crate::state::reservations::ownership::purges::Scope;
@@ -23,7 +23,8 @@ use crate::state::reservations::safeguards::{SafeguardKind, volume_name};
 use crate::state::services::holdings::{last_serial, split_serial};
 use crate::state::{Moment, State};
 
-fn refusal(agent_id: &AgentId, reason: String) -> Rejection {
+fn refusal(agent_id: &AgentId, code: Code) -> Rejection {
+    let reason = code.into();
     Rejection::Invalid { agent_id: agent_id.clone(), operation: "MOVE".to_owned(), reason }
 }
 
@@ -49,8 +50,7 @@ impl Agent {
     /// Checks that an agent can take part in a new move.
     pub(super) fn check_ready_to_move(&self) -> Result<(), Rejection> {
         if !self.presence.is_present() {
-            let reason = "the agent is absent; wait until it is back".to_owned();
-            return Err(refusal(&self.id, reason));
+            return Err(refusal(&self.id, Code::AgentAbsent));
         }
         self.accepts_operations()
     }
@@ -78,7 +78,7 @@ impl State {
         let target = target_agent.checkpoint_id.clone();
         let wanted = source.resources_to_move(&request.subject);
         let Some(role) = wanted.first().and_then(Resource::reservation_role).cloned() else {
-            return Err(refusal(&source.id, format!("the agent has no {}", request.subject)));
+            return Err(refusal(&source.id, Code::NotOnSource(request.subject.clone())));
         };
         let volumes: Vec<Resource> =
             wanted.iter().filter(|it| it.is_persistent_volume()).cloned().collect();
@@ -146,15 +146,15 @@ impl State {
         let target = self.known_agent(&request.target)?;
         let refuse = |reason| Err(refusal(&target.id, reason));
         if request.source == request.target {
-            return refuse(format!("{} is on this agent already", request.subject));
+            return refuse(Code::AlreadyOnTarget(request.subject.clone()));
         }
         self.known_agent(&request.source)?.check_ready_to_move()?;
         target.check_ready_to_move()?;
         if !target.activation.is_active() {
-            return refuse("the agent is deactivated or drained; reactivate it first".to_owned());
+            return refuse(Code::AgentInactive);
         }
         if self.moves.running.size() >= RUNNING_MOVES_MAX {
-            return refuse(format!("{RUNNING_MOVES_MAX} moves are running; wait until one ends"));
+            return refuse(Code::TooManyMoves(RUNNING_MOVES_MAX));
         }
         Ok(())
     }
@@ -166,26 +166,25 @@ impl State {
         volumes: &[Resource],
     ) -> Result<(), Rejection> {
         let subject = &request.subject;
-        let refuse = |reason: &str| Err(refusal(&source.id, format!("{subject} {reason}")));
+        let refuse = |code| Err(refusal(&source.id, code));
         if let MoveSubject::Instance { name, .. } = subject
             && let Some(job) = self.move_of_instance(name)
         {
-            return refuse(&format!("is being moved already, by move {}", job.id));
+            return refuse(Code::AlreadyMoving(subject.clone(), job.id));
         }
         source.check_not_moving(volumes)?;
         source.check_no_safeguard(SafeguardKind::Trashed, volumes)?;
         if volumes.iter().filter_map(volume_name).any(|name| !source.is_available(&name)) {
-            return refuse("has an unavailable directory; restore it first");
+            return refuse(Code::DirectoryUnavailable(subject.clone()));
         }
         if source.claims().any(|(_, claimed)| volumes.iter().any(|it| claimed.contains_one(it))) {
-            return refuse("is being purged");
+            return refuse(Code::BeingPurged(subject.clone()));
         }
         if matches!(subject, MoveSubject::Volume(..))
             && let Err(in_use) = source.check_unused(volumes)
         {
             let in_use = self.with_blocking_tasks(in_use);
-            let users: Vec<String> = in_use.tasks().iter().map(ToString::to_string).collect();
-            return refuse(&format!("is in use; stop its tasks first: {}", users.join(", ")));
+            return refuse(Code::InUse(subject.clone(), in_use.tasks().to_vec()));
         }
         Ok(())
     }
@@ -247,10 +246,7 @@ impl State {
             let is_added = |part: &Part| part.depth == 0 && part.resource.name.as_str() == name;
             let consumed = consumption.get(name);
             if consumed > *limit && placed.iter().any(is_added) {
-                let reason = format!(
-                    "with both copies, role '{role}' would have {name}:{consumed}, and its quota \
-                     limit is {name}:{limit}; raise the limit for the move"
-                );
+                let reason = Code::CopyExceedsQuota(role.clone(), name.clone(), consumed, *limit);
                 return Err(refusal(target, reason));
             }
         }
@@ -276,7 +272,7 @@ fn place(target: &Agent, wanted: &[Resource]) -> Result<Vec<Part>, Rejection> {
     let mut parts = Vec::new();
     for resource in wanted {
         if let Some((role, id)) = target.volume_named_like(resource).and_then(volume_name) {
-            let reason = format!("role '{role}' has another volume '{id}' on this agent");
+            let reason = Code::VolumeIdTaken(role, id);
             return Err(refusal(&target.id, reason));
         }
         let fitting = candidates(&free, resource).filter_map(|entry| take(entry, resource));
@@ -346,14 +342,12 @@ fn lowest(free: &Ranges, mut count: u64) -> Option<Ranges> {
     (count == 0).then(|| Ranges::from_unsorted(taken))
 }
 
-fn shortage(free: &Resources, wanted: &Resource) -> String {
-    let needed = wanted.human();
+fn shortage(free: &Resources, wanted: &Resource) -> Code {
+    let needed = Box::new(wanted.clone());
     let is_static = wanted.reservations.iter().any(|it| it.kind == ReservationKind::Static);
     match candidates(free, wanted).max_by_key(|entry| entry.value.quantity()) {
-        Some(most) => format!("the move needs {needed}, and only {} is free", most.human()),
-        None if is_static => {
-            format!("the move needs {needed}, and none with this static reservation is free")
-        }
-        None => format!("the move needs {needed}, and none is free"),
+        Some(most) => Code::TooLittleFree(needed, Box::new(most.clone())),
+        None if is_static => Code::NoStaticFree(needed),
+        None => Code::NoneFree(needed),
     }
 }

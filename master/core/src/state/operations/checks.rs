@@ -15,8 +15,8 @@ use resources::types::id::{AgentId, LogIndex, OperationId, Principal};
 use super::name;
 use crate::state::State;
 use crate::state::agents::{Agent, AgentStatus};
-use crate::state::command::limits;
 use crate::state::command::rejection::{InUse, Rejection};
+use crate::state::command::{Code, limits};
 use crate::state::frameworks::tasks::TaskName;
 use crate::state::values::SafeguardKind;
 
@@ -209,11 +209,13 @@ impl Agent {
                 return Rejection::SharesRemain { agent_id, volume, shares };
             }
             ConversionError::ProviderUnsupported { .. } => {
-                let (operation, reason) = (name(operation).to_owned(), error.to_string());
+                let (operation, reason) =
+                    (name(operation).to_owned(), Code::Conversion(error).into());
                 return Rejection::Invalid { agent_id, operation, reason };
             }
             ConversionError::NotConserved { .. } => {
-                let what = format!("{} on {agent_id}: {error}", name(operation));
+                let what =
+                    Code::BrokenInvariant(name(operation).to_owned(), agent_id, error).into();
                 return Rejection::Fault { index, what };
             }
         };
@@ -289,12 +291,12 @@ pub(crate) fn check_form(
     agent_id: &AgentId,
     operation: &Operation,
 ) -> Result<(), Rejection> {
-    let invalid = |reason: String| Rejection::Invalid {
+    let invalid = |error| Rejection::Invalid {
         agent_id: agent_id.clone(),
         operation: name(operation).to_owned(),
-        reason,
+        reason: Code::InvalidOperation(error).into(),
     };
-    validate::operation(operation, principal).map_err(|why| invalid(why.to_string()))?;
+    validate::operation(operation, principal).map_err(invalid)?;
     // Mesos accepts a zero amount. It is rejected here, because it indicates a bug in the caller.
     let resources = match operation {
         Operation::Reserve { resources, .. } | Operation::Unreserve { resources } => resources,
@@ -307,8 +309,12 @@ pub(crate) fn check_form(
     match resources.iter().position(|resource| resource.value.is_empty()) {
         None => Ok(()),
         Some(index) => {
-            let why = InvalidOperation::NoSize(Box::new(resources[index].clone()));
-            Err(invalid(format!("resources[{index}]: {why}")))
+            let reason = Box::new(InvalidOperation::NoSize(Box::new(resources[index].clone())));
+            Err(invalid(InvalidOperation::Element {
+                list: validate::ListField::Resources,
+                index,
+                reason,
+            }))
         }
     }
 }

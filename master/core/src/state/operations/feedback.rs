@@ -12,7 +12,7 @@ use resources::types::id::{AgentId, FrameworkId, OperationId, UpdateId};
 use super::{OperationRecord, OperationState};
 use crate::state::State;
 use crate::state::command::{
-    Change, Effect, FeedbackState, Notice, OperationStatus, Response, limits,
+    Change, Effect, FeedbackState, Message, Notice, OperationStatus, Response, limits,
 };
 use crate::state::frameworks::Framework;
 use crate::state::frameworks::tasks::{Process, TaskName};
@@ -40,7 +40,7 @@ impl OperationRecord {
         Some(OperationStatus {
             framework_operation_id: self.framework_operation_id.clone()?,
             state: FeedbackState::Recorded(self.state),
-            message: self.message.clone(),
+            message: self.message.as_ref().map(Message::to_string),
             converted,
             agent_id: Some(self.agent_id.clone()),
             uuid: self.needs_acknowledgement().then(|| UpdateId(self.uuid())),
@@ -229,7 +229,7 @@ impl State {
     fn drop_launched(&mut self, record: &OperationRecord, launch: &Launch) -> Vec<Effect> {
         let framework_id = &launch.framework_id;
         let wall = record.settled_at.unwrap_or_default();
-        let message = record.message.clone().unwrap_or_default();
+        let message = record.failure();
         let mut effects = Vec::new();
         for task in &launch.tasks {
             let name =

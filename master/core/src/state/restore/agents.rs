@@ -8,13 +8,14 @@ use resources::types::id::{AgentId, Seq};
 
 use super::RestorePhase;
 use crate::state::agents::reconcile::{Choice, unknown_processes};
-use crate::state::command::moves::MoveCommand;
-use crate::state::command::{Effect, level};
+use crate::state::command::{Code, Effect, level};
 use crate::state::frameworks::tasks::{Process, Stopping};
+use crate::state::moves::Phase;
 use crate::state::reservations::ownership::holds::{AgentHold, Stage};
 use crate::state::reservations::ownership::locks::LockKind;
 use crate::state::reservations::safeguards::volume_name;
 use crate::state::services::holdings::owner;
+use crate::state::values::name;
 use crate::state::{Agent, AgentStatus, Moment, State};
 
 /// Returns whether an order removes data, or starts a task on data that may be outdated.
@@ -45,17 +46,18 @@ impl Agent {
     }
 
     /// Returns why an operator must reconcile the agent even if its resources match the log.
-    pub(crate) fn review_reason(&self, registration: &Registration) -> Option<String> {
+    pub(crate) fn review_reason(&self, registration: &Registration) -> Option<Code> {
         if self.restore_stage() == Stage::Current {
             return None;
         }
         let mut unexecuted = self.pending.values().filter(|it| it.seq > registration.applied_seq);
         if let Some(record) = unexecuted.find(|it| is_unsafe(&it.operation)) {
-            return Some(format!("the order {record} may be outdated"));
+            let name = name(&record.operation).to_owned();
+            return Some(Code::OrderOutdated(record.operation_id.clone(), record.seq, name));
         }
         let runs_unknown = self.spared_processes().next().is_some()
             || !unknown_processes(self, registration).is_empty();
-        runs_unknown.then(|| "it runs tasks that the restored masters do not know".to_owned())
+        runs_unknown.then_some(Code::UnknownTasks)
     }
 
     /// Records that a volume may be the current copy. It is withheld until the next review.
@@ -123,9 +125,8 @@ impl State {
             }
             // The move may have finished, and another pass would overwrite the newer copy. Without
             // its locks, its failure destroys nothing.
-            let reason = format!("the masters were restored, and {} has changed since", old.id);
-            let failed = self.apply_move(now, None, &MoveCommand::Fail { move_id, reason });
-            effects.extend(failed.into_iter().flat_map(|(_, effects)| effects));
+            let reason = Code::ChangedSinceBackup(old.id.clone()).into();
+            effects.extend(self.abandon_move(now, move_id, Phase::Failed(reason)));
         }
         let is_given_up = |it: &&Resource| owner(it).is_some() && self.is_given_up(old, it);
         let given_up: Vec<&Resource> = old.total.volumes().filter(is_given_up).collect();

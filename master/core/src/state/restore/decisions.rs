@@ -9,7 +9,7 @@ use resources::types::id::{AgentId, LogIndex};
 use super::VolumeCopy;
 use crate::state::agents::reconcile::ReconcileRefusal;
 use crate::state::command::restore::RestoreCommand;
-use crate::state::command::{Effect, Rejection, Response};
+use crate::state::command::{Code, Effect, Rejection, Response};
 use crate::state::reservations::ownership::holds::{Holds, Stage};
 use crate::state::reservations::ownership::locks::LockKind;
 use crate::state::reservations::safeguards::{SafeguardKind, VolumeName, volume_name};
@@ -17,7 +17,7 @@ use crate::state::services::Discarded;
 use crate::state::services::holdings::owner;
 use crate::state::{Agent, Moment, State};
 
-fn refusal(agent_id: &AgentId, reason: impl Into<String>) -> Rejection {
+fn refusal(agent_id: &AgentId, reason: Code) -> Rejection {
     let refusal = ReconcileRefusal::Restore(reason.into());
     Rejection::Reconcile { agent_id: agent_id.clone(), refusal }
 }
@@ -44,7 +44,7 @@ impl Agent {
     /// Rejects a new move while the agent's copies may be outdated or cannot be deleted.
     pub(crate) fn check_no_holds(&self) -> Result<(), Rejection> {
         if self.has_holds() {
-            return Err(refusal(&self.id, "the restore of the masters is not finished"));
+            return Err(refusal(&self.id, Code::RestoreUnfinished));
         }
         Ok(())
     }
@@ -87,13 +87,13 @@ impl State {
         let is_kept = |copy: &VolumeCopy| copy.agent_id == *agent_id && copy.name == *name;
         let copies = self.restore_conflicts().into_iter().find(|it| it.iter().any(is_kept));
         let copies = copies.ok_or_else(|| {
-            refusal(agent_id, format!("it has no copy of {}/{} that is in doubt", name.0, name.1))
+            refusal(agent_id, Code::NoCopyInDoubt(name.0.clone(), name.1.clone()))
         })?;
         for copy in &copies {
             let (agent, volume) =
                 (self.known_agent(&copy.agent_id)?, slice::from_ref(&copy.volume));
             if agent.status.difference().is_some() {
-                return Err(refusal(&agent.id, "it has a copy of the volume; reconcile it first"));
+                return Err(refusal(&agent.id, Code::CopyUnreconciled));
             }
             agent.check_not_moving(volume)?;
             if !is_kept(copy) {
@@ -135,13 +135,10 @@ impl State {
     fn check_finish(&self, is_forced: bool) -> Result<(), Rejection> {
         for agent in self.agents() {
             let reason = match agent.restore_stage() {
-                Stage::Awaited if !is_forced && agent.is_unreported() => {
-                    "it has not connected since the restore; bring it back, mark it gone, or go on \
-                     without it with --force"
-                }
+                Stage::Awaited if !is_forced && agent.is_unreported() => Code::AgentAwaited,
                 // It may have volumes that instances would otherwise create anew.
                 Stage::Unreconciled if !is_forced || agent.status.difference().is_some() => {
-                    "use `holdfast agent reconcile` before you finish the restore"
+                    Code::AgentUnreconciled
                 }
                 Stage::Awaited | Stage::Unreconciled | Stage::Current => continue,
             };
@@ -153,7 +150,7 @@ impl State {
             return Ok(());
         };
         let (role, id) = copy.name;
-        let reason = format!("choose the current copy of {role}/{id} with `holdfast restore keep`");
+        let reason = Code::CopyUnchosen(role, id);
         Err(refusal(&copy.agent_id, reason))
     }
 

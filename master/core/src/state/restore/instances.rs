@@ -18,7 +18,7 @@ impl State {
         let reason = self.restore.and_then(|_| self.restore_hold(service, holdings, index));
         reason
             .map(|it| format!("the masters were restored, and {it}; see `holdfast restore status`"))
-            .or_else(|| self.passed_over(service, holdings, index))
+            .or_else(|| self.passed_over(service, holdings, index).map(|it| it.to_string()))
     }
 
     fn restore_hold(&self, service: &Service, holdings: &Holdings, index: u32) -> Option<String> {

@@ -11,8 +11,8 @@ use super::definition::{DEFAULT_USER, DEFINITION_BYTES_MAX, Definition, INSTANCE
 use super::holdings::{Holdings, Site};
 use super::record::{Lifecycle, Rollout, Service};
 use super::{FAILOVER_TIMEOUT, Revised, framework_name};
-use crate::state::command::level;
 use crate::state::command::service::{ServiceChange, ServiceRefusal};
+use crate::state::command::{Code, level};
 use crate::state::command::{Effect, Response, Subscription};
 use crate::state::{Moment, State};
 
@@ -45,10 +45,7 @@ impl Service {
             rollout.overrides_budget = false;
         }
         if rollout.definitions.len() > REVISIONS_MAX {
-            return Err(ServiceRefusal::Busy(format!(
-                "has instances on {REVISIONS_MAX} earlier revisions, which is the limit; let the \
-                 update finish, or scale to 0 first"
-            )));
+            return Err(ServiceRefusal::Busy(Code::TooManyRevisions(REVISIONS_MAX).into()));
         }
         self.revision += 1;
         rollout.has_started = false;
@@ -95,26 +92,18 @@ impl Rollout {
     }
 }
 
-/// Checks the limits that the parser of files cannot: those on scaling and on the stored size.
-///
-/// # Errors
-/// States the first rule or limit that it breaks.
+/// Checks the limits that a parsed definition can still exceed, by scaling or by its encoding.
 pub(super) fn check(definition: &Definition) -> Result<(), ServiceRefusal> {
-    let instances = definition.instances;
-    if instances > INSTANCES_MAX {
-        let text = format!("{instances} instances exceed the limit of {INSTANCES_MAX}");
-        return Err(ServiceRefusal::Invalid(text));
-    }
-    if definition.wait_for_peers && instances > PEERS_MAX {
-        let text = format!("wait_for_peers allows at most {PEERS_MAX} instances, not {instances}");
-        return Err(ServiceRefusal::Invalid(text));
-    }
     let bytes = rmp_serde::to_vec(definition).map_or(usize::MAX, |encoded| encoded.len());
-    if bytes > DEFINITION_BYTES_MAX {
-        let text = format!("it has {bytes} bytes, more than {DEFINITION_BYTES_MAX}");
-        return Err(ServiceRefusal::Invalid(text));
-    }
-    Ok(())
+    let code = match definition.instances {
+        count if count > INSTANCES_MAX => Code::TooManyInstances(count, INSTANCES_MAX),
+        count if count > PEERS_MAX && definition.wait_for_peers => {
+            Code::TooManyPeers(count, PEERS_MAX)
+        }
+        _ if bytes > DEFINITION_BYTES_MAX => Code::DefinitionTooLarge(bytes, DEFINITION_BYTES_MAX),
+        _ => return Ok(()),
+    };
+    Err(ServiceRefusal::Invalid(code.into()))
 }
 
 impl State {
@@ -125,8 +114,7 @@ impl State {
         definition: &Definition,
     ) -> Result<Revised, ServiceRefusal> {
         if self.services.size() >= SERVICES_MAX {
-            let text = format!("cannot be created: the limit is {SERVICES_MAX} services");
-            return Err(ServiceRefusal::Busy(text));
+            return Err(ServiceRefusal::Busy(Code::TooManyServices(SERVICES_MAX).into()));
         }
         let mut service = Service {
             definition: Arc::new(definition.clone()),
@@ -176,8 +164,7 @@ impl State {
         }
         service.roles.insert(new.role.clone());
         if service.roles.len() > ROLES_MAX {
-            let text = format!("it has had {ROLES_MAX} roles, which is the limit");
-            return Err(ServiceRefusal::Invalid(text));
+            return Err(ServiceRefusal::Invalid(Code::TooManyRoles(ROLES_MAX).into()));
         }
         service.shrinkable = shrinkable(old, &actual, new);
         service.definition = Arc::new(new.clone());
@@ -195,11 +182,15 @@ impl State {
                 service.discard_lost(self, &[site], old.target(site.index).1);
             }
         }
-        let mut differences = old.definition.differences(new);
+        let mut differences = Vec::new();
+        if *old.definition != *new {
+            let code =
+                Code::Redefined(Arc::clone(&old.definition), Arc::clone(&service.definition));
+            differences.push(code.into());
+        }
         if old.principal != service.principal {
-            let name =
-                |it: &Service| it.principal.as_ref().map_or("none", Principal::as_str).to_owned();
-            differences.push(format!("principal: {} -> {}", name(old), name(&service)));
+            differences
+                .push(Code::PrincipalChanged(old.principal.clone(), principal.cloned()).into());
         }
         let change = match (is_active, differences.is_empty()) {
             (false, _) => ServiceChange::Created,
@@ -268,7 +259,7 @@ impl State {
         let (suppressed, constraints) = (info.roles.clone(), RawMessage::default());
         let subscribed = self.subscribe(now, None, &Subscription { info, suppressed, constraints });
         let Ok((Response::Subscribed { framework_id, .. }, effects)) = subscribed else {
-            return Err(ServiceRefusal::Busy("must wait until the cluster is formed".to_owned()));
+            return Err(ServiceRefusal::Busy(Code::NoCluster.into()));
         };
         service.framework_id = framework_id;
         Ok(effects)

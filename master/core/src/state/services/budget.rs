@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::Service;
 use super::holdings::Holdings;
 use crate::state::command::service::{Blocked, Disruption, FreezeStep, Outage, ServiceRefusal};
-use crate::state::command::{Effect, level};
+use crate::state::command::{Code, Effect, level};
 use crate::state::{Moment, State, Task};
 
 /// How long a freeze counts after its agent last renewed it.
@@ -249,15 +249,14 @@ impl State {
                     checked.map_err(ServiceRefusal::Budget)?;
                 }
                 if service.freezes.len() >= FREEZES_MAX {
-                    let text = format!("has {FREEZES_MAX} freezes, which is the limit");
-                    return Err(ServiceRefusal::Busy(text));
+                    return Err(ServiceRefusal::Busy(Code::TooManyFreezes(FREEZES_MAX).into()));
                 }
                 service
                     .freezes
                     .insert(token.to_owned(), Freeze { task_id: task_id.clone(), until });
             }
             FreezeStep::Renew => {
-                let expired = || ServiceRefusal::Busy("no longer counts this freeze".to_owned());
+                let expired = || ServiceRefusal::Busy(Code::FreezeExpired.into());
                 service.freezes.get_mut(token).ok_or_else(expired)?.until = until;
             }
             FreezeStep::End => _ = service.freezes.remove(token),

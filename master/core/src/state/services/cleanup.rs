@@ -12,7 +12,7 @@ use resources::types::id::AgentId;
 
 use super::holdings::{Holdings, Site};
 use super::record::{Abandoned, Discarded, Lifecycle, Service};
-use crate::state::command::Effect;
+use crate::state::command::{Code, Effect};
 use crate::state::reservations::safeguards::SafeguardAction;
 use crate::state::{Moment, State};
 
@@ -124,7 +124,7 @@ impl State {
             match self.safeguard(now, principal, &agent_id, &[volume], action) {
                 Ok((_, trashed)) => effects.extend(trashed),
                 Err(rejection) => {
-                    let text = format!("service {name} keeps a discarded volume: {rejection}");
+                    let text = Code::NotTrashed(name.to_owned(), Box::new(rejection));
                     effects.extend(self.raise_alarm(now.index, text));
                 }
             }

@@ -31,7 +31,7 @@ pub use super::command::service::definition;
 use super::command::service::{
     Disruption, ServiceAction, ServiceChange, ServiceCommand, ServiceOutcome, ServiceRefusal,
 };
-use super::command::{Change, Effect, Response};
+use super::command::{Change, Code, Effect, Message, Response};
 use super::reservations::safeguards::Safeguard;
 use super::{Moment, State};
 
@@ -53,7 +53,7 @@ pub fn framework_name(service: &str) -> String {
 struct Revised {
     service: Service,
     change: ServiceChange,
-    differences: Vec<String>,
+    differences: Vec<Message>,
 }
 
 impl Service {
@@ -148,7 +148,7 @@ impl State {
         &self,
         service: &mut Service,
         instance: Option<&String>,
-    ) -> Result<Vec<String>, ServiceRefusal> {
+    ) -> Result<Vec<Message>, ServiceRefusal> {
         let only = instance.map(|name| service.desired_index(name)).transpose()?;
         let is_selected = |index| only.is_none_or(|only| only == index);
         let behind = |it: &Service| it.rollout.as_ref().map_or(0, |it| it.behind.len());
@@ -159,7 +159,7 @@ impl State {
             let is_waiting = is_selected(index) && task.kill.is_none();
             count += usize::from(is_waiting && service.restarts.remove(&task.task_id));
         }
-        Ok((count > 0).then(|| format!("cancelled restarts: {count}")).into_iter().collect())
+        Ok((count > 0).then(|| Code::RestartsCancelled(count).into()).into_iter().collect())
     }
 
     /// Returns the volumes that a request would move to the trash or shrink.
@@ -189,7 +189,7 @@ impl State {
     ) -> Result<Revised, ServiceRefusal> {
         let old = self.service(&command.name);
         if old.is_some_and(|old| command.authorized_role.as_ref() != Some(&old.definition.role)) {
-            return Err(ServiceRefusal::Busy("was changed at the same time".to_owned()));
+            return Err(ServiceRefusal::Busy(Code::ConcurrentChange.into()));
         }
         let mut revised = match (&command.action, old) {
             (ServiceAction::Apply { definition, allows_data_loss }, _) => {
@@ -212,10 +212,7 @@ impl State {
         revised.differences.extend(self.unlabeled_warning(&revised.service, &command.action));
         let bytes = rmp_serde::to_vec_named(&revised.service).map_or(usize::MAX, |it| it.len());
         if bytes > RECORD_BYTES_MAX {
-            return Err(ServiceRefusal::Busy(format!(
-                "would take {bytes} bytes, more than {RECORD_BYTES_MAX}; destroy some of its \
-                 volumes first"
-            )));
+            return Err(ServiceRefusal::Busy(Code::RecordTooLarge(bytes, RECORD_BYTES_MAX).into()));
         }
         Ok(revised)
     }
@@ -261,7 +258,7 @@ impl State {
                 self.replace(&mut service, instance, *is_forced)?
             }
             _ if old.lifecycle != Lifecycle::Active => {
-                return Err(ServiceRefusal::Busy("is being deleted".to_owned()));
+                return Err(ServiceRefusal::Busy(Code::Deleting.into()));
             }
             ServiceAction::Scale { instances } => {
                 let holdings = Holdings::of(self, old.name());
@@ -270,15 +267,18 @@ impl State {
                 }
                 service.scale(*instances);
                 apply::check(&service.definition)?;
-                old.definition.differences(&service.definition)
+                let before = old.definition.instances;
+                Vec::from_iter(
+                    (before != *instances).then(|| Code::Scaled(before, *instances).into()),
+                )
             }
             ServiceAction::Restart { instance: None } => {
                 service.start_rollout(self)?;
-                vec!["all instances restart in turn".to_owned()]
+                vec![Code::AllRestart.into()]
             }
             ServiceAction::Restart { instance: Some(instance) } => {
                 old.desired_index(instance)?;
-                vec![format!("{instance} restarts")]
+                vec![Code::Restarts(instance.clone()).into()]
             }
             ServiceAction::CancelRestart { instance } => {
                 self.cancel_restarts(&mut service, instance.as_ref())?
@@ -300,7 +300,7 @@ impl State {
         service: &mut Service,
         instance: &str,
         is_forced: bool,
-    ) -> Result<Vec<String>, ServiceRefusal> {
+    ) -> Result<Vec<Message>, ServiceRefusal> {
         let unknown = || ServiceRefusal::UnknownInstance(instance.to_owned());
         let index = service.index_of(instance).ok_or_else(unknown)?;
         let (old, holdings) = (service.clone(), Holdings::of(self, service.name()));
@@ -324,7 +324,7 @@ impl State {
             let earlier = old.abandonment(site);
             if !is_left && earlier.is_none_or(|it| is_forced && !it.is_forced) {
                 service.abandon(site, is_forced);
-                lines.push(format!("{instance} leaves agent {}", site.agent_id));
+                lines.push(Code::LeavesAgent(instance.to_owned(), site.agent_id.clone()).into());
             }
         }
         // A deletion that keeps the volumes also keeps those of a replaced instance.
@@ -393,11 +393,12 @@ impl State {
 }
 
 /// Describes the volumes that a request sends to the trash.
-fn trash_lines(old: &Service, new: &Service) -> Vec<String> {
+fn trash_lines(old: &Service, new: &Service) -> Vec<Message> {
     const LINES_MAX: usize = 16;
     let mut volumes = new.discarded.difference(&old.discarded);
-    let line = |it: &Discarded| format!("volume {} goes to the trash", it.volume_id);
-    let mut lines: Vec<String> = volumes.by_ref().take(LINES_MAX).map(line).collect();
-    lines.extend(Some(volumes.count()).filter(|more| *more > 0).map(|it| format!("and {it} more")));
+    let line = |it: &Discarded| Code::Trashed(it.volume_id.clone()).into();
+    let mut lines: Vec<Message> = volumes.by_ref().take(LINES_MAX).map(line).collect();
+    let more = volumes.count();
+    lines.extend((more > 0).then(|| Code::MoreTrashed(more).into()));
     lines
 }

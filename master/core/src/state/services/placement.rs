@@ -7,8 +7,8 @@ use resources::cluster::message::AttributeValue;
 use super::Service;
 use super::definition::{Placement, Spread};
 use super::holdings::{Holdings, Part, Site};
-use crate::state::State;
 use crate::state::agents::Agent;
+use crate::state::{Code, Message, State};
 
 fn attribute(agent: &Agent, name: &str) -> Option<String> {
     let found = agent.info.attributes.iter().find(|attribute| attribute.name == name)?;
@@ -33,19 +33,21 @@ impl Placement {
     ///
     /// # Errors
     /// States the constraint that the agent fails, as a predicate of the agent.
-    pub fn check(&self, agent: &Agent, taken: &BTreeSet<String>) -> Result<(), String> {
+    pub fn check(&self, agent: &Agent, taken: &BTreeSet<String>) -> Result<(), Message> {
         for (name, value) in &self.attributes {
             if attribute(agent, name).as_ref() != Some(value) {
-                return Err(format!("lacks the attribute {name}={value}"));
+                return Err(Code::LacksAttribute(name.clone(), Some(value.clone())).into());
             }
         }
         let is_taken = self.domain(agent).map(|domain| taken.contains(&domain));
         match (&self.spread, is_taken) {
             (None, _) | (Some(_), Some(false)) => Ok(()),
-            (Some(Spread::Agent), _) => Err("has another instance (spread: agent)".to_owned()),
-            (Some(Spread::Attribute(name)), None) => Err(format!("lacks the attribute {name}")),
+            (Some(Spread::Agent), _) => Err(Code::AgentTaken.into()),
+            (Some(Spread::Attribute(name)), None) => {
+                Err(Code::LacksAttribute(name.clone(), None).into())
+            }
             (Some(Spread::Attribute(name)), Some(true)) => {
-                Err(format!("shares its {name} with another instance (spread: {name})"))
+                Err(Code::DomainTaken(name.clone()).into())
             }
         }
     }

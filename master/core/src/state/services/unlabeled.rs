@@ -5,8 +5,8 @@ use super::definition::Volume;
 use super::holdings::Holdings;
 use super::record::Service;
 use crate::state::State;
-use crate::state::command::level;
 use crate::state::command::service::ServiceAction;
+use crate::state::command::{Code, Message, level};
 use crate::state::reservations::safeguards::SafeguardKind;
 
 impl State {
@@ -29,7 +29,7 @@ impl State {
         service: &Service,
         holdings: &Holdings,
         index: u32,
-    ) -> Option<String> {
+    ) -> Option<Message> {
         let (_, definition) = service.target(index);
         definition.volumes.iter().find_map(|volume| {
             let (instance, name) = (definition.instance_name(index), &volume.name);
@@ -43,13 +43,8 @@ impl State {
                 found.is_some_and(|it| !is_trashed(it))
             })?;
             self.lacking_volumes(service, holdings, index).contains(&volume).then(|| {
-                format!(
-                    "volume {id} on {} lacks the labels of {instance}, which would start empty; \
-                     scale to {index}, export and destroy the volume, create it again with \
-                     `--reserve --label holdfast.service={} --label holdfast.instance={index} \
-                     --label holdfast.volume={name}`, import the data, and scale up",
-                    agent.id, definition.name
-                )
+                Code::Unlabeled(definition.name.clone(), index, name.clone(), agent.id.clone())
+                    .into()
             })
         })
     }
@@ -59,13 +54,13 @@ impl State {
         &self,
         service: &Service,
         action: &ServiceAction,
-    ) -> Option<String> {
+    ) -> Option<Message> {
         let adds = matches!(action, ServiceAction::Apply { .. } | ServiceAction::Scale { .. });
         if !adds || self.level < level::RESTORE_HOLDS || service.definition.volumes.is_empty() {
             return None;
         }
         let holdings = Holdings::of(self, service.name());
         let found = (0..service.desired()).find_map(|it| self.passed_over(service, &holdings, it));
-        found.map(|reason| format!("warning: an instance waits: {reason}"))
+        found.map(|reason| Code::InstanceWaits(reason).into())
     }
 }

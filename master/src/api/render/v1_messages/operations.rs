@@ -50,7 +50,7 @@ pub(crate) fn operation(record: &OperationRecord) -> Operation {
     let latest_status = OperationStatus {
         operation_id: name.map(id),
         state: state.into(),
-        message: record.message.clone(),
+        message: record.message.as_ref().map(ToString::to_string),
         converted_resources: convert::resource::list_to_wire(converted.iter(), Format::Post),
         uuid: Some(uuid.clone()),
         agent_id: Some(agent_id(&record.agent_id)),

@@ -99,7 +99,7 @@ impl RejectionError {
         match &self.rejection {
             Rejection::Member { position, .. } => Some(*position),
             Rejection::Invalid { reason, .. } => {
-                self.index.map(|index| index as u64).or_else(|| parse_index(reason))
+                self.index.map(|index| index as u64).or_else(|| parse_index(&reason.frozen()?))
             }
             _ => self.index.map(|index| index as u64),
         }
@@ -213,7 +213,7 @@ fn used_by(tasks: &[TaskName]) -> String {
     format!("; used by tasks {}", names.join(", "))
 }
 
-/// Parses the index from a reason such as `resources[1]: …`. The replicated rejection stores it
+/// Parses the index from a reason such as `resources[1]: …`. Earlier feature levels store it
 /// only as text.
 fn parse_index(reason: &str) -> Option<u64> {
     let (list, rest) = reason.split_once('[')?;

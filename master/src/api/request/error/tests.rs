@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::auth::{Acls, Authorizer, Viewer};
+use crate::state::Message;
 use crate::state::command::rejection::{RegistrationRefusal, Rejection};
 use crate::state::operations::idempotency::{IdempotencyKey, KeyQuota};
 
@@ -47,10 +48,11 @@ fn rejections() -> Vec<(Rejection, u16, &'static str)> {
     let volume = || Box::new(resource("disk(a):5").remove(0));
     let key = IdempotencyKey::parse("k").unwrap();
     let quota = KeyQuota::Cluster;
+    let what = Message::Verbatim("w".to_owned());
     let invalid = Rejection::Invalid {
         agent_id: id(),
         operation: "RESERVE".to_owned(),
-        reason: "why".to_owned(),
+        reason: Message::Verbatim("why".to_owned()),
     };
     let member = Rejection::Member { position: 3, rejection: Box::new(invalid.clone()) };
     let full = Rejection::KeyTableFull { quota, keys: 9, keys_max: 9, bytes: 1, bytes_max: 100 };
@@ -108,7 +110,7 @@ fn rejections() -> Vec<(Rejection, u16, &'static str)> {
             "reports order 2",
         ),
         (Rejection::Registration(RegistrationRefusal::DigestMismatch), 409, "digest"),
-        (Rejection::Fault { index: LogIndex(5), what: "w".to_owned() }, 500, "Fault at index 5"),
+        (Rejection::Fault { index: LogIndex(5), what }, 500, "Fault at index 5"),
     ]
 }
 

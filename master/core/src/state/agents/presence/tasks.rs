@@ -5,7 +5,7 @@ use resources::task::{ExecutorName, StatusReason, TaskState, TaskStatus};
 use resources::types::id::{AgentId, FrameworkId, TaskId};
 use std::collections::BTreeMap;
 
-use crate::state::command::{Effect, Notice};
+use crate::state::command::{Code, Effect, Message, Notice};
 use crate::state::frameworks::tasks::{TaskName, master_status};
 use crate::state::{Moment, State};
 
@@ -13,20 +13,20 @@ use crate::state::{Moment, State};
 pub(crate) struct TerminalStatus {
     state: TaskState,
     reason: StatusReason,
-    message: &'static str,
+    message: Code,
 }
 
 /// The agent shut down gracefully.
 pub(super) const UNREGISTERED: TerminalStatus = TerminalStatus {
     state: TaskState::Gone,
     reason: StatusReason::AgentRemoved,
-    message: "its agent has unregistered",
+    message: Code::AgentUnregistered,
 };
 /// An operator marked the agent gone.
 pub(crate) const GONE: TerminalStatus = TerminalStatus {
     state: TaskState::GoneByOperator,
     reason: StatusReason::AgentRemovedByOperator,
-    message: "its agent is marked gone",
+    message: Code::AgentGone,
 };
 
 impl State {
@@ -43,8 +43,7 @@ impl State {
             if task.is_none_or(|task| task.is_ended()) {
                 continue;
             }
-            let message = "its agent is unreachable";
-            let cause = (StatusReason::AgentRemoved, message.to_owned());
+            let cause = (StatusReason::AgentRemoved, Code::AgentUnreachable);
             effects.extend(self.set_task_state(&name, TaskState::Unreachable, cause, now));
         }
         effects
@@ -75,7 +74,7 @@ impl State {
                 effects.extend(self.apply_task_report(&name, |task| task.state = reported_state));
                 continue;
             }
-            let cause = (StatusReason::AgentReregistered, "its agent is back".to_owned());
+            let cause = (StatusReason::AgentReregistered, Code::AgentReturned);
             effects.extend(self.set_task_state(&name, reported_state, cause, now));
         }
         effects
@@ -86,7 +85,7 @@ impl State {
         &mut self,
         name: &TaskName,
         state: TaskState,
-        cause: (StatusReason, String),
+        cause: (StatusReason, Code),
         now: Moment,
     ) -> Vec<Effect> {
         let Some(framework) = self.framework(&name.framework_id) else { return Vec::new() };
@@ -107,7 +106,7 @@ impl State {
             | TaskState::Unknown => state,
         };
         let Some(task) = framework.tasks.get(&name.task_id) else { return Vec::new() };
-        let (reason, message) = cause;
+        let (reason, message) = (cause.0, Message::from(cause.1).at_level(self.level));
         // An agent reports health only when it changes, so a service needs it kept.
         let is_instance = self.service_of(&name.framework_id).is_some();
         let status = TaskStatus {
@@ -115,11 +114,17 @@ impl State {
             agent_id: Some(task.agent_id.clone()),
             executor_id: task.executor_id.clone(),
             unreachable_at: (state == TaskState::Unreachable).then_some(now.wall),
-            ..master_status(name.task_id.clone(), visible_state, reason, message, now.wall)
+            ..master_status(
+                name.task_id.clone(),
+                visible_state,
+                reason,
+                message.to_string(),
+                now.wall,
+            )
         };
         let changed = self.change_task(name, |task| {
             task.state = state;
-            task.set_status(&status);
+            task.set_master_status(&status, Some(message));
         });
         let mut effects = changed.unwrap_or_default();
         effects.push(Effect::Notify(name.framework_id.clone(), Box::new(Notice::Task(status))));
@@ -135,7 +140,7 @@ impl State {
     ) -> Vec<Effect> {
         let mut effects = Vec::new();
         for name in self.tasks_on(agent_id) {
-            let message = terminal.message.to_owned();
+            let message = terminal.message.clone().into();
             effects.extend(self.end_task(
                 &name,
                 terminal.state,

@@ -26,7 +26,7 @@ use crate::state::agents::{Agent, AgentStatus};
 use crate::state::command::records::{OperationRecord, OrderContext};
 pub use crate::state::command::rejection::ReconcileRefusal;
 use crate::state::command::rejection::Rejection;
-use crate::state::command::{Change, Command, Effect, Response};
+use crate::state::command::{Change, Code, Command, Effect, Response};
 use crate::state::frameworks::tasks::dedup_capacity_changes;
 pub use crate::state::values::Choice;
 use crate::state::values::OperationState;
@@ -75,10 +75,11 @@ impl State {
         let refuse = |refusal| Rejection::Reconcile { agent_id: agent_id.clone(), refusal };
         let choice_set = ChoiceSet::new(choices);
         choice_set.check(&self.known_agent(agent_id)?.status, disk_state).map_err(refuse)?;
+        let level = self.level;
         let agent = self.agent_mut(agent_id).expect("looked up above");
         let settled = agent.adopt_disk_state(&choice_set, disk_state);
         agent.bump_version(now.index);
-        let settled = agent.set_settled_at(settled, now.wall);
+        let settled = agent.set_settled_at(settled, now.wall, level);
         let is_in_sync = agent.status == AgentStatus::Registered;
         let mut effects = vec![Effect::Change(Change::AgentUpdated(agent_id.clone()))];
         effects.extend(self.record_settled(settled));
@@ -225,12 +226,8 @@ impl Agent {
             let (seq, record) = (*seq, Arc::clone(record));
             self.pending.remove(&seq);
             if !record.is_settled() {
-                let reason = "its agent was reconciled: what it holds was accepted instead";
-                failed.push(with_final_state(
-                    record,
-                    OperationState::Failed,
-                    Some(reason.to_owned()),
-                ));
+                let reason = Code::Reconciled.into();
+                failed.push(with_final_state(record, OperationState::Failed, Some(reason)));
             }
         }
         failed

@@ -5,11 +5,14 @@ use resources::set::Resources;
 use resources::types::id::{AgentId, Seq};
 
 use crate::state::agents::{Agent, AgentStatus, Divergence, Regression};
-use crate::state::command::rejection::{Rejection, list};
-use crate::state::command::{Effect, Response, level, limits};
+use crate::state::command::rejection::Rejection;
+use crate::state::command::{Code, Effect, Response, level, limits};
 pub use crate::state::values::DiskState;
 use crate::state::values::encoded_bytes;
 use crate::state::{Moment, State};
+
+/// Maximum number of foreign, and of missing, resources that an alarm names.
+const ALARM_RESOURCES_MAX: usize = 8;
 
 /// The difference between an agent's reported and confirmed resources.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -122,9 +125,13 @@ impl State {
             return Ok((Response::Done, Vec::new()));
         }
         agent.status = status;
-        let list = if self.level >= level::HARDENING { abridged } else { list };
-        let (foreign, missing) = (list(foreign), list(missing));
-        let text = format!("{agent_id}: foreign {foreign}, missing {missing}");
+        let named_max =
+            if self.level >= level::HARDENING { ALARM_RESOURCES_MAX } else { usize::MAX };
+        let abridge = |all: &[Resource]| {
+            let (named, rest) = all.split_at(all.len().min(named_max));
+            Code::Resources(named.to_vec(), rest.len()).into()
+        };
+        let text = Code::Differences(agent_id.clone(), abridge(foreign), abridge(missing));
         Ok((Response::Done, self.raise_alarm(now.index, text)))
     }
 }
@@ -158,15 +165,4 @@ fn bounded_difference(left: &Resources, right: &Resources) -> Vec<Resource> {
         is_below_limit
     };
     rest.iter_with_shares().take(limits::DIVERGING_OBJECTS_MAX).take_while(fits).cloned().collect()
-}
-
-/// Formats the first few resources for an alarm.
-fn abridged(resources: &[Resource]) -> String {
-    const NAMED_MAX: usize = 8;
-    match resources.split_at_checked(NAMED_MAX) {
-        Some((named, rest)) if !rest.is_empty() => {
-            format!("{} and {} more", list(named), rest.len())
-        }
-        Some(_) | None => list(resources),
-    }
 }

@@ -8,7 +8,7 @@ use resources::types::id::{AgentId, Incarnation, Seq};
 use super::DiskState;
 use crate::state::State;
 use crate::state::agents::{Agent, AgentStatus};
-use crate::state::command::{Effect, Response, level};
+use crate::state::command::{Code, Effect, Response, level};
 
 impl State {
     /// Starts a new incarnation and clears the restored flag. The number never decreases.
@@ -49,8 +49,8 @@ impl State {
 
 impl Agent {
     /// Continues the sequence of an unknown agent that has already executed orders. If it has more
-    /// than its declared resources, marks it diverged and returns the alarm text.
-    pub(crate) fn adopt_unknown_history(&mut self, registration: &Registration) -> Option<String> {
+    /// than its declared resources, marks it diverged and returns the alarm.
+    pub(crate) fn adopt_unknown_history(&mut self, registration: &Registration) -> Option<Code> {
         let applied_seq = registration.applied_seq;
         if applied_seq == Seq(0) {
             return None;
@@ -60,7 +60,7 @@ impl Agent {
             return None;
         }
         self.status = AgentStatus::diverged();
-        Some(format!("{}: at order {applied_seq}, unknown here until now", self.id))
+        Some(Code::UnknownHistory(self.id.clone(), applied_seq))
     }
 
     /// Returns whether the agent's digest matches its confirmed resources and no order is pending.

@@ -56,7 +56,7 @@ use resources::types::time::Timestamp;
 use super::presence::Presence;
 use super::{Agent, AgentStatus, check_declared};
 use crate::state::command::rejection::RegistrationRefusal;
-use crate::state::command::{SyncStatus, level};
+use crate::state::command::{Code, Message, SyncStatus, level};
 use crate::state::{Moment, State};
 
 pub use self::choices::{Choice, ReconcileRefusal};
@@ -65,6 +65,7 @@ use self::running::ProcessDiff;
 pub use self::running::stop_unwanted;
 pub(crate) use self::running::unknown_processes;
 use crate::state::command::records::OperationRecord;
+use crate::state::values::name;
 
 /// Placeholder time for a record that is only compared and never stored.
 const PLACEHOLDER_MOMENT: Moment =
@@ -108,8 +109,8 @@ pub struct Reregistration {
     pub(super) id_change: IdChange,
     /// Operations that this registration settles.
     pub(crate) settled: Vec<Arc<OperationRecord>>,
-    /// Text of the alarm to raise, if any.
-    pub(crate) alarm: Option<String>,
+    /// The alarm to raise, if any.
+    pub(crate) alarm: Option<Code>,
     /// Differences in running tasks and executors.
     pub(super) process_diff: ProcessDiff,
 }
@@ -243,15 +244,14 @@ fn compare_known(
         return Err(RegistrationRefusal::AheadOfLog { applied_seq, given: last_issued });
     }
     let mut agent = known.clone();
-    let mut found = Vec::new();
-    let mut settled = Vec::new();
+    let (mut found, mut settled) = (Vec::new(), Vec::new());
     let awaits_adoption = is_adoption_pending(known, registration);
     let is_regressed = applied_seq < known.confirmed_seq && !awaits_adoption;
     if is_ahead {
         if agent.matches_record(registration) {
             agent.continue_sequence(applied_seq, registration);
         } else {
-            found.push(format!("at order {applied_seq}, last given {last_issued}"));
+            found.push(Code::AheadOfLog(applied_seq, last_issued));
         }
     } else if !is_regressed && !awaits_adoption {
         match operation_mismatch(known, registration) {
@@ -269,11 +269,11 @@ fn compare_known(
         && found.is_empty()
         && !agent.confirmed().has_digest(registration.resources_digest)
     {
-        found.push(format!("another digest at order {applied_seq}"));
+        found.push(Code::OtherDigest(applied_seq));
     }
     found.extend(known.review_reason(registration));
     agent.status = if is_regressed {
-        found.push(format!("at order {applied_seq}, had confirmed {}", known.confirmed_seq));
+        found.push(Code::BehindLog(applied_seq, known.confirmed_seq));
         regressed_status(&known.status, applied_seq)
     } else if found.is_empty() {
         AgentStatus::Registered
@@ -294,9 +294,10 @@ fn compare_known(
     // Raise an alarm only when the status changes, not on every reconnect.
     let is_changed = agent.status != known.status && !found.is_empty();
     let alarm = if is_ahead && !is_diverged && !state.is_from_earlier_incarnation(registration) {
-        Some(lost_entries_alarm(known, applied_seq))
+        Some(Code::EntriesLost(known.id.clone(), applied_seq, last_issued))
     } else {
-        is_changed.then(|| format!("{}: {}", known.id, found.join(", ")))
+        let found = found.into_iter().map(Message::from).collect();
+        is_changed.then(|| Code::AgentFindings(known.id.clone(), found))
     };
     let old_id = known.id.clone();
     let process_diff = ProcessDiff::new(state, known, registration);
@@ -323,15 +324,6 @@ fn regressed_status(previous: &AgentStatus, applied_seq: Seq) -> AgentStatus {
     }
 }
 
-fn lost_entries_alarm(known: &Agent, applied_seq: Seq) -> String {
-    format!(
-        "{} has executed {applied_seq} orders and the log has {}: the masters have lost \
-         acknowledged entries, for example by starting on an old copy of a disk",
-        known.id,
-        known.last_issued()
-    )
-}
-
 /// Returns whether the agent was reconciled but has not yet learned its new sequence number.
 fn is_adoption_pending(known: &Agent, registration: &Registration) -> bool {
     let previous =
@@ -353,7 +345,7 @@ fn exceptions(known: &Agent, registration: &Registration) -> BTreeMap<Seq, Strin
 /// Describes the first executed order whose operation id differs from the log or is unreported.
 /// Within an incarnation, a sequence number names the same operation on both sides, and the agent
 /// keeps each outcome until it is acknowledged.
-fn operation_mismatch(known: &Agent, registration: &Registration) -> Option<String> {
+fn operation_mismatch(known: &Agent, registration: &Registration) -> Option<Code> {
     let reported: BTreeMap<Seq, _> =
         registration.settled.iter().map(|s| (s.seq, &s.operation_id)).collect();
     let applied = |(seq, _): &(&Seq, _)| **seq <= registration.applied_seq;
@@ -361,8 +353,8 @@ fn operation_mismatch(known: &Agent, registration: &Registration) -> Option<Stri
         let ours = &record.operation_id;
         match reported.get(seq) {
             Some(theirs) if *theirs == ours => None,
-            Some(theirs) => Some(format!("order {seq} is {ours} here, {theirs} there")),
-            None => Some(format!("order {seq} ({ours}) is done there without an outcome")),
+            Some(theirs) => Some(Code::OtherOperation(*seq, ours.clone(), (*theirs).clone())),
+            None => Some(Code::OutcomeMissing(*seq, ours.clone())),
         }
     })
 }
@@ -374,13 +366,16 @@ fn rebase(agent: &mut Agent, registration: &Registration) -> Result<(), Registra
     if base == *agent.base {
         return Ok(());
     }
-    let incompatible = |reason: String| RegistrationRefusal::Incompatible { reason };
+    let incompatible = |code: Code| RegistrationRefusal::Incompatible { reason: code.into() };
     let confirmed = apply_checkpointed(&base, &agent.confirmed().checkpointed())
-        .map_err(|error| incompatible(error.to_string()))?;
+        .map_err(|error| incompatible(Code::CheckpointMismatch(error)))?;
     agent.base = base.into();
     match agent.refold(confirmed, &[]).first() {
         None => Ok(()),
-        Some(record) => Err(incompatible(format!("incompatible agent resources for {record}"))),
+        Some(it) => {
+            let name = name(&it.operation).to_owned();
+            Err(incompatible(Code::OrderDoesNotFit(it.operation_id.clone(), it.seq, name)))
+        }
     }
 }
 

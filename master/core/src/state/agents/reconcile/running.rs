@@ -7,7 +7,7 @@ use resources::task::{ExecutorName, StatusReason, TaskState};
 use resources::types::id::{AgentId, FrameworkId, Seq, TaskId};
 
 use crate::state::agents::Agent;
-use crate::state::command::Effect;
+use crate::state::command::{Code, Effect};
 use crate::state::frameworks::tasks::{Process, Stopping, TaskName};
 use crate::state::{Moment, State};
 
@@ -135,7 +135,7 @@ impl State {
                 Some(TaskState::Staging) => TaskState::Dropped,
                 Some(_) | None => TaskState::Gone,
             };
-            let message = "its agent came back without it".to_owned();
+            let message = Code::TaskUnreported.into();
             let reason = StatusReason::Reconciliation;
             effects.extend(self.end_task(name, state, reason, message, now.wall));
         }

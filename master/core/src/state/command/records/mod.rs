@@ -12,8 +12,8 @@ use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 pub use self::task::{Task, TaskDefinition, TaskRow};
-use crate::state::Moment;
 use crate::state::values::{OperationState, TransactionId, name};
+use crate::state::{Message, Moment};
 
 /// The record of an accepted operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,7 +40,7 @@ pub struct OperationRecord {
     pub settled_at: Option<Timestamp>,
     /// The reason for a failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub message: Option<String>,
+    pub message: Option<Message>,
     /// The transaction that it is part of.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transaction_id: Option<TransactionId>,
@@ -61,6 +61,11 @@ impl OperationRecord {
     #[must_use]
     pub fn uuid(&self) -> [u8; 16] {
         operation_uuid(self.agent_id.as_str(), &self.operation_id)
+    }
+    /// Returns the reason for a failure, or an empty message.
+    #[must_use]
+    pub fn failure(&self) -> Message {
+        self.message.clone().unwrap_or(Message::Verbatim(String::new()))
     }
     /// Returns the order to send to the agent.
     #[must_use]

@@ -2,8 +2,7 @@
 //! replicated response; only the API layer maps it to a status code. Each variant carries the
 //! object, the requested and available amounts, and any blockers.
 //!
-//! `apply` copies the `Display` text of some variants into alarms and status messages. Those texts
-//! can change only with a feature level.
+//! Some `Display` texts are quoted by `message/frozen.rs`, which explains how to reword them.
 //!
 //! - `refusals.rs`: detailed reasons for agents, frameworks, quota and maintenance
 //! - `subject.rs`: accessors for the agent, resources and tasks involved
@@ -21,6 +20,7 @@ use thiserror::Error;
 
 use super::limits::{PENDING_ORDERS_MAX, TRANSACTION_OPERATIONS_MAX};
 use super::service::ServiceRefusal;
+use crate::state::command::Message;
 pub use crate::state::values::list;
 use crate::state::values::{IdempotencyKey, KeyQuota, SafeguardKind, TaskName};
 
@@ -48,7 +48,7 @@ pub enum Rejection {
         /// Mesos' name of the operation, such as `RESERVE`.
         operation: String,
         /// The violated rule.
-        reason: String,
+        reason: Message,
     },
     /// CREATE of a volume id that its role already uses on this agent.
     #[error("role '{role}' has a volume '{volume_id}' already on agent {agent_id}: {existing}")]
@@ -290,7 +290,7 @@ pub enum Rejection {
         /// Index of the log entry.
         index: LogIndex,
         /// Description of the violation.
-        what: String,
+        what: Message,
     },
 }
 

@@ -9,6 +9,7 @@ use resources::types::id::{AgentId, ClusterId, Seq};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::state::command::Message;
 use crate::state::values::{DiskState, list};
 
 /// The reason that a framework's call is rejected. The texts are Mesos' own.
@@ -38,7 +39,7 @@ pub enum QuotaRefusal {
     #[error("{reason}")]
     Invalid {
         /// The violated rule.
-        reason: String,
+        reason: Message,
     },
     /// The role already has a quota.
     #[error("the role already has a quota")]
@@ -110,7 +111,7 @@ pub enum MaintenanceRefusal {
     #[error("{reason}")]
     Invalid {
         /// The violated rule.
-        reason: String,
+        reason: Message,
     },
     /// A machine that is down is not in the new schedule.
     #[error("machine {machine} is down, and the schedule leaves it out")]
@@ -193,7 +194,7 @@ pub enum RegistrationRefusal {
     #[error("{reason}")]
     Incompatible {
         /// Description of the mismatch.
-        reason: String,
+        reason: Message,
     },
     /// An operator marked the agent of this work directory gone.
     #[error("agent {agent_id} has been marked gone")]
@@ -289,7 +290,7 @@ pub enum ReconcileRefusal {
     },
     /// An unfinished restore of the masters prevents the request.
     #[error("{0}")]
-    Restore(String),
+    Restore(Message),
 }
 
 impl ReconcileRefusal {

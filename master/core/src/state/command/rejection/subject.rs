@@ -5,6 +5,7 @@ use resources::resource::Resource;
 use resources::types::id::AgentId;
 
 use super::Rejection;
+use crate::state::command::Message;
 use crate::state::values::TaskName;
 
 /// The parts of a rejection needed to list the tasks that block a request.
@@ -25,7 +26,7 @@ pub(crate) enum AlarmAction {
     /// The code that rejected the command may already have raised an alarm.
     AlreadyRaised,
     /// An invariant would have broken, so an alarm with this text must be raised.
-    Raise(String),
+    Raise(Message),
 }
 
 impl Rejection {

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use self::definition::Definition;
 pub use self::refusal::{Blocked, Outage, ServiceRefusal};
 use super::level;
+use crate::state::command::{Code, Message};
 
 /// A change to one service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -213,7 +214,7 @@ pub struct ServiceOutcome {
     /// The service's revision after the command.
     pub revision: u64,
     /// What changed, one line each. The values of environment variables are left out.
-    pub differences: Vec<String>,
+    pub differences: Vec<Message>,
 }
 
 /// The effect of a request on a service.
@@ -228,6 +229,18 @@ pub enum ServiceChange {
     Unchanged,
     /// The service is being deleted.
     Deleted,
+}
+
+impl ServiceOutcome {
+    /// Returns the differences as lines. `compare` writes those between two definitions.
+    #[must_use]
+    pub fn lines(&self, compare: fn(&Definition, &Definition) -> Vec<String>) -> Vec<String> {
+        let lines = self.differences.iter().flat_map(|it| match it.code() {
+            Some(Code::Redefined(old, new)) => compare(old, new),
+            Some(_) | None => vec![it.to_string()],
+        });
+        lines.collect()
+    }
 }
 
 impl fmt::Display for ServiceOutcome {

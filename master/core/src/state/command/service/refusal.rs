@@ -6,6 +6,8 @@ use resources::types::id::{Principal, VolumeId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::state::command::message::{Message, join};
+
 /// The reason that a command on a service is rejected. The text follows the service's name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum ServiceRefusal {
@@ -17,10 +19,10 @@ pub enum ServiceRefusal {
     UnknownInstance(String),
     /// The definition breaks a rule or a limit.
     #[error("is invalid: {0}")]
-    Invalid(String),
+    Invalid(Message),
     /// The change would lose data, and the caller did not allow that.
-    #[error("would lose data: {}; confirm with --allow-data-loss", .0.join("; "))]
-    DataLoss(Vec<String>),
+    #[error("would lose data: {}; confirm with --allow-data-loss", join(.0, "; "))]
+    DataLoss(Vec<Message>),
     /// The change would move a protected volume to the trash.
     #[error("has the protected volume {0}")]
     Protected(VolumeId),
@@ -48,7 +50,7 @@ pub enum ServiceRefusal {
     OwnsFramework,
     /// Another change prevents this one for now.
     #[error("{0}")]
-    Busy(String),
+    Busy(Message),
     /// The disruption budget does not allow another stop now.
     #[error("must wait for {0}")]
     Budget(Blocked),

@@ -224,6 +224,7 @@ impl AcceptApplier<'_> {
                 name: info.name.into(),
                 resources: info.resources.into(),
                 state: TaskState::Staging,
+                status_message: None,
                 status: None,
                 launch: seq,
                 kill: None,

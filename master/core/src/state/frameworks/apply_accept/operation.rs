@@ -11,7 +11,7 @@ use resources::types::id::OperationId;
 use super::{AcceptApplier, OrderContext};
 use crate::state::agents::Agent;
 use crate::state::command::rejection::Rejection;
-use crate::state::command::{Effect, FeedbackState, Notice, OperationStatus, limits};
+use crate::state::command::{Code, Effect, FeedbackState, Notice, OperationStatus, limits};
 use crate::state::operations::{OperationRecord, describe};
 
 impl AcceptApplier<'_> {
@@ -145,7 +145,7 @@ impl AcceptApplier<'_> {
         let agent: &mut Agent = Arc::make_mut(&mut self.agent);
         let record = agent.issue(&context, order_id, operation).map_err(|failed| {
             let (error, operation) = *failed;
-            let what = format!("{} on {}: {error}", describe(&operation), agent.id);
+            let what = Code::BrokenInvariant(describe(&operation), agent.id.clone(), error).into();
             Rejection::Fault { index: context.now.index, what }
         })?;
         let order = Effect::Order(Arc::clone(&record));

@@ -10,7 +10,7 @@ use resources::types::time::Timestamp;
 use super::{Executor, Task, TaskName, TaskRow, master_status};
 use crate::state::State;
 use crate::state::agents::Agent;
-use crate::state::command::{Change, Effect, Notice};
+use crate::state::command::{Change, Effect, Message, Notice};
 use crate::state::frameworks::Framework;
 
 impl Framework {
@@ -94,17 +94,18 @@ impl State {
         name: &TaskName,
         state: TaskState,
         reason: StatusReason,
-        message: String,
+        message: Message,
         wall: Timestamp,
     ) -> Vec<Effect> {
         let Some(framework) = self.framework(&name.framework_id) else { return Vec::new() };
         let Some(task) = framework.tasks.get(&name.task_id) else { return Vec::new() };
+        let message = message.at_level(self.level);
         let mut status = if task.is_ended() {
             // The agent already reported a terminal state, so send that one.
             task.current_status(wall)
         } else {
             let state = framework.lost_as(state);
-            master_status(name.task_id.clone(), state, reason, message, wall)
+            master_status(name.task_id.clone(), state, reason, message.to_string(), wall)
         };
         status.agent_id = Some(task.agent_id.clone());
         status.executor_id.clone_from(&task.executor_id);
@@ -112,7 +113,7 @@ impl State {
             if !task.is_ended() {
                 task.state = status.state;
             }
-            task.set_status(&status);
+            task.set_master_status(&status, status.message.is_some().then_some(message));
         });
         let mut effects = changed.unwrap_or_default();
         effects.push(Effect::Notify(name.framework_id.clone(), Box::new(Notice::Task(status))));

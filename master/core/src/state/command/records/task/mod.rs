@@ -16,6 +16,7 @@ use resources::types::shared_str::SharedStr;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::state::command::{Code, Message};
 use crate::state::values::KillRequest;
 
 /// The flat form of a task, used at launch and in snapshots.
@@ -41,6 +42,9 @@ pub struct TaskRow {
     /// The last status sent to the framework.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub status: Option<TaskStatus>,
+    /// The message of that status, if a master gave it a code. The status then has no text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub status_message: Option<Message>,
     /// The order that launched it.
     pub launch: Seq,
     /// The outstanding kill request, if any.
@@ -96,7 +100,8 @@ pub struct TaskDefinition {
 enum StoredStatus {
     /// A status without message or payload, whose ids are those of the task.
     Compact(Compact),
-    Full(Box<TaskStatus>),
+    /// A status, with the coded message that its text was written from.
+    Full(Box<TaskStatus>, Option<Box<Code>>),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -144,7 +149,10 @@ impl From<TaskRow> for Task {
             launch: row.launch,
             launched_at: row.launched_at,
         };
-        row.status.iter().for_each(|status| task.set_status(status));
+        if let Some(mut status) = row.status {
+            status.message = row.status_message.as_ref().map(Message::to_string).or(status.message);
+            task.set_master_status(&status, row.status_message);
+        }
         task
     }
 }
@@ -153,6 +161,11 @@ impl Task {
     /// Returns the flat form of the task.
     #[must_use]
     pub fn row(&self) -> TaskRow {
+        let (mut status, mut status_message) = (self.owned_status(), None);
+        if let Some(StoredStatus::Full(_, Some(code))) = &self.last_status {
+            status = status.map(|it| TaskStatus { message: None, ..it });
+            status_message = Some(Message::Coded { code: code.clone() });
+        }
         TaskRow {
             framework_id: self.framework_id.clone(),
             task_id: self.task_id.clone(),
@@ -162,7 +175,8 @@ impl Task {
             name: self.name.clone(),
             resources: Arc::clone(&self.resources),
             state: self.state,
-            status: self.owned_status(),
+            status,
+            status_message,
             launch: self.launch,
             kill: self.kill,
             info: self.full_info(),
@@ -182,7 +196,7 @@ impl Task {
     pub fn status(&self) -> Option<StatusView<'_>> {
         Some(match self.last_status.as_ref()? {
             StoredStatus::Compact(compact) => self.expand(*compact),
-            StoredStatus::Full(status) => status.view(),
+            StoredStatus::Full(status, _) => status.view(),
         })
     }
     /// Like `status`, but returns an owned value for resending.
@@ -204,7 +218,7 @@ impl Task {
                 data: RawMessage::default(),
                 wire: RawMessage::default(),
             },
-            StoredStatus::Full(status) => TaskStatus::clone(status),
+            StoredStatus::Full(status, _) => TaskStatus::clone(status),
         })
     }
     fn expand(&self, compact: Compact) -> StatusView<'_> {
@@ -243,7 +257,16 @@ impl Task {
         share(&mut status.task_id, &self.task_id);
         share(&mut status.agent_id, &Some(self.agent_id.clone()));
         share(&mut status.executor_id, &Some(self.executor_name().executor_id));
-        self.last_status = Some(StoredStatus::Full(status));
+        self.last_status = Some(StoredStatus::Full(status, None));
+    }
+    /// Like `set_status`, and keeps the code of the status' text, which snapshots store in its place.
+    pub(crate) fn set_master_status(&mut self, status: &TaskStatus, message: Option<Message>) {
+        self.set_status(status);
+        if let Some(StoredStatus::Full(_, stored)) = &mut self.last_status
+            && let Some(Message::Coded { code }) = message
+        {
+            *stored = Some(code);
+        }
     }
     /// Records a kill request.
     pub(crate) fn request_kill(&mut self, request: KillRequest) {

@@ -48,6 +48,7 @@ fn row(name: &str, task_id: &str, agent_id: &str) -> TaskRow {
         resources: Arc::default(),
         state: TaskState::Running,
         status: Some(running(task_id, agent_id)),
+        status_message: None,
         launch: Seq(1),
         kill: None,
         info: message(name, task_id, agent_id),
@@ -102,7 +103,7 @@ proptest! {
         let [first, mut second] = ids.map(|(own, agent)| Task::from(row(&name, &own, &agent)));
         second.share_with(&first);
         prop_assert!(Arc::ptr_eq(&first.definition, &second.definition));
-        let is_stored_in_full = matches!(second.last_status, Some(StoredStatus::Full(_)));
+        let is_stored_in_full = matches!(second.last_status, Some(StoredStatus::Full(..)));
         prop_assert!(!is_stored_in_full);
     }
 }

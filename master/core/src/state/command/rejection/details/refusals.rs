@@ -117,7 +117,7 @@ impl RegistrationRefusal {
             Self::NotDeclarable { resource } => Some(resource.clone()),
             Self::DigestMismatch => Some("the digest of the declared resources".to_owned()),
             Self::MachineDown { machine } => Some(format!("machine {machine} up")),
-            Self::Incompatible { reason } => Some(reason.clone()),
+            Self::Incompatible { reason } => Some(reason.to_string()),
             Self::Gone { agent_id } => Some(format!("agent {agent_id}")),
         }
     }

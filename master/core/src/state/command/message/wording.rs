@@ -1,0 +1,50 @@
+//! The sentences that users read. None is replicated, so any may change. A code that is not listed
+//! here reads as in `frozen.rs`.
+
+use super::{Code, Message, frozen};
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "a test checks that each code has a sentence")]
+pub(super) fn sentence(code: &Code) -> String {
+    use self::Code::*;
+    match code {
+        InvalidOperation(error) => error.to_string(),
+        Reconciled => "its agent was reconciled, and the resources on its disk were kept".into(),
+        DuplicateRole => "the role is listed twice".into(),
+        InvalidSchedule(error) => error.to_string(),
+        TooManyFreezes(max) => format!("has {max} freezes, which is the limit"),
+        FreezeExpired => "no longer counts this freeze".into(),
+        Redefined(_, _) => "the definition changed".into(),
+        RestartsCancelled(count) => format!("cancelled restarts: {count}"),
+        InstanceWaits(reason) => format!("warning: an instance waits: {reason}"),
+        Unlabeled(service, index, volume, agent) => format!(
+            "volume {service}-{index}-{volume} on {agent} lacks the labels of {service}-{index}, \
+             which would start empty; scale to {index}, export and destroy the volume, create it \
+             again with `--reserve --label holdfast.service={service} --label \
+             holdfast.instance={index} --label holdfast.volume={volume}`, import the data, and \
+             scale up"
+        ),
+        PlacementLost(rule) => format!("the target no longer satisfies the placement: {rule}"),
+        MoveFailed(id, subject, source, target, reason) => {
+            format!("move {id} of {subject} from {source} to {target} FAILED: {reason}")
+        }
+        Restored => "the masters were restored from an older state".into(),
+        ChangedSinceBackup(agent) => {
+            format!("the masters were restored, and {agent} has changed since")
+        }
+        OrderOutdated(id, seq, name) => format!("the order {id} #{seq} {name} may be outdated"),
+        UnknownTasks => "it runs tasks that the restored masters do not know".into(),
+        RestoreUnfinished => "the restore of the masters is not finished".into(),
+        NoCopyInDoubt(role, id) => format!("it has no copy of {role}/{id} that is in doubt"),
+        CopyUnreconciled => "it has a copy of the volume; reconcile it first".into(),
+        AgentAwaited => {
+            "it has not connected since the restore; bring it back, mark it gone, or go on \
+             without it with --force"
+                .into()
+        }
+        AgentUnreconciled => "use `holdfast agent reconcile` before you finish the restore".into(),
+        CopyUnchosen(role, id) => {
+            format!("choose the current copy of {role}/{id} with `holdfast restore keep`")
+        }
+        _ => frozen::sentence(code, Message::to_string).unwrap_or_default(),
+    }
+}
