@@ -43,7 +43,9 @@ pub(crate) mod zk;
 use std::sync::Arc;
 
 use axum::response::Response;
+use schema::routes::{Realm, Route, ServedBy};
 
+use crate::auth;
 use crate::leader::Consistency;
 
 use self::extension::{
@@ -52,13 +54,15 @@ use self::extension::{
 };
 use self::operator::{agent_commands, maintenance, process, quota, teardown, weights};
 use self::render::offers::Offers;
-use self::render::read_context::ReadContext;
+use self::render::read_context::{OwnedReadContext, ReadContext};
 use self::render::respond;
 use self::render::v1_messages::rules;
 use self::request::error::{ApiError, ErrorFormat};
 use self::request::redirect::LeaderLocation;
-use self::request::route::{self, Route, ServedBy};
+use self::request::route::{self, Entry, MemberCall, Mesos, Target};
 use self::request::{ApiRequest, staleness};
+use self::services::drains;
+use self::services::write::Change;
 use self::unversioned::{forms, read};
 use self::write::execute;
 
@@ -69,6 +73,8 @@ pub(crate) use self::server::service::Service;
 pub use self::server::web::{LocalApi, WebUi};
 pub(crate) use self::server::{Runtimes, Server, bind, serve_stream};
 
+type Outcome = Result<Response, ApiError>;
+
 async fn handle_request(app: &App, mut request: ApiRequest) -> Response {
     let error_format = ErrorFormat::of(request.headers());
     let outcome = dispatch(app, &mut request).await;
@@ -78,7 +84,7 @@ async fn handle_request(app: &App, mut request: ApiRequest) -> Response {
 }
 
 /// Converts the outcome into a response and counts it in the metrics.
-fn finish(app: &App, error_format: ErrorFormat, outcome: Result<Response, ApiError>) -> Response {
+fn finish(app: &App, error_format: ErrorFormat, outcome: Outcome) -> Response {
     let response = outcome.unwrap_or_else(|failure| {
         if let ApiError::Internal(reason) = &failure {
             tracing::error!(reason, "request failed with an internal error");
@@ -91,37 +97,132 @@ fn finish(app: &App, error_format: ErrorFormat, outcome: Result<Response, ApiErr
     response
 }
 
-async fn dispatch(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
+async fn dispatch(app: &App, request: &mut ApiRequest) -> Outcome {
     let path = request.head.uri.path();
-    let Some(route) = route::resolve(path) else {
+    let Some((entry, id)) = route::resolve(&request.head.method, path) else {
         return Err(ApiError::NotFound(format!("Not found: {path}")));
     };
-    if let Some(realm) = route.realm() {
-        request.principal = app.authenticate(request, realm).await?;
+    authenticate(app, request, entry.realm).await?;
+    // These two do their own admission, because it depends on the type of the call.
+    if !matches!(entry.target, Target::Own(Route::OperatorCall) | Target::Mesos(Mesos::Scheduler)) {
+        admit(app, request, entry).await?;
     }
-    match route.served_by() {
-        ServedBy::AnyMaster => {
-            check_method(&route, request)?;
-            dispatch_local(app, &route, request).await
-        }
-        ServedBy::Leader => dispatch_leader(app, &route, request).await,
+    match entry.target {
+        Target::Own(route) => serve(app, request, route, &id).await,
+        Target::Mesos(endpoint) => serve_mesos(app, request, endpoint).await,
     }
 }
 
-async fn dispatch_local(
-    app: &App,
-    route: &Route,
-    request: &ApiRequest,
-) -> Result<Response, ApiError> {
+async fn authenticate(app: &App, request: &mut ApiRequest, realm: Realm) -> Result<(), ApiError> {
+    request.principal = match realm {
+        Realm::Open => None,
+        Realm::ReadOnly => app.authenticate(request, auth::Realm::Readonly).await?,
+        Realm::ReadWrite => app.authenticate(request, auth::Realm::Readwrite).await?,
+        Realm::Scheduler => app.authenticate(request, auth::Realm::Scheduler).await?,
+        Realm::Either => match app.authenticate(request, auth::Realm::Readonly).await? {
+            None => app.authenticate(request, auth::Realm::Readwrite).await?,
+            principal => principal,
+        },
+    };
+    Ok(())
+}
+
+/// Checks leadership, and then the method. Only a write waits for an election.
+async fn admit(app: &App, request: &ApiRequest, entry: &'static Entry) -> Result<(), ApiError> {
+    match entry.served_by {
+        ServedBy::AnyMaster => {}
+        ServedBy::LeaderOrStale if request.consistency()? == Consistency::Stale => {}
+        ServedBy::Leader if !entry.is_read() => execute::require_leader(app, request).await?,
+        ServedBy::Leader | ServedBy::LeaderOrStale => {
+            if !matches!(app.locate_leader(None).await, LeaderLocation::Local(_)) {
+                return Err(app.not_leader_error(request));
+            }
+        }
+    }
+    let received = request.head.method.clone();
+    if entry.accepts(&received) {
+        return Ok(());
+    }
+    Err(ApiError::MethodNotAllowed { allowed: &entry.allowed, received })
+}
+
+/// Calls the handler of a declared route. `id` is the parameter in its path.
+async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> Outcome {
+    let reader = Reader { app, request };
     match route {
-        Route::Health => Ok(read::health()),
-        Route::OpenApi => Ok(respond::openapi()),
-        Route::Ready => read::ready(app),
-        Route::Version => read::version(request),
-        Route::Flags => read::flags(app, request),
-        Route::Metrics => read::metrics(app, request).await,
-        Route::MetricsSnapshot => read::metrics_snapshot(app, request).await,
-        Route::Redirect => {
+        Route::CheckReady => read::ready(app),
+        Route::GetMetrics => read::metrics(app, request).await,
+        Route::GetOpenApi => Ok(respond::openapi()),
+        Route::GetOverview => reader.state(&|it| overview::read(app, it, request)).await,
+        Route::Search => Box::pin(search::call(app, request, id)).await,
+        Route::GetSnapshot => snapshot::save(app, request).await,
+        Route::GetRestore => {
+            reader.state(&|it| snapshot::restore_status(app, &it.view.state, request)).await
+        }
+        Route::DecideRestore => snapshot::decide_restore(app, request).await,
+        Route::GetServer => agents::server(app, request),
+        Route::ListCertificates => respond::json(request, &app.certificates()),
+        Route::GetDiagnostics => reader.state(&|it| overview::diagnostics(app, it, request)).await,
+        Route::ListElections => respond::json(request, &app.elections.list()),
+        Route::ListServers => servers::list(app, request),
+        Route::AddServer => servers::change(app, request, MemberCall::Add).await,
+        Route::PromoteServer => servers::change(app, request, MemberCall::Promote).await,
+        Route::RemoveServer => servers::change(app, request, MemberCall::Remove).await,
+        Route::ReplaceServer => servers::change(app, request, MemberCall::Replace).await,
+        Route::TransferLeader => servers::change(app, request, MemberCall::TransferLeader).await,
+        Route::ListAgents => reader.state(&|it| agents::agents(app, it.view, request)).await,
+        Route::GetAgent => agents::agent(app, request, request.consistency()?, id).await,
+        Route::ReconcileAgent => reconcile::call(app, request, id).await,
+        Route::SetAgentPrincipal => agent_commands::set_principal(app, request, id).await,
+        Route::KillTask => extension::tasks::kill(app, request).await,
+        Route::ListReservations => {
+            inventory::reservations(app, request, request.consistency()?).await
+        }
+        Route::ListVolumes => inventory::volumes(app, request, request.consistency()?).await,
+        Route::IssueVolumeTicket => write::volume_tickets::issue(app, request).await,
+        Route::RedeemVolumeTicket => write::volume_tickets::redeem(app, request).await,
+        Route::ApplyTransaction => transaction::call(app, request).await,
+        Route::GetTransaction => {
+            reader.state(&|it| transaction::get(app, it.view, request, id)).await
+        }
+        Route::ListOperations => reader.state(&|it| operations::list(app, it.view, request)).await,
+        Route::GetOperation => reader.state(&|it| operations::get(app, it.view, request, id)).await,
+        Route::OperatorCall => operator::call(app, request).await,
+        Route::ListMoves => reader.state(&|it| moves::list(app, it.view, request)).await,
+        Route::StartMove => moves::start(app, request).await,
+        Route::GetMove => reader.state(&|it| moves::show(app, it.view, request, id)).await,
+        Route::CancelMove => moves::cancel(app, request, id).await,
+        Route::ListDrains => reader.state(&|it| drains::list(app, it.view, request)).await,
+        Route::StartDrain => drains::start(app, request).await,
+        Route::GetDrain => reader.state(&|it| drains::show(app, it.view, request, id)).await,
+        Route::CancelDrain => drains::cancel(app, request, id).await,
+        Route::ListPurges => reader.state(&|it| purges::list(app, &it.view.state, request)).await,
+        Route::StartPurge => purges::start(app, request).await,
+        Route::GetPurge => reader.state(&|it| purges::show(app, &it.view.state, request, id)).await,
+        Route::CancelPurge => purges::cancel(app, request, id).await,
+        Route::ListServices => services::read::call(app, request, None).await,
+        Route::GetService => services::read::call(app, request, Some(id)).await,
+        Route::ApplyService => services::write::call(app, request, Change::Apply).await,
+        Route::DeleteService => services::write::call(app, request, Change::Delete(id)).await,
+        Route::ScaleService => services::write::call(app, request, Change::Scale(id)).await,
+        Route::RestartService => services::write::call(app, request, Change::Restart(id)).await,
+        Route::ReplaceInstance => services::write::call(app, request, Change::Replace(id)).await,
+        Route::GetAcls => reader.state(&|it| acls::show(app, it.view, request)).await,
+        Route::SetAcls | Route::PostAcls => acls::write(app, request).await,
+        Route::CheckPermission => reader.state(&|_| acls::check_permission(app, request)).await,
+        Route::ListAuditRecords => audit::list(app, request).await,
+        Route::VerifyAuditLog => audit::verify(app, request).await,
+    }
+}
+
+async fn serve_mesos(app: &App, request: &mut ApiRequest, endpoint: Mesos) -> Outcome {
+    let reader = Reader { app, request };
+    match endpoint {
+        Mesos::Health => Ok(read::health()),
+        Mesos::Version => read::version(request),
+        Mesos::Flags => read::flags(app, request),
+        Mesos::MetricsSnapshot => read::metrics_snapshot(app, request).await,
+        Mesos::Redirect => {
             let leader = match app.locate_leader(None).await {
                 LeaderLocation::Local(_) => app.config.advertise.to_string(),
                 LeaderLocation::Remote(advertise) => advertise,
@@ -129,242 +230,64 @@ async fn dispatch_local(
             };
             Err(ApiError::Redirect { location: format!("//{leader}") })
         }
-        Route::Server => agents::server(app, request),
-        Route::Elections => respond::json(request, &app.elections.list()),
-        Route::Certificates => respond::json(request, &app.certificates()),
-        Route::AuditVerify => audit::verify(app, request).await,
-        Route::Logging => process::toggle(app, request),
-        Route::Files(endpoint) => process::files(app, request, *endpoint).await,
-        _ => unreachable!("served_by() sends these routes to the leader"),
-    }
-}
-
-#[expect(clippy::too_many_lines, reason = "an arm for each route")]
-async fn dispatch_leader(
-    app: &App,
-    route: &Route,
-    request: &mut ApiRequest,
-) -> Result<Response, ApiError> {
-    match route {
-        Route::Operator => operator::call(app, request).await,
-        Route::Scheduler => scheduler::call(app, request).await,
-        Route::Services(_) if !request.is_read() => dispatch_write(app, route, request).await,
-        Route::Services(target) => {
-            admit_read(app, request, request.consistency()?).await?;
-            check_method(route, request)?;
-            services::read::call(app, request, target).await
+        Mesos::Logging => process::toggle(app, request),
+        Mesos::Files(endpoint) => process::files(app, request, endpoint).await,
+        Mesos::Slaves => reader.with_offers(&|it| read::slaves(it, request)).await,
+        Mesos::State => reader.with_offers(&|it| read::state(app, it, request)).await,
+        Mesos::StateSummary => {
+            reader.with_offers(&|it| read::state_summary(app, &it.context(), request)).await
         }
-        Route::Servers => {
-            admit_read(app, request, request.consistency()?).await?;
-            check_method(route, request)?;
-            servers::list(app, request)
+        Mesos::Frameworks => reader.with_offers(&|it| read::frameworks(it, request)).await,
+        Mesos::Roles => reader.with_offers(&|it| read::roles(app, &it.context(), request)).await,
+        Mesos::Tasks => reader.state(&|it| read::tasks(it, request)).await,
+        Mesos::Scheduler => scheduler::call(app, request).await,
+        Mesos::Legacy(call) => forms::call(app, request, call).await,
+        Mesos::Teardown => teardown::legacy(app, request).await,
+        Mesos::Quota => {
+            reader.state(&|it| respond::message(request, &rules::quota_status(it))).await
         }
-        Route::Snapshot => {
-            admit_read(app, request, Consistency::Linearizable).await?;
-            check_method(route, request)?;
-            snapshot::save(app, request).await
+        Mesos::SetQuota => quota::write(app, request).await,
+        Mesos::Weights => reader.state(&|it| weights::read(it, request)).await,
+        Mesos::SetWeights => weights::write(app, request).await,
+        Mesos::Schedule => {
+            reader.state(&|it| respond::message(request, &rules::maintenance_schedule(it))).await
         }
-        Route::Audit => {
-            admit_read(app, request, request.consistency()?).await?;
-            check_method(route, request)?;
-            audit::list(app, request).await
-        }
-        Route::Legacy(_)
-        | Route::CancelMove(_)
-        | Route::Teardown
-        | Route::KillTask
-        | Route::Transaction
-        | Route::IssueTicket
-        | Route::RedeemTicket
-        | Route::Members(_)
-        | Route::Machine(_)
-        | Route::CancelPurge(_)
-        | Route::AgentPrincipal(_)
-        | Route::Reconcile(_) => dispatch_write(app, route, request).await,
-        Route::Quota
-        | Route::Drains
-        | Route::Drain(_)
-        | Route::Moves
-        | Route::Weights
-        | Route::MaintenanceSchedule
-        | Route::Acls
-        | Route::Restore
-        | Route::Purges
-            if !request.is_read() =>
-        {
-            dispatch_write(app, route, request).await
-        }
-        Route::Slaves
-        | Route::State
-        | Route::StateSummary
-        | Route::Overview
-        | Route::Diagnostics
-        | Route::Frameworks
-        | Route::Tasks
-        | Route::Roles
-        | Route::Agents
-        | Route::Agent(_)
-        | Route::Operations
-        | Route::Operation(_)
-        | Route::Drains
-        | Route::Drain(_)
-        | Route::Moves
-        | Route::Move(_)
-        | Route::TransactionStatus(_)
-        | Route::Search(_)
-        | Route::Reservations
-        | Route::Volumes
-        | Route::Quota
-        | Route::Weights
-        | Route::MaintenanceSchedule
-        | Route::Acls
-        | Route::Permission
-        | Route::Purges
-        | Route::Purge(_)
-        | Route::Restore
-        | Route::MaintenanceStatus => dispatch_read(app, route, request).await,
-        Route::Health
-        | Route::OpenApi
-        | Route::Ready
-        | Route::Version
-        | Route::Flags
-        | Route::Metrics
-        | Route::MetricsSnapshot
-        | Route::Redirect
-        | Route::AuditVerify
-        | Route::Elections
-        | Route::Certificates
-        | Route::Logging
-        | Route::Files(_)
-        | Route::Server => unreachable!("served_by() serves these routes on any master"),
-    }
-}
-
-/// Serves a read of the state at the requested consistency.
-async fn dispatch_read(
-    app: &App,
-    route: &Route,
-    request: &ApiRequest,
-) -> Result<Response, ApiError> {
-    let consistency = request.consistency()?;
-    admit_read(app, request, consistency).await?;
-    check_method(route, request)?;
-    match route {
-        Route::Agent(id) => return agents::agent(app, request, consistency, id).await,
-        Route::Search(kind) => return Box::pin(search::call(app, request, kind)).await,
-        Route::Reservations => return inventory::reservations(app, request, consistency).await,
-        Route::Volumes => return inventory::volumes(app, request, consistency).await,
-        _ => {}
-    }
-    let view = app.view(request, consistency).await?;
-    let offers =
-        if route.shows_offers() { Offers::fetch(&app.handle).await } else { Offers::default() };
-    let applied = view.applied;
-    let source = Arc::new(app.owned_context(request, view, offers));
-    let context = source.context();
-    let mut response = match route {
-        Route::State => read::state(app, &source, request)?,
-        Route::Frameworks => read::frameworks(&source, request)?,
-        Route::Slaves => read::slaves(&source, request)?,
-        Route::MaintenanceStatus => {
+        Mesos::SetSchedule => maintenance::write_schedule(app, request).await,
+        Mesos::MaintenanceStatus => {
             let responses = app.handle.inverse_offer_responses().await;
-            respond::message(request, &rules::maintenance_status(&context, &responses))?
+            reader
+                .state(&|it| respond::message(request, &rules::maintenance_status(it, &responses)))
+                .await
         }
-        _ => render_state(app, route, &context, request)?,
-    };
-    staleness::add_headers(&app.handle, consistency, applied, &mut response);
-    Ok(response)
-}
-
-/// Dispatches mutating endpoints other than the v1 operator and scheduler APIs.
-async fn dispatch_write(
-    app: &App,
-    route: &Route,
-    request: &mut ApiRequest,
-) -> Result<Response, ApiError> {
-    execute::require_leader(app, request).await?;
-    check_method(route, request)?;
-    match route {
-        Route::Legacy(call) => forms::call(app, request, *call).await,
-        Route::Teardown => teardown::legacy(app, request).await,
-        Route::KillTask => extension::tasks::kill(app, request).await,
-        Route::Drains => services::drains::start(app, request).await,
-        Route::Drain(id) => services::drains::cancel(app, request, id).await,
-        Route::Moves => moves::start(app, request).await,
-        Route::CancelMove(id) => moves::cancel(app, request, id).await,
-        Route::Transaction => transaction::call(app, request).await,
-        Route::IssueTicket => write::volume_tickets::issue(app, request).await,
-        Route::RedeemTicket => write::volume_tickets::redeem(app, request).await,
-        Route::Members(call) => servers::change(app, request, *call).await,
-        Route::Machine(mode) => maintenance::write_machines(app, request, *mode).await,
-        Route::Reconcile(id) => reconcile::call(app, request, id).await,
-        Route::AgentPrincipal(id) => agent_commands::set_principal(app, request, id).await,
-        Route::Restore => snapshot::decide_restore(app, request).await,
-        Route::Purges => purges::start(app, request).await,
-        Route::CancelPurge(id) => purges::cancel(app, request, id).await,
-        Route::Services(target) => services::write::call(app, request, target).await,
-        Route::Quota => quota::write(app, request).await,
-        Route::Weights => weights::write(app, request).await,
-        Route::Acls => acls::write(app, request).await,
-        Route::MaintenanceSchedule => maintenance::write_schedule(app, request).await,
-        _ => unreachable!("dispatch_leader() passes only mutating routes"),
+        Mesos::Machine(mode) => maintenance::write_machines(app, request, mode).await,
     }
 }
 
-fn render_state(
-    app: &App,
-    route: &Route,
-    context: &ReadContext<'_>,
-    request: &ApiRequest,
-) -> Result<Response, ApiError> {
-    let view = context.view;
-    match route {
-        Route::Restore => snapshot::restore_status(app, &view.state, request),
-        Route::StateSummary => read::state_summary(app, context, request),
-        Route::Overview => overview::read(app, context, request),
-        Route::Diagnostics => overview::diagnostics(app, context, request),
-        Route::Tasks => read::tasks(context, request),
-        Route::Roles => read::roles(app, context, request),
-        Route::Agents => agents::agents(app, view, request),
-        Route::Drains => services::drains::list(app, view, request),
-        Route::Drain(id) => services::drains::show(app, view, request, id),
-        Route::Moves => moves::list(app, view, request),
-        Route::Move(id) => moves::show(app, view, request, id),
-        Route::Operations => operations::list(app, view, request),
-        Route::Operation(id) => operations::get(app, view, request, id),
-        Route::TransactionStatus(id) => transaction::get(app, view, request, id),
-        Route::Purges => purges::list(app, &view.state, request),
-        Route::Purge(id) => purges::show(app, &view.state, request, id),
-        Route::Quota => respond::message(request, &rules::quota_status(context)),
-        Route::Weights => weights::read(context, request),
-        Route::Acls => acls::show(app, view, request),
-        Route::Permission => acls::check_permission(app, request),
-        Route::MaintenanceSchedule => {
-            respond::message(request, &rules::maintenance_schedule(context))
-        }
-        _ => unreachable!("dispatch_leader() passes only read routes"),
-    }
+/// Renders the state at the requested consistency.
+struct Reader<'a> {
+    app: &'a App,
+    request: &'a ApiRequest,
 }
 
-/// Admits a read, redirects it to the leader, or fails with 503. Does not wait for an election.
-async fn admit_read(
-    app: &App,
-    request: &ApiRequest,
-    consistency: Consistency,
-) -> Result<(), ApiError> {
-    if consistency == Consistency::Stale {
-        return Ok(());
-    }
-    match app.locate_leader(None).await {
-        LeaderLocation::Local(_) => Ok(()),
-        LeaderLocation::Remote(_) | LeaderLocation::Unknown => Err(app.not_leader_error(request)),
-    }
-}
+type Render<'a> = &'a (dyn Fn(&Arc<OwnedReadContext>) -> Outcome + Sync);
 
-fn check_method(route: &Route, request: &ApiRequest) -> Result<(), ApiError> {
-    let allowed = route.methods();
-    if allowed.is_empty() || allowed.contains(&request.head.method) {
-        return Ok(());
+impl Reader<'_> {
+    async fn state(self, render: &(dyn Fn(&ReadContext<'_>) -> Outcome + Sync)) -> Outcome {
+        self.read(false, &|source| render(&source.context())).await
     }
-    Err(ApiError::MethodNotAllowed { allowed, received: request.head.method.clone() })
+
+    async fn with_offers(self, render: Render<'_>) -> Outcome {
+        self.read(true, render).await
+    }
+
+    async fn read(self, has_offers: bool, render: Render<'_>) -> Outcome {
+        let Self { app, request } = self;
+        let consistency = request.consistency()?;
+        let view = app.view(request, consistency).await?;
+        let offers = if has_offers { Offers::fetch(&app.handle).await } else { Offers::default() };
+        let applied = view.applied;
+        let mut response = render(&Arc::new(app.owned_context(request, view, offers)))?;
+        staleness::add_headers(&app.handle, consistency, applied, &mut response);
+        Ok(response)
+    }
 }

@@ -35,7 +35,7 @@ use edge::form::{self, InvalidForm};
 use edge::timeouts::{BODY_TIME_MAX, BODY_TIMEOUT_MESSAGE};
 use http::header::{CONTENT_LENGTH, EXPECT};
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, Method};
+use http::{HeaderMap, HeaderName};
 use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
 use proto::mesos::v1::master::Call;
@@ -123,11 +123,6 @@ impl ApiRequest {
 
     pub(crate) fn headers(&self) -> &HeaderMap {
         &self.head.headers
-    }
-
-    /// Returns whether the method is GET or HEAD.
-    pub(crate) fn is_read(&self) -> bool {
-        matches!(self.head.method, Method::GET | Method::HEAD)
     }
 
     /// Returns the query parameters.

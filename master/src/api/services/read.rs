@@ -8,7 +8,6 @@ use schema::{ServiceList, ServiceStatus};
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::request::error::ApiError;
-use crate::api::request::route::ServiceRoute;
 use crate::api::request::{ApiRequest, staleness};
 use crate::diagnostics::is_visible;
 use crate::leader::View;
@@ -20,11 +19,11 @@ use crate::state::services::holdings::Holdings;
 pub(crate) async fn call(
     app: &App,
     request: &ApiRequest,
-    route: &ServiceRoute,
+    name: Option<&str>,
 ) -> Result<Response, ApiError> {
     let consistency = request.consistency()?;
     let (view, viewer) = (app.view(request, consistency).await?, app.viewer(request));
-    let mut response = if let ServiceRoute::One(name) = route {
+    let mut response = if let Some(name) = name {
         let service = view.state.service(name).filter(|it| is_visible(&viewer, it));
         let text = || format!("Service '{}' does not exist", truncate::text(name));
         let service = service.ok_or_else(|| ApiError::NotFound(text()))?;

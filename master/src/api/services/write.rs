@@ -14,7 +14,6 @@ use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::request::error::{ApiError, RejectionError};
 use crate::api::request::options::{Options, RunMode};
-use crate::api::request::route::ServiceRoute;
 use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::{admin, rules};
 use crate::auth::Action;
@@ -29,10 +28,20 @@ use crate::state::services::definition::{Definition, check_name};
 use crate::state::services::holdings::{Holdings, Owner, Part, Site};
 use crate::state::{self, Moment, State};
 
+/// The requested change, with the name of the service.
+#[derive(Clone, Copy)]
+pub(crate) enum Change<'a> {
+    Apply,
+    Delete(&'a str),
+    Scale(&'a str),
+    Restart(&'a str),
+    Replace(&'a str),
+}
+
 pub(crate) async fn call(
     app: &App,
     request: &mut ApiRequest,
-    route: &ServiceRoute,
+    route: Change<'_>,
 ) -> Result<Response, ApiError> {
     let options = Options::for_cluster(request)?;
     let body = request.bytes().await?;
@@ -85,11 +94,11 @@ pub(crate) async fn call(
 
 fn parse(
     request: &ApiRequest,
-    route: &ServiceRoute,
+    route: Change<'_>,
     body: &[u8],
 ) -> Result<(String, ServiceAction), ApiError> {
     let (name, action) = match route {
-        ServiceRoute::All => {
+        Change::Apply => {
             let text = std::str::from_utf8(body)
                 .map_err(|_| ApiError::bad_request("The definition is not UTF-8"))?;
             let definition =
@@ -98,13 +107,13 @@ fn parse(
             let allows_data_loss = request.flag("allow_data_loss")?;
             return Ok((name, ServiceAction::Apply { definition, allows_data_loss }));
         }
-        ServiceRoute::One(name) => {
+        Change::Delete(name) => {
             (name, ServiceAction::Delete { deletes_volumes: request.flag("delete_volumes")? })
         }
-        ServiceRoute::Scale(name) => {
+        Change::Scale(name) => {
             (name, ServiceAction::Scale { instances: json::<ScaleService>(body)?.instances })
         }
-        ServiceRoute::Restart(name) => {
+        Change::Restart(name) => {
             let instance =
                 json::<RestartService>(body)?.instance.map(check_instance).transpose()?;
             if request.flag("cancel")? {
@@ -113,13 +122,13 @@ fn parse(
                 (name, ServiceAction::Restart { instance })
             }
         }
-        ServiceRoute::Replace(name) => {
+        Change::Replace(name) => {
             let instance = check_instance(json::<ReplaceInstance>(body)?.instance)?;
             (name, ServiceAction::Replace { instance, is_forced: request.flag("force")? })
         }
     };
     check_name(name).map_err(|rule| ApiError::NotFound(format!("No such service: {rule}")))?;
-    Ok((name.clone(), action))
+    Ok((name.to_owned(), action))
 }
 
 fn check_instance(instance: String) -> Result<String, ApiError> {

@@ -260,7 +260,8 @@ fn call_name(request: &ApiRequest) -> Option<&str> {
     }
     match request.call_type {
         Some(kind) => (!call_kind::is_read(kind)).then(|| kind.as_str_name()),
-        None => Some(request.head.uri.path()).filter(|path| route::resolve(path).is_some()),
+        None => Some(request.head.uri.path())
+            .filter(|path| route::resolve(&request.head.method, path).is_some()),
     }
 }
 
