@@ -38,8 +38,10 @@ pub(crate) async fn save(app: &App, request: &ApiRequest) -> Result<Response, Ap
     }
     // The read barrier ensures that the snapshot includes every write acknowledged before this
     // call.
-    app.view(request, Consistency::Linearizable).await?;
+    authorize_contents(app, request, &app.view(request, Consistency::Linearizable).await?.state)?;
     let export = app.handle.export().await.map_err(|_| ApiError::NoLeader)?;
+    // The export may include later writes.
+    authorize_contents(app, request, &app.view(request, Consistency::Stale).await?.state)?;
     tracing::info!(index = export.index().0, "exporting a snapshot");
     let (parts, body) = mpsc::channel::<std::io::Result<Bytes>>(PARTS_AHEAD);
     tokio::task::spawn_blocking(move || {
@@ -57,6 +59,33 @@ pub(crate) async fn save(app: &App, request: &ApiRequest) -> Result<Response, Ap
     let binary = HeaderValue::from_static("application/octet-stream");
     response.headers_mut().insert(CONTENT_TYPE, binary);
     Ok(response)
+}
+
+/// Requires the unrestricted right to view each kind of object in the state, because a backup
+/// cannot be filtered.
+fn authorize_contents(app: &App, request: &ApiRequest, state: &State) -> Result<(), ApiError> {
+    let has_workloads = state.services().next().is_some()
+        || state.frameworks().chain(state.completed_frameworks()).next().is_some();
+    let has_maintenance = state.maintenance().machines().next().is_some();
+    let needed = [
+        (Action::ViewRole, true),
+        (Action::ViewFramework, has_workloads),
+        (Action::ViewTask, has_workloads),
+        (Action::ViewExecutor, has_workloads),
+        (Action::GetQuota, state.quotas().next().is_some()),
+        (Action::GetMaintenanceSchedule, has_maintenance),
+        (Action::GetMaintenanceStatus, has_maintenance),
+        (Action::ViewFlags, state.acls().is_some()),
+    ];
+    let may = |action| app.config.authorizer.may_on_all_objects(request.principal.as_ref(), action);
+    let missing = needed.into_iter().filter(|(action, is_needed)| *is_needed && !may(*action));
+    let missing = missing.map(|(action, _)| action.key()).collect::<Vec<_>>().join(", ");
+    if missing.is_empty() {
+        return Ok(());
+    }
+    Err(ApiError::Forbidden(format!(
+        "not authorized to export a snapshot: its contents need {missing} on all objects"
+    )))
 }
 
 fn authorize_restore(app: &App, request: &ApiRequest) -> Result<(), ApiError> {

@@ -176,3 +176,43 @@ async fn events_are_filtered_by_the_current_acls() {
         assert_eq!(sees_ads(&mut again).await, can_view, "{user}, from the beginning");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_needs_credentials_if_either_realm_does() {
+    for flag in ["--authenticate-http-readonly", "--authenticate-http-readwrite"] {
+        let auth = AuthConfig::new();
+        let cluster = Cluster::start(1, 1, &[&auth.flags[0], flag]).await;
+        let url = format!("http://{}/api/v1/snapshot", cluster.leader().await);
+        assert_eq!(send(client().get(&url)).await.status, 401, "{flag}");
+        assert_eq!(send(client().get(&url).basic_auth("ops", Some("ops"))).await.status, 200);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_needs_the_right_to_view_all_that_it_holds() {
+    let auth = AuthConfig::new();
+    let cluster = Cluster::start(1, 1, &auth.flags()).await;
+    let leader = cluster.leader().await;
+    let call =
+        async |method, path, body: Value| request_as(&leader, method, path, "ops", &body).await;
+    let save_without = async |action: &str, key: &str, objects: Value| {
+        let mut acls: Value = serde_json::from_str(INITIAL_ACLS).unwrap();
+        acls[action] = json!([{"principals": {"type": "NONE"}, key: objects}]);
+        assert_eq!(call(Method::PUT, "/api/v1/acls", acls).await.status, 200);
+        let saved = call(Method::GET, "/api/v1/snapshot", Value::Null).await;
+        assert!(saved.status == 200 || saved.text.contains(action), "{}", saved.text);
+        saved.status
+    };
+    let one = || json!({"values": ["db"]});
+    assert_eq!(save_without("view_roles", "roles", one()).await, 403);
+    assert_eq!(save_without("view_flags", "flags", json!({"type": "ANY"})).await, 403);
+    assert_eq!(save_without("view_tasks", "users", one()).await, 200, "there are no tasks");
+
+    let service = json!({"name": "db", "role": "db", "command": "true", "resources": {"cpus": 1}});
+    assert_eq!(call(Method::POST, "/api/v1/services", service).await.status, 200);
+    for action in ["view_frameworks", "view_tasks", "view_executors"] {
+        assert_eq!(save_without(action, "users", one()).await, 403, "{action}");
+    }
+    assert_eq!(save_without("get_quotas", "roles", one()).await, 200, "there are no quotas");
+    assert_eq!(send(client().get(format!("http://{leader}/api/v1/services"))).await.status, 401);
+}

@@ -156,7 +156,7 @@ fn operations(leader: &str, agent_id: &str, principal: &str) -> Vec<Case> {
     cases.collect()
 }
 
-/// Returns all other mutating calls.
+/// Returns all other mutating calls, and the reads that need `manage_servers`.
 fn other_mutations(leader: &str, agent_id: &str) -> Vec<Case> {
     let request_to =
         |method: Method, path: &str| client().request(method, format!("http://{leader}{path}"));
@@ -212,9 +212,15 @@ fn other_mutations(leader: &str, agent_id: &str) -> Vec<Case> {
         ("/api/v1/servers/transfer-leader", json!({"to": 99})),
         ("/api/v1/acls", acls()),
         ("/api/v1/restore", json!({"finish": {}})),
+        ("/api/v1/drains", json!({"agent_id": agent_id})),
         ("/api/v1/purges", json!({"role": "ads"})),
     ] {
         add(path, Object::Global, request_to(Method::POST, path).json(&body));
+    }
+    let cancel = request_to(Method::DELETE, &format!("/api/v1/drains/{agent_id}"));
+    add("cancel a drain", Object::Global, cancel);
+    for path in ["/api/v1/restore", "/api/v1/snapshot"] {
+        add(path, Object::Global, request_to(Method::GET, path));
     }
     cases
 }
@@ -245,9 +251,15 @@ async fn observable_state(leader: &str) -> Vec<Value> {
     for path in ["/api/v1/agents", "/api/v1/operations", "/api/v1/servers"] {
         state.push(json(leader, path).await.unwrap());
     }
-    for path in
-        ["/quota", "/weights", "/roles", "/api/v1/purges", "/maintenance/schedule", "/api/v1/acls"]
-    {
+    for path in [
+        "/quota",
+        "/weights",
+        "/roles",
+        "/api/v1/purges",
+        "/api/v1/drains",
+        "/maintenance/schedule",
+        "/api/v1/acls",
+    ] {
         let request = client().get(format!("http://{leader}{path}"));
         state.push(send(request.basic_auth("all", Some("all"))).await.json());
     }
@@ -287,9 +299,11 @@ async fn z01_every_call_for_every_principal_and_object() {
             let what = format!("{principal}: {name} {object:?}: {}", response.text);
             assert_eq!(response.status == 403, !is_allowed, "{} {what}", response.status);
             // The request must have reached its handler. A 404 is expected only for the unknown
-            // master.
+            // master and the drain that was never started.
             let reached_handler = !matches!(response.status, 401 | 404 | 405 | 415 | 500..);
-            assert!(reached_handler || response.text.contains("is not a member"), "{what}");
+            let is_absent = response.text.contains("is not a member")
+                || response.text.contains("No drain found");
+            assert!(reached_handler || is_absent, "{what}");
             *(if is_allowed { &mut allowed } else { &mut denied }) += 1;
         }
     }

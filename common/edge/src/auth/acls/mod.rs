@@ -166,7 +166,7 @@ impl Acls {
     }
 
     /// Returns whether no object of `action` is denied to `subject`.
-    fn may_on_all_objects(&self, action: Action, subject: Option<&str>) -> bool {
+    pub(super) fn may_on_all_objects(&self, action: Action, subject: Option<&str>) -> bool {
         let decides = |rule: &&Rule| {
             rule.subjects.matches(subject) && (rule.objects.matches(None) || !rule.allows())
         };

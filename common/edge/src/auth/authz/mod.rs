@@ -113,6 +113,13 @@ impl Authorizer {
         self.acls.load().as_deref().is_none_or(|acls| acls.may(action, subject, object))
     }
 
+    /// Returns whether no object of the action is denied to the principal.
+    #[must_use]
+    pub fn may_on_all_objects(&self, principal: Option<&Principal>, action: Action) -> bool {
+        let subject = principal.map(Principal::as_str);
+        self.acls.load().as_deref().is_none_or(|acls| acls.may_on_all_objects(action, subject))
+    }
+
     /// Returns whether there are no ACLs.
     #[must_use]
     pub fn has_no_acls(&self) -> bool {
