@@ -68,7 +68,7 @@ fn choice(values: &[&str]) -> Value {
 /// An operation, and the schemas that it refers to.
 pub(crate) struct Builder {
     path: &'static str,
-    pub(super) operation: Value,
+    pub(crate) operation: Value,
     pub(super) schemas: Vec<(String, RefOr<Schema>)>,
 }
 

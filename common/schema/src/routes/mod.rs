@@ -128,3 +128,35 @@ mod table;
 
 pub use self::endpoint::{Endpoint, encode, mesos_call, query};
 pub use self::table::*;
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    /// `HOLDFAST_RECORD=1` rewrites the table.
+    #[test]
+    fn the_manual_lists_all_routes() {
+        let mut rows = BTreeMap::<String, Vec<String>>::new();
+        for route in Route::ALL {
+            let Declaration { method, path, realm, served_by, .. } = route.declaration();
+            let operation = route.operation().operation;
+            let topic = operation["tags"][0].as_str().unwrap();
+            let masters = if served_by == ServedBy::AnyMaster { "any" } else { "leader" };
+            let row = format!("| {topic} | {realm:?} | {masters} |").to_lowercase();
+            rows.entry(row).or_default().push(format!("`{method} {path}`"));
+        }
+        let rows: Vec<_> =
+            rows.iter().map(|(row, it)| format!("{row} {} |", it.join(", "))).collect();
+        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/http-api.md");
+        let page = std::fs::read_to_string(file).unwrap();
+        let (_, rest) = page.split_once("| Routes |\n|---|---|---|---|\n").unwrap();
+        let (listed, declared) = (rest.split_once("\n\n").unwrap().0, rows.join("\n"));
+        if std::env::var_os("HOLDFAST_RECORD").is_some() {
+            std::fs::write(file, page.replacen(listed, &declared, 1)).unwrap();
+        } else {
+            assert_eq!(listed, declared, "run this test with HOLDFAST_RECORD=1");
+        }
+    }
+}
