@@ -11,11 +11,12 @@ const FOLDER_ENTRIES_MAX: usize = 15;
 const LIST_FOLDERS: [&str; 2] = ["/commands", "/drills"];
 
 /// The folder of each library crate, and the workspace crates that it may depend on.
-pub(crate) const CRATES: [(&str, &[&str]); 12] = [
-    ("common/resources", &[]),
-    ("proto", &["resources"]),
+pub(crate) const CRATES: [(&str, &[&str]); 13] = [
+    ("common/forms", &[]),
+    ("common/resources", &["forms"]),
+    ("proto", &["forms", "resources"]),
     ("common/tls", &[]),
-    ("common/schema", &[]),
+    ("common/schema", &["forms"]),
     ("client", &["schema", "tls"]),
     ("common/edge", &["resources", "proto", "tls"]),
     ("common/doctor", &["schema"]),
@@ -66,7 +67,7 @@ fn crates_depend_downwards_only() {
     }
     let libraries = keys(&manifest("common/resources"), "dependencies");
     if !libraries.iter().all(|name| {
-        ["lean_string", "prost", "rpds", "serde", "thiserror", "triomphe", "twox-hash"]
+        ["forms", "lean_string", "prost", "rpds", "serde", "thiserror", "triomphe", "twox-hash"]
             .contains(&name.as_str())
     }) {
         found.push(format!("resources depends on {libraries:?}"));

@@ -9,6 +9,7 @@ const PURE: [(&str, &[&str]); 8] = [
     (
         "common/resources/src/lib.rs",
         &[
+            "forms",
             "lean_string",
             "prost",
             "rpds",

@@ -132,9 +132,14 @@ impl Reader {
 }
 
 fn from_json(json: serde_json::Value, default_role: &Role) -> Result<Declared, ConfigError> {
+    // The form has no such field, so it would be dropped silently.
+    if json.as_array().into_iter().flatten().any(|it| !it["disk"]["volume"]["host_path"].is_null())
+    {
+        return Err(invalid_flag(FLAG, "'host_path' is set in a volume", EXPECTED_FORMAT));
+    }
     let forms: Vec<ResourceForm> =
         serde_json::from_value(json).map_err(|error| invalid_flag(FLAG, error, EXPECTED_FORMAT))?;
-    let names = forms.iter().filter_map(|form| form.name.clone()).collect();
+    let names = forms.iter().map(|form| form.name.clone()).collect();
     let resources = grammar::resources_forms(forms, default_role)
         .map_err(|error| invalid_flag(FLAG, error, EXPECTED_FORMAT))?;
     Ok((resources, names))

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::format::wire::{
-    DiskForm, LabelsForm, ReservationForm, ResourceForm, SourceForm, VolumeForm,
-};
+use forms::resource::{self as form, DiskSourceType, ReservationType, ValueType};
+
+use crate::format::wire::ResourceForm;
 use crate::operation::validate::InvalidResource;
 use crate::resource::value::{ItemSet, Range, Ranges, Scalar, Value};
 use crate::resource::{
@@ -20,7 +20,7 @@ impl TryFrom<ResourceForm> for Resource {
     type Error = InvalidResource;
 
     fn try_from(form: ResourceForm) -> Result<Self, InvalidResource> {
-        let name = required("name", &form.name)?;
+        let name = form.name.clone();
         if name.is_empty() {
             return Err(InvalidResource::EmptyName);
         }
@@ -36,11 +36,10 @@ impl TryFrom<ResourceForm> for Resource {
         }
         let allocation_role = match form.allocation_info {
             None => None,
-            Some(info) => Some(role(&required("allocation_info.role", &info.role)?)?),
-        };
-        let provider_id = match &form.provider_id {
-            None => None,
-            Some(id) => Some(required("provider_id.value", &id.value)?),
+            Some(info) => {
+                let missing = InvalidResource::MissingField { field: "allocation_info.role" };
+                Some(role(&info.role.ok_or(missing)?)?)
+            }
         };
         Ok(Self {
             name: name.into(),
@@ -50,8 +49,9 @@ impl TryFrom<ResourceForm> for Resource {
             allocation_role: allocation_role.map(Box::new),
             revocable: form.revocable.is_some(),
             shared,
-            provider_id: provider_id
-                .map(ProviderId::parse)
+            provider_id: form
+                .provider_id
+                .map(|id| ProviderId::parse(id.value))
                 .transpose()
                 .map_err(InvalidResource::ProviderId)?
                 .map(Box::new),
@@ -59,36 +59,14 @@ impl TryFrom<ResourceForm> for Resource {
     }
 }
 
-fn required<T: Clone>(field: &'static str, value: &Option<T>) -> Result<T, InvalidResource> {
-    value.clone().ok_or(InvalidResource::MissingField { field })
-}
-
 fn value(form: &ResourceForm) -> Result<Value, InvalidResource> {
-    let fields = (&form.scalar, &form.ranges, &form.set);
-    let kind = required("type", &form.kind)?;
-    match kind.as_str() {
-        "SCALAR" => match fields {
-            (Some(scalar), None, None) => {
-                scalar_value(required("scalar.value", &scalar.value)?).map(Value::Scalar)
-            }
-            _ => Err(InvalidResource::ScalarFields),
-        },
-        "RANGES" => match fields {
-            (None, Some(ranges), None) => {
-                let pairs = ranges.range.iter().map(|range| {
-                    let begin = required("ranges.range.begin", &range.begin)?;
-                    Ok((begin, required("ranges.range.end", &range.end)?))
-                });
-                ranges_value(&pairs.collect::<Result<Vec<_>, _>>()?).map(Value::Ranges)
-            }
-            _ => Err(InvalidResource::RangesFields),
-        },
-        "SET" => match fields {
-            (None, None, Some(set)) => set_value(&set.item).map(Value::Set),
-            _ => Err(InvalidResource::SetFields),
-        },
-        "TEXT" => Err(InvalidResource::UnsupportedType { kind }),
-        _ => Err(InvalidResource::UnknownEnumerator { field: "type", name: kind }),
+    match (form.kind, &form.scalar, &form.ranges, &form.set) {
+        (ValueType::Scalar, Some(it), None, None) => scalar_value(it.value).map(Value::Scalar),
+        (ValueType::Ranges, None, Some(it), None) => ranges_value(&it.range).map(Value::Ranges),
+        (ValueType::Set, None, None, Some(it)) => set_value(&it.item).map(Value::Set),
+        (ValueType::Scalar, ..) => Err(InvalidResource::ScalarFields),
+        (ValueType::Ranges, ..) => Err(InvalidResource::RangesFields),
+        (ValueType::Set, ..) => Err(InvalidResource::SetFields),
     }
 }
 
@@ -101,9 +79,9 @@ fn scalar_value(value: f64) -> Result<Scalar, InvalidResource> {
     Err(InvalidResource::ScalarNotPositive { value })
 }
 
-fn ranges_value(pairs: &[(u64, u64)]) -> Result<Ranges, InvalidResource> {
+fn ranges_value(pairs: &[form::Range]) -> Result<Ranges, InvalidResource> {
     let mut ranges = Vec::with_capacity(pairs.len());
-    for &(begin, end) in pairs {
+    for &form::Range { begin, end } in pairs {
         if begin > end {
             return Err(InvalidResource::RangesInverted { begin, end });
         }
@@ -128,31 +106,25 @@ fn set_value(items: &[String]) -> Result<ItemSet, InvalidResource> {
     Ok(set.into())
 }
 
-fn disk(form: &DiskForm) -> Result<Disk, InvalidResource> {
+fn disk(form: &form::DiskInfo) -> Result<Disk, InvalidResource> {
     let source = form.source.as_ref().map(disk_source).transpose()?.map(Box::new);
-    let volume = form.volume.as_ref().map(volume_mount).transpose()?;
+    let volume = form.volume.as_ref().map(volume_mount);
     let persistence = match &form.persistence {
         None => None,
         Some(form) => Some(Persistence {
-            id: VolumeId::parse(required("disk.persistence.id", &form.id)?)
-                .map_err(InvalidResource::VolumeId)?,
+            id: VolumeId::parse(form.id.clone()).map_err(InvalidResource::VolumeId)?,
             principal: form.principal.clone().map(Principal::new),
         }),
     };
     Ok(Disk { source, persistence, volume })
 }
 
-fn disk_source(form: &SourceForm) -> Result<DiskSource, InvalidResource> {
-    let (kind, root) = match required("disk.source.type", &form.kind)?.as_str() {
-        "PATH" => (DiskSourceKind::Path, &form.path),
-        "MOUNT" => (DiskSourceKind::Mount, &form.mount),
-        "BLOCK" => (DiskSourceKind::Block, &None),
-        "RAW" => (DiskSourceKind::Raw, &None),
-        "UNKNOWN" => return Err(InvalidResource::DiskSourceType { kind: "UNKNOWN".to_owned() }),
-        name => {
-            let (field, name) = ("disk.source.type", name.to_owned());
-            return Err(InvalidResource::UnknownEnumerator { field, name });
-        }
+fn disk_source(form: &form::DiskSource) -> Result<DiskSource, InvalidResource> {
+    let (kind, root) = match form.kind {
+        DiskSourceType::Path => (DiskSourceKind::Path, &form.path),
+        DiskSourceType::Mount => (DiskSourceKind::Mount, &form.mount),
+        DiskSourceType::Block => (DiskSourceKind::Block, &None),
+        DiskSourceType::Raw => (DiskSourceKind::Raw, &None),
     };
     if matches!(kind, DiskSourceKind::Block | DiskSourceKind::Raw) {
         if form.path.is_some() {
@@ -166,34 +138,24 @@ fn disk_source(form: &SourceForm) -> Result<DiskSource, InvalidResource> {
         kind,
         root: root.as_ref().and_then(|root| root.root.clone()),
         id: form.id.clone(),
-        metadata: labels(form.metadata.as_ref())?,
+        metadata: labels(form.metadata.as_ref()),
         profile: form.profile.clone(),
         vendor: form.vendor.clone(),
     })
 }
 
-fn volume_mount(form: &VolumeForm) -> Result<VolumeMount, InvalidResource> {
-    if let Some(path) = &form.host_path {
-        return Err(InvalidResource::VolumeHostPath { path: path.clone() });
-    }
-    let mode = match required("disk.volume.mode", &form.mode)?.as_str() {
-        "RW" => VolumeMode::Rw,
-        "RO" => VolumeMode::Ro,
-        name => {
-            let (field, name) = ("disk.volume.mode", name.to_owned());
-            return Err(InvalidResource::UnknownEnumerator { field, name });
-        }
+fn volume_mount(form: &form::VolumeMount) -> VolumeMount {
+    let mode = match form.mode {
+        form::VolumeMode::Rw => VolumeMode::Rw,
+        form::VolumeMode::Ro => VolumeMode::Ro,
     };
-    let container_path = required("disk.volume.container_path", &form.container_path)?;
-    Ok(VolumeMount { container_path, mode })
+    VolumeMount { container_path: form.container_path.clone(), mode }
 }
 
-fn labels(form: Option<&LabelsForm>) -> Result<Labels, InvalidResource> {
-    let labels = form.iter().flat_map(|form| &form.labels).map(|label| {
-        let key = required("labels.key", &label.key)?;
-        Ok(Label { key: key.into(), value: label.value.clone().map(Into::into) })
-    });
-    labels.collect::<Result<Vec<_>, _>>().map(Labels::from)
+fn labels(form: Option<&form::Labels>) -> Labels {
+    let labels = form.into_iter().flat_map(|form| form.labels.clone());
+    let labels = labels.map(|it| Label { key: it.key.into(), value: it.value.map(Into::into) });
+    labels.collect::<Vec<_>>().into()
 }
 
 fn role(text: &str) -> Result<Role, InvalidResource> {
@@ -226,18 +188,18 @@ fn reservations(form: &ResourceForm) -> Result<Vec<Reservation>, InvalidResource
     Ok(stack)
 }
 
-fn stack_entry(form: &ReservationForm) -> Result<Reservation, InvalidResource> {
-    let kind = match form.kind.as_deref() {
-        Some("STATIC") => ReservationKind::Static,
-        Some("DYNAMIC") => ReservationKind::Dynamic,
-        _ => return Err(InvalidResource::ReservationTypeMissing),
+fn stack_entry(form: &form::ReservationInfo) -> Result<Reservation, InvalidResource> {
+    let kind = match form.kind {
+        Some(ReservationType::Static) => ReservationKind::Static,
+        Some(ReservationType::Dynamic) => ReservationKind::Dynamic,
+        None => return Err(InvalidResource::ReservationTypeMissing),
     };
     let role = role(form.role.as_deref().ok_or(InvalidResource::ReservationRoleMissing)?)?;
     if role.is_star() {
         return Err(InvalidResource::StarCannotBeReserved);
     }
     let principal = form.principal.clone().map(Principal::new);
-    Ok(Reservation { kind, role, principal, labels: labels(form.labels.as_ref())? })
+    Ok(Reservation { kind, role, principal, labels: labels(form.labels.as_ref()) })
 }
 
 /// Reads the pre-refinement fields, which describe at most one reservation.
@@ -264,7 +226,7 @@ fn legacy_reservation(form: &ResourceForm) -> Result<Vec<Reservation>, InvalidRe
         kind: ReservationKind::Dynamic,
         role,
         principal: reservation.principal.clone().map(Principal::new),
-        labels: labels(reservation.labels.as_ref())?,
+        labels: labels(reservation.labels.as_ref()),
     }])
 }
 
@@ -285,7 +247,7 @@ fn check_legacy_fields(form: &ResourceForm, only: &Reservation) -> Result<(), In
             if reservation.principal.as_deref() != only.principal.as_ref().map(Principal::as_str) {
                 return Err(InvalidResource::EndpointPrincipalMismatch);
             }
-            if labels(reservation.labels.as_ref())? != only.labels {
+            if labels(reservation.labels.as_ref()) != only.labels {
                 return Err(InvalidResource::EndpointLabelsMismatch);
             }
             Ok(())

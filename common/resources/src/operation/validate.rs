@@ -27,8 +27,6 @@ pub const LABEL_BYTES_MAX: usize = 4096;
 pub enum InvalidResource {
     #[error("missing required field '{field}'")]
     MissingField { field: &'static str },
-    #[error("'{}' is no value of the required field '{field}'", truncate::text(name))]
-    UnknownEnumerator { field: &'static str, name: String },
     #[error("resource has an empty name")]
     EmptyName,
     #[error("resource type {kind} is not supported")]

@@ -19,7 +19,7 @@ pub(crate) trait ErrorClass {
 impl ErrorClass for InvalidResource {
     fn class(&self) -> &'static str {
         match self {
-            Self::MissingField { .. } | Self::UnknownEnumerator { .. } => "JSON_FORMAT",
+            Self::MissingField { .. } => "JSON_FORMAT",
             Self::EmptyName => "EMPTY_NAME",
             Self::UnsupportedType { .. } => "UNSUPPORTED_TYPE",
             Self::ScalarFields => "SCALAR_FIELDS",

@@ -3,7 +3,7 @@
 use resources::cluster::message::{Attribute, AttributeValue};
 use resources::format::parse;
 use resources::format::parse::ParsedValue;
-use resources::format::wire::{ReservationForm, ResourceForm};
+use resources::format::wire::ResourceForm;
 use resources::operation::Operation;
 use resources::resource::value::{ItemSet, Scalar};
 use resources::resource::{Reservation, Resource};
@@ -91,7 +91,7 @@ pub(crate) fn resource(value: &Value) -> Result<Resource, String> {
 }
 
 pub(crate) fn reservation(value: &Value) -> Result<Reservation, String> {
-    let form: ReservationForm = from_json(value)?;
+    let form = from_json(value)?;
     let carrier = ResourceForm {
         reservations: vec![form],
         ..self::form(&CARRIER.parse().map_err(|_| "carrier")?)?

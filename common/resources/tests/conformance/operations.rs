@@ -199,7 +199,13 @@ fn run_resource(operation: &str, input: &Value, expect: &Value) -> Outcome {
             &expected_bool(expect)?,
         ),
         "validate" => {
-            compare_outcome(Resource::try_from(form(&input["resource"])?), expect, |_| Ok(()))
+            match form(&input["resource"]) {
+                // A form cannot hold an unknown source type, so its decoder refuses it.
+                Err(error) if error.contains("expected one of `PATH`") => {
+                    check_eq(&json!("DISK_SOURCE_TYPE"), &expect["error"])
+                }
+                form => compare_outcome(Resource::try_from(form?), expect, |_| Ok(())),
+            }
         }
         "upgrade" => {
             compare_outcome(Resource::try_from(form(&input["resource"])?), expect, |upgraded| {

@@ -6,7 +6,6 @@
 //! - `v1_messages/`: v1 operator API messages
 //! - `v1_state/`: the large v1 responses, streamed
 //! - `unversioned/`: the JSON objects of the unversioned endpoints
-//! - `typed.rs`: resources in the responses of Holdfast's own routes
 //! - `streamed_body/`, `lists.rs`: parallel rendering of large bodies
 //! - `respond.rs`: JSON and JSONP responses
 //! - `selection.rs`: filtering and pagination of lists
@@ -24,8 +23,9 @@ pub(super) mod respond;
 pub(super) mod roles;
 pub(super) mod selection;
 pub(super) mod streamed_body;
-pub(super) mod typed;
 pub(super) mod unversioned;
 pub(super) mod usage;
 pub(super) mod v1_messages;
 pub(super) mod v1_state;
+
+pub(super) use resources::format::downgrade as typed;

@@ -11,10 +11,11 @@ use std::collections::BTreeMap;
 use std::num::FpCategory;
 use std::time::Duration;
 
+use forms::resource::{self as form, ValueType};
 use thiserror::Error;
 
 use crate::cluster::message::{Attribute, AttributeValue};
-use crate::format::wire::{RangeForm, RangesForm, ResourceForm, ScalarForm, SetForm};
+use crate::format::wire::ResourceForm;
 use crate::operation::validate::InvalidResource;
 use crate::resource::Resource;
 use crate::resource::value::{Range, Ranges, Scalar, ValueKind};
@@ -214,32 +215,28 @@ fn item_form(item: &str, default_role: &Role) -> Result<ResourceForm, InvalidRes
             (name.trim(), role.trim())
         }
     };
-    let mut form = ResourceForm {
-        name: Some(name.to_owned()),
-        role: Some(role.to_owned()),
-        ..ResourceForm::default()
-    };
+    let blank = ResourceForm::scalar(name, 0.0);
+    let mut form = ResourceForm { scalar: None, role: Some(role.to_owned()), ..blank };
     let value_error = |reason| InvalidResources::Value { name: name.to_owned(), reason };
-    let kind = match value(text).map_err(value_error)? {
+    form.kind = match value(text).map_err(value_error)? {
         ParsedValue::Scalar(value) => {
-            form.scalar = Some(ScalarForm { value: Some(value) });
-            ValueKind::Scalar
+            form.scalar = Some(form::Scalar { value });
+            ValueType::Scalar
         }
         ParsedValue::Ranges(ranges) => {
             let pairs = ranges.iter();
-            let range = pairs.map(|r| RangeForm { begin: Some(r.begin), end: Some(r.end) });
-            form.ranges = Some(RangesForm { range: range.collect() });
-            ValueKind::Ranges
+            let range = pairs.map(|r| form::Range { begin: r.begin, end: r.end });
+            form.ranges = Some(form::Ranges { range: range.collect() });
+            ValueType::Ranges
         }
         ParsedValue::Set(item) => {
-            form.set = Some(SetForm { item });
-            ValueKind::Set
+            form.set = Some(form::Set { item });
+            ValueType::Set
         }
         ParsedValue::Text(text) => {
             return Err(InvalidResources::TypeUnsupported { name: name.to_owned(), text });
         }
     };
-    form.kind = Some(kind.to_string());
     Ok(form)
 }
 
@@ -248,7 +245,7 @@ fn item_form(item: &str, default_role: &Role) -> Result<ResourceForm, InvalidRes
 fn collect_declared(forms: Vec<ResourceForm>) -> Result<Resources, InvalidResources> {
     let mut resources = Resources::new();
     for form in forms {
-        let name = form.name.clone().unwrap_or_default();
+        let name = form.name.clone();
         let resource = Resource::try_from(form);
         resources.add(&resource.map_err(|reason| InvalidResources::Resource { name, reason })?);
     }

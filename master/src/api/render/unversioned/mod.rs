@@ -10,7 +10,7 @@ mod slave;
 pub(crate) mod stored_info;
 pub(crate) mod task;
 
-use resources::format::wire::{Format, ResourceForm};
+use resources::format::wire::ResourceForm;
 use resources::resource::Resource;
 use resources::set::Resources;
 use resources::types::id::{ClusterId, MasterId};
@@ -62,12 +62,7 @@ pub(crate) fn authority(host: &str, port: u16) -> String {
 
 /// Converts resources to the endpoint format.
 pub(crate) fn to_forms(resources: &Resources) -> Vec<ResourceForm> {
-    resources.iter().map(to_form).collect()
-}
-
-/// Converts one resource to the endpoint format.
-pub(crate) fn to_form(resource: &Resource) -> ResourceForm {
-    resource.to_form(Format::Endpoint).expect("only the pre-refinement form has no refinements")
+    resources.iter().map(super::typed::resource).collect()
 }
 
 /// Returns a resource allocated to a role.

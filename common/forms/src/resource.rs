@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::lenient::{known, nullable, number};
+
 /// An amount of one resource, with its reservations. A volume is a `disk` with `disk.persistence`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Resource {
@@ -51,7 +53,7 @@ pub struct Resource {
     #[schema(nullable = false)]
     pub provider_id: Option<Id>,
     /// The stack of reservations. The last one owns the resource.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub reservations: Vec<ReservationInfo>,
 }
 
@@ -68,6 +70,7 @@ string_enum! {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Scalar {
     /// Rounded to three decimals.
+    #[serde(deserialize_with = "number")]
     pub value: f64,
 }
 
@@ -75,7 +78,7 @@ pub struct Scalar {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Ranges {
     /// The intervals.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "nullable")]
     pub range: Vec<Range>,
 }
 
@@ -83,8 +86,10 @@ pub struct Ranges {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Range {
     /// The first number.
+    #[serde(deserialize_with = "number")]
     pub begin: u64,
     /// The last number, inclusive.
+    #[serde(deserialize_with = "number")]
     pub end: u64,
 }
 
@@ -92,7 +97,7 @@ pub struct Range {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Set {
     /// The names.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "nullable")]
     pub item: Vec<String>,
 }
 
@@ -120,6 +125,7 @@ pub struct AllocationInfo {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ReservationInfo {
     /// Required in `reservations`.
+    #[serde(default, deserialize_with = "known")]
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub kind: Option<ReservationType>,
@@ -147,7 +153,7 @@ string_enum! {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Labels {
     /// The labels.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "nullable")]
     pub labels: Vec<Label>,
 }
 
