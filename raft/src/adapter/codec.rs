@@ -40,6 +40,8 @@ pub(crate) enum DecodeError {
     Version { found: u32, known: u32 },
     #[error("expected entry {expected}, found entry {found}")]
     Gap { expected: u64, found: u64 },
+    #[error("a request of term {vote} refers to an entry of term {found}")]
+    LaterTerm { vote: u64, found: u64 },
     #[error("{0}")]
     Segment(&'static str),
     #[error("membership is contradictory: {0}")]
@@ -209,12 +211,16 @@ pub(crate) fn append_from_wire<M: Machine>(
         }
         last = Some(found);
     }
-    Ok(AppendEntries::<M> {
-        vote: required_vote(from.vote.as_ref())?,
-        prev_log_id: previous,
-        entries,
-        leader_commit: from.committed.as_ref().map(log_id_from_wire),
-    })
+    let vote = required_vote(from.vote.as_ref())?;
+    let leader_commit = from.committed.as_ref().map(log_id_from_wire);
+    // A stream that outlives its term can read the log and commit index of a later one. A follower
+    // that is still in the old term would then commit entries that have since been replaced.
+    let newest = previous.max(leader_commit).max(entries.last().map(|entry| entry.log_id));
+    let found = newest.map_or(0, |id| id.committed_leader_id().term);
+    if found > vote.leader_id().term() {
+        return Err(DecodeError::LaterTerm { vote: vote.leader_id().term(), found });
+    }
+    Ok(AppendEntries::<M> { vote, prev_log_id: previous, entries, leader_commit })
 }
 
 pub(crate) fn append_response_to_wire<M: Machine>(

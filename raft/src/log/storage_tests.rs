@@ -209,6 +209,26 @@ fn gaps_between_entries_are_refused() {
     assert_eq!(message(3, &[4, 6]), gap(5, 6));
 }
 
+#[test]
+fn requests_that_refer_to_a_later_term_are_refused() {
+    let error = |[previous, appended, committed]: [u64; 3]| {
+        let id = |term, index| Some(wire::LogId { term, index });
+        let entry =
+            wire::Entry { id: id(appended, 4), ..codec::entry_to_wire::<Sum>(&entry(4, 1)) };
+        let request = wire::AppendRequest {
+            vote: Some(codec::vote_to_wire(&Vote::new_committed(2, 1))),
+            previous: id(previous, 3),
+            entries: vec![entry],
+            committed: id(committed, 9),
+        };
+        codec::append_from_wire::<Sum>(request).err()
+    };
+    assert_eq!([[1, 1, 1], [2, 2, 2]].map(error), [None, None]);
+    for terms in [[2, 2, 3], [2, 3, 2], [3, 2, 2]] {
+        assert_eq!(error(terms), Some(codec::DecodeError::LaterTerm { vote: 2, found: 3 }));
+    }
+}
+
 /// Appends beyond the queue's budget wait for the writer, and all complete.
 #[tokio::test]
 async fn full_queue_suspends_and_loses_nothing() {

@@ -9,7 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt, TryStreamExt, stream};
+use futures::{Stream, StreamExt, stream};
 use hyper_util::rt::TokioIo;
 use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream};
@@ -30,7 +30,6 @@ use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Request, Response, Status};
 
-use super::acknowledged::Ack;
 use super::heartbeats::{HeartbeatResult, Heartbeats};
 use super::{
     CALL_TIMEOUT, CONNECT_TIMEOUT, CONNECTION_WINDOW, Handshake, KEEPALIVE_INTERVAL,
@@ -237,26 +236,11 @@ impl<M: Machine> Connection<M> {
         }
     }
 
-    /// Returns a function that checks a stream's responses against the peer's earlier
-    /// acknowledgements.
-    fn ack_checker(&self, term: u64) -> impl Fn(&StreamAppendResult<Types<M>>) + use<M> {
-        let (members, peer, lane) = (self.shared.members.clone(), self.target, self.lane);
-        let last_ack = members.acknowledged.last_ack(peer, term);
-        move |response| match response {
-            Ok(Some(matched)) if lane == Lane::Log => {
-                members.acknowledged.record(peer, Ack { term, index: matched.index });
-            }
-            Err(StreamAppendError::Conflict(at)) => {
-                members.acknowledged.record_conflict(peer, at.index, last_ack)
-            }
-            Ok(_) | Err(StreamAppendError::HigherVote(_)) => {}
-        }
-    }
-
     /// Sends one heartbeat, and records the round trip and the confirmation of leadership.
     async fn heartbeat(self, heartbeat: AppendEntriesRequest<Types<M>>) -> HeartbeatResult<M> {
         let (term, members) = (heartbeat.vote.leader_id().term(), &self.shared.members);
-        let (check_ack, mut client) = (self.ack_checker(term), self.client(Lane::Control)?);
+        let call = members.acknowledged.begin(self.target, term);
+        let mut client = self.client(Lane::Control)?;
         let request = self.request(stream::iter([codec::append_to_wire::<M>(&heartbeat)]));
         let (sent_at, began) = (members.confirmations.now(), Instant::now());
         let mut responses = self.check_response(client.stream_append(request).await)?;
@@ -265,7 +249,9 @@ impl<M: Machine> Connection<M> {
         let response = responses.message().await.map_err(|status| unreachable(&status))?;
         let response = response.ok_or(DecodeError::Missing("answer"));
         let result = decoded::<M, _>(response.and_then(codec::append_response_from_wire::<M>))?;
-        check_ack(&result);
+        if let Err(StreamAppendError::Conflict(at)) = &result {
+            members.acknowledged.record_reversion(call, at.index);
+        }
         if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
             members.confirmations.record(self.target, term, sent_at);
         }
@@ -344,7 +330,8 @@ impl<M: Machine> NetStreamAppend<Types<M>> for Connection<M> {
             if !is_available(&first) {
                 return Err(unreachable(&io::Error::other("the entries are purged")));
             }
-            let (check_ack, silence) = (self.ack_checker(term), self.shared.silence.clone());
+            let (members, silence) = (self.shared.members.clone(), self.shared.silence.clone());
+            let call = members.acknowledged.begin(self.target, term);
             let mut client = self.client(self.lane)?;
             let requests = stream::once(std::future::ready(first))
                 .chain(commits::merge_commits::<M, _>(input))
@@ -355,11 +342,20 @@ impl<M: Machine> NetStreamAppend<Types<M>> for Connection<M> {
             let request = self.request(requests);
             let response =
                 with_timeout::<M, _>(CALL_TIMEOUT, client.stream_append(request)).await?;
-            let results = self.check_response(response)?.map(|response| {
+            let results = self.check_response(response)?.map(move |response| {
                 let response = response.map_err(|status| unreachable(&status))?;
-                decoded::<M, _>(codec::append_response_from_wire::<M>(response))
+                let result = decoded::<M, _>(codec::append_response_from_wire::<M>(response))?;
+                let tracker = &members.acknowledged;
+                match &result {
+                    Ok(matched) => tracker
+                        .record(call, matched.map(|id| id.index))
+                        .map_err(|error| unreachable::<M>(&error))?,
+                    Err(StreamAppendError::Conflict(at)) => tracker.record_conflict(call, at.index),
+                    Err(StreamAppendError::HigherVote(_)) => {}
+                }
+                Ok(result)
             });
-            Ok(Box::pin(results.inspect_ok(check_ack)) as AppendResults<'s, M>)
+            Ok(Box::pin(results) as AppendResults<'s, M>)
         })
     }
 }
@@ -427,6 +423,8 @@ impl<M: Machine> NetSnapshot<Types<M>> for Connection<M> {
         let progress =
             progress.and_then(|response| self.check_response(response)).unwrap_or_default();
         let from = transfer::first_chunk(&snapshot.snapshot, &progress);
+        let tracker = &self.shared.members.acknowledged;
+        let call = tracker.begin(self.target, vote.leader_id().term());
         let request = self.request(transfer::parts(&vote, snapshot.snapshot, from));
         let sending = with_timeout::<M, _>(option.soft_ttl(), client.snapshot(request));
         let response = tokio::select! {
@@ -435,6 +433,7 @@ impl<M: Machine> NetSnapshot<Types<M>> for Connection<M> {
             response = sending => response?,
         };
         let response = self.check_response(response)?;
+        tracker.record(call, None).map_err(|error| unreachable::<M>(&error))?;
         let vote = response.vote.as_ref().ok_or(DecodeError::Missing("vote"));
         let vote = decoded::<M, _>(vote)?;
         Ok(SnapshotResponse::new(codec::vote_from_wire(vote)))

@@ -39,6 +39,9 @@ use crate::snapshot::store::{SnapshotHandle, SnapshotHeader, SnapshotSource, Sna
 
 type AppendEntries<M> = AppendEntriesRequest<Types<M>>;
 
+/// A follower whose write takes longer stops answering heartbeats, so that it counts as down.
+const SLOW_WRITE_MAX: Duration = Duration::from_secs(5);
+
 /// The peer service of one node.
 pub(crate) struct PeerService<M: Machine> {
     pub(crate) raft: Raft<M>,
@@ -100,6 +103,24 @@ fn origin<T>(request: &Request<T>) -> &Origin {
 
 fn stopped(error: impl ToString) -> Status {
     Status::unavailable(error.to_string())
+}
+
+/// Returns whether a request is a heartbeat whose vote and previous entry are already durable.
+/// openraft would delay its response until all later entries are too, so that slow disks on the
+/// followers would fail the leader's reads.
+async fn may_answer_early<M: Machine>(
+    raft: &Raft<M>,
+    stall: &DiskStall,
+    request: &AppendEntries<M>,
+) -> bool {
+    let (vote, previous) = (request.vote, request.prev_log_id);
+    // Entries that were flushed under a vote are a prefix of that leader's log.
+    let flushed = raft.watch_log_progress().get();
+    request.entries.is_empty()
+        && flushed.is_some_and(|flushed| flushed.vote == vote && flushed.last_log_id >= previous)
+        && stall.since().is_none_or(|since| since.elapsed() < SLOW_WRITE_MAX)
+        // The response confirms reads, and the flush point may lag behind a vote for a successor.
+        && raft.with_raft_state(move |state| *state.vote_ref() == vote).await.unwrap_or(false)
 }
 
 impl<M: Machine> PeerService<M> {
@@ -191,6 +212,10 @@ impl<M: Machine> PeerService<M> {
                     fatal.fatal(&FatalError::TooNew { what, needs: found, known });
                     None
                 }
+                Err(error @ DecodeError::LaterTerm { .. }) => {
+                    tracing::debug!(%error, "a peer's entry stream has outlived its term");
+                    None
+                }
                 Err(error) => {
                     tracing::error!(%error, "a peer sent entries that cannot be read");
                     None
@@ -230,8 +255,24 @@ impl<M: Machine> RaftService for PeerService<M> {
         request: Request<Streaming<wire::AppendRequest>>,
     ) -> Result<Response<Self::StreamAppendStream>, Status> {
         let caller = self.check_caller(&request)?;
-        let results = self.raft.stream_append(self.requests(request.into_inner(), caller));
-        let responses = results.map(|result| match result {
+        let mut requests = Box::pin(self.requests(request.into_inner(), caller).fuse());
+        let (raft, stall) = (self.raft.clone(), self.stall.clone());
+        // A heartbeat is a stream of one request, so only the first can be one.
+        let results = stream::once(async move {
+            let (early, first) = match requests.next().await {
+                Some(first) if may_answer_early(&raft, &stall, &first).await => {
+                    let matched = first.prev_log_id;
+                    // The core still renews the lease and learns the commit index: openraft
+                    // submits the request from its own task, even if nobody reads the result.
+                    drop(raft.stream_append(stream::iter([first])));
+                    (Some(Ok(Ok(matched))), None)
+                }
+                first => (None, first),
+            };
+            let rest = raft.stream_append(stream::iter(first).chain(requests));
+            stream::iter(early).chain(rest).boxed()
+        });
+        let responses = results.flatten().map(|result| match result {
             Ok(result) => Ok(codec::append_response_to_wire::<M>(&result)),
             Err(fatal) => Err(stopped(fatal)),
         });

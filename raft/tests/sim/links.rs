@@ -1,4 +1,4 @@
-//! Tests slow links, delayed responses and partial partitions.
+//! Tests slow links and disks, delayed responses and partial partitions.
 
 use std::time::Duration;
 
@@ -57,6 +57,33 @@ fn majority_elects_while_the_old_leader_reaches_one_of_it() {
         world.write(next, 10..20);
         assert_eq!(world.leader(), Some((next, term)), "seed {seed}");
     }
+}
+
+#[test]
+fn reads_do_not_wait_for_the_disks_of_followers() {
+    let mut world = World::new(840);
+    let (leader, term) = world.settle();
+    world.write(leader, 0..1);
+    let set_delay = |world: &World, delay| {
+        (1..=SIZE).filter(|id| *id != leader).for_each(|id| world.disk(id).set_commit_delay(delay));
+    };
+    set_delay(&world, Duration::from_millis(800));
+    for key in 1..6 {
+        let write = world.try_write(leader, key);
+        world.run(Duration::from_millis(130 * key));
+        let read = world.try_read(leader);
+        world.until(5 * SECOND, |_| read.lock().clone()).unwrap();
+        assert!(write.lock().is_none(), "only the write waits for a follower's disk");
+        world.until(5 * SECOND, |_| write.lock().clone()).unwrap();
+    }
+    assert_eq!(world.leader(), Some((leader, term)));
+
+    // Followers whose disks hang count as down.
+    set_delay(&world, 60 * SECOND);
+    drop(world.try_write(leader, 6));
+    world.run(7 * SECOND);
+    let read = world.try_read(leader);
+    assert!(world.until(10 * SECOND, |_| read.lock().clone()).is_err());
 }
 
 /// Asserts that the leader stays, and that writes and reads after idle periods succeed at the first

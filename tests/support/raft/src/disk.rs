@@ -30,6 +30,7 @@ struct State {
     is_off: bool,
     latency: Option<StdRng>,
     sync_latency: Duration,
+    commit_delay: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -79,6 +80,11 @@ impl SimDisk {
     pub fn with_latency(self, seed: u64) -> Self {
         self.0.lock().latency = Some(StdRng::seed_from_u64(seed));
         self
+    }
+
+    /// Adds this much simulated time to each later commit.
+    pub fn set_commit_delay(&self, time: Duration) {
+        self.0.lock().commit_delay = time;
     }
 
     /// Sets the fsync latency that a starting node measures.
@@ -201,7 +207,7 @@ impl Disk for SimDisk {
     fn latency(&self) -> Duration {
         let mut state = self.0.lock();
         let micros = state.latency.as_mut().map_or(0, |random| random.random_range(0..5_000));
-        Duration::from_micros(micros)
+        Duration::from_micros(micros) + state.commit_delay
     }
 }
 
