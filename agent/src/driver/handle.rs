@@ -1,4 +1,4 @@
-//! The interface through which sessions, the HTTP server and the runner reach the event loop.
+//! The interface through which sessions and the HTTP server reach the event loop.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -125,19 +125,6 @@ pub(crate) struct Handle {
     pub(super) inputs: mpsc::Sender<Input>,
     pub(super) state: watch::Receiver<State>,
     pub(super) masters: watch::Receiver<Vec<String>>,
-}
-
-/// Sends executor events to the event loop.
-#[derive(Debug, Clone)]
-pub(crate) struct EventSender(pub(super) mpsc::Sender<Input>);
-
-impl EventSender {
-    /// Sends an event to the core.
-    pub(crate) async fn send(&self, event: TaskEvent) {
-        if self.0.send(Input::Tasks(event)).await.is_err() {
-            debug!("the agent's event loop has stopped");
-        }
-    }
 }
 
 impl Handle {

@@ -41,11 +41,12 @@ pub(crate) use self::counters::Counters;
 use self::event_loop::EventLoop;
 pub(crate) use self::event_loop::decode_facts;
 pub(crate) use self::handle::{
-    EventSender, ExecutorCallError, Handle, Input, Signal, State, Stream, StreamId, Subscription,
+    ExecutorCallError, Handle, Input, Signal, State, Stream, StreamId, Subscription,
 };
 pub(crate) use self::view::{ExecutorView, TaskView, View};
 pub(crate) use self::volume_locks::VolumeLock;
 use crate::core::event::{Event, VolumeStep};
+use crate::exec::runner::events::EventSender;
 use crate::exec::runner::{Runner, SupervisorCommand, gc};
 use crate::startup::recovery::Recovered;
 use crate::storage::checkpoint::free_space::Headroom;
@@ -82,7 +83,7 @@ impl Driver {
             ..Handle::new(inputs.clone(), state, masters)
         };
         let runtime = tokio::runtime::Handle::current();
-        let events = EventSender(inputs.clone());
+        let events = EventSender::new(inputs.clone(), Input::Tasks);
         let (timer, deadlines) = thread_channel::channel();
         let ticks = inputs.clone();
         let timer_thread = spawn("agent-timer", move || run_timer(&deadlines, &ticks))?;

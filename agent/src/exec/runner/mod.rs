@@ -5,6 +5,7 @@
 //! - `allocation.rs`: the limits of tasks and executors
 //! - `protocol.rs`: the messages and files shared with supervisors
 //! - `monitor.rs`: one async task per executor
+//! - `events.rs`: the queue from those tasks to the core
 //! - `executor_stream.rs`: the event streams of custom executors
 //! - `volume.rs`, `ownership.rs`: ownership and permissions of volumes
 //! - `links.rs`: removes the links to volumes that are no longer used
@@ -15,6 +16,7 @@
 
 pub(crate) mod allocation;
 mod check;
+pub(crate) mod events;
 pub(crate) mod executor_stream;
 pub(crate) mod gc;
 mod links;
@@ -42,6 +44,7 @@ use resources::types::id::{TaskId, UpdateId};
 use resources::types::raw_message::RawMessage;
 use resources::types::time::Timestamp;
 
+use self::events::EventSender;
 use self::monitor::ExecutorMonitor;
 use self::plan::LaunchContext;
 use self::protocol::JobOrder;
@@ -50,7 +53,6 @@ use crate::core::Core;
 use crate::core::event::VolumeKey;
 use crate::core::tasks::event::{ExecutorCommand, ExecutorLaunch, RunnerAction, TaskEvent};
 use crate::core::tasks::row::{ExecutorKind, ExecutorRow};
-use crate::driver::EventSender;
 use crate::exec::isolation::entry::Entry;
 use crate::exec::isolation::host::Isolation;
 
@@ -76,7 +78,6 @@ impl SupervisorCommand {
 }
 
 /// The connections to all supervisors and custom executors.
-#[derive(Debug)]
 pub(crate) struct Runner {
     runtime: Runtime,
     events: EventSender,

@@ -21,6 +21,7 @@ use resources::types::id::TaskId;
 use resources::types::raw_message::RawMessage;
 use resources::types::time::Timestamp;
 
+use super::events::EventSender;
 use super::protocol::{
     Claim, Job, JobOrder, Probe, ProbeResult, Record, SOCKET, SUPERVISOR_VERSION,
     SupervisorIdentity, TaskPlan, encode_frame, events_after,
@@ -30,7 +31,6 @@ use crate::core::tasks::event::{
     ExecutorRecovery, SupervisorEvent, SupervisorEventKind, TaskEvent,
 };
 use crate::core::tasks::row::ExecutorRow;
-use crate::driver::EventSender;
 use crate::exec::isolation::host::Isolation;
 use crate::exec::isolation::runtime::BUNDLES;
 use crate::storage::failpoint;
