@@ -25,11 +25,21 @@ pub enum InvalidEncoding {
     TooLarge(usize),
 }
 
-/// Returns the uncompressed body.
+/// Returns the uncompressed body, without the byte order mark that Windows tools put before text.
+/// No protobuf message starts with those bytes, which would be a field of the invalid wire type 7.
 ///
 /// # Errors
 /// Fails if the format is unsupported, the data is damaged, or it expands beyond `bytes_max`.
 pub fn decode(
+    headers: &HeaderMap,
+    body: Bytes,
+    bytes_max: usize,
+) -> Result<Bytes, InvalidEncoding> {
+    let body = decompress(headers, body, bytes_max)?;
+    Ok(body.slice_ref(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body)))
+}
+
+fn decompress(
     headers: &HeaderMap,
     body: Bytes,
     bytes_max: usize,
@@ -50,5 +60,21 @@ pub fn decode(
         Err(InvalidEncoding::TooLarge(bytes_max))
     } else {
         Ok(plain.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_leading_byte_order_mark_is_removed() {
+        let (text, mut gzip) = ("\u{feff}\"\u{feff}\"".as_bytes(), Vec::new());
+        let mut encoder = flate2::bufread::GzEncoder::new(text, flate2::Compression::fast());
+        encoder.read_to_end(&mut gzip).unwrap();
+        for (format, body) in [("identity", text), ("identity", &text[3..]), ("gzip", &gzip)] {
+            let headers = HeaderMap::from_iter([(CONTENT_ENCODING, format.parse().unwrap())]);
+            assert_eq!(decode(&headers, body.to_vec().into(), 100).unwrap(), text[3..]);
+        }
     }
 }
