@@ -29,7 +29,10 @@ fn parse(text: &str, extension: &str) -> Result<Value, String> {
         _ => "yaml",
     };
     match format {
-        "json" => serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}")),
+        "json" => {
+            input::unique_keys::check(text.as_bytes())?;
+            serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"))
+        }
         "toml" => serde_json::to_value(toml(text)?).map_err(|error| error.to_string()),
         _ => yaml(text),
     }
@@ -73,6 +76,8 @@ mod tests {
         for (text, cause) in [
             ("a: 1\n---\na: 2", "found 2 YAML documents"),
             ("a=1\nb=2\na=3", "line 3 is not valid TOML"),
+            (r#"{"a": [{"rule": 1, "rule": 2}]}"#, "duplicate key 'rule'"),
+            ("a:\n- rule: 1\n  rule: 2", "duplicate"),
             ("{a", "invalid JSON"),
             ("---\n", "empty"),
             ("", "empty"),

@@ -92,11 +92,11 @@ fn read_credentials(file: &str) -> Result<Credentials, ConfigError> {
     let text = read_file(FLAG, flag_value::path(file))?;
     let fail =
         |error| invalid_flag(FLAG, format!("{file}: {error}"), "credentials in Mesos' JSON form");
-    Credentials::parse(&input::json::credentials(&text)).map_err(fail)
+    input::json::credentials(&text).map_err(fail)
 }
 
 fn read_acls(lists: &str) -> Result<Acls, ConfigError> {
     let fail = |reason: String| invalid_flag("acls", reason, "Mesos' access control lists");
     let text = flag_value::content(lists).map_err(|error| fail(format!("{lists}: {error}")))?;
-    Acls::parse(&input::json::acls(&text)).map_err(|error| fail(error.to_string()))
+    Acls::parse(&input::json::acls(&text).map_err(fail)?).map_err(|error| fail(error.to_string()))
 }

@@ -34,7 +34,7 @@ use resources::types::id::MasterId;
 use resources::types::role::{InvalidRole, Role};
 use thiserror::Error;
 
-use crate::auth::{Acls, AuthRequirements, Authenticator, Authorizer, Credentials};
+use crate::auth::{Acls, AuthRequirements, Authenticator, Authorizer};
 use crate::{allocator, leader};
 
 pub use self::tls::{Identities, TlsFlags};
@@ -358,9 +358,8 @@ impl Flags {
                     reason,
                 };
                 let text = input::read_file(edge::flag_value::path(given))
-                    .map(|text| input::json::credentials(&text))
                     .map_err(|error| file(error.to_string()))?;
-                Some(Credentials::parse(&text).map_err(|error| file(error.to_string()))?)
+                Some(input::json::credentials(&text).map_err(file)?)
             }
             None => None,
         };
@@ -380,7 +379,7 @@ impl Flags {
             reason,
         };
         let text = edge::flag_value::content(given).map_err(|error| fail(error.to_string()))?;
-        let text = input::json::acls(&text);
+        let text = input::json::acls(&text).map_err(fail)?;
         Acls::parse(&text).map(Authorizer::new).map_err(|error| fail(error.to_string()))
     }
 

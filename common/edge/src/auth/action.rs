@@ -204,7 +204,7 @@ pub(super) const FORMERLY_UNKNOWN: &[Action] = &[
 ];
 
 /// Short keys that are accepted for an action, unless its full key is also set.
-pub(super) const ALIASES: &[(&str, Action)] = &[
+pub(crate) const ALIASES: &[(&str, Action)] = &[
     ("launch_nested_containers", Action::LaunchNested),
     ("launch_nested_container_sessions", Action::LaunchSession),
 ];

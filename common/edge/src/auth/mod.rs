@@ -25,6 +25,7 @@ pub mod user;
 mod viewer;
 
 pub use acls::{Acls, InvalidAcls};
+pub(crate) use action::ALIASES;
 pub use action::{Action, ObjectKind};
 pub use authn::{AuthRequirements, Authenticator, Realm, Unauthenticated};
 pub use authz::{AclSnapshot, Authorizer, Forbidden};

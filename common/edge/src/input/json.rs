@@ -6,7 +6,8 @@ use resources::cluster::message::Domain;
 use resources::types::truncate;
 use serde_json::{Value, json};
 
-use super::{boolean, closest, trim};
+use super::{boolean, closest, trim, unique_keys};
+use crate::auth::{ALIASES, Credentials};
 use crate::flag_value;
 
 /// Describes a misspelt key or enum value, with the likely correction.
@@ -27,6 +28,7 @@ pub fn describe(unknown: &UnknownName) -> String {
 /// Fails on an unreadable file, an unknown key, and a missing region or zone.
 pub fn domain(flag: &str) -> Result<Domain, String> {
     let text = flag_value::content(flag).map_err(|error| error.to_string())?;
+    unique_keys::check(text.as_bytes())?;
     let value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
     proto::json::check_names::<DomainInfo>(&value).map_err(|unknown| describe(&unknown))?;
     let info = proto::json::decode(text.as_bytes()).map_err(|error| error.to_string())?;
@@ -37,10 +39,22 @@ pub fn domain(flag: &str) -> Result<Domain, String> {
 }
 
 /// Rewrites ACLs in the strict form, which masters of every version parse alike. As in Mesos, one
-/// value stands for a list of one, and a boolean may be quoted. Mistakes are left to the parser.
-#[must_use]
-pub fn acls(text: &str) -> String {
-    let Ok(Value::Object(given)) = serde_json::from_str(trim(text)) else { return text.to_owned() };
+/// value stands for a list of one, and a boolean may be quoted.
+///
+/// # Errors
+/// Fails if rules would be lost because a key is repeated. The parser must accept that, since
+/// stored ACLs may have it. Other mistakes are left to the parser.
+pub fn acls(text: &str) -> Result<String, String> {
+    unique_keys::check(trim(text).as_bytes())?;
+    let Ok(Value::Object(given)) = serde_json::from_str(trim(text)) else {
+        return Ok(text.to_owned());
+    };
+    for (alias, action) in ALIASES {
+        let key = action.key();
+        if given.contains_key(*alias) && given.contains_key(key) {
+            return Err(format!("'{alias}' is another name for '{key}'; merge their rules"));
+        }
+    }
     let mut strict = given.clone();
     for (key, value) in &mut strict {
         if key == "permissive" {
@@ -60,15 +74,16 @@ pub fn acls(text: &str) -> String {
             }
         }
     }
-    if strict == given { trim(text).to_owned() } else { Value::Object(strict).to_string() }
+    Ok(if strict == given { trim(text).to_owned() } else { Value::Object(strict).to_string() })
 }
 
-/// Rewrites credentials that have one entry in place of the list, which Mesos accepts.
-#[must_use]
-pub fn credentials(text: &str) -> String {
+/// Parses a file of credentials. As in Mesos, one entry may stand in place of the list.
+///
+/// # Errors
+/// Fails on a repeated key or an invalid entry.
+pub fn credentials(text: &str) -> Result<Credentials, String> {
+    unique_keys::check(text.as_bytes())?;
     let file = serde_json::from_str::<Value>(text).ok().filter(|it| it["credentials"].is_object());
-    file.map_or_else(
-        || text.to_owned(),
-        |it| json!({"credentials": [it["credentials"]]}).to_string(),
-    )
+    let strict = file.map(|it| json!({"credentials": [it["credentials"]]}).to_string());
+    Credentials::parse(strict.as_deref().unwrap_or(text)).map_err(|error| error.to_string())
 }

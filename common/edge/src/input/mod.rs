@@ -5,10 +5,12 @@
 //! - `declaration.rs`: lists of resources and attributes
 //! - `json.rs`: Mesos messages, ACLs and credentials
 //! - `size.rs`: sizes with units
+//! - `unique_keys.rs`: refuses JSON that repeats a key
 
 pub mod declaration;
 pub mod json;
 pub mod size;
+pub mod unique_keys;
 
 use std::fs::File;
 use std::io::{self, Read};

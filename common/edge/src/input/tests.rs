@@ -100,17 +100,37 @@ fn acls_become_strict_and_the_parser_of_stored_acls_stays_strict() {
     let text = r#"{"permissive":"false",
         "view_roles":{"principals":{"values":"dev"},"roles":{"type":"any"}}}"#;
     assert!(Acls::parse(text).is_err());
-    let acls = Acls::parse_strictly(&json::acls(&format!("\u{feff}{text}"))).unwrap();
+    let acls = Acls::parse_strictly(&json::acls(&format!("\u{feff}{text}")).unwrap()).unwrap();
     let action = *Action::ALL.iter().find(|action| action.key() == "view_roles").unwrap();
     assert_eq!(["dev", "ops"].map(|name| acls.may(action, Some(name), None)), [true, false]);
-    assert!(Acls::parse(&json::acls(r#"{"permissive":"maybe"}"#)).is_err());
+    assert!(Acls::parse(&json::acls(r#"{"permissive":"maybe"}"#).unwrap()).is_err());
+}
+
+#[test]
+fn repeated_keys_are_refused_in_new_acls_but_not_in_stored_ones() {
+    let rule = |sides| format!(r#"{{"run_tasks":[{{"principals":{{"type":"ANY"}},{sides}}}]}}"#);
+    let alias = format!(r#"{{"launch_nested_containers":[],"{}":[]}}"#, Action::LaunchNested.key());
+    for (text, cause) in [
+        ("{\"run_tasks\":[],\n\"run_tasks\":[]}", "duplicate key 'run_tasks' at line 2"),
+        (r#"{"permissive":false,"permissiv\u0065":true}"#, "duplicate key 'permissive'"),
+        (&rule(r#""users":{"type":"NONE"},"users":{"type":"ANY"}"#), "duplicate key 'users'"),
+        (&rule(r#""users":{"values":["root"],"values":["a"]}"#), "duplicate key 'values'"),
+        (&alias, "'launch_nested_containers' is another name"),
+    ] {
+        let error = json::acls(&format!("\u{feff}{text}")).unwrap_err();
+        assert!(error.starts_with(cause), "{error}");
+        Acls::parse(text).unwrap();
+    }
+    super::unique_keys::check(br#"[{"a":{"a":null}},{"a":[1,-1,0.5,true,"a"]}]"#).unwrap();
 }
 
 #[test]
 fn credentials() {
     let strict = r#"{"credentials":[{"principal":"a","secret":"b"}]}"#;
     for text in [strict, &strict.replace(['[', ']'], "")] {
-        assert_eq!(json::credentials(text), strict);
+        assert!(!json::credentials(text).unwrap().is_empty());
+        let twice = text.replace(r#""secret""#, r#""secret":"c","secret""#);
+        assert!(json::credentials(&twice).unwrap_err().starts_with("duplicate key 'secret'"));
     }
 }
 

@@ -54,12 +54,11 @@ pub(crate) async fn write(app: &App, request: &mut ApiRequest) -> Result<Respons
     }
     let text = std::str::from_utf8(&body)
         .map_err(|_| ApiError::bad_request("Expecting access control lists as JSON"))?;
-    let text = &*edge::input::json::acls(text);
+    let invalid = |error| ApiError::bad_request(format!("Invalid access control lists: {error}"));
+    let text = &*edge::input::json::acls(text).map_err(invalid)?;
     let acls = match text.trim() {
         "null" => None,
-        lists => Some(Acls::parse_strictly(lists).map_err(|error| {
-            ApiError::bad_request(format!("Invalid access control lists: {error}"))
-        })?),
+        lists => Some(Acls::parse_strictly(lists).map_err(|error| invalid(error.to_string()))?),
     };
     let principal = request.principal.as_ref();
     let permitted = if app.config.authorizer.may_replace(principal) {
