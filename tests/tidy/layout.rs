@@ -24,7 +24,8 @@ pub(crate) const CRATES: [(&str, &[&str]); 13] = [
     ("raft", &["resources", "proto", "tls"]),
     ("master", &["resources", "proto", "tls", "edge", "raft", "schema"]),
     ("agent", &["resources", "proto", "tls", "edge"]),
-    ("chaos", &["client"]),
+    ("client/scheduler", &["client", "proto"]),
+    ("chaos", &["client", "proto", "scheduler"]),
 ];
 
 type Manifest = BTreeMap<String, toml::Value>;

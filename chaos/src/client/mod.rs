@@ -7,7 +7,7 @@
 
 pub mod monitor;
 pub mod observe;
-pub mod scheduler;
+mod scheduler;
 
 use std::fs;
 use std::time::Duration;
@@ -241,7 +241,7 @@ impl Client {
         self.send_with_reply(address, path, None, body).await.outcome
     }
 
-    async fn reply(&self, address: &str, request: &Request) -> Reply {
+    pub(crate) async fn reply(&self, address: &str, request: &Request) -> Reply {
         let reply = self.exchange(address, request).await;
         self.record.record_outcome(&reply.outcome);
         reply

@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use rand::Rng as _;
+use scheduler::calls::{self, Type};
 
 use super::cleanup::remove_all;
 use super::fixture::{DEADLINE, Fixture, Options};
-use super::framework_failover::calls::STARTS_FILE;
 use super::framework_failover::framework::{Framework, Stage};
+use super::framework_failover::job::STARTS_FILE;
 use super::outcome::{Report, Round};
 use crate::check::slots::verdict::Failures;
 use crate::client::{observe, wait};
@@ -103,8 +104,7 @@ fn ms(time: Duration) -> f64 {
 
 async fn tear_down(fixture: &mut Fixture, tasks: &mut Tasks) -> anyhow::Result<()> {
     tasks.framework.is_tearing_down = true;
-    let teardown = tasks.framework.identity.teardown();
-    tasks.framework.send(&teardown).await?;
+    tasks.framework.send(calls::plain(Type::Teardown)).await?;
     for agent in 0..fixture.workload.agents.len() {
         let work_dir = std::fs::canonicalize(fixture.work_dir(agent))?;
         wait::until("processes of tasks end", DEADLINE, async || {
@@ -123,8 +123,7 @@ impl Tasks {
             self.jobs_created += 1;
             self.framework.add_job(format!("{}{}", self.prefix, self.jobs_created));
         }
-        let revive = self.framework.identity.revive();
-        self.framework.send(&revive).await?;
+        self.framework.send(calls::plain(Type::Revive)).await?;
         self.framework
             .run_until("all tasks run", DEADLINE, |framework| {
                 let pending = framework.count(&Stage::Waiting) + framework.count(&Stage::Sent);

@@ -24,7 +24,8 @@ impl Decliners {
         let (mut frameworks, (sender, declined)) = (JoinSet::new(), mpsc::channel(1));
         for number in 0..count {
             let role = format!("decliner-{number}");
-            let (id, mut stream) = tasks::subscribe(client, address, &role, None, 0).await?;
+            let (id, mut stream) =
+                tasks::subscribe(client, &[address.to_owned()], &role, None, 0).await?;
             let (client, sender) = (client.clone(), sender.clone());
             frameworks.spawn(async move {
                 loop {

@@ -3,8 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use chaos::client::scheduler::{Subscribed, Subscription};
-use chaos::client::{Client, wait};
+use chaos::client::Client;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -12,6 +11,8 @@ use tokio::time::timeout;
 
 use super::load::STALL_TIMEOUT;
 use crate::bench::calls::ROLE;
+
+type Subscription = scheduler::Subscription<Value>;
 
 /// Calls of the framework in flight.
 const CALLS_IN_FLIGHT_MAX: usize = 64;
@@ -27,14 +28,15 @@ pub(crate) struct Tasks {
     client: Client,
     masters: Vec<String>,
     framework_id: String,
-    stream: Box<Subscription>,
+    stream: Subscription,
     permits: Arc<Semaphore>,
 }
 
 impl Tasks {
     /// Subscribes a new framework at the leader.
     pub(crate) async fn subscribe(client: &Client, masters: Vec<String>) -> Result<Self, String> {
-        let (framework_id, stream) = subscribe_at_leader(client, &masters, None).await?;
+        let (framework_id, stream) =
+            subscribe(client, &masters, ROLE, None, FAILOVER_SECONDS).await?;
         let permits = Arc::new(Semaphore::new(CALLS_IN_FLIGHT_MAX));
         Ok(Self { client: client.clone(), masters, framework_id, stream, permits })
     }
@@ -59,7 +61,7 @@ impl Tasks {
                     None => {
                         let id = Some(self.framework_id.as_str());
                         (_, self.stream) =
-                            subscribe_at_leader(&self.client, &self.masters, id).await?;
+                            subscribe(&self.client, &self.masters, ROLE, id, FAILOVER_SECONDS).await?;
                         progress.on_failover();
                         failovers += 1;
                     }
@@ -169,28 +171,14 @@ fn agent_of(message: &Value) -> &str {
     message["agent_id"]["value"].as_str().unwrap_or_default()
 }
 
-/// Subscribes at the current leader, retrying through elections on a busy machine.
-async fn subscribe_at_leader(
-    client: &Client,
-    masters: &[String],
-    id: Option<&str>,
-) -> Result<(String, Box<Subscription>), String> {
-    let mut addresses = masters.iter().cycle();
-    let waited = wait::until("a framework is subscribed", STALL_TIMEOUT, async || {
-        let address = addresses.next().ok_or("no master")?;
-        subscribe(client, address, ROLE, id, FAILOVER_SECONDS).await
-    });
-    waited.await.map_err(|error| format!("{error:#}"))
-}
-
 /// Subscribes a framework, a new one unless `id` is given; returns its id and stream.
 pub(crate) async fn subscribe(
     client: &Client,
-    address: &str,
+    masters: &[String],
     role: &str,
     id: Option<&str>,
     failover_seconds: u32,
-) -> Result<(String, Box<Subscription>), String> {
+) -> Result<(String, Subscription), String> {
     let mut call = json!({"type": "SUBSCRIBE", "subscribe": {"framework_info": {
         "user": "root", "name": "bench", "principal": ROLE, "roles": [role],
         "checkpoint": true, "failover_timeout": failover_seconds,
@@ -200,11 +188,9 @@ pub(crate) async fn subscribe(
         call["framework_id"] = json!({"value": id});
         call["subscribe"]["framework_info"]["id"] = json!({"value": id});
     }
-    let mut stream = match client.subscribe(address, &call).await {
-        Subscribed::Open(stream) => stream,
-        other => return Err(format!("SUBSCRIBE: {other:?}")),
-    };
-    let event = next(&mut stream).await?;
+    let opened =
+        client.subscribe::<Value>(masters, call.to_string().as_bytes(), STALL_TIMEOUT).await;
+    let (stream, event) = opened.map_err(|error| error.to_string())?;
     let id = event["subscribed"]["framework_id"]["value"].as_str();
     let framework_id = id.ok_or_else(|| format!("SUBSCRIBE: {event}"))?.to_owned();
     Ok((framework_id, stream))

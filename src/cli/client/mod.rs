@@ -146,13 +146,22 @@ impl Client {
         path: &str,
         body: &Value,
     ) -> Result<reqwest::Response, Failure> {
-        self.api.open(&Request::post(path, body)).await.map_err(|error| match error {
+        self.api.open(&Request::post(path, body)).await.map_err(|error| self.stream_failure(error))
+    }
+
+    /// Explains why a stream could not be opened.
+    pub(crate) fn stream_failure(&self, error: Error) -> Failure {
+        match error {
             Error::Unavailable(cause) => {
                 let (masters, cause) = (self.masters().join(","), error::of_cause(&cause));
                 Failure::NoLeader(format!("no leader answers (masters {masters}): {cause}"))
             }
             error => error::of_call(error, self.masters()),
-        })
+        }
+    }
+
+    pub(crate) fn api(&self) -> &::client::Client {
+        &self.api
     }
 
     /// Starts a request with the caller's credential.

@@ -20,13 +20,13 @@ mod support;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use chaos::client::scheduler::{Subscribed, Subscription};
 use chaos::client::{Client, Outcome};
 use chaos::cluster::process::Signal;
 use chaos::cluster::{Cluster, Member};
+use scheduler::Subscription;
 use serde_json::{Value, json};
 
-use crate::support::harness::DevCluster;
+use crate::support::harness::{DEADLINE, DevCluster};
 
 /// Number of launches to measure.
 const ROUNDS: usize = 200;
@@ -44,7 +44,7 @@ const ROLE: &str = "bench";
 
 struct Framework {
     client: Client,
-    stream: Box<Subscription>,
+    stream: Subscription<Value>,
     id: Value,
 }
 
@@ -55,14 +55,10 @@ impl Framework {
             "user": "root", "name": "bench", "roles": [ROLE], "checkpoint": true,
             "capabilities": [{"type": "MULTI_ROLE"}, {"type": "RESERVATION_REFINEMENT"}],
         }}});
-        for address in cluster.masters() {
-            if let Subscribed::Open(mut stream) = client.subscribe(&address, &call).await {
-                let event = stream.next().await.unwrap().unwrap();
-                let id = event["subscribed"]["framework_id"].clone();
-                return Self { client, stream, id };
-            }
-        }
-        panic!("no master accepted SUBSCRIBE");
+        let (masters, call) = (cluster.masters(), call.to_string());
+        let (stream, event) =
+            client.subscribe::<Value>(&masters, call.as_bytes(), DEADLINE).await.unwrap();
+        Self { client, stream, id: event["subscribed"]["framework_id"].clone() }
     }
 
     async fn next(&mut self, is_wanted: impl Fn(&Value) -> bool) -> Value {

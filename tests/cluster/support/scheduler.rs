@@ -1,7 +1,7 @@
 //! A test framework that makes scheduler calls and records the events that it receives.
 
-use chaos::client::scheduler::{Subscribed, Subscription};
-use chaos::client::{Client, Outcome, wait};
+use ::scheduler::Subscription;
+use chaos::client::{Client, Outcome};
 use serde_json::{Value, json};
 
 use crate::support::harness::{DEADLINE, DevCluster};
@@ -12,7 +12,7 @@ pub(crate) struct Framework {
     info: Value,
     client: Client,
     masters: Vec<String>,
-    stream: Box<Subscription>,
+    stream: Subscription<Value>,
     /// Every event since the subscription, in order.
     pub(crate) received: Vec<Value>,
 }
@@ -184,25 +184,13 @@ async fn open(
     client: &Client,
     masters: &[String],
     info: &Value,
-) -> (String, Box<Subscription>, Vec<Value>) {
+) -> (String, Subscription<Value>, Vec<Value>) {
     let mut call = json!({"type": "SUBSCRIBE", "subscribe": {"framework_info": info}});
     if info["id"].is_object() {
         call["framework_id"] = info["id"].clone();
     }
-    let mut stream = wait::until("a subscription", DEADLINE, async || {
-        let mut last = String::new();
-        for address in masters {
-            match client.subscribe(address, &call).await {
-                Subscribed::Open(stream) => return Ok(stream),
-                Subscribed::NotLeader(leader) => last = format!("leader is {leader:?}"),
-                Subscribed::Refused(reason) => panic!("SUBSCRIBE: {reason}"),
-            }
-        }
-        Err(last)
-    })
-    .await
-    .unwrap();
-    let first = stream.next().await.unwrap().expect("a first event");
+    let (stream, first): (_, Value) =
+        client.subscribe(masters, call.to_string().as_bytes(), DEADLINE).await.unwrap();
     assert_eq!(first["type"], "SUBSCRIBED", "{first}");
     let id = first["subscribed"]["framework_id"]["value"].as_str().unwrap().to_owned();
     (id, stream, vec![first])

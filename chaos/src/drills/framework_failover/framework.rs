@@ -5,11 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
-use serde_json::Value;
+use client::Request;
+use proto::mesos::v1::framework_info::{Capability, capability};
+use proto::mesos::v1::scheduler::{Call, Event};
+use proto::mesos::v1::task_status::Reason;
+use proto::mesos::v1::{
+    AgentId, FrameworkInfo, Offer, OperationState, OperationStatus, TaskId, TaskState, TaskStatus,
+};
+use scheduler::Subscription;
+use scheduler::calls::{self, Type};
 
-use super::calls::{self, Identity, JOB_RESOURCES};
-use crate::client::scheduler::{Subscribed, Subscription};
-use crate::client::{Client, Outcome, wait};
+use super::job::{self, JOB_RESOURCES};
+use crate::client::{Client, Outcome};
+use crate::drills::workload::ROLE;
 
 /// Time without a leader after which the drill fails.
 const LEADERLESS_DEADLINE: Duration = Duration::from_secs(60);
@@ -27,7 +35,7 @@ pub(in crate::drills) enum Stage {
     /// The task is running.
     Running,
     /// The task reached this terminal state.
-    Ended(String),
+    Ended(TaskState),
 }
 
 /// One task on one volume.
@@ -42,8 +50,7 @@ pub(in crate::drills) struct Job {
 #[derive(Debug)]
 pub(in crate::drills) struct PreparedAccept {
     pub(in crate::drills) address: String,
-    pub(in crate::drills) stream_id: String,
-    pub(in crate::drills) call: Value,
+    pub(in crate::drills) request: Request,
     /// The jobs that it starts.
     pub(in crate::drills) task_ids: Vec<String>,
 }
@@ -51,19 +58,19 @@ pub(in crate::drills) struct PreparedAccept {
 /// The framework's state.
 pub(in crate::drills) struct Framework {
     pub(in crate::drills) client: Client,
-    pub(in crate::drills) identity: Identity,
+    info: FrameworkInfo,
     pub(in crate::drills) jobs: BTreeMap<String, Job>,
     /// Every final status received for each operation, as state and uuid.
-    pub(in crate::drills) operations: BTreeMap<String, BTreeSet<(String, String)>>,
+    pub(in crate::drills) operations: BTreeMap<String, BTreeSet<(OperationState, Vec<u8>)>>,
     /// Unexpected events.
     pub(in crate::drills) violations: Vec<String>,
     /// The times of the last subscription and of its first offer.
     pub(in crate::drills) subscribed_at: Instant,
     pub(in crate::drills) offered_at: Option<Instant>,
     /// Task states from reconciliation since it was last requested.
-    pub(in crate::drills) reconciled: BTreeMap<String, String>,
+    pub(in crate::drills) reconciled: BTreeMap<String, TaskState>,
     masters: Vec<String>,
-    stream: Option<Box<Subscription>>,
+    stream: Option<Subscription>,
     /// Whether tasks are being ended on purpose.
     pub(in crate::drills) is_tearing_down: bool,
     /// Tasks that die with their agent and may end in any terminal state.
@@ -72,10 +79,21 @@ pub(in crate::drills) struct Framework {
 
 impl Framework {
     pub(in crate::drills) fn new(client: Client, masters: Vec<String>, name: &str) -> Self {
-        let principal = client.principal().map(str::to_owned);
+        use capability::Type::{MultiRole, PartitionAware, ReservationRefinement};
+        let capabilities = [MultiRole, ReservationRefinement, PartitionAware];
+        let info = FrameworkInfo {
+            user: "root".to_owned(),
+            name: name.to_owned(),
+            roles: vec![ROLE.to_owned()],
+            principal: client.principal().map(str::to_owned),
+            checkpoint: Some(true),
+            failover_timeout: Some(3600.0),
+            capabilities: capabilities.map(|it| Capability { r#type: Some(it.into()) }).into(),
+            ..FrameworkInfo::default()
+        };
         Self {
             client,
-            identity: Identity { framework_id: None, principal, name: name.to_owned() },
+            info,
             jobs: BTreeMap::new(),
             operations: BTreeMap::new(),
             violations: Vec::new(),
@@ -106,71 +124,39 @@ impl Framework {
 
     /// Subscribes at the leader and reconciles unconfirmed launches.
     pub(in crate::drills) async fn subscribe(&mut self) -> anyhow::Result<()> {
-        let begin = Instant::now();
-        self.stream = None;
-        self.offered_at = None;
-        let mut next = 0;
-        let mut target = self.masters[0].clone();
-        loop {
-            if begin.elapsed() > LEADERLESS_DEADLINE {
-                bail!("no master accepted SUBSCRIBE for {} s", LEADERLESS_DEADLINE.as_secs());
-            }
-            match self.client.subscribe(&target, &self.identity.subscribe()).await {
-                Subscribed::Refused(reason) => bail!("SUBSCRIBE: {reason}"),
-                Subscribed::NotLeader(Some(leader)) if leader != target => target = leader,
-                Subscribed::NotLeader(_) => {
-                    next = (next + 1) % self.masters.len();
-                    target.clone_from(&self.masters[next]);
-                    wait::pause().await;
-                }
-                Subscribed::Open(mut stream) => match stream.next().await? {
-                    Some(event) if event["type"] == "SUBSCRIBED" => {
-                        self.subscribed_at = Instant::now();
-                        self.stream = Some(stream);
-                        return self.on_subscribed(&event).await;
-                    }
-                    Some(event) => bail!("SUBSCRIBE: {event}"),
-                    None => wait::pause().await,
-                },
-            }
-        }
-    }
-
-    async fn on_subscribed(&mut self, event: &Value) -> anyhow::Result<()> {
-        let id = event["subscribed"]["framework_id"]["value"].as_str().context("no id")?;
-        match &self.identity.framework_id {
-            Some(current) if current != id => {
-                self.violations.push(format!("id changed from {current} to {id}"))
-            }
-            _ => self.identity.framework_id = Some(id.to_owned()),
+        (self.stream, self.offered_at) = (None, None);
+        let call = calls::subscribe(&self.info);
+        let (stream, first) =
+            self.client.subscribe::<Event>(&self.masters, &call, LEADERLESS_DEADLINE).await?;
+        let Some(subscribed) = first.subscribed else { bail!("SUBSCRIBE: {:?}", first.error) };
+        (self.stream, self.subscribed_at) = (Some(stream), Instant::now());
+        let id = subscribed.framework_id;
+        let known = self.info.id.get_or_insert_with(|| id.clone());
+        if *known != id {
+            self.violations.push(format!("id changed from {} to {}", known.value, id.value));
         }
         let sent = self.jobs.iter().filter(|(_, job)| job.stage == Stage::Sent);
-        let unconfirmed: Vec<_> =
-            sent.map(|(id, job)| (id.as_str(), job.agent_id.as_deref())).collect();
-        if !unconfirmed.is_empty() {
-            let call = self.identity.reconcile(&unconfirmed);
-            self.send(&call).await?;
-        }
-        Ok(())
+        let unconfirmed: Vec<_> = sent.map(|(id, job)| task(id, job.agent_id.clone())).collect();
+        if unconfirmed.is_empty() { Ok(()) } else { self.send(calls::reconcile(unconfirmed)).await }
     }
 
     /// Sends a call on the open stream. A lost call is not an error: the stream is about to end,
     /// and reconciliation follows.
-    pub(in crate::drills) async fn send(&mut self, call: &Value) -> anyhow::Result<()> {
+    pub(in crate::drills) async fn send(&mut self, call: Call) -> anyhow::Result<()> {
         let Some(stream) = &self.stream else { return Ok(()) };
-        match self.client.schedule(&stream.address, &stream.stream_id, call).await {
+        let (kind, request) = (call.r#type(), stream.request(self.info.id.clone(), call));
+        match self.client.reply(&stream.address, &request).await.outcome {
             Outcome::Accepted | Outcome::NotExecuted { .. } | Outcome::Unknown { .. } => Ok(()),
             // The stream has just been closed, and we have not read its end yet.
             Outcome::Refused { status: 403, .. } => Ok(()),
-            Outcome::Refused { status, text } => bail!("{}: {status} {text}", call["type"]),
+            Outcome::Refused { status, text } => bail!("{kind:?}: {status} {text}"),
         }
     }
 
     /// Requests implicit reconciliation.
     pub(in crate::drills) async fn reconcile_all(&mut self) -> anyhow::Result<()> {
         self.reconciled.clear();
-        let call = self.identity.reconcile(&[]);
-        self.send(&call).await
+        self.send(calls::reconcile(Vec::new())).await
     }
 
     /// Handles events, resubscribing when the stream ends, until `done` succeeds.
@@ -211,9 +197,8 @@ impl Framework {
     }
 
     async fn post(&mut self, prepared: PreparedAccept) -> anyhow::Result<()> {
-        let PreparedAccept { address, stream_id, call, task_ids } = prepared;
-        let outcome = self.client.schedule(&address, &stream_id, &call).await;
-        self.handle_accept_outcome(&task_ids, &outcome)
+        let reply = self.client.reply(&prepared.address, &prepared.request).await;
+        self.handle_accept_outcome(&prepared.task_ids, &reply.outcome)
     }
 
     /// Updates the jobs from the outcome of their ACCEPT.
@@ -245,112 +230,101 @@ impl Framework {
             self.subscribe().await?;
             return Ok(None);
         };
-        match event["type"].as_str().unwrap_or_default() {
-            "OFFERS" => return self.on_offers(&event["offers"]["offers"]).await,
-            "UPDATE" => self.on_task_update(&event["update"]["status"]).await?,
-            "UPDATE_OPERATION_STATUS" => {
-                self.on_operation_update(&event["update_operation_status"]["status"]).await?;
-            }
-            "ERROR" => self.violations.push(format!("received {}", event["error"])),
-            "FAILURE" if !self.is_tearing_down && self.expected_to_end.is_empty() => {
-                self.violations.push(format!("received {event}"))
-            }
-            _ => {}
+        if let Some(offers) = event.offers {
+            return self.on_offers(offers.offers).await;
+        } else if let Some(update) = event.update {
+            self.on_task_update(&update.status).await?;
+        } else if let Some(update) = event.update_operation_status {
+            self.on_operation_update(update.status).await?;
+        } else if let Some(error) = event.error {
+            self.violations.push(format!("received {error:?}"));
+        } else if !self.is_tearing_down && self.expected_to_end.is_empty() {
+            self.violations.extend(event.failure.map(|failure| format!("received {failure:?}")));
         }
         Ok(None)
     }
 
     /// Uses the first offer that fits and declines the others.
-    async fn on_offers(&mut self, offers: &Value) -> anyhow::Result<Option<PreparedAccept>> {
+    async fn on_offers(&mut self, offers: Vec<Offer>) -> anyhow::Result<Option<PreparedAccept>> {
         self.offered_at.get_or_insert_with(Instant::now);
         let mut prepared = None;
         let mut unwanted = Vec::new();
-        for offer in offers.as_array().into_iter().flatten() {
-            let id = offer["id"]["value"].as_str().context("an offer without id")?;
+        for offer in offers {
             if prepared.is_none() {
-                prepared = self.prepare(id, offer)?;
+                prepared = self.prepare(&offer);
                 if prepared.is_some() {
                     continue;
                 }
             }
-            unwanted.push(id.to_owned());
+            unwanted.push(offer.id);
         }
         if !unwanted.is_empty() {
             // A filter would also cover the remainder of a used offer, so set none while jobs wait.
             let seconds = if self.count(&Stage::Waiting) == 0 { 3600.0 } else { 0.0 };
-            let call = self.identity.decline(&unwanted, seconds);
-            self.send(&call).await?;
+            self.send(calls::decline(unwanted, seconds)).await?;
         }
         Ok(prepared)
     }
 
-    fn prepare(&mut self, id: &str, offer: &Value) -> anyhow::Result<Option<PreparedAccept>> {
-        let agent_id = offer["agent_id"]["value"].as_str().context("an offer without agent")?;
-        let Some(stream) = &self.stream else { return Ok(None) };
+    fn prepare(&mut self, offer: &Offer) -> Option<PreparedAccept> {
+        let (agent_id, stream) = (&offer.agent_id.value, self.stream.as_ref()?);
+        let principal = self.client.principal();
         let wanted = self.jobs.iter_mut().filter(|(_, job)| job.stage == Stage::Waiting);
         let (mut operations, mut task_ids) = (Vec::new(), Vec::new());
         for (task_id, job) in wanted.take(jobs_that_fit(offer).min(JOBS_PER_ACCEPT)) {
             job.stage = Stage::Sent;
             job.agent_id = Some(agent_id.to_owned());
             job.attempt += 1;
-            operations.extend(self.identity.job(task_id, job.attempt, agent_id));
+            operations.extend(job::operations(task_id, job.attempt, agent_id, principal));
             task_ids.push(task_id.clone());
         }
-        let call = self.identity.accept(id, &operations);
-        Ok((!operations.is_empty()).then(|| PreparedAccept {
-            address: stream.address.clone(),
-            stream_id: stream.stream_id.clone(),
-            call,
-            task_ids,
-        }))
+        let call = calls::accept(offer.id.clone(), operations, Some(0.0));
+        let (address, request) =
+            (stream.address.clone(), stream.request(self.info.id.clone(), call));
+        (!task_ids.is_empty()).then_some(PreparedAccept { address, request, task_ids })
     }
 
-    async fn on_task_update(&mut self, status: &Value) -> anyhow::Result<()> {
-        let task_id = status["task_id"]["value"].as_str().context("a status without task")?;
-        let state = status["state"].as_str().context("a status without state")?;
-        if status["reason"] == "REASON_RECONCILIATION" {
-            self.reconciled.insert(task_id.to_owned(), state.to_owned());
+    async fn on_task_update(&mut self, status: &TaskStatus) -> anyhow::Result<()> {
+        let (task_id, state) = (&status.task_id.value, status.state());
+        if status.reason() == Reason::Reconciliation {
+            self.reconciled.insert(task_id.clone(), state);
         }
         let Some(job) = self.jobs.get_mut(task_id) else {
             self.violations.push(format!("update for task {task_id}, which was never launched"));
             return Ok(());
         };
         match (state, &job.stage) {
-            ("TASK_STAGING" | "TASK_STARTING" | "TASK_KILLING", _) => {}
-            ("TASK_RUNNING", Stage::Sent | Stage::Running) => job.stage = Stage::Running,
+            (TaskState::TaskStaging | TaskState::TaskStarting | TaskState::TaskKilling, _) => {}
+            (TaskState::TaskRunning, Stage::Sent | Stage::Running) => job.stage = Stage::Running,
             // The task never launched: the ACCEPT or its offer was lost in the failover.
-            ("TASK_UNKNOWN" | "TASK_DROPPED" | "TASK_GONE", Stage::Sent) => {
+            (
+                TaskState::TaskUnknown | TaskState::TaskDropped | TaskState::TaskGone,
+                Stage::Sent,
+            ) => {
                 job.stage = Stage::Waiting;
                 job.agent_id = None;
-                self.send(&self.identity.revive()).await?;
+                self.send(calls::plain(Type::Revive)).await?;
             }
             (state, stage) => {
                 let is_expected =
                     self.expected_to_end.contains(task_id) && *stage == Stage::Running;
-                if !(is_expected || self.is_tearing_down && state == "TASK_KILLED") {
-                    let text = format!("task {task_id} is {state} after {stage:?}: {status}");
+                if !(is_expected || self.is_tearing_down && state == TaskState::TaskKilled) {
+                    let text = format!("task {task_id} is {state:?} after {stage:?}: {status:?}");
                     self.violations.push(text);
                 }
-                job.stage = Stage::Ended(state.to_owned());
+                job.stage = Stage::Ended(state);
             }
         }
-        if status["uuid"].is_string() {
-            let call = self.identity.acknowledge(status);
-            self.send(&call).await?;
-        }
-        Ok(())
+        let Some(call) = calls::acknowledge(status) else { return Ok(()) };
+        self.send(call).await
     }
 
-    async fn on_operation_update(&mut self, status: &Value) -> anyhow::Result<()> {
-        let id = status["operation_id"]["value"].as_str().context("a status without operation")?;
-        let state = status["state"].as_str().unwrap_or_default().to_owned();
-        let uuid = status["uuid"]["value"].as_str().unwrap_or_default().to_owned();
-        self.operations.entry(id.to_owned()).or_default().insert((state, uuid));
-        if status["uuid"].is_object() {
-            let call = self.identity.acknowledge_operation(status);
-            self.send(&call).await?;
-        }
-        Ok(())
+    async fn on_operation_update(&mut self, status: OperationStatus) -> anyhow::Result<()> {
+        let id = status.operation_id.clone().context("a status without operation")?;
+        let uuid = status.uuid.clone().unwrap_or_default().value.into();
+        self.operations.entry(id.value).or_default().insert((status.state(), uuid));
+        let Some(call) = calls::acknowledge_operation(status) else { return Ok(()) };
+        self.send(call).await
     }
 
     /// Reports operations with several final statuses, and those of running tasks without one.
@@ -362,9 +336,9 @@ impl Framework {
         }
         for (task_id, job) in self.jobs.iter().filter(|(_, job)| job.stage == Stage::Running) {
             for step in ["reserve", "create"] {
-                let id = calls::operation_id(task_id, job.attempt, step);
+                let id = job::operation_id(task_id, job.attempt, step);
                 let received = self.operations.get(&id).and_then(BTreeSet::first);
-                if received.is_none_or(|(state, _)| state != "OPERATION_FINISHED") {
+                if received.is_none_or(|(state, _)| *state != OperationState::OperationFinished) {
                     violations
                         .push(format!("operation {id} of a running task received {received:?}"));
                 }
@@ -374,16 +348,17 @@ impl Framework {
     }
 }
 
+pub(super) fn task(id: &str, agent_id: Option<String>) -> calls::Task {
+    let agent_id = agent_id.map(|value| AgentId { value });
+    calls::Task { task_id: TaskId { value: id.to_owned() }, agent_id }
+}
+
 /// Returns how many jobs fit into an offer.
-fn jobs_that_fit(offer: &Value) -> usize {
+fn jobs_that_fit(offer: &Offer) -> usize {
     let amount = |name: &str| {
-        let resources = offer["resources"].as_array().into_iter().flatten();
-        let plain = resources.filter(|resource| {
-            resource["name"] == name
-                && resource["disk"].is_null()
-                && resource["reservations"].as_array().is_none_or(Vec::is_empty)
-        });
-        plain.filter_map(|resource| resource["scalar"]["value"].as_f64()).sum::<f64>()
+        let named = offer.resources.iter().filter(|it| it.name == name);
+        let plain = named.filter(|it| it.disk.is_none() && it.reservations.is_empty());
+        plain.filter_map(|it| Some(it.scalar?.value)).sum::<f64>()
     };
     let (cpus, mem, disk) = JOB_RESOURCES;
     let counts = [amount("cpus") / cpus, amount("mem") / mem, amount("disk") / disk];

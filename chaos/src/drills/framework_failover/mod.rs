@@ -3,11 +3,11 @@
 //! operation must get exactly one final status.
 //!
 //! - `framework.rs`: the scheduler
-//! - `calls.rs`: its JSON calls
+//! - `job.rs`: the operations of one job
 //! - `report.rs`: the report
 
-pub(super) mod calls;
 pub(super) mod framework;
+pub(super) mod job;
 mod report;
 
 use std::collections::BTreeMap;
@@ -16,8 +16,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 
 use anyhow::{Context as _, bail};
+use proto::mesos::v1::TaskState;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
+use scheduler::calls::{self, Type};
 use serde_json::{Value, json};
 
 use self::framework::{Framework, Stage};
@@ -136,8 +138,7 @@ impl Drill {
 
     async fn launch(&mut self, jobs: usize) -> anyhow::Result<()> {
         self.add_jobs(jobs);
-        let revive = self.framework.identity.revive();
-        self.framework.send(&revive).await?;
+        self.framework.send(calls::plain(Type::Revive)).await?;
         self.wait_until_all_running().await
     }
 
@@ -152,20 +153,18 @@ impl Drill {
 
     async fn round(&mut self, round: usize, jobs: usize) -> anyhow::Result<Round> {
         self.add_jobs(jobs);
-        let revive = self.framework.identity.revive();
-        self.framework.send(&revive).await?;
+        self.framework.send(calls::plain(Type::Revive)).await?;
         let prepared = self.framework.next_accept(DEADLINE).await?;
         let leader = self.master_index(&prepared.address)?;
         let pause = Duration::from_micros(self.rng.random_range(0..KILL_AFTER_MAX_US));
-        let post =
-            self.framework.client.schedule(&prepared.address, &prepared.stream_id, &prepared.call);
+        let post = self.framework.client.reply(&prepared.address, &prepared.request);
         let kill = async {
             wait::sleep(pause).await;
             self.cluster.signal(Member::Master(leader), Signal::KILL).map(|()| Instant::now())
         };
-        let (outcome, killed_at) = tokio::join!(post, kill);
+        let (reply, killed_at) = tokio::join!(post, kill);
         let killed_at = killed_at?;
-        self.framework.handle_accept_outcome(&prepared.task_ids, &outcome)?;
+        self.framework.handle_accept_outcome(&prepared.task_ids, &reply.outcome)?;
         self.framework
             .run_until("a new leader", DEADLINE, |framework| {
                 let is_new = framework.subscribed_at > killed_at;
@@ -173,7 +172,7 @@ impl Drill {
             })
             .await?;
         let subscribed_ms = self.framework.subscribed_at.duration_since(killed_at).as_millis();
-        self.framework.send(&revive).await?;
+        self.framework.send(calls::plain(Type::Revive)).await?;
         self.framework
             .run_until("an offer", DEADLINE, |framework| {
                 framework.offered_at.map(|_| ()).ok_or_else(|| "none came".to_owned())
@@ -236,9 +235,9 @@ impl Drill {
             })
             .await?;
         let reconciled = &self.framework.reconciled;
-        let violations = reconciled.iter().filter(|(_, state)| *state != "TASK_RUNNING");
+        let violations = reconciled.iter().filter(|(_, state)| **state != TaskState::TaskRunning);
         Ok(violations
-            .map(|(id, state)| format!("task {id} is {state} by reconciliation"))
+            .map(|(id, state)| format!("task {id} is {state:?} by reconciliation"))
             .collect())
     }
 
@@ -291,7 +290,7 @@ impl Drill {
     }
 
     fn starts(&self, task_id: &str) -> anyhow::Result<Vec<u32>> {
-        let text = fs::read_to_string(self.volume_dir(task_id)?.join(calls::STARTS_FILE))?;
+        let text = fs::read_to_string(self.volume_dir(task_id)?.join(job::STARTS_FILE))?;
         text.lines().map(|line| line.parse().context("a line is not a process id")).collect()
     }
 
@@ -309,18 +308,16 @@ impl Drill {
         self.framework.is_tearing_down = true;
         let half = &running[..running.len() / 2];
         for id in half {
-            let call = self.framework.identity.kill(id);
-            self.framework.send(&call).await?;
+            self.framework.send(calls::kill(framework::task(id, None))).await?;
         }
-        let killed = Stage::Ended("TASK_KILLED".to_owned());
+        let killed = Stage::Ended(TaskState::TaskKilled);
         self.framework
             .run_until("killed tasks end", DEADLINE, |framework| {
                 let alive = half.iter().find(|id| framework.jobs[*id].stage != killed);
                 alive.map_or(Ok(()), |id| Err(format!("{id} is {:?}", framework.jobs[id].stage)))
             })
             .await?;
-        let teardown = self.framework.identity.teardown();
-        self.framework.send(&teardown).await?;
+        self.framework.send(calls::plain(Type::Teardown)).await?;
         wait::until("processes of tasks end", DEADLINE, async || {
             let alive = pids.iter().find(|pid| process::start_time(**pid).is_some());
             alive.map_or(Ok(()), |pid| Err(format!("process {pid} runs")))

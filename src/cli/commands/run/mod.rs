@@ -9,7 +9,13 @@ mod scheduler;
 
 use std::time::Duration;
 
+use ::scheduler::calls::{self, Type};
 use clap::Args;
+use proto::convert::status::state_from_wire;
+use proto::mesos::v1::framework_info::{Capability, capability};
+use proto::mesos::v1::offer::{Operation, operation};
+use proto::mesos::v1::scheduler::{Call, Event};
+use proto::mesos::v1::{self, FrameworkInfo, Offer, Resource, TaskInfo, TaskState, TaskStatus};
 use resources::types::role::Role;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -17,11 +23,10 @@ use tokio::time::{Instant, sleep_until};
 
 use self::offer::Needs;
 use self::scheduler::{FAILOVER_TIMEOUT, Subscription};
-use super::task::has_ended;
 use super::task::logs::{LogQuery, Stream};
 use crate::cli::client::Client;
 use crate::cli::client::error::detail;
-use crate::cli::output::{Pipe, escape, text};
+use crate::cli::output::{Pipe, escape};
 use crate::cli::{mutation, resolve};
 use crate::exit::{self, Failure};
 use crate::signals::Interrupts;
@@ -109,43 +114,57 @@ impl Run {
         Ok((needs, role.unwrap_or("*").to_owned()))
     }
 
-    fn framework_info(&self, role: &str, principal: Option<&str>) -> Result<Value, Failure> {
+    fn framework_info(
+        &self,
+        role: &str,
+        principal: Option<&str>,
+    ) -> Result<FrameworkInfo, Failure> {
+        use capability::Type::{MultiRole, RegionAware, ReservationRefinement, SharedResources};
         let local_user = || uzers::get_current_username()?.into_string().ok();
         let user = self.user.clone().or_else(local_user);
         let user =
             user.ok_or_else(|| Failure::Usage("the local user has no name; set --user".into()))?;
-        let capabilities = ["MULTI_ROLE", "RESERVATION_REFINEMENT", "SHARED_RESOURCES"];
+        let capabilities = [MultiRole, ReservationRefinement, SharedResources];
         // A task runs in another region only if the user names its place.
         let is_placed = self.agent.is_some() || self.volume.is_some();
-        let capabilities = capabilities.into_iter().chain(is_placed.then_some("REGION_AWARE"));
-        let mut info = json!({
-            "name": "holdfast run",
-            "user": user,
-            "roles": [role],
-            "checkpoint": true,
-            "failover_timeout": FAILOVER_TIMEOUT.as_secs_f64(),
-            "capabilities": capabilities.map(|name| json!({"type": name})).collect::<Value>(),
-        });
-        if let Some(principal) = principal {
-            info["principal"] = json!(principal);
-        }
-        Ok(info)
+        let capabilities = capabilities.into_iter().chain(is_placed.then_some(RegionAware));
+        Ok(FrameworkInfo {
+            name: "holdfast run".to_owned(),
+            user,
+            roles: vec![role.to_owned()],
+            principal: principal.map(str::to_owned),
+            checkpoint: Some(true),
+            failover_timeout: Some(FAILOVER_TIMEOUT.as_secs_f64()),
+            capabilities: capabilities.map(|it| Capability { r#type: Some(it.into()) }).collect(),
+            ..FrameworkInfo::default()
+        })
     }
 
-    /// Returns the `TaskInfo` without its id, agent and resources.
-    fn task_info(&self) -> Value {
-        let variables = self.env.iter().map(|(name, value)| json!({"name": name, "value": value}));
-        let environment = json!({"variables": variables.collect::<Value>()});
-        let mut task = json!({"command": {"shell": false, "environment": environment}});
-        if let Some(program) = self.command.first() {
-            task["command"]["value"] = json!(program);
-            task["command"]["arguments"] = json!(self.command);
-        }
-        if let Some(name) = &self.image {
-            let image = json!({"type": "DOCKER", "docker": {"name": name}});
-            task["container"] = json!({"type": "MESOS", "mesos": {"image": image}});
-        }
-        task
+    /// Returns the task without its id, agent and resources.
+    fn task_info(&self) -> TaskInfo {
+        let variables = self.env.iter().cloned().map(|(name, value)| v1::environment::Variable {
+            name,
+            value: Some(value),
+            ..Default::default()
+        });
+        let command = v1::CommandInfo {
+            shell: Some(false),
+            value: self.command.first().cloned(),
+            arguments: self.command.clone(),
+            environment: Some(v1::Environment { variables: variables.collect() }),
+            ..Default::default()
+        };
+        let container = self.image.clone().map(|name| {
+            let docker = Some(v1::image::Docker { name, ..Default::default() });
+            let image =
+                v1::Image { r#type: v1::image::Type::Docker.into(), docker, ..Default::default() };
+            v1::ContainerInfo {
+                r#type: v1::container_info::Type::Mesos.into(),
+                mesos: Some(v1::container_info::MesosInfo { image: Some(image.into()) }),
+                ..Default::default()
+            }
+        });
+        TaskInfo { command: Some(command), container, ..TaskInfo::default() }
     }
 }
 
@@ -163,7 +182,7 @@ pub(crate) async fn run(
     client.set_quiet();
     let subscription = Subscription::open(client, &info, LEADER_TIMEOUT).await?;
     let interrupts = Interrupts::new().map_err(|error| Failure::Refused(error.to_string()))?;
-    info["id"] = json!({"value": subscription.framework_id});
+    info.id = Some(subscription.framework_id.clone());
     let mut framework = Framework {
         client,
         info,
@@ -178,9 +197,9 @@ pub(crate) async fn run(
         printers: None,
         stopped_with: None,
     };
-    let result = framework.run(flags.pending_timeout).await;
+    let result = Box::pin(framework.run(flags.pending_timeout)).await;
     if let Err(failure) = framework.tear_down().await {
-        let (id, cause) = (&framework.subscription.framework_id, failure.text());
+        let (id, cause) = (&framework.subscription.framework_id.value, failure.text());
         note(&format!("cannot remove framework {id}; the masters will do so: {cause}"));
     }
     result
@@ -194,14 +213,14 @@ type Printers = JoinSet<Result<Pipe, Failure>>;
 
 struct Framework<'a> {
     client: &'a mut Client,
-    info: Value,
+    info: FrameworkInfo,
     subscription: Subscription,
     is_connected: bool,
     interrupts: Interrupts,
     needs: Needs,
-    task: Value,
+    task: TaskInfo,
     /// The task's id and agent, once it is launched.
-    launched: Option<Value>,
+    launched: Option<calls::Task>,
     /// The resources that the latest offer lacked.
     shortage: Option<String>,
     /// The latest reason printed for the pending task.
@@ -224,7 +243,7 @@ impl Framework<'_> {
             tokio::select! {
                 event = self.subscription.next() => match event? {
                     None => self.is_connected = false,
-                    Some(event) => if let Some(status) = self.handle(&event).await? {
+                    Some(event) => if let Some(status) = self.handle(event).await? {
                         break status;
                     },
                 },
@@ -249,7 +268,7 @@ impl Framework<'_> {
             }
         };
         // The output of a lost task cannot be completed.
-        if status["state"] != "TASK_LOST" {
+        if status.state() != TaskState::TaskLost {
             self.finish_output().await?;
         }
         self.stopped_with.take().map_or_else(|| outcome(&status), Err)
@@ -268,8 +287,8 @@ impl Framework<'_> {
         }
     }
 
-    async fn call(&mut self, kind: &str, body: Value) -> Result<(), Failure> {
-        self.is_connected &= self.subscription.call(self.client, kind, body).await?;
+    async fn call(&mut self, call: Call) -> Result<(), Failure> {
+        self.is_connected &= self.subscription.call(self.client, call).await?;
         Ok(())
     }
 
@@ -281,60 +300,62 @@ impl Framework<'_> {
         };
         self.is_connected = true;
         let Some(task) = self.launched.clone() else {
-            return self.call("REVIVE", Value::Null).await;
+            return self.call(calls::plain(Type::Revive)).await;
         };
-        self.call("RECONCILE", json!({"tasks": [task]})).await?;
-        if self.stopped_with.is_some() { self.call("KILL", task).await } else { Ok(()) }
+        self.call(calls::reconcile(vec![task.clone()])).await?;
+        if self.stopped_with.is_some() { self.call(calls::kill(task)).await } else { Ok(()) }
     }
 
     /// Kills the task, so that the command ends with `failure`.
     async fn stop(&mut self, failure: Failure) -> Result<(), Failure> {
         let Some(task) = self.launched.clone() else { return Err(failure) };
         self.stopped_with.get_or_insert(failure);
-        self.call("KILL", task).await
+        self.call(calls::kill(task)).await
     }
 
     async fn tear_down(&mut self) -> Result<(), Failure> {
         if self.is_connected {
-            self.call("TEARDOWN", Value::Null).await?;
+            self.call(calls::plain(Type::Teardown)).await?;
         }
         if !self.is_connected {
             self.reconnect(LEADER_TIMEOUT).await?;
-            self.call("TEARDOWN", Value::Null).await?;
+            self.call(calls::plain(Type::Teardown)).await?;
         }
         Ok(())
     }
 
     /// Handles an event, and returns the task's final status if it is one.
-    async fn handle(&mut self, event: &Value) -> Result<Option<Value>, Failure> {
-        if let Some(offers) = event["offers"]["offers"].as_array() {
-            self.answer(offers).await?;
+    async fn handle(&mut self, event: Event) -> Result<Option<TaskStatus>, Failure> {
+        if let Some(offers) = event.offers {
+            self.answer(&offers.offers).await?;
         }
-        let status = &event["update"]["status"];
-        if status["uuid"].is_string() {
-            let body = ["agent_id", "task_id", "uuid"].map(|key| (key, status[key].clone()));
-            self.call("ACKNOWLEDGE", Value::from_iter(body)).await?;
+        let Some(status) = event.update.map(|update| update.status) else { return Ok(None) };
+        if let Some(call) = calls::acknowledge(&status) {
+            self.call(call).await?;
         }
-        if self.launched.as_ref().is_none_or(|task| task["task_id"] != status["task_id"]) {
+        if self.launched.as_ref().is_none_or(|task| task.task_id != status.task_id) {
             return Ok(None);
         }
-        if status["reason"] == "REASON_INVALID_OFFERS" && self.stopped_with.is_none() {
+        if status.reason() == v1::task_status::Reason::InvalidOffers && self.stopped_with.is_none()
+        {
             // The offer was rescinded before the launch arrived.
             self.launched = None;
-            return self.call("REVIVE", Value::Null).await.map(|()| None);
+            return self.call(calls::plain(Type::Revive)).await.map(|()| None);
         }
-        let has_run = status["state"] == "TASK_RUNNING" || exit_code(status).is_some();
+        let has_run =
+            status.state() == TaskState::TaskRunning || exit_code(status.message()).is_some();
         if has_run && self.printers.is_none() {
-            self.printers = Some(self.start_printers(status).await?);
+            self.printers = Some(self.start_printers(&status).await?);
         }
-        Ok(has_ended(status).then(|| status.clone()))
+        let has_ended = state_from_wire("state", status.state).is_ok_and(|it| it.is_terminal());
+        Ok(has_ended.then_some(status))
     }
 
     /// Launches the task on the first offer that is enough, and declines the others.
-    async fn answer(&mut self, offers: &[Value]) -> Result<(), Failure> {
+    async fn answer(&mut self, offers: &[Offer]) -> Result<(), Failure> {
         let mut declined = Vec::new();
         for offer in offers {
-            let is_candidate = self.launched.is_none() && self.needs.allow(&offer["agent_id"]);
+            let is_candidate = self.launched.is_none() && self.needs.allow(&offer.agent_id);
             match is_candidate.then(|| self.needs.pick(offer)) {
                 Some(Ok(resources)) => {
                     self.launch(offer, resources).await?;
@@ -345,34 +366,35 @@ impl Framework<'_> {
                 }
                 Some(Err(_)) | None => {}
             }
-            declined.push(&offer["id"]);
+            declined.push(offer.id.clone());
         }
         if declined.is_empty() {
             return Ok(());
         }
-        let filters = json!({"refuse_seconds": REFUSE_SECONDS});
-        self.call("DECLINE", json!({"offer_ids": declined, "filters": filters})).await
+        self.call(calls::decline(declined, REFUSE_SECONDS)).await
     }
 
-    async fn launch(&mut self, offer: &Value, resources: Vec<Value>) -> Result<(), Failure> {
-        let id = format!("run-{:08x}", rand::random::<u32>());
-        let mut task = self.task.clone();
-        task["name"] = json!(id);
-        task["task_id"] = json!({"value": id});
-        task["agent_id"] = offer["agent_id"].clone();
-        task["resources"] = Value::Array(resources);
-        self.launched = Some(json!({"task_id": task["task_id"], "agent_id": task["agent_id"]}));
-        let launch = json!({"type": "LAUNCH", "launch": {"task_infos": [task]}});
-        self.call("ACCEPT", json!({"offer_ids": [offer["id"]], "operations": [launch]})).await?;
-        self.call("SUPPRESS", Value::Null).await
+    async fn launch(&mut self, offer: &Offer, resources: Vec<Resource>) -> Result<(), Failure> {
+        let name = format!("run-{:08x}", rand::random::<u32>());
+        let (task_id, agent_id) = (v1::TaskId { value: name.clone() }, offer.agent_id.clone());
+        self.launched =
+            Some(calls::Task { task_id: task_id.clone(), agent_id: Some(agent_id.clone()) });
+        let task_infos = vec![TaskInfo { name, task_id, agent_id, resources, ..self.task.clone() }];
+        let operations = vec![Operation {
+            r#type: Some(operation::Type::Launch.into()),
+            launch: Some(operation::Launch { task_infos }),
+            ..Operation::default()
+        }];
+        self.call(calls::accept(offer.id.clone(), operations, None)).await?;
+        self.call(calls::plain(Type::Suppress)).await
     }
 
-    async fn start_printers(&mut self, status: &Value) -> Result<Printers, Failure> {
-        let agent = self.client.agent(&text(&status["agent_id"]["value"])).await?;
+    async fn start_printers(&mut self, status: &TaskStatus) -> Result<Printers, Failure> {
+        let agent = self.client.agent(&status.agent_id.clone().unwrap_or_default().value).await?;
         let task = json!({
-            "id": status["task_id"]["value"],
-            "framework_id": self.subscription.framework_id,
-            "statuses": [status],
+            "id": status.task_id.value,
+            "framework_id": self.subscription.framework_id.value,
+            "statuses": [serde_json::from_slice::<Value>(&proto::json::encode(status)).ok()],
         });
         let mut printers = JoinSet::new();
         for stream in [Stream::Stdout, Stream::Stderr] {
@@ -388,7 +410,7 @@ impl Framework<'_> {
         if let Some(shortage) = self.shortage.clone() {
             return Ok(shortage);
         }
-        let mut request = json!({"framework_id": self.info["id"]});
+        let mut request = json!({"framework_id": {"value": self.subscription.framework_id.value}});
         if let Some(id) = &self.needs.agent_id {
             request["agent_id"] = json!({"value": id});
         }
@@ -415,8 +437,7 @@ async fn next_printed(printers: &mut Option<Printers>) -> Option<Result<(), Fail
 }
 
 /// Returns the exit code, as a shell reports it, that a status gives in Mesos' wording.
-fn exit_code(status: &Value) -> Option<u8> {
-    let message = status["message"].as_str()?;
+fn exit_code(message: &str) -> Option<u8> {
     if let Some(code) = message.strip_prefix("Command exited with status ") {
         return code.parse().ok();
     }
@@ -426,12 +447,12 @@ fn exit_code(status: &Value) -> Option<u8> {
 }
 
 /// Turns the task's final status into the command's result.
-fn outcome(status: &Value) -> Result<(), Failure> {
-    let (state, message) = (text(&status["state"]), text(&status["message"]));
-    let report = format!("task {} is {state}: {message}", text(&status["task_id"]["value"]));
-    match (state.as_str(), exit_code(status)) {
-        ("TASK_FINISHED", _) => Ok(()),
-        ("TASK_FAILED", Some(code @ 1..=128)) => Err(Failure::Exit(code)),
+fn outcome(status: &TaskStatus) -> Result<(), Failure> {
+    let (state, message) = (status.state(), status.message());
+    let report = format!("task {} is {}: {message}", status.task_id.value, state.as_str_name());
+    match (state, exit_code(message)) {
+        (TaskState::TaskFinished, _) => Ok(()),
+        (TaskState::TaskFailed, Some(code @ 1..=128)) => Err(Failure::Exit(code)),
         (_, Some(code @ 1..)) => {
             note(&report);
             Err(Failure::Exit(code))
@@ -452,7 +473,7 @@ mod tests {
             ("Command terminated with signal 10", Some(138)),
             ("Failed to fetch", None),
         ] {
-            assert_eq!(exit_code(&json!({"message": message})), expected, "{message}");
+            assert_eq!(exit_code(message), expected, "{message}");
         }
     }
 

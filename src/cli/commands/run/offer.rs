@@ -1,8 +1,8 @@
 //! Picks the task's resources from an offer, or says what the offer lacks.
 
-use serde_json::{Value, json};
+use proto::mesos::v1::{AgentId, Offer, Resource, value};
 
-use crate::cli::output::{abbreviate, human, text};
+use crate::cli::output::{abbreviate, human};
 
 /// The requirements of the task.
 #[derive(Debug)]
@@ -17,21 +17,20 @@ pub(super) struct Needs {
 
 impl Needs {
     /// Returns whether the task may run on this agent.
-    pub(super) fn allow(&self, agent_id: &Value) -> bool {
-        self.agent_id.as_ref().is_none_or(|id| agent_id["value"] == *id)
+    pub(super) fn allow(&self, agent_id: &AgentId) -> bool {
+        self.agent_id.as_ref().is_none_or(|id| agent_id.value == *id)
     }
 
     /// Returns the resources to launch with, or the reason why the offer is not enough.
-    pub(super) fn pick(&self, offer: &Value) -> Result<Vec<Value>, String> {
-        let offered = offer["resources"].as_array().map_or(&[][..], Vec::as_slice);
-        let agent = text(&offer["agent_id"]["value"]);
-        let agent = abbreviate::short(&agent).unwrap_or(&agent);
+    pub(super) fn pick(&self, offer: &Offer) -> Result<Vec<Resource>, String> {
+        let (offered, agent) = (&offer.resources, &offer.agent_id.value);
+        let agent = abbreviate::short(agent).unwrap_or(agent);
         let mut picked = Vec::new();
         if let Some((id, role)) = &self.volume {
-            let is_volume = |resource: &&Value| {
-                let top = resource["reservations"].as_array().and_then(|stack| stack.last());
-                resource["disk"]["persistence"]["id"] == *id
-                    && top.is_some_and(|top| top["role"] == *role)
+            let is_volume = |resource: &&Resource| {
+                let persistence = resource.disk.as_ref().and_then(|disk| disk.persistence.as_ref());
+                persistence.is_some_and(|it| it.id == *id)
+                    && resource.reservations.last().is_some_and(|top| top.role() == role)
             };
             picked.push(offered.iter().find(is_volume).cloned().ok_or_else(|| {
                 format!("volume {id} is not on offer; a task or another framework may hold it")
@@ -50,18 +49,17 @@ impl Needs {
 
 /// Takes an amount of a scalar, unreserved resources first: a stopped service may want its
 /// reservation back. Returns the offered amount if it is too small.
-fn take(offered: &[Value], name: &str, wanted: f64) -> Result<Vec<Value>, f64> {
+fn take(offered: &[Resource], name: &str, wanted: f64) -> Result<Vec<Resource>, f64> {
     // Mesos' scalars have three decimals, and whole numbers add up exactly.
     let thousandths = |amount: f64| (amount * 1000.0).round();
-    let mut sources: Vec<&Value> = offered.iter().filter(|it| it["name"] == name).collect();
-    sources.sort_by_key(|resource| resource["reservations"].as_array().map_or(0, Vec::len));
+    let mut sources: Vec<&Resource> = offered.iter().filter(|it| it.name == name).collect();
+    sources.sort_by_key(|resource| resource.reservations.len());
     let (mut missing, mut taken) = (thousandths(wanted), Vec::new());
     for source in sources {
-        let amount = thousandths(source["scalar"]["value"].as_f64().unwrap_or(0.0)).min(missing);
+        let amount = thousandths(source.scalar.unwrap_or_default().value).min(missing);
         if amount > 0.0 {
-            let mut part = source.clone();
-            part["scalar"] = json!({"value": amount / 1000.0});
-            taken.push(part);
+            let scalar = Some(value::Scalar { value: amount / 1000.0 });
+            taken.push(Resource { scalar, ..source.clone() });
             missing -= amount;
         }
     }
@@ -70,17 +68,25 @@ fn take(offered: &[Value], name: &str, wanted: f64) -> Result<Vec<Value>, f64> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
     fn unreserved_resources_go_first_and_a_shortage_is_named() {
         let db = json!([{"role": "db"}]);
-        let offer = json!({"agent_id": {"value": "a"}, "resources": [
-            {"name": "cpus", "scalar": {"value": 1.0}, "reservations": db},
-            {"name": "cpus", "scalar": {"value": 0.1}},
-            {"name": "mem", "scalar": {"value": 64.0}},
-            {"name": "disk", "reservations": db, "disk": {"persistence": {"id": "v"}}},
-        ]});
+        let resources = [
+            json!({"name": "cpus", "scalar": {"value": 1.0}, "reservations": db}),
+            json!({"name": "cpus", "scalar": {"value": 0.1}}),
+            json!({"name": "mem", "scalar": {"value": 64.0}}),
+            json!({"name": "disk", "reservations": db, "disk": {"persistence": {"id": "v"}}}),
+        ];
+        let resources = resources.map(|mut it| {
+            it["type"] = json!("SCALAR");
+            proto::json::decode(it.to_string().as_bytes()).unwrap()
+        });
+        let agent_id = AgentId { value: "a".to_owned() };
+        let offer = Offer { agent_id, resources: resources.into(), ..Offer::default() };
         let needs = |cpus, volume: &str| Needs {
             cpus,
             mem: 64.0,
@@ -88,9 +94,9 @@ mod tests {
             volume: Some((volume.to_owned(), "db".to_owned())),
         };
         let picked = needs(0.3, "v").pick(&offer).unwrap();
-        let amounts: Vec<_> = picked.iter().map(|it| it["scalar"]["value"].as_f64()).collect();
+        let amounts: Vec<_> = picked.iter().map(|it| Some(it.scalar?.value)).collect();
         assert_eq!(amounts, [None, Some(0.1), Some(0.2), Some(64.0)]);
-        assert_eq!(picked[2]["reservations"], db);
+        assert_eq!(picked[2].reservations[0].role(), "db");
         let shortage = needs(2.0, "v").pick(&offer).unwrap_err();
         assert_eq!(shortage, "the task needs cpus 2; agent a offers cpus 1.1");
         assert!(needs(1.0, "w").pick(&offer).unwrap_err().starts_with("volume w is not on offer"));

@@ -1,0 +1,109 @@
+//! A client of the Mesos v1 scheduler API, for `holdfast run`, the drills and the benchmarks. It is
+//! apart from the `client` crate so that users of that one need not build the protobuf messages.
+//!
+//! - `calls.rs`: constructors of typed calls
+
+pub mod calls;
+
+use std::collections::VecDeque;
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::{Method, Request};
+use proto::mesos::v1::FrameworkId;
+use proto::mesos::v1::scheduler::{Call, Event};
+use proto::recordio::Decoder;
+use tokio::time::{Instant, timeout};
+
+const PATH: &str = "/api/v1/scheduler";
+const STREAM_ID: &str = "mesos-stream-id";
+/// Maximum size of an event. One may offer thousands of agents.
+const RECORD_BYTES_MAX: usize = 256 << 20;
+
+/// The form of a stream's events: typed messages, or the JSON exactly as a master sends it.
+pub trait EventFormat: Sized {
+    /// The media type to request.
+    const MEDIA: &str;
+    /// Decodes one record.
+    fn from_record(record: Bytes) -> io::Result<Self>;
+}
+
+impl EventFormat for Event {
+    const MEDIA: &str = "application/x-protobuf";
+    fn from_record(record: Bytes) -> io::Result<Self> {
+        prost::Message::decode(record).map_err(io::Error::other)
+    }
+}
+
+impl EventFormat for serde_json::Value {
+    const MEDIA: &str = "application/json";
+    fn from_record(record: Bytes) -> io::Result<Self> {
+        Ok(serde_json::from_slice(&record)?)
+    }
+}
+
+/// Builds the request for a call in JSON. It must go to the master that serves the stream.
+pub fn request(stream_id: &str, call: impl Into<Bytes>) -> Request {
+    Request::new(Method::POST, PATH).header(STREAM_ID, stream_id).body(call)
+}
+
+/// An open stream of events.
+#[derive(Debug)]
+pub struct Subscription<E = Event> {
+    /// The master that serves it.
+    pub address: String,
+    /// The id that every call of the framework must carry.
+    pub stream_id: String,
+    /// The stream counts as ended after this time without data. Unlimited at first.
+    pub idle_timeout: Duration,
+    heard_at: Instant,
+    response: reqwest::Response,
+    decoder: Decoder,
+    events: VecDeque<E>,
+}
+
+impl<E: EventFormat> Subscription<E> {
+    /// Sends a SUBSCRIBE call in JSON to the leader.
+    ///
+    /// # Errors
+    /// As [`client::Client::open`].
+    pub async fn open(client: &client::Client, call: &[u8]) -> Result<Self, client::Error> {
+        let request = Request::new(Method::POST, PATH).header("accept", E::MEDIA);
+        let response = client.open(&request.body(call.to_vec())).await?;
+        let stream_id = response.headers().get(STREAM_ID).and_then(|id| id.to_str().ok());
+        let missing = || client::Error::Invalid(format!("the response has no {STREAM_ID}"));
+        Ok(Self {
+            address: response.url().authority().to_owned(),
+            stream_id: stream_id.ok_or_else(missing)?.to_owned(),
+            idle_timeout: Duration::MAX,
+            heard_at: Instant::now(),
+            response,
+            decoder: Decoder::new(RECORD_BYTES_MAX),
+            events: VecDeque::new(),
+        })
+    }
+
+    /// Returns the next event, or `None` once the stream has ended for any reason. Cancel-safe.
+    ///
+    /// # Errors
+    /// Fails on a malformed record.
+    pub async fn next(&mut self) -> io::Result<Option<E>> {
+        while self.events.is_empty() {
+            let remaining = self.idle_timeout.saturating_sub(self.heard_at.elapsed());
+            let Ok(Ok(Some(bytes))) = timeout(remaining, self.response.chunk()).await else {
+                break;
+            };
+            self.heard_at = Instant::now();
+            for record in self.decoder.push(&bytes).map_err(io::Error::other)? {
+                self.events.push_back(E::from_record(record)?);
+            }
+        }
+        Ok(self.events.pop_front())
+    }
+
+    /// Builds the request for a typed call of the subscribed framework.
+    pub fn request(&self, framework_id: Option<FrameworkId>, call: Call) -> Request {
+        request(&self.stream_id, proto::json::encode(&Call { framework_id, ..call }))
+    }
+}
