@@ -1,15 +1,14 @@
 //! The catalog of drills: each one's name, fault and round duration, and how to run it for a given
 //! time.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::drills::{
     agent_kill, agent_partition, agent_reboot, disk_full, dropped_packets, fixture,
-    framework_failover, large_state, leader_kill, lost_answers, masters_wiped, outcome,
-    quiet_leader, replace_members, service_failover, stale_checkpoint, storm, volume_move,
+    framework_failover, large_state, leader_kill, lost_answers, masters_wiped, quiet_leader,
+    replace_members, service_failover, stale_checkpoint, storm, volume_move,
 };
-use crate::report::record::Record;
+use crate::report::Summary;
 
 /// A drill.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,32 +51,6 @@ pub enum Drill {
     QuietLeader,
     /// Grows the state to hundreds of megabytes and shrinks it again.
     LargeState,
-}
-
-/// The parameters of a drill run.
-#[derive(Debug, Clone)]
-pub struct Plan {
-    /// Directory of a running `holdfast dev` cluster.
-    pub dir: PathBuf,
-    /// Random seed.
-    pub seed: u64,
-    /// Approximate duration; at least one round runs.
-    pub time: Duration,
-    /// Receives responses, faults and check results.
-    pub record: Record,
-}
-
-/// The result of a drill run.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct DrillSummary {
-    /// Number of completed rounds.
-    pub rounds: usize,
-    /// Number of operations whose responses were checked.
-    pub operations: usize,
-    /// Descriptions of invariant violations.
-    pub violations: Vec<String>,
-    /// Parts that were skipped, with the reasons.
-    pub skipped: Vec<String>,
 }
 
 impl Drill {
@@ -201,101 +174,49 @@ impl Drill {
         }
     }
 
-    /// Runs the drill for about the planned time.
+    /// Returns the number of rounds that take about `time`.
+    #[must_use]
+    pub fn rounds_in(self, time: Duration) -> usize {
+        let rounds = time.as_secs() / self.round_time().as_secs();
+        // `dropped-packets` needs one round for each of the leader's two ports.
+        let rounds_min = if self == Self::DroppedPackets { 2 } else { 1 };
+        usize::try_from(rounds.max(rounds_min)).unwrap_or(usize::MAX)
+    }
+
+    /// Runs the drill. Storms, `quiet-leader` and `large-state` run for about `time`, and the
+    /// others for the rounds in `options`.
     ///
     /// # Errors
     /// Fails if the drill cannot start, for example because no cluster is running.
-    pub async fn run(self, plan: &Plan) -> anyhow::Result<DrillSummary> {
-        let fault_mix = match self {
-            Self::Storm => storm::FaultMix::Storm,
-            Self::Partitions => storm::FaultMix::Partitions,
-            Self::KillStorm => storm::FaultMix::Kills,
-            Self::LeaderHunt => storm::FaultMix::LeaderHunt,
-            _ => return self.run_rounds(plan).await,
-        };
-        let Plan { dir, time, record, .. } = plan.clone();
-        let options = storm::Options { dir, time, seed: Some(plan.seed), fault_mix, record };
-        Ok(from_report(storm::run(options).await?))
-    }
-
-    async fn run_rounds(self, plan: &Plan) -> anyhow::Result<DrillSummary> {
-        let rounds = plan.time.as_secs() / self.round_time().as_secs();
-        // `dropped-packets` needs one round for each of the leader's two ports.
-        let rounds_min = if self == Self::DroppedPackets { 2 } else { 1 };
-        let rounds = usize::try_from(rounds.max(rounds_min)).unwrap_or(usize::MAX);
-        let Plan { dir, record, .. } = plan.clone();
-        let seed = Some(plan.seed);
-        let master_options =
-            leader_kill::Options { dir: dir.clone(), rounds, seed, record: record.clone() };
-        let agent_options =
-            fixture::Options { dir: dir.clone(), rounds, seed, record: record.clone() };
+    pub async fn run(self, options: fixture::Options, time: Duration) -> anyhow::Result<Summary> {
         Ok(match self {
-            Self::LeaderKill => {
-                let report = leader_kill::run(master_options).await?;
-                let responses =
-                    report.rounds.iter().map(|round| round.acknowledged + round.unknown);
-                DrillSummary {
-                    rounds: report.rounds.len(),
-                    operations: responses.sum(),
-                    violations: report.violations().cloned().collect(),
-                    skipped: Vec::new(),
-                }
+            Self::Storm => storm::run(options, time, storm::FaultMix::Storm).await?.into(),
+            Self::Partitions => {
+                storm::run(options, time, storm::FaultMix::Partitions).await?.into()
             }
-            Self::ReplaceMembers => {
-                let report = replace_members::run(master_options).await?;
-                DrillSummary {
-                    rounds,
-                    operations: report.acknowledged + report.unknown,
-                    violations: report.violations,
-                    skipped: Vec::new(),
-                }
+            Self::KillStorm => storm::run(options, time, storm::FaultMix::Kills).await?.into(),
+            Self::LeaderHunt => {
+                storm::run(options, time, storm::FaultMix::LeaderHunt).await?.into()
             }
+            Self::LeaderKill => leader_kill::run(options).await?,
+            Self::ReplaceMembers => replace_members::run(options).await?,
             Self::FrameworkFailover => {
-                let options =
-                    framework_failover::Options { dir, rounds, tasks: rounds * 4, seed, record };
-                let report = framework_failover::run(options).await?;
-                DrillSummary {
-                    rounds: report.rounds.len(),
-                    operations: report.operations,
-                    violations: report.violations().cloned().collect(),
-                    skipped: Vec::new(),
-                }
+                let tasks = options.rounds * 4;
+                Box::pin(framework_failover::run(options, tasks)).await?
             }
-            Self::QuietLeader => {
-                let options = quiet_leader::Options { dir, time: plan.time, hogs: 2, record };
-                let report = quiet_leader::run(options).await?;
-                let elections = report.elections.iter();
-                DrillSummary {
-                    rounds: 1,
-                    operations: report.acknowledged,
-                    violations: elections.map(|e| format!("term {} began", e.term)).collect(),
-                    skipped: Vec::new(),
-                }
-            }
-            Self::LargeState => from_report(large_state::run(agent_options, plan.time).await?),
-            Self::ServiceFailover => from_report(service_failover::run(agent_options).await?),
-            Self::VolumeMove => from_report(volume_move::run(agent_options).await?),
-            Self::AgentKill => from_report(agent_kill::run(agent_options).await?),
-            Self::AgentReboot => from_report(agent_reboot::run(agent_options).await?),
-            Self::AgentPartition => from_report(agent_partition::run(agent_options).await?),
-            Self::StaleCheckpoint => from_report(stale_checkpoint::run(agent_options).await?),
-            Self::MastersWiped => from_report(masters_wiped::run(agent_options).await?),
-            Self::DiskFull => from_report(disk_full::run(agent_options).await?),
-            Self::DroppedPackets => from_report(dropped_packets::run(agent_options).await?),
-            Self::LostAnswers => from_report(lost_answers::run(agent_options).await?),
-            Self::Storm | Self::Partitions | Self::KillStorm | Self::LeaderHunt => {
-                DrillSummary::default()
-            }
+            Self::QuietLeader => quiet_leader::run(&options.dir, time, 2, &options.record).await?,
+            Self::LargeState => large_state::run(options, time).await?.into(),
+            Self::ServiceFailover => service_failover::run(options).await?.into(),
+            Self::VolumeMove => volume_move::run(options).await?.into(),
+            Self::AgentKill => agent_kill::run(options).await?.into(),
+            Self::AgentReboot => agent_reboot::run(options).await?.into(),
+            Self::AgentPartition => agent_partition::run(options).await?.into(),
+            Self::StaleCheckpoint => stale_checkpoint::run(options).await?.into(),
+            Self::MastersWiped => masters_wiped::run(options).await?.into(),
+            Self::DiskFull => disk_full::run(options).await?.into(),
+            Self::DroppedPackets => dropped_packets::run(options).await?.into(),
+            Self::LostAnswers => lost_answers::run(options).await?.into(),
         })
-    }
-}
-
-fn from_report(report: outcome::Report) -> DrillSummary {
-    DrillSummary {
-        rounds: report.rounds.len(),
-        operations: report.rounds.iter().map(|round| round.accepted + round.calls).sum(),
-        violations: report.violations().cloned().collect(),
-        skipped: report.skipped,
     }
 }
 

@@ -1,5 +1,5 @@
-//! Runs closed-loop HTTP clients on one thread, each with its own connection. A client sends its
-//! next request as soon as it has checked the previous response's status.
+//! Runs closed-loop clients on one thread: each sends its next request as soon as it has checked
+//! the previous response. The HTTP clients, each with its own connection, are here too.
 
 use std::time::{Duration, Instant};
 
@@ -11,24 +11,26 @@ use super::cpu_time;
 use super::results::{RunResult, Samples};
 
 /// Delay after a failed call, to avoid hammering an unhealthy cluster.
-pub(super) const ERROR_DELAY: Duration = Duration::from_millis(5);
+const ERROR_DELAY: Duration = Duration::from_millis(5);
 /// Timeout of a call.
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The workload of one client.
-pub(super) struct Client {
-    /// The master to call.
-    pub(super) address: String,
-    /// The requests, sent in a loop. An unfinished cycle is completed after the measurement.
-    pub(super) cycle: Vec<Request>,
-    /// The expected response status.
-    pub(super) expected: u16,
+/// A client that sends a cycle of requests in a loop.
+pub(super) trait Caller: Send + 'static {
+    /// Returns the number of requests in the cycle.
+    fn cycle_len(&self) -> usize;
+    /// Returns whether no further request can be sent.
+    fn is_broken(&self) -> bool {
+        false
+    }
+    /// Sends one request of the cycle and checks the response.
+    fn call(&mut self, position: usize) -> impl Future<Output = Result<(), String>> + Send;
 }
 
-/// Runs the clients for `time` on a dedicated thread and returns latencies and CPU costs. Each call
-/// holds `batch` operations; `pids` are the masters' process ids.
-pub(super) async fn drive(
-    clients: Vec<Client>,
+/// Connects the clients and runs them for `time`, on a dedicated thread. Returns latencies and CPU
+/// costs. Each call holds `batch` operations; `pids` are those of masters on this machine.
+pub(super) async fn drive<C: Caller>(
+    connect: impl Future<Output = Result<Vec<C>, String>> + Send + 'static,
     time: Duration,
     batch: usize,
     pids: Vec<u32>,
@@ -36,143 +38,99 @@ pub(super) async fn drive(
     let work = move || {
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| error.to_string())?;
-        runtime.block_on(run(clients, time, batch, &pids))
+        runtime.block_on(async { Ok(run(connect.await?, time, batch, &pids).await) })
     };
     tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
 }
 
-async fn run(
-    clients: Vec<Client>,
-    time: Duration,
-    batch: usize,
-    pids: &[u32],
-) -> Result<RunResult, String> {
-    let count = clients.len();
-    let mut loops = Vec::new();
-    for client in clients {
-        let connection = Connection::open(&client.address).await;
-        let connection = connection.map_err(|error| format!("{}: {error}", client.address))?;
-        let samples = Samples::default();
-        loops.push(ClientLoop { client, connection: Some(connection), position: 0, samples });
-    }
-    let meter = Meter::start(pids);
-    let deadline = Instant::now() + time;
-    let mut running: JoinSet<ClientLoop> =
-        loops.into_iter().map(|client_loop| client_loop.run_until(deadline)).collect();
-    let mut ended = Vec::new();
-    while let Some(joined) = running.join_next().await {
-        ended.push(joined.map_err(|error| error.to_string())?);
-    }
-    let usage = meter.stop();
+async fn run<C: Caller>(callers: Vec<C>, time: Duration, batch: usize, pids: &[u32]) -> RunResult {
+    let cpu_times = || (cpu_time::total(pids), cpu_time::of_process(std::process::id()));
+    let (clients, before, began) = (callers.len(), cpu_times(), Instant::now());
+    let running: JoinSet<_> = callers.into_iter().map(|it| run_until(it, began + time)).collect();
+    let ended = running.join_all().await;
+    let (elapsed, after) = (began.elapsed(), cpu_times());
+    let used = |before: Option<Duration>, after: Option<Duration>| after?.checked_sub(before?);
+    let server_cpu = used(before.0, after.0).filter(|_| !pids.is_empty());
     let mut samples = Samples::default();
-    for client_loop in ended {
-        samples.add(client_loop.finish().await);
-    }
-    Ok(usage.into_result(count, batch, samples))
-}
-
-/// Measures wall-clock and CPU time.
-pub(super) struct Meter<'a> {
-    pids: &'a [u32],
-    started_at: Instant,
-    server_cpu: Option<Duration>,
-    client_cpu: Option<Duration>,
-}
-
-/// Elapsed wall-clock and CPU time.
-pub(super) struct Usage {
-    elapsed: Duration,
-    server_cpu: Option<Duration>,
-    client_cpu: Option<Duration>,
-}
-
-impl<'a> Meter<'a> {
-    /// Starts measuring; `pids` are the servers', if they run on this machine.
-    pub(super) fn start(pids: &'a [u32]) -> Self {
-        let (server_cpu, client_cpu) =
-            (cpu_time::total(pids), cpu_time::of_process(std::process::id()));
-        Self { pids, started_at: Instant::now(), server_cpu, client_cpu }
-    }
-
-    /// Stops measuring.
-    pub(super) fn stop(self) -> Usage {
-        let elapsed = self.started_at.elapsed();
-        let since = |before: Option<Duration>, after: Option<Duration>| after?.checked_sub(before?);
-        let server_cpu = since(self.server_cpu, cpu_time::total(self.pids));
-        let client_cpu = since(self.client_cpu, cpu_time::of_process(std::process::id()));
-        Usage { elapsed, server_cpu: server_cpu.filter(|_| !self.pids.is_empty()), client_cpu }
-    }
-}
-
-impl Usage {
-    /// Combines the times with the clients' samples.
-    pub(super) fn into_result(
-        self,
-        clients: usize,
-        batch: usize,
-        mut samples: Samples,
-    ) -> RunResult {
-        let Self { elapsed, server_cpu, client_cpu } = self;
-        samples.latencies.sort_unstable();
-        RunResult { clients, batch, elapsed, samples, server_cpu, client_cpu }
-    }
-}
-
-struct ClientLoop {
-    client: Client,
-    /// `None` after a connection error.
-    connection: Option<Connection>,
-    position: usize,
-    samples: Samples,
-}
-
-impl ClientLoop {
-    async fn run_until(mut self, deadline: Instant) -> Self {
-        let mut now = Instant::now();
-        while now < deadline {
-            let result = self.call().await;
-            let finished_at = Instant::now();
-            match result {
-                Ok(()) => self.samples.latencies.push(finished_at - now),
-                Err(error) => {
-                    self.samples.fail(|| error);
-                    tokio::time::sleep(ERROR_DELAY).await;
-                }
-            }
-            now = finished_at;
-        }
-        self
-    }
-
-    /// Completes the current cycle, so that nothing stays reserved.
-    async fn finish(mut self) -> Samples {
-        while self.position != 0 {
-            if let Err(error) = self.call().await {
-                self.samples.fail(|| error);
+    for (mut caller, mut position, measured) in ended {
+        samples.add(measured);
+        // Complete the cycle, so that nothing stays reserved.
+        while position != 0 && !caller.is_broken() {
+            if let Err(error) = caller.call(position).await {
+                samples.fail(|| error);
                 break;
             }
+            position = (position + 1) % caller.cycle_len();
         }
-        self.samples
+    }
+    samples.latencies.sort_unstable();
+    RunResult { clients, batch, elapsed, samples, server_cpu, client_cpu: used(before.1, after.1) }
+}
+
+/// Returns the client, its position in the cycle at the deadline, and its samples.
+async fn run_until<C: Caller>(mut caller: C, deadline: Instant) -> (C, usize, Samples) {
+    let (mut position, mut samples, mut now) = (0, Samples::default(), Instant::now());
+    while now < deadline && !caller.is_broken() {
+        let result = caller.call(position).await;
+        let finished_at = Instant::now();
+        match result {
+            Ok(()) => {
+                samples.latencies.push(finished_at - now);
+                position = (position + 1) % caller.cycle_len();
+            }
+            Err(error) => {
+                samples.fail(|| error);
+                tokio::time::sleep(ERROR_DELAY).await;
+            }
+        }
+        now = finished_at;
+    }
+    (caller, position, samples)
+}
+
+/// An HTTP client of one master.
+pub(super) struct Client {
+    address: String,
+    cycle: Vec<Request>,
+    /// The expected response status.
+    expected: u16,
+    /// `None` at first and after a connection error.
+    connection: Option<Connection>,
+}
+
+impl Client {
+    pub(super) fn new(cycle: Vec<Request>, address: String, expected: u16) -> Self {
+        Self { address, cycle, expected, connection: None }
     }
 
-    async fn call(&mut self) -> Result<(), String> {
+    pub(super) async fn connect_all(mut clients: Vec<Self>) -> Result<Vec<Self>, String> {
+        for client in &mut clients {
+            client.connection = Some(client.connect().await?);
+        }
+        Ok(clients)
+    }
+
+    async fn connect(&self) -> Result<Connection, String> {
+        Connection::open(&self.address).await.map_err(|error| format!("{}: {error}", self.address))
+    }
+}
+
+impl Caller for Client {
+    fn cycle_len(&self) -> usize {
+        self.cycle.len()
+    }
+
+    async fn call(&mut self, position: usize) -> Result<(), String> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => {
-                let opened = Connection::open(&self.client.address).await;
-                opened.map_err(|error| format!("{}: {error}", self.client.address))?
-            }
+            None => self.connect().await?,
         };
-        let request = &self.client.cycle[self.position];
+        let request = &self.cycle[position];
         let exchange = tokio::time::timeout(CALL_TIMEOUT, connection.exchange(request));
         let response = exchange.await.map_err(|_| "no answer".to_owned())?;
         let response = response.map_err(|error| error.to_string())?;
         let closes_connection = response.closes_connection;
-        let outcome =
-            if response.status == self.client.expected { Ok(()) } else { Err(response.text()) };
-        if outcome.is_ok() {
-            self.position = (self.position + 1) % self.client.cycle.len();
-        }
+        let outcome = if response.status == self.expected { Ok(()) } else { Err(response.text()) };
         if !closes_connection {
             self.connection = Some(connection);
         }

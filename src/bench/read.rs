@@ -85,8 +85,8 @@ async fn measure_once(
     };
     let client = |number: usize| {
         let address = masters[number % masters.len()].clone();
-        Client { cycle: vec![api.identity.get(&address, &path)], address, expected: 200 }
+        Client::new(vec![api.identity.get(&address, &path)], address, 200)
     };
-    let clients = (0..count).map(client).collect();
+    let clients = Client::connect_all((0..count).map(client).collect());
     driver::drive(clients, Duration::from_secs(flags.seconds.into()), 1, api.pids.clone()).await
 }

@@ -120,7 +120,8 @@ async fn measure_once(
             grouping: if flags.transaction { Grouping::Transaction } else { Grouping::Calls },
             is_checkpointed: flags.checkpointed,
         };
-        return stream::drive(load, time, api.pids.clone()).await;
+        let clients = stream::connect_all(load);
+        return driver::drive(clients, time, flags.batch.into(), api.pids.clone()).await;
     }
     let client = |number: usize| {
         let reservation = reservation(number);
@@ -129,9 +130,9 @@ async fn measure_once(
             api.identity.post(&leader, &path, None, &body.to_string())
         };
         let cycle = CYCLE.into_iter().map(request).collect();
-        Client { address: leader.clone(), cycle, expected: 202 }
+        Client::new(cycle, leader.clone(), 202)
     };
-    let clients = (0..count).map(client).collect();
+    let clients = Client::connect_all((0..count).map(client).collect());
     driver::drive(clients, time, flags.batch.into(), api.pids.clone()).await
 }
 

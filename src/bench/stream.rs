@@ -1,8 +1,6 @@
 //! The gRPC clients of `bench reserve`. Each has one message of operations in flight and sends the
 //! next when all are answered. Clients share connections.
 
-use std::time::{Duration, Instant};
-
 use prost::Message as _;
 use proto::holdfast::operator::answer::Outcome;
 use proto::holdfast::operator::call::What;
@@ -10,24 +8,19 @@ use proto::holdfast::operator::operator_service_client::OperatorServiceClient;
 use proto::holdfast::operator::{Call, ExecuteRequest, ExecuteResponse, Operation, Transaction};
 use proto::json;
 use proto::mesos::v1::offer;
-use tokio::runtime::Builder;
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
 
 use super::calls::{CYCLE, Reservation, Verb};
 use super::connection::Identity;
-use super::driver::{ERROR_DELAY, Meter};
-use super::results::{RunResult, Samples};
+use super::driver::{CALL_TIMEOUT, Caller};
 
 /// Capacity of a client's send queue.
 const QUEUE_CAPACITY: usize = 1;
 /// HTTP/2 window size, large enough not to limit throughput.
 const WINDOW: u32 = 4 << 20;
-/// Timeout of a message.
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The grouping of a message's operations into calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,17 +49,8 @@ pub(super) struct Load {
     pub(super) is_checkpointed: bool,
 }
 
-/// Runs the clients for `time` on a dedicated thread.
-pub(super) async fn drive(load: Load, time: Duration, pids: Vec<u32>) -> Result<RunResult, String> {
-    let work = move || {
-        let runtime = Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| error.to_string())?;
-        runtime.block_on(run(load, time, &pids))
-    };
-    tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
-}
-
-async fn run(load: Load, time: Duration, pids: &[u32]) -> Result<RunResult, String> {
+/// Opens the connections and a stream for each client.
+pub(super) async fn connect_all(load: Load) -> Result<Vec<Client>, String> {
     let mut channels = Vec::new();
     for _ in 0..load.connections {
         channels.push(connect(&load.address).await?);
@@ -76,21 +60,7 @@ async fn run(load: Load, time: Duration, pids: &[u32]) -> Result<RunResult, Stri
         let channel = channels[number % channels.len()].clone();
         clients.push(Client::open(channel, reservation, &load).await?);
     }
-    let count = clients.len();
-    let meter = Meter::start(pids);
-    let deadline = Instant::now() + time;
-    let mut running: JoinSet<Client> =
-        clients.into_iter().map(|client| client.run_until(deadline)).collect();
-    let mut ended = Vec::new();
-    while let Some(joined) = running.join_next().await {
-        ended.push(joined.map_err(|error| error.to_string())?);
-    }
-    let usage = meter.stop();
-    let mut samples = Samples::default();
-    for client in ended {
-        samples.add(client.finish().await);
-    }
-    Ok(usage.into_result(count, load.batch.into(), samples))
+    Ok(clients)
 }
 
 async fn connect(address: &str) -> Result<Channel, String> {
@@ -103,12 +73,10 @@ async fn connect(address: &str) -> Result<Channel, String> {
     endpoint.connect().await.map_err(|error| format!("{address}: {error}"))
 }
 
-struct Client {
+pub(super) struct Client {
     requests: mpsc::Sender<ExecuteRequest>,
     answers: Streaming<ExecuteResponse>,
-    cycle: [ExecuteRequest; 2],
-    position: usize,
-    samples: Samples,
+    cycle: Vec<ExecuteRequest>,
     /// Whether the stream has failed.
     is_broken: bool,
 }
@@ -132,59 +100,31 @@ impl Client {
         for verb in CYCLE {
             cycle.push(message(reservation, verb, load)?);
         }
-        let cycle = cycle.try_into().map_err(|_| "a cycle has two messages")?;
-        let samples = Samples::default();
-        Ok(Self { requests, answers, cycle, position: 0, samples, is_broken: false })
+        Ok(Self { requests, answers, cycle, is_broken: false })
+    }
+}
+
+impl Caller for Client {
+    fn cycle_len(&self) -> usize {
+        self.cycle.len()
     }
 
-    async fn run_until(mut self, deadline: Instant) -> Self {
-        let mut now = Instant::now();
-        while now < deadline && !self.is_broken {
-            let result = self.exchange().await;
-            let finished_at = Instant::now();
-            match result {
-                Ok(()) => self.samples.latencies.push(finished_at - now),
-                Err(error) => {
-                    self.samples.fail(|| error);
-                    tokio::time::sleep(ERROR_DELAY).await;
-                }
-            }
-            now = finished_at;
-        }
-        self
-    }
-
-    /// Completes the current cycle, so that nothing stays reserved.
-    async fn finish(mut self) -> Samples {
-        if self.position != 0
-            && !self.is_broken
-            && let Err(error) = self.exchange().await
-        {
-            self.samples.fail(|| error);
-        }
-        self.samples
+    fn is_broken(&self) -> bool {
+        self.is_broken
     }
 
     /// Sends one message and waits for all of its answers; fails on any rejection.
-    async fn exchange(&mut self) -> Result<(), String> {
-        let message = self.cycle[self.position].clone();
+    async fn call(&mut self, position: usize) -> Result<(), String> {
+        let message = self.cycle[position].clone();
         let mut unanswered = message.calls.len();
-        let sent = self.requests.send(message).await;
+        // Any return before the last answer leaves the stream unusable.
+        self.is_broken = true;
+        self.requests.send(message).await.map_err(|_| "the stream has ended")?;
         let mut refused = None;
-        while unanswered > 0 && sent.is_ok() {
-            let answers = tokio::time::timeout(CALL_TIMEOUT, self.answers.message()).await;
-            let answers = match answers {
-                Ok(Ok(Some(response))) => response.answers,
-                Ok(Ok(None)) => break,
-                Ok(Err(status)) => {
-                    self.is_broken = true;
-                    return Err(status.to_string());
-                }
-                Err(_) => {
-                    self.is_broken = true;
-                    return Err("no answer".to_owned());
-                }
-            };
+        while unanswered > 0 {
+            let response = tokio::time::timeout(CALL_TIMEOUT, self.answers.message()).await;
+            let response = response.map_err(|_| "no answer")?.map_err(|it| it.to_string())?;
+            let answers = response.ok_or("the stream has ended")?.answers;
             unanswered = unanswered.saturating_sub(answers.len());
             for answer in answers {
                 match answer.outcome {
@@ -199,17 +139,8 @@ impl Client {
                 }
             }
         }
-        if unanswered > 0 {
-            self.is_broken = true;
-            return Err("the stream has ended".to_owned());
-        }
-        match refused {
-            Some(refused) => Err(refused),
-            None => {
-                self.position = (self.position + 1) % self.cycle.len();
-                Ok(())
-            }
-        }
+        self.is_broken = false;
+        refused.map_or(Ok(()), Err)
     }
 }
 

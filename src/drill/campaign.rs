@@ -7,10 +7,12 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use chaos::catalog::{Drill, DrillSummary, Plan};
+use chaos::catalog::Drill;
 use chaos::client::Client;
 use chaos::client::monitor::Monitor;
 use chaos::cluster::{Cluster, Member};
+use chaos::drills::fixture::Options;
+use chaos::report::Summary;
 use chaos::report::html::{DrillRun, Run};
 use chaos::report::record::{Record, Span};
 use clap::Command;
@@ -169,16 +171,29 @@ async fn run_all(
     let weights: u32 = drills.iter().map(|drill| drill.weight()).sum();
     for drill in drills.iter().take_while(|_| record.is_running()) {
         let time = flags.minutes * drill.weight() / weights.max(1);
-        let plan = Plan { dir: dir.to_owned(), seed, time, record: record.clone() };
+        let rounds = drill.rounds_in(time);
+        let options = Options { dir: dir.to_owned(), seed, rounds, record: record.clone() };
         cli::print(&format!("{}: about {} s\n", drill.name(), time.as_secs()))?;
         let from = record.now();
         let progress = Progress::start(format!("running {}", drill.name()));
-        let result = drill.run(&plan).await.unwrap_or_else(|error| DrillSummary {
+        let summary = Box::pin(drill.run(options, time)).await.unwrap_or_else(|error| Summary {
             violations: vec![format!("the drill could not start: {error:#}")],
-            ..DrillSummary::default()
+            ..Summary::default()
         });
         drop(progress);
-        let drill_run = to_drill_run(*drill, result, Span { from, until: record.now() }, &plan);
+        let (name, minutes) = (drill.name(), time.as_secs_f64() / 60.0);
+        let drill_run = DrillRun {
+            name,
+            description: drill.description(),
+            span: Span { from, until: record.now() },
+            rounds: summary.rounds,
+            operations: summary.operations,
+            violations: summary.violations,
+            skipped: summary.skipped,
+            rerun_command: format!(
+                "holdfast drill run {name} --minutes {minutes:.1} --seed {seed}"
+            ),
+        };
         cli::print(&line(&drill_run))?;
         let is_broken = !drill_run.violations.is_empty();
         drill_runs.push(drill_run);
@@ -198,22 +213,6 @@ async fn run_all(
         drills: drill_runs,
         recording: record.snapshot(),
     })
-}
-
-fn to_drill_run(drill: Drill, result: DrillSummary, span: Span, plan: &Plan) -> DrillRun {
-    let minutes = plan.time.as_secs_f64() / 60.0;
-    let rerun_command =
-        format!("holdfast drill run {} --minutes {minutes:.1} --seed {}", drill.name(), plan.seed);
-    DrillRun {
-        name: drill.name(),
-        description: drill.description(),
-        span,
-        rounds: result.rounds,
-        operations: result.operations,
-        violations: result.violations,
-        skipped: result.skipped,
-        rerun_command,
-    }
 }
 
 /// Formats the result of one drill.

@@ -5,17 +5,18 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::task::JoinSet;
 
+use super::fixture::Options;
 use crate::check::history::{Change, Expectation, History, Object, Subject};
 use crate::check::invariants;
 use crate::client::observe::Groups;
-use crate::client::{Client, Outcome, observe, wait};
+use crate::client::{Outcome, observe, wait};
 use crate::cluster::process::Signal;
 use crate::cluster::{Cluster, Member};
 use crate::drills::workload::{
@@ -23,7 +24,7 @@ use crate::drills::workload::{
 };
 use crate::report::record::Record;
 use crate::report::record::invariant::Invariant;
-use crate::report::{Report, Round};
+use crate::report::{self, Column, Summary};
 
 /// Calls in flight at any time.
 const CALLERS: u64 = 8;
@@ -37,18 +38,32 @@ const DEADLINE: Duration = Duration::from_secs(30);
 /// Resources per call when everything is removed at the end.
 const CLEANUP_CHUNK: usize = 100;
 
-/// The drill's options.
-#[derive(Debug, Clone)]
-pub struct Options {
-    /// Directory of a running `holdfast dev` cluster.
-    pub dir: PathBuf,
-    /// Number of leaders to kill.
-    pub rounds: usize,
-    /// Random seed; chosen randomly if `None`.
-    pub seed: Option<u64>,
-    /// Receives responses and check results.
-    pub record: Record,
+/// One killed leader.
+struct Round {
+    round: usize,
+    killed: u64,
+    /// The new leader.
+    leader: u64,
+    /// From the kill to the first call acknowledged by another master.
+    gap_ms: u128,
+    acknowledged: usize,
+    /// Calls whose outcome stayed unknown.
+    unknown: usize,
+    /// Objects checked at the end of the round, on each master and agent.
+    checked: usize,
+    violations: Vec<String>,
 }
+
+const COLUMNS: &[Column<Round>] = &[
+    ("ROUND", |it| it.round.to_string()),
+    ("KILLED", |it| it.killed.to_string()),
+    ("NEW LEADER", |it| it.leader.to_string()),
+    ("GAP MS", |it| it.gap_ms.to_string()),
+    ("ACKNOWLEDGED", |it| it.acknowledged.to_string()),
+    ("UNKNOWN", |it| it.unknown.to_string()),
+    ("CHECKED", |it| it.checked.to_string()),
+    ("VIOLATIONS", |it| it.violations.len().to_string()),
+];
 
 /// A volume with a file of known content in it.
 #[derive(Debug)]
@@ -73,69 +88,52 @@ pub(super) struct Drill {
 ///
 /// # Errors
 /// Fails if no cluster is running in the directory.
-pub async fn run(options: Options) -> anyhow::Result<Report> {
-    let seed = options.seed.unwrap_or_else(|| rand::rng().random());
-    let mut report = Report { seed, ..Report::default() };
-    let mut drill = Drill::prepare(&options, seed).await?;
-    for round in options.record.rounds(options.rounds) {
-        match drill.round(round).await {
-            Ok(done) => {
-                tracing::info!(
-                    "round {round}/{}: master {} killed, master {} leads after {} ms, {} \
-                     acknowledged, {} violations",
-                    options.rounds,
-                    done.killed,
-                    done.leader,
-                    done.gap_ms,
-                    done.acknowledged,
-                    done.violations.len()
-                );
-                report.rounds.push(done);
-            }
-            Err(error) => {
-                report.cleanup.push(format!("round {round} did not end: {error:#}"));
-                break;
-            }
-        }
-    }
-    if let Err(error) = drill.clean_up().await {
-        report.cleanup.push(format!("clean-up: {error:#}"));
-    }
-    Ok(report)
+pub async fn run(options: Options) -> anyhow::Result<Summary> {
+    let mut drill = Drill::prepare(&options).await?;
+    let (rounds, failure) = options
+        .repeat(async |round| {
+            let done = drill.round(round).await?;
+            tracing::info!(
+                "round {round}/{}: master {} killed, master {} leads after {} ms, {} \
+                 acknowledged, {} violations",
+                options.rounds,
+                done.killed,
+                done.leader,
+                done.gap_ms,
+                done.acknowledged,
+                done.violations.len()
+            );
+            Ok(done)
+        })
+        .await;
+    let in_rounds = rounds.iter().flat_map(|round| round.violations.clone());
+    let mut violations: Vec<String> = in_rounds.chain(failure).collect();
+    violations.extend(drill.clean_up().await.err().map(|error| format!("clean-up: {error:#}")));
+    let sum = |count: fn(&Round) -> usize| rounds.iter().map(count).sum::<usize>();
+    let (acknowledged, unknown) = (sum(|round| round.acknowledged), sum(|round| round.unknown));
+    let totals = format!(
+        "{}{} rounds, {acknowledged} acknowledged, {unknown} unknown, {} violations (seed {})",
+        report::times("gap", &rounds, |round| round.gap_ms),
+        rounds.len(),
+        violations.len(),
+        options.seed
+    );
+    let operations = acknowledged + unknown;
+    let table = report::table(COLUMNS, &rounds);
+    Ok(Summary { rounds: rounds.len(), operations, violations, skipped: Vec::new(), table, totals })
 }
 
 impl Drill {
-    pub(super) async fn prepare(options: &Options, seed: u64) -> anyhow::Result<Self> {
-        let cluster = Cluster::open(&options.dir)?;
-        if let Some(dead) = cluster.members().find(|member| !cluster.is_alive(*member)) {
-            bail!("{} is not running; start it with: holdfast dev", cluster.name(dead));
-        }
-        if cluster.layout().agents.is_empty() {
-            bail!("the cluster has no agent");
-        }
-        let client =
-            Client::of_master(cluster.argv(Member::Master(0)))?.with_record(&options.record);
-        let leader = observe::leader(&client, &cluster, DEADLINE).await?;
-        let slaves = client.get(&cluster.masters()[leader], "/slaves").await;
-        let slaves = slaves.map_err(|error| anyhow::anyhow!("{error}"))?;
-        let mut agents = Vec::new();
-        for agent in &cluster.layout().agents {
-            let entry = observe::slave(&slaves, &agent.http);
-            let id = entry.and_then(|entry| entry["id"].as_str());
-            agents.push(id.with_context(|| format!("{} is not registered", agent.name))?.into());
-        }
-        // The timestamp distinguishes two runs with the same seed.
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let run_prefix = format!("{seed:x}-{:x}-", now.as_millis());
-        let workload = Workload { client, masters: cluster.masters(), agents };
+    pub(super) async fn prepare(options: &Options) -> anyhow::Result<Self> {
+        let (cluster, workload) = options.connect().await?;
         Ok(Self {
             cluster,
             workload: Arc::new(workload),
             history: History::default(),
             markers: Vec::new(),
             record: options.record.clone(),
-            rng: StdRng::seed_from_u64(seed),
-            run_prefix,
+            rng: StdRng::seed_from_u64(options.seed),
+            run_prefix: options.run_prefix(),
         })
     }
 

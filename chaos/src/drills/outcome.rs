@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use comfy_table::{CellAlignment, Table, presets};
+use crate::report::{self, Column, Summary};
 
 /// One round.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -68,67 +68,34 @@ pub struct Report {
     pub skipped: Vec<String>,
 }
 
-impl Report {
-    /// Returns all violations.
-    pub fn violations(&self) -> impl Iterator<Item = &String> {
-        self.rounds.iter().flat_map(|round| &round.violations).chain(&self.other_violations)
-    }
-}
+const COLUMNS: &[Column<Round>] = &[
+    ("ROUND", |it| it.round.to_string()),
+    ("ON", |it| it.target.clone()),
+    ("WHAT", |it| it.fault.clone()),
+    ("ACCEPTED", |it| it.accepted.to_string()),
+    ("FINISHED", |it| it.finished.to_string()),
+    ("FAILED", |it| it.failed.to_string()),
+    ("HEALED MS", |it| it.recovery_ms.to_string()),
+    ("VOLUMES", |it| it.volumes.to_string()),
+    ("VIOLATIONS", |it| it.violations.len().to_string()),
+];
 
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut table = Table::new();
-        table.load_style(presets::NOTHING).set_header([
-            "ROUND",
-            "ON",
-            "WHAT",
-            "ACCEPTED",
-            "FINISHED",
-            "FAILED",
-            "HEALED MS",
-            "VOLUMES",
-            "VIOLATIONS",
-        ]);
-        for round in &self.rounds {
-            table.add_row([
-                round.round.to_string(),
-                round.target.clone(),
-                round.fault.clone(),
-                round.accepted.to_string(),
-                round.finished.to_string(),
-                round.failed.to_string(),
-                round.recovery_ms.to_string(),
-                round.volumes.to_string(),
-                round.violations.len().to_string(),
-            ]);
-        }
-        for (index, column) in table.column_iter_mut().enumerate() {
-            if index != 1 && index != 2 {
-                column.set_cell_alignment(CellAlignment::Right);
-            }
-        }
-        writeln!(f, "{}", table.trim_fmt())?;
-        for violation in self.violations() {
-            writeln!(f, "violation: {violation}")?;
-        }
-        for skipped in &self.skipped {
-            writeln!(f, "skipped: {skipped}")?;
-        }
-        let mut times: Vec<u128> = self.rounds.iter().map(|round| round.recovery_ms).collect();
-        times.sort_unstable();
-        if let (Some(worst), Some(median)) = (times.last(), times.get(times.len() / 2)) {
-            writeln!(f, "recovery: median {median} ms, worst {worst} ms")?;
-        }
-        let sum = |count: fn(&Round) -> usize| self.rounds.iter().map(count).sum::<usize>();
-        write!(
-            f,
-            "{} rounds, {} accepted, {} finished, {} failed, {} violations (seed {})",
-            self.rounds.len(),
+impl From<Report> for Summary {
+    fn from(Report { seed, rounds, other_violations, skipped }: Report) -> Self {
+        let in_rounds = rounds.iter().flat_map(|round| round.violations.clone());
+        let violations: Vec<String> = in_rounds.chain(other_violations).collect();
+        let sum = |count: fn(&Round) -> usize| rounds.iter().map(count).sum::<usize>();
+        let totals = format!(
+            "{}{} rounds, {} accepted, {} finished, {} failed, {} violations (seed {seed})",
+            report::times("recovery", &rounds, |round| round.recovery_ms),
+            rounds.len(),
             sum(|round| round.accepted),
             sum(|round| round.finished),
             sum(|round| round.failed),
-            self.violations().count(),
-            self.seed
-        )
+            violations.len()
+        );
+        let (operations, table) =
+            (sum(|it| it.accepted + it.calls), report::table(COLUMNS, &rounds));
+        Self { rounds: rounds.len(), operations, violations, skipped, table, totals }
     }
 }

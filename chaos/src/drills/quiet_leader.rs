@@ -1,10 +1,9 @@
 //! Drill `quiet-leader`: injects no fault, but saturates the machine with busy threads and
 //! continuous fsyncs while the cluster is in use. Any new term is a spurious election.
 
-use std::fmt;
 use std::fs::File;
 use std::io::{Seek as _, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -17,6 +16,7 @@ use crate::check::history::{Change, Object};
 use crate::client::{Client, Outcome, observe, wait};
 use crate::cluster::{Cluster, Member};
 use crate::drills::workload::Workload;
+use crate::report::Summary;
 use crate::report::record::Record;
 
 /// Timeout of each wait.
@@ -24,68 +24,6 @@ const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Bytes that the disk load writes between two syncs.
 const LOAD_BYTES: usize = 4 << 20;
-
-/// The drill's options.
-#[derive(Debug, Clone)]
-pub struct Options {
-    /// Directory of a running `holdfast dev` cluster.
-    pub dir: PathBuf,
-    /// Duration of the drill.
-    pub time: Duration,
-    /// Number of busy-looping threads.
-    pub hogs: usize,
-    /// The enclosing run, which may be cancelled.
-    pub record: Record,
-}
-
-/// A spurious election.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Election {
-    /// Time since the start of the drill.
-    pub after: Duration,
-    /// The term.
-    pub term: u64,
-}
-
-/// The drill's report.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Report {
-    /// Actual duration.
-    pub time: Duration,
-    /// Number of busy-looping threads.
-    pub hogs: usize,
-    /// Number of syncs by the disk load.
-    pub syncs: u64,
-    /// Calls that were acknowledged.
-    pub acknowledged: usize,
-    /// Longest time without an acknowledged call, in milliseconds.
-    pub gap_ms: u128,
-    /// The initial term.
-    pub term: u64,
-    /// The elections that followed.
-    pub elections: Vec<Election>,
-}
-
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for Election { after, term } in &self.elections {
-            writeln!(f, "violation: term {term} after {:.1} s", after.as_secs_f64())?;
-        }
-        write!(
-            f,
-            "{:.0} s with {} hogs and {} syncs of {} MiB: {} acknowledged, longest time without \
-             {} ms, {} elections after term {}",
-            self.time.as_secs_f64(),
-            self.hogs,
-            self.syncs,
-            LOAD_BYTES >> 20,
-            self.acknowledged,
-            self.gap_ms,
-            self.elections.len(),
-            self.term
-        )
-    }
-}
 
 /// CPU and disk load that runs until it is dropped.
 struct BackgroundLoad {
@@ -136,12 +74,17 @@ impl Drop for BackgroundLoad {
     }
 }
 
-/// Runs the drill, cleans up, and returns its report.
+/// Runs the drill for `time` beside `hogs` busy threads, cleans up, and returns its report.
 ///
 /// # Errors
 /// Fails unless a serving cluster with an agent is running in the directory.
-pub async fn run(options: Options) -> anyhow::Result<Report> {
-    let cluster = Cluster::open(&options.dir)?;
+pub async fn run(
+    dir: &Path,
+    time: Duration,
+    hogs: usize,
+    record: &Record,
+) -> anyhow::Result<Summary> {
+    let cluster = Cluster::open(dir)?;
     let client = Client::of_master(cluster.argv(Member::Master(0)))?;
     let leader = observe::leader(&client, &cluster, DEADLINE).await?;
     let slaves = client.get(&cluster.masters()[leader], "/slaves").await;
@@ -152,23 +95,20 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     anyhow::ensure!(!agents.is_empty(), "the cluster has no agent");
     let mut target = cluster.masters()[leader].clone();
     let workload = Workload { client, masters: cluster.masters(), agents };
-    let mut report = Report { hogs: options.hogs, ..Report::default() };
-    report.term = term(&workload, &cluster).await?;
-    let load = BackgroundLoad::start(options.hogs, options.dir.join("noise"))?;
+    let (mut report, mut gap_ms) = (Summary { rounds: 1, ..Summary::default() }, 0);
+    let first = term(&workload, &cluster).await?;
+    let load = BackgroundLoad::start(hogs, dir.join("noise"))?;
     let begun = Instant::now();
-    let (mut last, mut acknowledged_at) = (report.term, begun);
+    let (mut last, mut acknowledged_at) = (first, begun);
     let subject = (0, Object::Mark { label: format!("quiet-{}", std::process::id()) });
     let mut change = Change::Create;
-    while (begun.elapsed() < options.time && options.record.is_running())
-        || change == Change::Remove
-    {
+    while (begun.elapsed() < time && record.is_running()) || change == Change::Remove {
         let call = workload.call(&subject, change);
         let answer = workload.attempt(&mut target, &call).await?;
         match answer.outcome {
             Outcome::Accepted => {
-                report.acknowledged += 1;
-                let gap = answer.at.duration_since(acknowledged_at).as_millis();
-                report.gap_ms = report.gap_ms.max(gap);
+                report.operations += 1;
+                gap_ms = answer.at.duration_since(acknowledged_at).as_millis().max(gap_ms);
                 acknowledged_at = answer.at;
                 change = opposite(change);
             }
@@ -178,13 +118,21 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
         }
         let now = term(&workload, &cluster).await?;
         if now > last {
-            tracing::warn!("term {now} after {:.1} s", begun.elapsed().as_secs_f64());
-            report.elections.push(Election { after: begun.elapsed(), term: now });
+            let election = format!("term {now} after {:.1} s", begun.elapsed().as_secs_f64());
+            tracing::warn!("{election}");
+            report.violations.push(election);
             last = now;
         }
     }
-    report.time = begun.elapsed();
-    report.syncs = load.syncs.load(Ordering::Relaxed);
+    report.totals = format!(
+        "{:.0} s with {hogs} hogs and {} syncs of {} MiB: {} acknowledged, longest time without \
+         {gap_ms} ms, {} elections after term {first}",
+        begun.elapsed().as_secs_f64(),
+        load.syncs.load(Ordering::Relaxed),
+        LOAD_BYTES >> 20,
+        report.operations,
+        report.violations.len()
+    );
     Ok(report)
 }
 

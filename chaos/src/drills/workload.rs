@@ -23,7 +23,7 @@ const LEADERLESS_DEADLINE: Duration = Duration::from_secs(60);
 const SMALL_VOLUME_MILLI: i64 = 10;
 
 /// The state shared by all callers of a drill.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Workload {
     /// The HTTP client.
     pub client: Client,

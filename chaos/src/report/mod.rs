@@ -1,5 +1,4 @@
-//! Drill reports. This file has the text table of the `leader-kill` drill and the table layout that
-//! other drills share.
+//! Drill reports. This file has the result of one drill and the layout of its text.
 //!
 //! - `record/`: collects responses, faults and check results during a run
 //! - `html/`: renders them as an HTML report
@@ -11,114 +10,74 @@ use std::fmt;
 
 use comfy_table::{CellAlignment, Table, presets};
 
-/// One round of the leader-kill drill.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Round {
-    /// Number of the round, from 1.
-    pub round: usize,
-    /// Number of the killed master.
-    pub killed: u64,
-    /// Id of the new leader.
-    pub leader: u64,
-    /// From the kill to the first call acknowledged by another master, in milliseconds.
-    pub gap_ms: u128,
-    /// Calls acknowledged in this round.
-    pub acknowledged: usize,
-    /// Calls of this round whose outcome stayed unknown.
-    pub unknown: usize,
-    /// Objects checked at the end of the round, on each master and agent.
-    pub checked: usize,
-    /// Invariant violations of this round.
-    pub violations: Vec<String>,
-}
-
-/// The report of the `leader-kill` drill.
+/// The result of a drill. It displays as the report of `holdfast drill NAME`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Report {
-    /// Random seed.
-    pub seed: u64,
-    /// The completed rounds.
-    pub rounds: Vec<Round>,
-    /// Violations outside the rounds, such as a failed cleanup.
-    pub cleanup: Vec<String>,
+pub struct Summary {
+    /// Number of completed rounds.
+    pub rounds: usize,
+    /// Number of operations whose responses were checked.
+    pub operations: usize,
+    /// Descriptions of invariant violations.
+    pub violations: Vec<String>,
+    /// Parts that were skipped on this machine, with the reasons.
+    pub skipped: Vec<String>,
+    /// The text before the violations.
+    pub table: String,
+    /// The text after them.
+    pub totals: String,
 }
 
-impl Report {
-    /// Returns all violations.
-    pub fn violations(&self) -> impl Iterator<Item = &String> {
-        self.rounds.iter().flat_map(|round| &round.violations).chain(&self.cleanup)
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.table)?;
+        self.violations.iter().try_for_each(|it| writeln!(f, "violation: {it}"))?;
+        self.skipped.iter().try_for_each(|it| writeln!(f, "skipped: {it}"))?;
+        f.write_str(&self.totals)
     }
 }
 
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let row = |round: &Round| {
-            [
-                round.round.to_string(),
-                round.killed.to_string(),
-                round.leader.to_string(),
-                round.gap_ms.to_string(),
-                round.acknowledged.to_string(),
-                round.unknown.to_string(),
-                round.checked.to_string(),
-                round.violations.len().to_string(),
-            ]
-        };
-        let rounds = RoundTable {
-            header: [
-                "ROUND",
-                "KILLED",
-                "NEW LEADER",
-                "GAP MS",
-                "ACKNOWLEDGED",
-                "UNKNOWN",
-                "CHECKED",
-                "VIOLATIONS",
-            ],
-            rows: self.rounds.iter().map(row).collect(),
-            violations: self.violations().collect(),
-            times: vec![("gap", self.rounds.iter().map(|round| round.gap_ms).collect())],
-        };
-        let sum = |count: fn(&Round) -> usize| self.rounds.iter().map(count).sum::<usize>();
-        write!(
-            f,
-            "{rounds}{} rounds, {} acknowledged, {} unknown, {} violations (seed {})",
-            self.rounds.len(),
-            sum(|round| round.acknowledged),
-            sum(|round| round.unknown),
-            self.violations().count(),
-            self.seed
-        )
-    }
-}
+/// A column's header, and its cell for a row.
+pub(crate) type Column<R> = (&'static str, fn(&R) -> String);
 
-/// A drill's text report: a row per round, the violations, and median and worst times.
-pub(crate) struct RoundTable<'a, const N: usize> {
-    pub(crate) header: [&'static str; N],
-    pub(crate) rows: Vec<[String; N]>,
-    pub(crate) violations: Vec<&'a String>,
-    /// Named series of per-round times, in milliseconds.
-    pub(crate) times: Vec<(&'static str, Vec<u128>)>,
-}
-
-impl<const N: usize> fmt::Display for RoundTable<'_, N> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut table = Table::new();
-        table.load_style(presets::NOTHING).set_header(self.header).add_rows(&self.rows);
-        for column in table.column_iter_mut() {
+/// Formats a table in which numbers are aligned to the right.
+pub(crate) fn table<R>(columns: &[Column<R>], rows: &[R]) -> String {
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).set_header(columns.iter().map(|(header, _)| header));
+    table.add_rows(rows.iter().map(|row| columns.iter().map(move |(_, cell)| cell(row))));
+    for (column, (_, cell)) in table.column_iter_mut().zip(columns) {
+        if rows.iter().all(|row| cell(row).parse::<u128>().is_ok()) {
             column.set_cell_alignment(CellAlignment::Right);
         }
-        writeln!(f, "{}", table.trim_fmt())?;
-        for violation in &self.violations {
-            writeln!(f, "violation: {violation}")?;
-        }
-        for (name, times) in &self.times {
-            let mut times = times.clone();
-            times.sort_unstable();
-            if let (Some(worst), Some(median)) = (times.last(), times.get(times.len() / 2)) {
-                writeln!(f, "{name}: median {median} ms, worst {worst} ms")?;
-            }
-        }
-        Ok(())
+    }
+    table.trim_fmt() + "\n"
+}
+
+/// Formats a line with the median and the worst of the rounds' times, if there are any.
+pub(crate) fn times<R>(name: &str, rounds: &[R], millis: fn(&R) -> u128) -> String {
+    let mut times: Vec<u128> = rounds.iter().map(millis).collect();
+    times.sort_unstable();
+    let Some(worst) = times.last() else { return String::new() };
+    format!("{name}: median {} ms, worst {worst} ms\n", times[times.len() / 2])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn report_aligns_numbers_and_names_the_median() {
+        let rounds = [("a", 30), ("bcd", 100), ("e", 2)];
+        let summary = Summary {
+            table: table::<(&str, u128)>(
+                &[("ON", |it| it.0.to_owned()), ("MS", |it| it.1.to_string())],
+                &rounds,
+            ),
+            violations: vec!["lost".to_owned()],
+            totals: times("gap", &rounds, |it| it.1),
+            ..Summary::default()
+        };
+        let expected = " ON    MS\n a     30\n bcd  100\n e      2\n\
+                        violation: lost\ngap: median 30 ms, worst 100 ms\n";
+        assert_eq!(summary.to_string(), expected);
     }
 }

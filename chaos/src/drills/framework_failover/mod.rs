@@ -4,15 +4,13 @@
 //!
 //! - `framework.rs`: the scheduler
 //! - `job.rs`: the operations of one job
-//! - `report.rs`: the report
 
 pub(super) mod framework;
 pub(super) mod job;
-mod report;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use anyhow::{Context as _, bail};
@@ -23,13 +21,13 @@ use scheduler::calls::{self, Type};
 use serde_json::{Value, json};
 
 use self::framework::{Framework, Stage};
-pub use self::report::{Report, Round};
-use crate::client::{Client, observe, wait};
+use super::fixture::Options;
+use crate::client::{observe, wait};
 use crate::cluster::process::Signal;
 use crate::cluster::{Cluster, Member, process};
 use crate::drills::cleanup::remove_all;
-use crate::drills::workload::ROLE;
-use crate::report::record::Record;
+use crate::drills::workload::{ROLE, Workload};
+use crate::report::{self, Column, Summary};
 
 /// Timeout of each wait.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -37,20 +35,30 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// Longest time between an ACCEPT and the leader's death, in microseconds.
 const KILL_AFTER_MAX_US: u64 = 6_000;
 
-/// The drill's options.
-#[derive(Debug, Clone)]
-pub struct Options {
-    /// Directory of a running `holdfast dev` cluster.
-    pub dir: PathBuf,
-    /// Number of leaders to kill.
-    pub rounds: usize,
-    /// Total number of tasks, at least one per round.
-    pub tasks: usize,
-    /// Random seed; chosen randomly if `None`.
-    pub seed: Option<u64>,
-    /// Receives the responses.
-    pub record: Record,
+/// One killed leader.
+struct Round {
+    round: usize,
+    killed: u64,
+    /// The new leader.
+    leader: u64,
+    /// From the kill until the framework was subscribed again.
+    subscribed_ms: u128,
+    /// From the kill until its first offer.
+    offered_ms: u128,
+    /// Tasks that ran at the end of the round.
+    tasks: usize,
+    violations: Vec<String>,
 }
+
+const COLUMNS: &[Column<Round>] = &[
+    ("ROUND", |it| it.round.to_string()),
+    ("KILLED", |it| it.killed.to_string()),
+    ("NEW LEADER", |it| it.leader.to_string()),
+    ("SUBSCRIBED MS", |it| it.subscribed_ms.to_string()),
+    ("OFFER MS", |it| it.offered_ms.to_string()),
+    ("TASKS", |it| it.tasks.to_string()),
+    ("VIOLATIONS", |it| it.violations.len().to_string()),
+];
 
 struct Drill {
     cluster: Cluster,
@@ -63,70 +71,58 @@ struct Drill {
     jobs_created: usize,
 }
 
-/// Runs the drill, cleans up, and returns a report with any violations.
+/// Runs the drill with `tasks` tasks in all, cleans up, and returns a report with any violations.
 ///
 /// # Errors
 /// Fails if no cluster is running in the directory, or there are more rounds than tasks.
-pub async fn run(options: Options) -> anyhow::Result<Report> {
-    if options.rounds > options.tasks {
-        bail!("{} rounds need one task each, but --tasks is {}", options.rounds, options.tasks);
+pub async fn run(options: Options, tasks: usize) -> anyhow::Result<Summary> {
+    if options.rounds > tasks {
+        bail!("{} rounds need one task each, but --tasks is {tasks}", options.rounds);
     }
-    let seed = options.seed.unwrap_or_else(|| rand::rng().random());
-    let mut report = Report { seed, ..Report::default() };
-    let mut drill = Drill::prepare(&options, seed).await?;
+    let mut drill = Drill::prepare(&options).await?;
     drill.framework.subscribe().await?;
-    let jobs_per_round = options.tasks.checked_div(2 * options.rounds).unwrap_or_default().max(1);
-    drill.launch(options.tasks - jobs_per_round * options.rounds).await?;
-    for round in options.record.rounds(options.rounds) {
-        match drill.round(round, jobs_per_round).await {
-            Ok(done) => {
-                tracing::info!("round {round}/{}: {done}", options.rounds);
-                report.rounds.push(done);
-            }
-            Err(error) => {
-                report.other_violations.push(format!("round {round} did not end: {error:#}"));
-                break;
-            }
-        }
-    }
-    report.operations = drill.framework.operations.len();
-    if let Err(error) = drill.clean_up().await {
-        report.other_violations.push(format!("clean-up: {error:#}"));
-    }
-    report.other_violations.append(&mut drill.framework.violations);
-    Ok(report)
+    let jobs_per_round = tasks.checked_div(2 * options.rounds).unwrap_or_default().max(1);
+    drill.launch(tasks - jobs_per_round * options.rounds).await?;
+    let (rounds, failure) = options
+        .repeat(async |round| {
+            let done = drill.round(round, jobs_per_round).await?;
+            let Round { killed, leader, subscribed_ms, offered_ms, tasks, .. } = done;
+            tracing::info!(
+                "round {round}/{}: master {killed} killed, subscribed at {leader} after \
+                 {subscribed_ms} ms, offer after {offered_ms} ms, {tasks} tasks run, {} violations",
+                options.rounds,
+                done.violations.len()
+            );
+            Ok(done)
+        })
+        .await;
+    let in_rounds = rounds.iter().flat_map(|round| round.violations.clone());
+    let mut violations: Vec<String> = in_rounds.chain(failure).collect();
+    let operations = drill.framework.operations.len();
+    violations.extend(drill.clean_up().await.err().map(|error| format!("clean-up: {error:#}")));
+    violations.append(&mut drill.framework.violations);
+    let totals = format!(
+        "{}{}{} rounds, {} tasks, {operations} operations with their one final status, {} \
+         violations (seed {})",
+        report::times("subscribed again", &rounds, |round| round.subscribed_ms),
+        report::times("first offer", &rounds, |round| round.offered_ms),
+        rounds.len(),
+        rounds.last().map_or(0, |round| round.tasks),
+        violations.len(),
+        options.seed
+    );
+    let table = report::table(COLUMNS, &rounds);
+    Ok(Summary { rounds: rounds.len(), operations, violations, skipped: Vec::new(), table, totals })
 }
 
 impl Drill {
-    async fn prepare(options: &Options, seed: u64) -> anyhow::Result<Self> {
-        let cluster = Cluster::open(&options.dir)?;
-        if let Some(dead) = cluster.members().find(|member| !cluster.is_alive(*member)) {
-            bail!("{} is not running; start it with: holdfast dev", cluster.name(dead));
-        }
-        let client =
-            Client::of_master(cluster.argv(Member::Master(0)))?.with_record(&options.record);
-        let leader = observe::leader(&client, &cluster, DEADLINE).await?;
-        let slaves = client.get(&cluster.masters()[leader], "/slaves").await;
-        let slaves = slaves.map_err(|error| anyhow::anyhow!("{error}"))?;
-        let mut agents = BTreeMap::new();
-        for agent in &cluster.layout().agents {
-            let entry = observe::slave(&slaves, &agent.http);
-            let id = entry.and_then(|entry| entry["id"].as_str());
-            let id = id.with_context(|| format!("{} is not registered", agent.name))?;
-            agents.insert(id.to_owned(), PathBuf::from(&agent.work_dir));
-        }
-        // The timestamp distinguishes two runs with the same seed.
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let run_prefix = format!("{seed:x}-{:x}-", now.as_millis());
-        let framework = Framework::new(client, cluster.masters(), &format!("drill {run_prefix}"));
-        Ok(Self {
-            cluster,
-            framework,
-            agents,
-            rng: StdRng::seed_from_u64(seed),
-            run_prefix,
-            jobs_created: 0,
-        })
+    async fn prepare(options: &Options) -> anyhow::Result<Self> {
+        let (cluster, Workload { client, masters, agents }) = options.connect().await?;
+        let work_dirs = cluster.layout().agents.iter().map(|agent| PathBuf::from(&agent.work_dir));
+        let agents = agents.into_iter().zip(work_dirs).collect();
+        let (run_prefix, rng) = (options.run_prefix(), StdRng::seed_from_u64(options.seed));
+        let framework = Framework::new(client, masters, &format!("drill {run_prefix}"));
+        Ok(Self { cluster, framework, agents, rng, run_prefix, jobs_created: 0 })
     }
 
     fn add_jobs(&mut self, jobs: usize) {

@@ -4,20 +4,19 @@
 
 mod members;
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use comfy_table::{CellAlignment, Table, presets};
-use rand::Rng as _;
 
 use self::members::Members;
-use super::leader_kill::{Drill, Options};
+use super::fixture::Options;
+use super::leader_kill::Drill;
 use crate::client::{Outcome, observe};
 use crate::cluster::Member;
 use crate::cluster::process::Signal;
-use crate::drills::workload::{CompletedCall, Progress, Workload};
+use crate::drills::workload::{CompletedCall, Progress};
+use crate::report::{self, Column, Summary};
 
 /// Timeout of each wait.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -27,76 +26,31 @@ const VOTERS: usize = 3;
 
 /// One membership change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Step {
-    /// The round number.
-    pub round: usize,
-    /// Description of the change.
-    pub description: String,
-    /// Duration in milliseconds.
-    pub took_ms: u128,
-    /// Id of the leader after the change.
-    pub leader: u64,
+struct Step {
+    round: usize,
+    description: String,
+    took_ms: u128,
+    /// The leader after the change.
+    leader: u64,
     /// Calls acknowledged meanwhile.
-    pub acknowledged: usize,
-    /// Longest time meanwhile without an acknowledged call, in milliseconds.
-    pub gap_ms: u128,
+    acknowledged: usize,
+    /// Longest time meanwhile without an acknowledged call.
+    gap_ms: u128,
 }
 
-/// The drill's report.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Report {
-    /// Random seed.
-    pub seed: u64,
-    /// The membership changes, in order.
-    pub steps: Vec<Step>,
-    /// Calls that were acknowledged.
-    pub acknowledged: usize,
-    /// Calls whose outcome stayed unknown.
-    pub unknown: usize,
-    /// Objects checked on every master.
-    pub checked: usize,
-    /// Descriptions of invariant violations.
-    pub violations: Vec<String>,
-}
+const COLUMNS: &[Column<Step>] = &[
+    ("ROUND", |it| it.round.to_string()),
+    ("STEP", |it| it.description.clone()),
+    ("TOOK MS", |it| it.took_ms.to_string()),
+    ("LEADER", |it| it.leader.to_string()),
+    ("ACKNOWLEDGED", |it| it.acknowledged.to_string()),
+    ("GAP MS", |it| it.gap_ms.to_string()),
+];
 
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut table = Table::new();
-        let header = ["ROUND", "STEP", "TOOK MS", "LEADER", "ACKNOWLEDGED", "GAP MS"];
-        table.load_style(presets::NOTHING).set_header(header);
-        for step in &self.steps {
-            table.add_row([
-                step.round.to_string(),
-                step.description.clone(),
-                step.took_ms.to_string(),
-                step.leader.to_string(),
-                step.acknowledged.to_string(),
-                step.gap_ms.to_string(),
-            ]);
-        }
-        for (index, column) in table.column_iter_mut().enumerate() {
-            if index != 1 {
-                column.set_cell_alignment(CellAlignment::Right);
-            }
-        }
-        writeln!(f, "{}", table.trim_fmt())?;
-        for violation in &self.violations {
-            writeln!(f, "violation: {violation}")?;
-        }
-        if let Some(worst) = self.steps.iter().map(|step| step.gap_ms).max() {
-            writeln!(f, "longest time without an acknowledged call: {worst} ms")?;
-        }
-        write!(
-            f,
-            "{} steps, {} acknowledged, {} unknown, {} checked, {} violations (seed {})",
-            self.steps.len(),
-            self.acknowledged,
-            self.unknown,
-            self.checked,
-            self.violations.len(),
-            self.seed
-        )
-    }
+#[derive(Default)]
+struct Report {
+    steps: Vec<Step>,
+    violations: Vec<String>,
 }
 
 /// Runs the drill, cleans up, and returns a report with any violations. The cluster keeps its new
@@ -104,26 +58,29 @@ impl fmt::Display for Report {
 ///
 /// # Errors
 /// Fails unless a cluster of three masters is running in the directory.
-pub async fn run(options: Options) -> anyhow::Result<Report> {
-    let seed = options.seed.unwrap_or_else(|| rand::rng().random());
-    let mut report = Report { seed, ..Report::default() };
-    let mut drill = Drill::prepare(&options, seed).await?;
+pub async fn run(options: Options) -> anyhow::Result<Summary> {
+    let (mut drill, mut report) = (Drill::prepare(&options).await?, Report::default());
     let masters = drill.cluster.layout().masters.len();
     ensure!(masters == VOTERS, "the cluster has {masters} masters, but the drill needs {VOTERS}");
-    for round in options.record.rounds(options.rounds) {
-        if let Err(error) = replace_all(&mut drill, round, &mut report).await {
-            report.violations.push(format!("round {round} did not end: {error:#}"));
-            break;
-        }
-    }
-    report.acknowledged = drill.history.acknowledged;
-    report.unknown = drill.history.unknown;
-    report.checked = drill.history.len();
-    report.violations.extend(drill.history.refused.iter().cloned());
-    if let Err(error) = drill.clean_up().await {
-        report.violations.push(format!("clean-up: {error:#}"));
-    }
-    Ok(report)
+    let (rounds, failure) =
+        options.repeat(async |round| replace_all(&mut drill, round, &mut report).await).await;
+    let (Report { steps, mut violations }, history) = (report, &drill.history);
+    let (acknowledged, unknown, checked) = (history.acknowledged, history.unknown, history.len());
+    violations.extend(failure.into_iter().chain(history.refused.clone()));
+    violations.extend(drill.clean_up().await.err().map(|error| format!("clean-up: {error:#}")));
+    let gap = steps.iter().map(|step| step.gap_ms).max();
+    let gap = gap.map(|worst| format!("longest time without an acknowledged call: {worst} ms\n"));
+    let totals = format!(
+        "{}{} steps, {acknowledged} acknowledged, {unknown} unknown, {checked} checked, {} \
+         violations (seed {})",
+        gap.unwrap_or_default(),
+        steps.len(),
+        violations.len(),
+        options.seed
+    );
+    let operations = acknowledged + unknown;
+    let table = report::table(COLUMNS, &steps);
+    Ok(Summary { rounds: rounds.len(), operations, violations, skipped: Vec::new(), table, totals })
 }
 
 async fn replace_all(drill: &mut Drill, round: usize, report: &mut Report) -> anyhow::Result<()> {
@@ -137,10 +94,7 @@ async fn replace_all(drill: &mut Drill, round: usize, report: &mut Report) -> an
 
     let all: Vec<String> =
         drill.cluster.masters().into_iter().chain(entries.iter().map(|e| e.http.clone())).collect();
-    let Workload { client, agents, .. } = drill.workload.as_ref();
-    let workload =
-        Workload { client: client.clone(), masters: all.clone(), agents: agents.clone() };
-    drill.workload = Arc::new(workload);
+    Arc::make_mut(&mut drill.workload).masters.clone_from(&all);
     update_agent_masters(drill, &all).await?;
     let pool = drill.create_volume(round, leader).await?;
     let progress = Arc::new(Progress::default());
@@ -183,9 +137,7 @@ async fn replace_all(drill: &mut Drill, round: usize, report: &mut Report) -> an
         calls.extend(ended.context("a caller panicked")??);
     }
     // From here on, use only the remaining masters.
-    let Workload { client, agents, .. } = drill.workload.as_ref();
-    let (client, agents) = (client.clone(), agents.clone());
-    drill.workload = Arc::new(Workload { client, masters: drill.cluster.masters(), agents });
+    Arc::make_mut(&mut drill.workload).masters = drill.cluster.masters();
     for call in &calls {
         drill.history.record(&call.subject, call.change, &call.result.outcome);
     }

@@ -15,7 +15,6 @@ mod ledger;
 mod requests;
 mod worker;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -27,14 +26,13 @@ use self::fault::{Fault, Targets};
 use self::final_checks::Baseline;
 use self::ledger::Ledger;
 use self::worker::{Phase, RecordedCall, StormState, Worker};
-use super::fixture::{DEADLINE, Fixture};
+use super::fixture::{DEADLINE, Fixture, Options};
+use super::links;
 use super::outcome::{Report, Round};
-use super::{fixture, links};
 use crate::check::slots::verdict::Failures;
 use crate::client::wait;
 use crate::cluster::Member;
 use crate::cluster::network::Network;
-use crate::report::record::Record;
 use crate::report::record::invariant::Invariant;
 
 /// Slots on each agent, with volumes that outlive many rounds.
@@ -62,21 +60,6 @@ pub enum FaultMix {
     LeaderHunt,
 }
 
-/// The drill's options.
-#[derive(Debug, Clone)]
-pub struct Options {
-    /// Directory of a running `holdfast dev` cluster.
-    pub dir: PathBuf,
-    /// Duration of the drill.
-    pub time: Duration,
-    /// Random seed; chosen randomly if `None`.
-    pub seed: Option<u64>,
-    /// The kinds of faults to inject.
-    pub fault_mix: FaultMix,
-    /// Receives responses, faults and check results.
-    pub record: Record,
-}
-
 /// The drill's state in addition to the fixture.
 struct Storm {
     fault_mix: FaultMix,
@@ -88,36 +71,30 @@ struct Storm {
     baseline: Baseline,
 }
 
-/// Runs the drill, cleans up, and returns a report with any violations.
+/// Runs rounds for `time`, cleans up, and returns a report with any violations.
 ///
 /// # Errors
 /// Fails if no cluster is running in the directory.
-pub async fn run(options: Options) -> anyhow::Result<Report> {
-    let until = Instant::now() + options.time;
-    let fixture_options = fixture::Options {
-        dir: options.dir,
-        rounds: usize::MAX,
-        seed: options.seed,
-        record: options.record,
-    };
-    let mut fixture = Fixture::prepare(&fixture_options).await?;
+pub async fn run(options: Options, time: Duration, fault_mix: FaultMix) -> anyhow::Result<Report> {
+    let until = Instant::now() + time;
+    let mut fixture = Fixture::prepare(&options).await?;
     fixture.deadline = Some(until);
     fixture.has_many_operations = true;
     fixture.add_slots_everywhere(SLOTS);
     let mut storm = Storm {
-        fault_mix: options.fault_mix,
-        round_time: options.time.min(ROUND_TIME),
+        fault_mix,
+        round_time: time.min(ROUND_TIME),
         network: None,
-        ledger: Ledger::open(&fixture, options.time),
+        ledger: Ledger::open(&fixture, time),
         baseline: Baseline::begin(&fixture.cluster),
     };
     // A proxy would hide the immediate connection failure that follows a kill.
-    if options.fault_mix != FaultMix::LeaderHunt {
+    if fault_mix != FaultMix::LeaderHunt {
         storm.network = links::set_up(&mut fixture).await?;
     }
     storm.ledger.fill_bank(&fixture).await?;
     Ok(fixture
-        .run_rounds(fixture_options.rounds, storm, run_round, async |fixture, storm| {
+        .run_rounds(usize::MAX, storm, run_round, async |fixture, storm| {
             storm.tear_down(fixture).await
         })
         .await)
