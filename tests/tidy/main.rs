@@ -5,17 +5,16 @@
 //! - `imports.rs`: the direction of imports between folders
 //! - `purity.rs`: pure modules and library boundaries
 //! - `formats.rs`: serialized names, which are a storage format
-//! - `wording.rs`: retired terms and references to documents outside the repository
-//! - `docs.rs`, `field_reports.rs`: everything that the docs name exists
+//! - `planted.rs`: the simulation's planted bugs
+//! - `docs.rs`: everything that the docs name exists
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod docs;
-mod field_reports;
 mod formats;
 mod imports;
 mod layout;
+mod planted;
 mod purity;
-mod wording;
 
 use std::collections::BTreeSet;
 use std::fs;

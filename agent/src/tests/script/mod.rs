@@ -1,6 +1,6 @@
 //! Runs the golden scripts in `agent/testscripts` against the core, with an in-memory model of the
 //! checkpoint. A block has comments (`#`), commands, `---`, and the expected output.
-//! `HOLDFAST_RERECORD=1` rewrites the output.
+//! `HOLDFAST_RECORD=1` rewrites the output.
 //!
 //! The commands are `start RESOURCES`, `restart`, `open`, `close`, `leave`, `disk full|free`,
 //! `volumes made|failed|removed …`, `total`, and `CLUSTER/INCARNATION/TERM MESSAGE` for a message
@@ -322,7 +322,7 @@ fn run_script(script: &str) -> String {
 #[test]
 fn golden_scripts() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("testscripts");
-    let is_recording = std::env::var_os("HOLDFAST_RERECORD").is_some();
+    let is_recording = std::env::var_os("HOLDFAST_RECORD").is_some();
     let mut differing = Vec::new();
     let mut scripts: Vec<_> =
         std::fs::read_dir(folder).unwrap().map(|e| e.unwrap().path()).collect();
@@ -341,7 +341,7 @@ fn golden_scripts() {
     }
     assert!(
         differing.is_empty(),
-        "{}\nrecord with: HOLDFAST_RERECORD=1 cargo test -p holdfast-agent golden",
+        "{}\nrecord with: HOLDFAST_RECORD=1 cargo test -p holdfast-agent golden",
         differing.join("\n"),
     );
 }
