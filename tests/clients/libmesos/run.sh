@@ -1,18 +1,18 @@
 #!/usr/bin/env bash
 # Runs unmodified clients of the v0 protocol against local clusters of HOLDFAST.
 #
-#   tests/clients/libmesos/run.sh HOLDFAST SPARK_DIR [volumes|follower|mesos-go|spark|secret|failover]...
+#   tests/clients/libmesos/run.sh HOLDFAST [volumes|follower|mesos-go|spark|secret|failover]...
 #
-# SPARK_DIR has a setup.sh that installs Spark in site/pyspark and the driver as native/libmesos.so,
-# and a run.sh that verifies one job. Unless it is set up already, that is done in a copy.
-# Needs a JDK (11 or 17), g++, curl, jq, libsasl2-modules, golang-go and
+# The first run downloads Spark and the driver (350 MB) to target/libmesos, or to LIBMESOS_DIR.
+# Needs a JDK (11 or 17), g++, pip, curl, jq, libsasl2-modules, golang-go and
 # golang-github-mesos-mesos-go-dev. PORT is the first port of the clusters.
 set -euo pipefail
 holdfast=$(realpath "$1")
-spark=$(realpath "$2")
-shift 2
+shift
 [ $# -gt 0 ] || set -- volumes follower mesos-go spark secret failover
 here=$(realpath "$(dirname "$0")")
+installed=$(realpath -m "${LIBMESOS_DIR:-$here/../../../target/libmesos}")
+login=(mesos.principal=spark mesos.secret=s3cret)
 port=${PORT:-8050}
 dir=$(mktemp -d)
 cluster=$dir/cluster
@@ -101,9 +101,33 @@ check_mesos_go() {
   grep -q TASK_FINISHED "$dir/client.out"
 }
 
+# start_job MASTER [SETTING...]
+start_job() {
+  local setting settings=()
+  for setting in ui.enabled=false cores.max=1 executor.memory=512m task.maxFailures=1 \
+    driver.host=127.0.0.1 executorEnv.SPARK_LOCAL_IP=127.0.0.1 "executorEnv.SPARK_HOME=$SPARK_HOME" \
+    "${@:2}"; do
+    settings+=(--conf "spark.$setting")
+  done
+  rm -f "$dir/started" "$dir/resume"
+  start_client "$SPARK_HOME/bin/spark-submit" --master "mesos://$1" --class Job \
+    "${settings[@]}" "$dir/clients.jar" "$dir"
+}
+
+# finish_job N: lets the cluster's Nth job end, and checks its result and its teardown.
+finish_job() {
+  touch "$dir/resume"
+  await_client
+  grep -qx 'SUM 30' "$dir/client.out"
+  await frameworks ".frameworks == [] and (.completed_frameworks | length) == $1"
+}
+
+# spark_jobs [SETTING...]
 spark_jobs() {
-  "$spark/run.sh" "$master"
-  ZK=$zk "$spark/run.sh" "$master"
+  start_job "$master" "$@"
+  finish_job 1
+  start_job "$zk" "$@"
+  finish_job 2
 }
 
 start_with_secret() {
@@ -113,33 +137,18 @@ start_with_secret() {
 
 check_failover() {
   start_with_secret 3
-  local setting settings=()
-  for setting in ui.enabled=false cores.max=1 executor.memory=512m task.maxFailures=1 \
-    driver.host=127.0.0.1 executorEnv.SPARK_LOCAL_IP=127.0.0.1 "executorEnv.SPARK_HOME=$SPARK_HOME" \
-    mesos.principal=spark mesos.secret=s3cret; do
-    settings+=(--conf "spark.$setting")
-  done
-  start_client "$SPARK_HOME/bin/spark-submit" --master "mesos://$zk" --class Failover \
-    "${settings[@]}" "$dir/clients.jar" "$dir"
+  start_job "$zk" "${login[@]}"
   await test -e "$dir/started"
   choose_follower
   kill -KILL "$(layout ".masters[] | select(.http == \"$leader\").pid")"
   await frameworks '.frameworks[0] | .active and .reregistered_time > .registered_time'
   echo "ok: Spark has subscribed at the new leader"
-  touch "$dir/resume"
-  await_client
-  grep -qx 'SUM 30' "$dir/client.out"
-  await frameworks '.frameworks == [] and (.completed_frameworks | length) == 1'
+  finish_job 1
 }
 
-if [ ! -f "$spark/native/libmesos.so" ]; then
-  cp -r "$spark" "$dir/spark"
-  spark=$dir/spark
-  chmod -R u+w "$spark"
-  "$spark/setup.sh"
-fi
-export SPARK_HOME=$spark/site/pyspark MESOS_NATIVE_JAVA_LIBRARY=$spark/native/libmesos.so
-export LIBPROCESS_IP=127.0.0.1 SPARK_LOCAL_IP=127.0.0.1 TIMEOUT=600
+"$here/install.sh" "$installed"
+export SPARK_HOME=$installed/pyspark MESOS_NATIVE_JAVA_LIBRARY=$installed/libmesos.so
+export LIBPROCESS_IP=127.0.0.1 SPARK_LOCAL_IP=127.0.0.1
 javac -nowarn -proc:none -cp "$SPARK_HOME/jars/*" -d "$dir/classes" "$here"/*.java
 jar cf "$dir/clients.jar" -C "$dir/classes" .
 
@@ -150,7 +159,7 @@ for check in "$@"; do
     follower) check_follower ;;
     mesos-go) check_mesos_go ;;
     spark) start 1; spark_jobs ;;
-    secret) start_with_secret 1; PRINCIPAL=spark SECRET=s3cret spark_jobs ;;
+    secret) start_with_secret 1; spark_jobs "${login[@]}" ;;
     failover) check_failover ;;
     *) echo "unknown check '$check'" >&2; exit 2 ;;
   esac
