@@ -51,7 +51,7 @@ pub(crate) struct Sessions {
     /// Incremented on every change of `views`.
     revision: u64,
     /// Agents that connected or disconnected since the last check, with the time of last contact
-    /// for those that timed out.
+    /// for those that left a ping unanswered.
     liveness_changes: BTreeMap<AgentId, Option<Timestamp>>,
     /// Sessions whose registration is in flight.
     registering: BTreeSet<SessionId>,
@@ -143,7 +143,7 @@ impl Sessions {
         self.live.contains_key(agent_id)
     }
     /// Takes the agents that connected or disconnected since the last call, with the time of last
-    /// contact for those that timed out.
+    /// contact for those that left a ping unanswered.
     pub(super) fn take_liveness_changes(&mut self) -> BTreeMap<AgentId, Option<Timestamp>> {
         std::mem::take(&mut self.liveness_changes)
     }
@@ -179,7 +179,9 @@ impl Sessions {
                 self.live.remove(&live.agent_id);
                 self.views.live.remove(&live.agent_id);
                 self.views.usage.remove(&live.agent_id);
-                self.liveness_changes.insert(live.agent_id, None);
+                // The connection of a silent agent may time out long after its silence began.
+                let silent_since = (live.missed_pings > 0).then_some(live.last_seen);
+                self.liveness_changes.insert(live.agent_id, silent_since);
                 self.revision += 1;
             }
         }

@@ -38,9 +38,7 @@ impl Sessions {
             let live = self.by_id.get_mut(&id).and_then(|session| session.live.as_mut());
             let Some(live) = live else { continue };
             if live.missed_pings >= self.ping_settings.missed_max {
-                let (agent_id, last_seen) = (live.agent_id.clone(), live.last_seen);
                 actions.push(self.close(id));
-                self.liveness_changes.insert(agent_id, Some(last_seen));
                 continue;
             }
             if live.missed_pings == 0 {
@@ -129,6 +127,22 @@ mod tests {
             id.0
         };
         actions.iter().map(id).collect()
+    }
+
+    #[test]
+    fn silence_counts_from_the_first_missed_ping_when_a_connection_breaks() {
+        let mut sessions =
+            Sessions::new(Pings { interval: Duration::from_secs(15), missed_max: 5 });
+        live(&mut sessions, 1, at(0));
+        live(&mut sessions, 2, at(0));
+        for seconds in [15, 30, 45] {
+            assert_eq!(pinged(&sessions.ping(at(seconds))), [1, 2]);
+            sessions.on_message(&State::default(), SessionId(2), AgentMessage::Pong);
+        }
+        sessions.on_closed(SessionId(1));
+        sessions.on_closed(SessionId(2));
+        let silent_since: Vec<_> = sessions.take_liveness_changes().into_values().collect();
+        assert_eq!(silent_since, [Some(at(15)), None]);
     }
 
     #[test]
