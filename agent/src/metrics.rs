@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use edge::prometheus::{Kind, Series, render};
+use edge::prometheus::{Sample, render};
 use serde_json::{Map, Value};
 
 use resources::set::Resources;
@@ -21,57 +21,34 @@ use crate::storage::usage::VolumeUsage;
 /// Resources whose totals are metrics.
 const TOTALS: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
 
-/// One metric value with its Prometheus and Mesos names.
-#[derive(Debug, Clone, PartialEq)]
-struct Sample {
-    /// The name in `/metrics/snapshot`, if Mesos has this metric.
-    mesos: Option<String>,
-    series: Series,
-    value: f64,
-}
-
-fn gauge(family: &'static str, help: &'static str, value: f64) -> Sample {
-    Sample { mesos: None, series: Series::new(Kind::Gauge, family, help), value }
-}
-
-fn counter(family: &'static str, help: &'static str, value: u64) -> Sample {
-    fractional_counter(family, help, number(value))
-}
-
-fn fractional_counter(family: &'static str, help: &'static str, value: f64) -> Sample {
-    Sample { mesos: None, series: Series::new(Kind::Counter, family, help), value }
-}
-
-impl Sample {
-    fn mesos(self, name: impl Into<String>) -> Self {
-        Self { mesos: Some(name.into()), ..self }
-    }
-    fn label(mut self, name: &'static str, value: &'static str) -> Self {
-        self.series.labels.push((name, value.into()));
-        self
-    }
-}
-
 /// Collects the current values. `view` is `None` until recovery has finished.
 fn samples(uptime: Duration, progress: &Progress, view: Option<&View>) -> Vec<Sample> {
     let is_registered = view.is_some_and(|view| view.is_registered);
     let unavailable = view.map_or(0, |view| view.unavailable.len());
     let mut samples = vec![
-        gauge("agent_uptime_seconds", "Time since the process started.", uptime.as_secs_f64())
-            .mesos("slave/uptime_secs"),
-        gauge(
+        Sample::gauge(
+            "agent_uptime_seconds",
+            "Time since the process started.",
+            uptime.as_secs_f64(),
+        )
+        .mesos("slave/uptime_secs"),
+        Sample::gauge(
             "agent_registered",
             "Whether the agent is registered with the leader.",
             flag(is_registered),
         )
         .mesos("slave/registered"),
-        gauge("agent_recovering", "Whether recovery is in progress.", flag(view.is_none())),
-        gauge("agent_recovery_steps", "Recovery steps known so far.", number(progress.known())),
-        gauge("agent_recovery_steps_done", "Recovery steps completed.", {
+        Sample::gauge("agent_recovering", "Whether recovery is in progress.", flag(view.is_none())),
+        Sample::gauge(
+            "agent_recovery_steps",
+            "Recovery steps known so far.",
+            number(progress.known()),
+        ),
+        Sample::gauge("agent_recovery_steps_done", "Recovery steps completed.", {
             // The last step is executor recovery, which is done once there is a view.
             number(if view.is_some() { progress.known() } else { progress.done() })
         }),
-        gauge("agent_volumes_unavailable", "Volumes whose directory cannot be used.", {
+        Sample::gauge("agent_volumes_unavailable", "Volumes whose directory cannot be used.", {
             number(unavailable as u64)
         })
         .mesos("slave/recovery_errors"),
@@ -79,10 +56,13 @@ fn samples(uptime: Duration, progress: &Progress, view: Option<&View>) -> Vec<Sa
     samples.extend(usage(std::process::id()).into_iter().flat_map(|(_, process_usage)| {
         let help = "Processor time of this process, without its executors.";
         let seconds = (process_usage.user + process_usage.system).as_secs_f64();
-        let seconds = fractional_counter("process_cpu_seconds_total", help, seconds);
+        let seconds = Sample::fractional_counter("process_cpu_seconds_total", help, seconds);
         let help = "Resident memory of this process, without its executors.";
-        let memory =
-            gauge("process_resident_memory_bytes", help, number(process_usage.resident_bytes));
+        let memory = Sample::gauge(
+            "process_resident_memory_bytes",
+            help,
+            number(process_usage.resident_bytes),
+        );
         [seconds, memory]
     }));
     if let Some(view) = view {
@@ -99,13 +79,13 @@ fn totals(total: &Resources, used: &Resources) -> impl Iterator<Item = Sample> {
     TOTALS.into_iter().flat_map(move |name| {
         let [amount, in_use, ratio] = utilization(name, total, used);
         [
-            gauge("agent_resources_capacity", help, amount)
+            Sample::gauge("agent_resources_capacity", help, amount)
                 .label("resource", name)
                 .mesos(format!("slave/{name}_total")),
-            gauge("agent_resources_used", "Resources used by tasks.", in_use)
+            Sample::gauge("agent_resources_used", "Resources used by tasks.", in_use)
                 .label("resource", name)
                 .mesos(format!("slave/{name}_used")),
-            gauge("agent_resources_used_ratio", "Used share of the total.", ratio)
+            Sample::gauge("agent_resources_used_ratio", "Used share of the total.", ratio)
                 .label("resource", name)
                 .mesos(format!("slave/{name}_percent")),
         ]
@@ -122,29 +102,31 @@ fn orders(view: &View) -> Vec<Sample> {
     let Counters { orders_finished, orders_failed, checkpoints, .. } = view.counters;
     let ended = "Completed orders by outcome.";
     vec![
-        counter("agent_orders_total", ended, orders_finished).label("outcome", "finished"),
-        counter("agent_orders_total", ended, orders_failed).label("outcome", "failed"),
-        gauge("agent_orders_pending", "Orders not executed yet.", {
+        Sample::counter("agent_orders_total", ended, orders_finished).label("outcome", "finished"),
+        Sample::counter("agent_orders_total", ended, orders_failed).label("outcome", "failed"),
+        Sample::gauge("agent_orders_pending", "Orders not executed yet.", {
             number(view.pending.len() as u64)
         }),
-        gauge("agent_orders_unacknowledged", "Orders whose outcome is not acknowledged.", {
-            number(view.completed.len() as u64)
-        }),
-        gauge(
+        Sample::gauge(
+            "agent_orders_unacknowledged",
+            "Orders whose outcome is not acknowledged.",
+            number(view.completed.len() as u64),
+        ),
+        Sample::gauge(
             "agent_applied_seq",
             "Sequence number of the last executed order.",
             number(view.applied_seq.0),
         ),
-        counter("agent_checkpoints_total", "Checkpoint transactions.", checkpoints),
-        fractional_counter(
+        Sample::counter("agent_checkpoints_total", "Checkpoint transactions.", checkpoints),
+        Sample::fractional_counter(
             "agent_checkpoint_seconds_total",
             "Time spent in checkpoint transactions.",
             view.counters.checkpoint_time.as_secs_f64(),
         ),
-        counter("agent_registrations_total", "Registrations that a master answered.", {
+        Sample::counter("agent_registrations_total", "Registrations that a master answered.", {
             view.counters.registrations
         }),
-        gauge("agent_volumes", "Persistent volumes.", {
+        Sample::gauge("agent_volumes", "Persistent volumes.", {
             number(view.total.volumes().count() as u64)
         }),
     ]
@@ -153,30 +135,32 @@ fn orders(view: &View) -> Vec<Sample> {
 /// Returns the task and executor metrics: live ones by state, ended ones by terminal state.
 fn tasks(view: &View) -> Vec<Sample> {
     let mut samples = vec![
-        counter("agent_tasks_launched_total", "Tasks that were launched.", {
+        Sample::counter("agent_tasks_launched_total", "Tasks that were launched.", {
             view.counters.tasks_launched
         }),
-        gauge("agent_executors", "Executors that run, or are about to.", {
+        Sample::gauge("agent_executors", "Executors that run, or are about to.", {
             number(view.executors.len() as u64)
         }),
-        gauge("agent_frameworks", "Frameworks with a task or an executor here.", {
+        Sample::gauge("agent_frameworks", "Frameworks with a task or an executor here.", {
             number(view.frameworks.len() as u64)
         })
         .mesos("slave/frameworks_active"),
-        gauge("agent_statuses_unacknowledged", "Status updates awaiting acknowledgement.", {
-            number(view.tasks.iter().map(|task| task.status.queue.len() as u64).sum())
-        }),
+        Sample::gauge(
+            "agent_statuses_unacknowledged",
+            "Status updates awaiting acknowledgement.",
+            number(view.tasks.iter().map(|task| task.status.queue.len() as u64).sum()),
+        ),
     ];
     for (state, ended) in TaskState::ALL.iter().zip(view.counters.tasks_ended) {
         let name = state.as_str();
         let short = name.trim_start_matches("TASK_").to_lowercase();
         if state.is_terminal() {
             let help = "Tasks that ended, by their last state.";
-            let sample = counter("agent_tasks_ended_total", help, ended);
+            let sample = Sample::counter("agent_tasks_ended_total", help, ended);
             samples.push(sample.label("state", name).mesos(format!("slave/tasks_{short}")));
         } else if !matches!(state, TaskState::Unreachable | TaskState::Unknown) {
             let count = view.tasks.iter().filter(|task| task.status.state == *state).count();
-            let sample = gauge("agent_tasks", "Tasks by state.", number(count as u64));
+            let sample = Sample::gauge("agent_tasks", "Tasks by state.", number(count as u64));
             samples.push(sample.label("state", name).mesos(format!("slave/tasks_{short}")));
         }
     }
@@ -187,21 +171,23 @@ fn tasks(view: &View) -> Vec<Sample> {
 fn volumes(view: &View) -> Vec<Sample> {
     let sum = |field: fn(&VolumeUsage) -> u64| number(view.disk_usage.values().map(field).sum());
     vec![
-        gauge(
+        Sample::gauge(
             "agent_volumes_used_bytes",
             "Disk space used by all measured volumes.",
             sum(|used| used.bytes),
         ),
-        gauge("agent_volumes_size_bytes", "The sizes of all measured volumes.", {
+        Sample::gauge("agent_volumes_size_bytes", "The sizes of all measured volumes.", {
             sum(|used| used.limit_bytes)
         }),
-        gauge("agent_volumes_over_size", "Volumes that hold more than their size.", {
+        Sample::gauge("agent_volumes_over_size", "Volumes that hold more than their size.", {
             number(view.disk_usage.values().filter(|used| used.is_over_limit()).count() as u64)
         }),
-        gauge("agent_volume_leftovers", "Directories of earlier volumes that were moved aside.", {
-            number(view.leftovers as u64)
-        }),
-        gauge("agent_disk_full", "Whether the work directory's disk is full.", {
+        Sample::gauge(
+            "agent_volume_leftovers",
+            "Directories of earlier volumes that were moved aside.",
+            number(view.leftovers as u64),
+        ),
+        Sample::gauge("agent_disk_full", "Whether the work directory's disk is full.", {
             flag(view.is_disk_full)
         }),
     ]
@@ -214,9 +200,10 @@ fn containers(view: &View) -> Vec<Sample> {
         let ContainerUsage { cpu, memory, sandbox_bytes, .. } =
             ContainerUsage::of(&executor.run_dir);
         let seconds = |family, help, time: Option<Duration>| {
-            Some(fractional_counter(family, help, time?.as_secs_f64()))
+            Some(Sample::fractional_counter(family, help, time?.as_secs_f64()))
         };
-        let bytes = |family, help, bytes: Option<u64>| Some(gauge(family, help, number(bytes?)));
+        let bytes =
+            |family, help, bytes: Option<u64>| Some(Sample::gauge(family, help, number(bytes?)));
         let found = [
             seconds("agent_container_cpu_seconds_total", "Processor time of an executor.", {
                 cpu.map(|cpu| cpu.user + cpu.system)
@@ -232,14 +219,11 @@ fn containers(view: &View) -> Vec<Sample> {
             }),
             bytes("agent_container_disk_bytes", "Disk space used by a sandbox.", sandbox_bytes),
         ];
-        for mut sample in found.into_iter().flatten() {
-            let labels = &mut sample.series.labels;
-            labels.push(("framework_id", executor.name.framework_id.to_string().into()));
-            labels.push(("executor_id", executor.name.executor_id.to_string().into()));
-            samples.push(sample);
+        for sample in found.into_iter().flatten() {
+            let sample = sample.label("framework_id", executor.name.framework_id.to_string());
+            samples.push(sample.label("executor_id", executor.name.executor_id.to_string()));
         }
     }
-    samples.sort_by_key(|sample| sample.series.family);
     samples
 }
 
@@ -288,7 +272,7 @@ pub(crate) fn snapshot(
     progress: &Progress,
     view: Option<&View>,
 ) -> Map<String, Value> {
-    let named = |sample: Sample| Some((sample.mesos?, sample.value.into()));
+    let named = |sample: Sample| Some((sample.mesos?.into_owned(), sample.value.into()));
     let system =
         edge::system::gauges().into_iter().map(|(name, value)| (name.into(), value.into()));
     let others = view.into_iter().flat_map(only_mesos).map(|(name, value)| (name, value.into()));
@@ -304,7 +288,7 @@ pub(crate) fn snapshot(
 pub(crate) fn prometheus(uptime: Duration, progress: &Progress, view: Option<&View>) -> String {
     let mut samples = samples(uptime, progress, view);
     samples.extend(view.into_iter().flat_map(containers));
-    render(samples.iter().map(|sample| (&sample.series, sample.value)))
+    render(&samples)
 }
 
 /// Converts a count to the `f64` that both formats use.

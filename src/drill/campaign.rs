@@ -186,16 +186,13 @@ async fn run_all(
             name,
             description: drill.description(),
             span: Span { from, until: record.now() },
-            rounds: summary.rounds,
-            operations: summary.operations,
-            violations: summary.violations,
-            skipped: summary.skipped,
+            summary,
             rerun_command: format!(
                 "holdfast drill run {name} --minutes {minutes:.1} --seed {seed}"
             ),
         };
         cli::print(&line(&drill_run))?;
-        let is_broken = !drill_run.violations.is_empty();
+        let is_broken = !drill_run.summary.violations.is_empty();
         drill_runs.push(drill_run);
         if is_broken {
             // The cluster may be damaged, so later drills would only repeat the violation.
@@ -219,15 +216,15 @@ async fn run_all(
 fn line(drill_run: &DrillRun) -> String {
     let mut text = format!(
         "  {} rounds, {} operations checked in {:.0} s, {} violations\n",
-        drill_run.rounds,
-        drill_run.operations,
+        drill_run.summary.rounds,
+        drill_run.summary.operations,
         drill_run.span.length().as_secs_f64(),
-        drill_run.violations.len()
+        drill_run.summary.violations.len()
     );
-    for violation in &drill_run.violations {
+    for violation in &drill_run.summary.violations {
         text += &format!("  violation: {violation}\n");
     }
-    for skipped in &drill_run.skipped {
+    for skipped in &drill_run.summary.skipped {
         text += &format!("  skipped: {skipped}\n");
     }
     text

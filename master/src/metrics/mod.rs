@@ -27,59 +27,14 @@ mod services;
 mod totals;
 mod volumes;
 
-use std::borrow::Cow;
 use std::time::Duration;
 
-use edge::prometheus::{Kind, Series, render};
+pub(crate) use edge::prometheus::{Sample, render as prometheus};
 
 pub(crate) use counters::Counters;
 pub(crate) use inputs::{MetricInputs, RaftStats};
 pub(crate) use totals::StateTotals;
 pub(crate) use volumes::VOLUMES_MAX;
-
-/// One value with its names.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Sample {
-    /// The name in `/metrics/snapshot`, if Mesos has this metric.
-    pub(crate) mesos: Option<Cow<'static, str>>,
-    /// The Prometheus series. `None` for per-framework metrics, whose cardinality is unbounded.
-    series: Option<Series>,
-    pub(crate) value: f64,
-    /// Whether `mesos` contains the name of a role or framework.
-    pub(crate) has_tenant_name: bool,
-}
-
-impl Sample {
-    fn gauge(family: &'static str, help: &'static str, value: f64) -> Self {
-        let series = Series::new(Kind::Gauge, family, help);
-        Self { mesos: None, series: Some(series), value, has_tenant_name: false }
-    }
-    fn counter(family: &'static str, help: &'static str, value: u64) -> Self {
-        Self::fractional_counter(family, help, count(value))
-    }
-    /// Creates a counter with a fractional value.
-    fn fractional_counter(family: &'static str, help: &'static str, value: f64) -> Self {
-        let series = Series::new(Kind::Counter, family, help);
-        Self { mesos: None, series: Some(series), value, has_tenant_name: false }
-    }
-    /// Creates a sample that appears only in `/metrics/snapshot`.
-    fn only_mesos(name: impl Into<Cow<'static, str>>, value: f64) -> Self {
-        Self { mesos: Some(name.into()), series: None, value, has_tenant_name: false }
-    }
-    /// Like `only_mesos`, for a name that contains a role or framework.
-    fn for_tenant(name: String, value: f64) -> Self {
-        Self { has_tenant_name: true, ..Self::only_mesos(name, value) }
-    }
-    fn mesos(self, name: impl Into<Cow<'static, str>>) -> Self {
-        Self { mesos: Some(name.into()), ..self }
-    }
-    fn label(mut self, name: &'static str, value: impl Into<Cow<'static, str>>) -> Self {
-        if let Some(series) = &mut self.series {
-            series.labels.push((name, value.into()));
-        }
-        self
-    }
-}
 
 /// Returns the current value of every metric.
 pub(crate) fn samples(inputs: &MetricInputs, counters: &Counters) -> Vec<Sample> {
@@ -97,11 +52,6 @@ pub(crate) fn samples(inputs: &MetricInputs, counters: &Counters) -> Vec<Sample>
     samples.extend(counters.samples());
     samples.extend(consensus::samples(&inputs.raft));
     samples
-}
-
-/// Renders samples in the Prometheus text format, version 0.0.4.
-pub(crate) fn prometheus(samples: &[Sample]) -> String {
-    render(samples.iter().filter_map(|sample| Some((sample.series.as_ref()?, sample.value))))
 }
 
 /// Returns the keys of a Mesos timer: the last duration and the statistics of all, in milliseconds.

@@ -164,11 +164,6 @@ impl Client {
         &self.api
     }
 
-    /// Starts a request with the caller's credential.
-    pub(crate) fn request(&self, method: Method, url: &str) -> reqwest::RequestBuilder {
-        self.api.transport().builder(method, url).header("holdfast-errors", "json")
-    }
-
     /// GET of `path` from one master or agent, without following redirects.
     pub(crate) async fn get_at(&self, address: &str, path: &str) -> Result<Value, String> {
         let body = self.read_at(address, path).await?;

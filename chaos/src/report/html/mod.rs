@@ -39,14 +39,8 @@ pub struct DrillRun {
     pub description: &'static str,
     /// Start and end within the run.
     pub span: Span,
-    /// Number of completed rounds.
-    pub rounds: usize,
-    /// Number of operations whose responses were checked.
-    pub operations: usize,
-    /// Descriptions of invariant violations.
-    pub violations: Vec<String>,
-    /// Parts that were skipped, with the reasons.
-    pub skipped: Vec<String>,
+    /// The result.
+    pub summary: super::Summary,
     /// The command that repeats the drill with the same seed.
     pub rerun_command: String,
 }
@@ -57,7 +51,9 @@ impl Run {
     pub fn violations(&self) -> Vec<String> {
         let mut all: Vec<String> = Vec::new();
         for drill in &self.drills {
-            all.extend(drill.violations.iter().map(|text| format!("{}: {text}", drill.name)));
+            all.extend(
+                drill.summary.violations.iter().map(|text| format!("{}: {text}", drill.name)),
+            );
         }
         let is_reported = |text: &String| all.iter().any(|known| known.contains(text.as_str()));
         let others = self.recording.checks.values().flat_map(|checks| &checks.messages);
@@ -69,7 +65,7 @@ impl Run {
     /// Returns the number of operations whose responses were checked.
     #[must_use]
     pub fn operations(&self) -> usize {
-        self.drills.iter().map(|drill| drill.operations).sum()
+        self.drills.iter().map(|drill| drill.summary.operations).sum()
     }
 
     /// Renders the HTML page.

@@ -116,8 +116,8 @@ pub(super) fn drills(page: &mut String, drills: &[DrillRun]) -> fmt::Result {
          <th class=\"number\">Operations</th><th class=\"number\">Duration</th><th></th></tr>\n",
     );
     for drill in drills {
-        let (class, verdict) = match drill.violations.len() {
-            0 if drill.rounds == 0 => ("idle", "skipped".to_owned()),
+        let (class, verdict) = match drill.summary.violations.len() {
+            0 if drill.summary.rounds == 0 => ("idle", "skipped".to_owned()),
             0 => ("held", "held".to_owned()),
             count => ("broken", format!("{count} violations")),
         };
@@ -128,15 +128,15 @@ pub(super) fn drills(page: &mut String, drills: &[DrillRun]) -> fmt::Result {
             Escaped(drill.description),
             Escaped(&drill.rerun_command)
         )?;
-        for skipped in &drill.skipped {
+        for skipped in &drill.summary.skipped {
             write!(page, "<small>Skipped: {}</small>", Escaped(skipped))?;
         }
         writeln!(
             page,
             "</td><td class=\"number\">{}</td><td class=\"number\">{}</td>\
              <td class=\"number\">{}</td><td class=\"{class}\">{verdict}</td></tr>",
-            drill.rounds,
-            format_count(drill.operations),
+            drill.summary.rounds,
+            format_count(drill.summary.operations),
             format_duration(drill.span.length()),
         )?;
     }

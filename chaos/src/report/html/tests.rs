@@ -21,10 +21,13 @@ fn run(violations: &[&str]) -> Run {
         name: "storm",
         description: "Everything",
         span: Span { from: Duration::ZERO, until: Duration::from_secs(90) },
-        rounds: 4,
-        operations: 12_345,
-        violations: violations.iter().map(|text| (*text).to_owned()).collect(),
-        skipped: vec!["lines: no <namespace>".to_owned()],
+        summary: crate::report::Summary {
+            rounds: 4,
+            operations: 12_345,
+            violations: violations.iter().map(|text| (*text).to_owned()).collect(),
+            skipped: vec!["lines: no <namespace>".to_owned()],
+            ..Default::default()
+        },
         rerun_command: "holdfast drill run storm --seed 7".to_owned(),
     };
     let second = Span { from: Duration::from_secs(90), until: Duration::from_secs(700) };

@@ -172,12 +172,6 @@ impl Allocator {
     pub fn dominant_share(&self, role: &Role) -> Option<(u64, u64)> {
         self.totals.tree.dominant_share(role)
     }
-    /// Returns the number of agents on which a framework has a filter in this role, for metrics.
-    #[must_use]
-    pub fn filtered_agents(&self, framework_id: &FrameworkId, role: &Role) -> usize {
-        let client = self.totals.tree.find_client(role, framework_id);
-        client.map_or(0, |client| self.filters.agent_count(client))
-    }
 
     fn mark_stale(&mut self, index: AgentIndex) {
         if let Some(agent) = &mut self.agents[index.0]

@@ -153,10 +153,6 @@ impl Filters {
             self.by_expiry.remove(&(filter.expires_at, filter.serial));
         }
     }
-    /// Returns the number of agents on which a client has a filter.
-    pub(crate) fn agent_count(&self, client: NodeId) -> usize {
-        self.by_client.range((client, AgentIndex(0))..=(client, AgentIndex(usize::MAX))).count()
-    }
 }
 
 #[cfg(test)]

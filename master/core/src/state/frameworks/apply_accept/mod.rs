@@ -226,13 +226,6 @@ impl VoidAccept {
         feedback: FeedbackState::Dropped,
         message: "the agent of the offers is gone",
     };
-    /// The agent has disconnected since the offers were made.
-    pub const AGENT_DISCONNECTED: Self = Self {
-        reason: StatusReason::AgentDisconnected,
-        state: TaskState::Dropped,
-        feedback: FeedbackState::Dropped,
-        message: "the agent of the offers is disconnected",
-    };
     /// The agent is deactivated.
     const AGENT_DEACTIVATED: Self = Self {
         reason: StatusReason::InvalidOffers,
