@@ -102,6 +102,7 @@ pub(super) fn from_effects(state: &State, effects: &[Effect]) -> Vec<Event> {
             | Effect::Resync(_)
             | Effect::Instruct(..)
             | Effect::Notify(..)
+            | Effect::CountRefusal(..)
             | Effect::CapacityChanged(_) => {}
         }
     }

@@ -1,8 +1,10 @@
-//! Counters that the API increments: responses by class, errors by reason, and accepted operations.
+//! Counters that the API increments: responses by class, errors by reason, and operations.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use http::StatusCode;
+use parking_lot::Mutex;
 use resources::operation::Operation;
 
 use super::Sample;
@@ -31,6 +33,8 @@ pub(crate) struct Counters {
     responses: [AtomicU64; CLASSES.len()],
     errors: [AtomicU64; ERROR_REASONS.len()],
     accepted: [AtomicU64; OPERATIONS.len()],
+    /// Frameworks' invalid or unauthorized operations, by Mesos name. The log omits their type.
+    pub(super) invalid: Mutex<BTreeMap<&'static str, u64>>,
 }
 
 impl Counters {
@@ -53,6 +57,10 @@ impl Counters {
         if let Some(index) = OPERATIONS.iter().position(|known| Some(*known) == kind) {
             self.accepted[index].fetch_add(1, Ordering::Relaxed);
         }
+    }
+
+    pub(crate) fn invalid_operation(&self, name: &'static str) {
+        *self.invalid.lock().entry(name).or_default() += 1;
     }
 
     /// Returns the current values.

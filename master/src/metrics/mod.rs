@@ -46,7 +46,7 @@ pub(crate) fn samples(inputs: &MetricInputs, counters: &Counters) -> Vec<Sample>
     samples.extend(event_loop::samples(&inputs.counts));
     samples.extend(quota::samples(inputs));
     samples.extend(services::samples(&inputs.services));
-    samples.extend(operations::samples(inputs));
+    samples.extend(operations::samples(inputs, counters));
     samples.extend(volumes::samples(inputs));
     samples.extend(diagnostics::samples(inputs));
     samples.extend(counters.samples());

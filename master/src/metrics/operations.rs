@@ -6,19 +6,17 @@ use std::time::Duration;
 use resources::types::time::Timestamp;
 
 use super::inputs::{MetricInputs, OPERATIONS};
-use super::{Sample, StateTotals, count, number};
+use super::{Counters, Sample, StateTotals, count, number};
 use crate::leader::OperationCounts;
 
-/// Operation states that never occur here but that Mesos dashboards expect.
-const UNUSED_STATES: [&str; 2] = ["recovering", "dropped"];
 /// Mesos operations that need a resource provider, which is not supported.
 const UNSUPPORTED_OPERATIONS: [&str; 2] = ["create_disk", "destroy_disk"];
 
-pub(super) fn samples(inputs: &MetricInputs) -> Vec<Sample> {
+pub(super) fn samples(inputs: &MetricInputs, counters: &Counters) -> Vec<Sample> {
     let mut samples = Vec::new();
     let mut all = OperationStats::default();
     for kind in OPERATIONS {
-        let stats = OperationStats::for_kind(inputs, kind);
+        let stats = OperationStats::for_kind(inputs, counters, kind);
         all.add(&stats);
         let help = "Operations that their agent has not confirmed.";
         samples.push(
@@ -45,15 +43,18 @@ pub(super) fn samples(inputs: &MetricInputs) -> Vec<Sample> {
             Sample::counter("master_operations_gone_total", help, stats.outcomes.gone)
                 .label("operation", kind),
         );
-        let help = "Operations rejected by validation against the state.";
+        let help = "Operations of operators and frameworks that were rejected by validation.";
+        let refused = stats.outcomes.rejected + stats.outcomes.error;
         samples.push(
-            Sample::counter("master_operations_refused_total", help, stats.outcomes.rejected)
+            Sample::counter("master_operations_refused_total", help, refused)
                 .label("operation", kind),
         );
         stats.samples(&format!("master/operations/{kind}"), &mut samples);
     }
     for kind in UNSUPPORTED_OPERATIONS {
-        OperationStats::default().samples(&format!("master/operations/{kind}"), &mut samples);
+        let stats = OperationStats::for_kind(inputs, counters, kind);
+        all.add(&stats);
+        stats.samples(&format!("master/operations/{kind}"), &mut samples);
     }
     all.samples("master/operations", &mut samples);
     let help = "All unconfirmed operations.";
@@ -85,13 +86,15 @@ struct OperationStats {
 }
 
 impl OperationStats {
-    fn for_kind(inputs: &MetricInputs, kind: &str) -> Self {
+    fn for_kind(inputs: &MetricInputs, counters: &Counters, kind: &str) -> Self {
         let name = kind.to_uppercase();
         let count_in = |counts: &BTreeMap<_, usize>| counts.get(kind).copied().unwrap_or_default();
+        let mut outcomes = inputs.counts.operations.get(name.as_str()).copied().unwrap_or_default();
+        outcomes.error += counters.invalid.lock().get(name.as_str()).unwrap_or(&0);
         Self {
             pending: count_in(&inputs.state.pending),
             unreachable: count_in(&inputs.state.unreachable),
-            outcomes: inputs.counts.operations.get(name.as_str()).copied().unwrap_or_default(),
+            outcomes,
         }
     }
 
@@ -101,23 +104,26 @@ impl OperationStats {
         self.outcomes.finished += other.outcomes.finished;
         self.outcomes.failed += other.outcomes.failed;
         self.outcomes.gone += other.outcomes.gone;
-        self.outcomes.rejected += other.outcomes.rejected;
+        self.outcomes.error += other.outcomes.error;
+        self.outcomes.dropped += other.outcomes.dropped;
     }
 
-    /// Appends the samples under their Mesos names. Mesos calls a rejected operation an error.
+    /// Appends the samples under their Mesos names. Mesos does not count operators' rejected calls.
     fn samples(&self, prefix: &str, samples: &mut Vec<Sample>) {
-        let OperationCounts { finished, failed, gone, rejected } = self.outcomes;
+        let OperationCounts { finished, failed, gone, error, dropped, rejected: _ } = self.outcomes;
         let (pending, unreachable) = (number(self.pending), number(self.unreachable));
         let mut put = |name: &str, value: f64| {
             samples.push(Sample::only_mesos(format!("{prefix}/{name}"), value));
         };
-        put("total", pending + unreachable + count(finished + failed + gone + rejected));
+        put("total", pending + unreachable + count(finished + failed + gone + error + dropped));
         put("pending", pending);
         put("finished", count(finished));
         put("failed", count(failed));
-        put("error", count(rejected));
+        put("error", count(error));
+        put("dropped", count(dropped));
         put("unreachable", unreachable);
         put("gone_by_operator", count(gone));
-        UNUSED_STATES.into_iter().for_each(|name| put(name, 0.0));
+        // This state never occurs here, but Mesos dashboards expect it.
+        put("recovering", 0.0);
     }
 }

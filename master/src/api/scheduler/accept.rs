@@ -28,6 +28,7 @@ use crate::api::request::error::ApiError;
 use crate::auth::Authorizer;
 use crate::leader::Consistency;
 use crate::leader::types::scheduler::{Offer, SchedulerRequest};
+use crate::metrics::Counters;
 use crate::state::StateSnapshot;
 use crate::state::command::accept::{LaunchedTask, Step, TaskRefusal};
 use crate::state::command::level;
@@ -68,6 +69,7 @@ pub(crate) async fn validate_accept(
     };
     let mut validator = AcceptValidator {
         authorizer: &app.config.authorizer,
+        counters: &app.counters,
         admits_root: app.config.allows_root,
         is_agent_outdated: app.handle.is_outdated(&target.agent_id),
         target,
@@ -115,6 +117,7 @@ impl OfferTarget {
 /// Validates the operations of one ACCEPT, in order.
 struct AcceptValidator<'a> {
     authorizer: &'a Authorizer,
+    counters: &'a Counters,
     /// `--root-submissions`.
     admits_root: bool,
     framework_id: &'a FrameworkId,
@@ -150,9 +153,18 @@ impl AcceptValidator<'_> {
                 }
             }
             _ => {
+                let name = wire.r#type().as_str_name();
                 let converted = convert::operation::from_wire(wire);
                 let operation = converted.map_err(|error| malformed(&error));
                 let operation = operation.and_then(|operation| self.check_operation(operation));
+                // A retry finds its offers used, but is answered with the operation's status.
+                let is_retry = framework_operation_id.as_ref().is_some_and(|id| {
+                    !self.target.is_known
+                        && self.state.framework_operation(self.framework_id, id).is_some()
+                });
+                if operation.is_err() && !is_retry {
+                    self.counters.invalid_operation(name);
+                }
                 Ok(Some(Step::Operate { framework_operation_id, operation }))
             }
         }

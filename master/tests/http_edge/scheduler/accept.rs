@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::scheduler::{EventStream, scheduler_call, subscribe};
 use crate::support::calls::{reserved_cpus, static_disk, volume};
-use crate::support::{Agent, Cluster};
+use crate::support::{Agent, Cluster, until};
 
 /// A subscribed framework with the principal `ops` and the role `ads`.
 struct Framework {
@@ -134,6 +134,8 @@ async fn operations_are_validated_individually() {
         disk,
         create,
         destroy,
+        // This one has no id, and only the state can reject it.
+        {"type": "RESERVE", "reserve": {"resources": [reserved_cpus("ads", 1000.0)]}},
     ]);
     assert_eq!(framework.accept(&offer, &operations).await, 202);
     let mut statuses = std::collections::BTreeMap::new();
@@ -160,6 +162,15 @@ async fn operations_are_validated_individually() {
         assert!(message.contains(text), "{id}: {message}");
         assert_eq!(status["uuid"].is_object(), state == "OPERATION_FINISHED", "{status}");
     }
+    let retry = json!([reserve("good", &[reserved_cpus("ads", 2.0)])]);
+    assert_eq!(framework.accept(&offer, &retry).await, 202);
+    until("each operation is counted once", async || {
+        let metrics = crate::support::json(&leader, "/metrics/snapshot").await.unwrap();
+        let names = ["total", "error", "dropped", "reserve/error", "create_disk/error"];
+        names.map(|name| metrics[format!("master/operations/{name}")].as_f64().unwrap())
+            == [10.0, 7.0, 0.0, 4.0, 1.0]
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

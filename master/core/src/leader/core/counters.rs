@@ -8,7 +8,7 @@ use resources::task::TaskState;
 use resources::types::id::{AgentId, FrameworkId};
 
 use crate::leader::types::scheduler::SchedulerRequest;
-use crate::state::command::Change;
+use crate::state::command::{Change, FeedbackState};
 use crate::state::operations::OperationState;
 
 /// Counters of this master's activity as leader.
@@ -154,8 +154,12 @@ pub struct OperationCounts {
     pub failed: u64,
     /// Operations abandoned because their agent was marked gone.
     pub gone: u64,
-    /// Operations rejected by validation against the state.
+    /// Operators' operations rejected by validation against the state.
     pub rejected: u64,
+    /// Frameworks' operations that ended as OPERATION_ERROR, whether or not they had an id.
+    pub error: u64,
+    /// Frameworks' operations whose agent could not take them.
+    pub dropped: u64,
 }
 
 impl Counts {
@@ -230,6 +234,10 @@ impl Counts {
     }
     pub(crate) fn record_rejection(&mut self, name: &'static str) {
         self.operations.entry(name).or_default().rejected += 1;
+    }
+    pub(super) fn record_refusal(&mut self, name: &'static str, state: FeedbackState) {
+        let counts = self.operations.entry(name).or_default();
+        if state == FeedbackState::Dropped { counts.dropped += 1 } else { counts.error += 1 }
     }
     pub(super) fn record_task_state(&mut self, state: TaskState) {
         *self.tasks.entry(state).or_default() += 1;

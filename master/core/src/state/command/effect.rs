@@ -11,7 +11,7 @@ use resources::types::id::{
 };
 use resources::types::role::Role;
 
-use super::notice::Notice;
+use super::notice::{FeedbackState, Notice};
 use crate::state::command::records::{OperationRecord, Task};
 use crate::state::values::{
     LeaseWarning, OperationState, Presence, PurgeId, SafeguardChange, Scope, TransactionId,
@@ -32,6 +32,8 @@ pub enum Effect {
     Instruct(AgentId, Box<Instruction>),
     /// Send a notice to the framework.
     Notify(FrameworkId, Box<Notice>),
+    /// Count a framework's operation of this type that ended without an order.
+    CountRefusal(&'static str, FeedbackState),
     /// Update the allocator, because the agent's total or free resources changed.
     CapacityChanged(AgentId),
     /// Publish a change to event subscribers.
@@ -49,6 +51,7 @@ impl fmt::Display for Effect {
             Self::Resync(agent_id) => write!(f, "resync {agent_id}"),
             Self::Instruct(agent_id, instruction) => write!(f, "instruct {agent_id} {instruction}"),
             Self::Notify(framework_id, notice) => write!(f, "notify {framework_id} {notice}"),
+            Self::CountRefusal(name, state) => write!(f, "count {name} {state}"),
             Self::CapacityChanged(agent_id) => write!(f, "capacity of {agent_id} changed"),
             Self::Change(change) => change.fmt(f),
         }

@@ -12,8 +12,8 @@ use crate::leader::types::event::{Action, Origin, Proposal, RequestId};
 use crate::leader::types::request::ProposeFailure;
 use crate::leader::types::scheduler::{SchedulerCall, SchedulerError, SchedulerRequest};
 use crate::state::State;
-use crate::state::command::Response;
 use crate::state::command::accept::{Accept, Step};
+use crate::state::command::{FeedbackState, Response};
 use crate::state::frameworks::Framework;
 
 impl Core {
@@ -190,6 +190,13 @@ impl Core {
         reason: AcceptFailure<'_>,
         now: Timestamp,
     ) -> Vec<Action> {
+        let outcome = match reason {
+            AcceptFailure::InvalidOffers(_) => FeedbackState::Error,
+            AcceptFailure::AgentDisconnected => FeedbackState::Dropped,
+        };
+        for name in state.new_operations(&framework.id, steps) {
+            self.counts.record_refusal(name, outcome);
+        }
         let wall = self.wall(now);
         let Some(stream) = self.frameworks.stream(&framework.id) else { return Vec::new() };
         let notices = failed_accept_notices(state, framework, agent_id, steps, reason, wall);

@@ -39,6 +39,7 @@ impl Core {
                     self.offers.capacity_changed(&agent_id);
                     actions.extend(self.sessions.acknowledge(&agent_id, upto));
                 }
+                Effect::CountRefusal(name, outcome) => self.counts.record_refusal(name, outcome),
                 Effect::CapacityChanged(agent_id) => self.offers.capacity_changed(&agent_id),
                 Effect::Resync(agent_id) => actions.extend(self.sessions.resync(state, &agent_id)),
                 Effect::Instruct(agent_id, instruction) => {

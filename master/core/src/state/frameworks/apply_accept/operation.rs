@@ -12,7 +12,7 @@ use super::{AcceptApplier, OrderContext};
 use crate::state::agents::Agent;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Code, Effect, FeedbackState, Notice, OperationStatus, limits};
-use crate::state::operations::{OperationRecord, describe};
+use crate::state::operations::{OperationRecord, describe, name};
 
 impl AcceptApplier<'_> {
     /// Issues one operation or reports its error. Only a fault aborts the ACCEPT.
@@ -28,6 +28,7 @@ impl AcceptApplier<'_> {
                 return Ok(());
             }
         };
+        let count = Effect::CountRefusal(name(&requested), FeedbackState::Error);
         if let Some(known) = framework_operation_id
             .and_then(|framework_operation_id| self.known_operation(framework_operation_id))
         {
@@ -37,6 +38,7 @@ impl AcceptApplier<'_> {
                 let text =
                     format!("another operation has the id '{}'", framework_assigned_id(&known));
                 self.refuse(framework_operation_id, text);
+                self.effects.push(count);
             }
             return Ok(());
         }
@@ -44,6 +46,7 @@ impl AcceptApplier<'_> {
             Ok(operation) => self.issue_operation(framework_operation_id, operation),
             Err(reason) => {
                 self.refuse(framework_operation_id, reason);
+                self.effects.push(count);
                 Ok(())
             }
         }

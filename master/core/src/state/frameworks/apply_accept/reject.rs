@@ -11,6 +11,7 @@ use crate::state::command::accept::{Accept, Step};
 use crate::state::command::{Effect, FeedbackState, Notice, OperationStatus};
 use crate::state::frameworks::Framework;
 use crate::state::frameworks::tasks::master_status;
+use crate::state::operations::name;
 
 /// The reason that a whole ACCEPT is void, and the statuses to send for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +33,24 @@ impl State {
     ) -> Vec<Effect> {
         let (id, agent_id) = (&accept.framework_id, Some(&accept.agent_id));
         let notices = self.void_accept_notices(wall, id, agent_id, &accept.steps, void);
-        notices.into_iter().map(|notice| Effect::Notify(id.clone(), Box::new(notice))).collect()
+        let notify = |notice| Effect::Notify(id.clone(), Box::new(notice));
+        let refused = self.new_operations(id, &accept.steps);
+        let counts = refused.map(|name| Effect::CountRefusal(name, void.feedback));
+        notices.into_iter().map(notify).chain(counts).collect()
+    }
+
+    /// Returns the types of the operations to count for a void ACCEPT. It leaves out retries, and
+    /// invalid operations, which the API has counted.
+    pub(crate) fn new_operations(
+        &self,
+        framework_id: &FrameworkId,
+        steps: &[Step],
+    ) -> impl Iterator<Item = &'static str> {
+        steps.iter().filter_map(move |step| {
+            let Step::Operate { framework_operation_id: id, operation } = step else { return None };
+            let known = id.as_ref().and_then(|id| self.framework_operation(framework_id, id));
+            operation.as_ref().ok().filter(|_| known.is_none()).map(name)
+        })
     }
 
     /// Returns the status updates for every step of a void ACCEPT.
