@@ -186,6 +186,10 @@ pub(super) async fn decode(request: &mut ApiRequest) -> Result<(Type, Box<Call>)
         }),
     }?;
     let kind = call.r#type.and_then(|number| Type::try_from(number).ok());
+    // Mesos' calls take the last of repeated keys, but this one of ours sets permissions.
+    if kind == Some(Type::GuardRole) && media == Media::Json {
+        edge::input::unique_keys::check(&body).map_err(ApiError::bad_request)?;
+    }
     match kind {
         Some(kind) => {
             request.call_type = Some(kind);
