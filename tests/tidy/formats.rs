@@ -25,6 +25,7 @@ fn serialized_names() -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
     for source in sources().iter().filter(|source| !source.is_test()) {
         let Some((crate_folder, _)) = source.path.split_once("/src/") else { continue };
+        let crate_folder = crate_folder.trim_end_matches("/core");
         let code = source.code().map(|(_, line)| line).filter(|line| !line.trim().is_empty());
         let code = code.collect::<Vec<_>>().join("\n");
         for item in item.captures_iter(&code) {

@@ -11,7 +11,7 @@ const FOLDER_ENTRIES_MAX: usize = 15;
 const LIST_FOLDERS: [&str; 2] = ["/commands", "/drills"];
 
 /// The folder of each library crate, and the workspace crates that it may depend on.
-pub(crate) const CRATES: [(&str, &[&str]); 13] = [
+pub(crate) const CRATES: &[(&str, &[&str])] = &[
     ("common/forms", &[]),
     ("common/resources", &["forms"]),
     ("proto", &["forms", "resources"]),
@@ -22,7 +22,8 @@ pub(crate) const CRATES: [(&str, &[&str]); 13] = [
     ("common/doctor", &["schema"]),
     ("ui", &["resources", "tls", "schema", "doctor"]),
     ("raft", &["resources", "proto", "tls"]),
-    ("master", &["resources", "proto", "tls", "edge", "raft", "schema"]),
+    ("master/core", &["resources", "proto"]),
+    ("master", &["master-core", "resources", "proto", "tls", "edge", "raft", "schema"]),
     ("agent", &["resources", "proto", "tls", "edge"]),
     ("client/scheduler", &["client", "proto"]),
     ("chaos", &["client", "proto", "scheduler"]),
@@ -42,10 +43,11 @@ fn keys(manifest: &Manifest, table: &str) -> BTreeSet<String> {
 
 #[test]
 fn crates_depend_downwards_only() {
-    let ours: BTreeSet<&str> =
-        CRATES.iter().map(|(folder, _)| folder.trim_start_matches("common/")).collect();
+    let name =
+        |folder: &str| folder.replace("common/", "").replace("client/", "").replace('/', "-");
+    let ours: BTreeSet<String> = CRATES.iter().map(|(folder, _)| name(folder)).collect();
     let mut found = Vec::new();
-    for (name, allowed) in CRATES {
+    for &(name, allowed) in CRATES {
         let manifest = manifest(name);
         for table in ["dependencies", "dev-dependencies", "build-dependencies"] {
             for dependency in keys(&manifest, table) {
