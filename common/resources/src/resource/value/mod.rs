@@ -151,11 +151,6 @@ impl Value {
             Self::Set(set) => set.is_empty(),
         }
     }
-    /// Whether it is an amount below zero.
-    #[must_use]
-    pub fn is_negative(&self) -> bool {
-        matches!(self, Self::Scalar(scalar) if *scalar < Scalar::ZERO)
-    }
     /// Returns the amount of a scalar value.
     #[must_use]
     pub const fn as_scalar(&self) -> Option<Scalar> {
