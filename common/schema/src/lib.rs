@@ -4,6 +4,7 @@
 //! - `outcome.rs`: errors and dry runs, which many routes share
 //! - `servers.rs`, `agents.rs`, `inventory.rs`, `operations.rs`, `jobs.rs`, `services.rs`,
 //!   `security.rs`, `overview.rs`, `search.rs`, `diagnostics.rs`: one group of routes each
+//! - `mesos/`: the responses of Mesos' endpoints, as far as clients read them
 //! - `calls.rs`: Holdfast's calls on `POST /api/v1`
 //! - `routes/`: the declaration of each route
 //! - `openapi/`: the document
@@ -11,11 +12,31 @@
 #[macro_use]
 extern crate forms;
 
+/// Defines structs with public fields for responses that the master writes without a struct. A
+/// missing key reads as the default. `at` gives the struct a `PATH`.
+macro_rules! views {
+    ($($(#[$meta:meta])+ $name:ident $(at $path:literal)? {
+        $($(#[$attribute:meta])* $field:ident: $type:ty),+ $(,)?
+    })+) => {$(
+        $(#[$meta])+
+        #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+        #[serde(default)]
+        #[expect(missing_docs, reason = "the endpoint's reference describes the fields")]
+        pub struct $name { $($(#[$attribute])* pub $field: $type,)+ }
+
+        $(impl $name {
+            /// The path of the endpoint.
+            pub const PATH: &str = $path;
+        })?
+    )+};
+}
+
 mod agents;
 mod calls;
 mod diagnostics;
 mod inventory;
 mod jobs;
+pub mod mesos;
 pub mod openapi;
 mod operations;
 mod outcome;
