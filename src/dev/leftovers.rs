@@ -17,22 +17,20 @@ const CLEANUP: &str = "--recover=cleanup";
 /// Timeout of the cleanup, including the tasks' grace periods.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Kills the tasks of all agents that are not running.
+/// Kills the tasks of all agents that are not running, even if that fails for some.
 pub(super) async fn kill_tasks(cluster: &Cluster) -> Result<(), Failure> {
+    let mut failures = Vec::new();
     for (number, agent) in cluster.layout().agents.iter().enumerate() {
         let member = Member::Agent(number);
         if cluster.is_alive(member) || !has_supervisor(Path::new(&agent.work_dir)) {
             continue;
         }
-        clean_up(&agent.argv, Path::new(&agent.log)).await.map_err(|reason| {
-            Failure::Refused(format!(
-                "dev: tasks of {} are left: {reason}; see {}",
-                cluster.name(member),
-                agent.log
-            ))
-        })?;
+        if let Err(reason) = clean_up(&agent.argv, Path::new(&agent.log)).await {
+            let name = cluster.name(member);
+            failures.push(format!("tasks of {name} are left: {reason}; see {}", agent.log));
+        }
     }
-    Ok(())
+    if failures.is_empty() { Ok(()) } else { Err(super::refused(&failures.join("; "))) }
 }
 
 /// Returns whether a supervisor of this agent is running, judging by working directories.

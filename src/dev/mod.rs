@@ -206,17 +206,11 @@ async fn stop_all(dir: &Path, keep_tasks: bool) -> Result<(), Failure> {
     let (agents, masters): (Vec<Member>, Vec<Member>) =
         cluster.members().partition(|member| matches!(member, Member::Agent(_)));
     let first = if keep_tasks { Signal::TERM } else { Signal::USR1 };
-    for (members, signals) in [
-        (agents, [first, Signal::TERM, Signal::KILL].as_slice()),
-        (masters, &[Signal::TERM, Signal::KILL]),
-    ] {
-        let is_agents = members.iter().any(|member| matches!(member, Member::Agent(_)));
-        cluster.terminate(&members, signals).await.map_err(|error| refused(&error))?;
-        if is_agents && !keep_tasks {
-            leftovers::kill_tasks(&cluster).await?;
-        }
-    }
-    Ok(())
+    let stopped = cluster.terminate(&agents, &[first, Signal::TERM, Signal::KILL]).await;
+    let cleaned = if keep_tasks { Ok(()) } else { leftovers::kill_tasks(&cluster).await };
+    // The masters stop last, so that they learn of the ended tasks, and also if an agent failed.
+    let stopped = stopped.and(cluster.terminate(&masters, &[Signal::TERM, Signal::KILL]).await);
+    stopped.map_err(|error| refused(&error)).and(cleaned)
 }
 
 fn lock(dir: &Path) -> Result<File, Failure> {

@@ -29,6 +29,17 @@ async fn tasks_of_a_dead_agent_end_with_the_cluster() {
     dev.cluster.wait_for_exit(&[Member::Agent(0)], DEADLINE).await.unwrap();
     let process = format!("/proc/{pid}");
     assert!(Path::new(&process).exists(), "a task outlives its agent");
-    assert_success(&holdfast(&["dev", "stop", "--dir", dev.dir().to_str().unwrap()]));
+    let stop = || holdfast(&["dev", "stop", "--dir", dev.dir().to_str().unwrap()]);
+
+    // The cleanup fails if it cannot open the agent's log.
+    let log = dev.cluster.log(Member::Agent(0));
+    fs::remove_file(log).and_then(|()| fs::create_dir(log)).unwrap();
+    let failed = stop();
+    fs::remove_dir(log).unwrap();
+    assert_eq!(failed.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&failed.stderr).contains("are left"), "{failed:?}");
+    assert!(!dev.cluster.is_alive(Member::Master(0)), "the master survived dev stop");
+
+    assert_success(&stop());
     assert!(!Path::new(&process).exists(), "the task survived dev stop");
 }
