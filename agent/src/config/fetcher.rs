@@ -9,9 +9,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{ConfigError, invalid_flag};
 
-/// Units of size, each 1024 times the one before, as in Mesos.
-const UNITS: [&str; 5] = ["B", "KB", "MB", "GB", "TB"];
-
 /// Flags for fetching the URIs of tasks.
 #[derive(Debug, Clone, Args)]
 pub struct FetcherFlags {
@@ -99,22 +96,15 @@ pub(super) fn size(flag: &'static str, text: &str) -> Result<u64, ConfigError> {
     edge::input::size::bytes(text).ok_or_else(|| invalid_flag(flag, format!("'{text}'"), expected))
 }
 
-/// Formats a size with the largest unit that represents it exactly.
-pub(crate) fn format_size(bytes: u64) -> String {
-    let is_exact = |power: &usize| bytes > 0 && bytes.is_multiple_of(1 << (10 * power));
-    let power = (0..UNITS.len()).rfind(is_exact).unwrap_or_default();
-    format!("{}{}", bytes >> (10 * power), UNITS[power])
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn sizes_need_a_unit() {
-        let cases = [("0", "0B"), ("1025B", "1025B"), ("2048 kb", "2MB"), ("3GiB", "3GB")];
-        for (text, expected) in cases.into_iter().chain([("10m", "10MB")]) {
-            assert_eq!(format_size(size("flag", text).unwrap()), expected);
+        let cases = [("0", 0), ("1025B", 1025), ("2048 kb", 2 << 20), ("3GiB", 3 << 30)];
+        for (text, expected) in cases.into_iter().chain([("10m", 10 << 20)]) {
+            assert_eq!(size("flag", text).unwrap(), expected);
         }
         for text in ["", "10", "MB", "-1MB", "1,5GB", "1PB", "99999999999TB"] {
             assert!(size("flag", text).is_err(), "{text}");

@@ -55,19 +55,10 @@ impl Bench {
             times.sort_unstable();
             print_line(&format!(
                 "{name}: {}, {}; up to {growth_kib} KiB more",
-                format_size(size),
+                edge::input::size::format(size as u64),
                 format_latencies(&times)
             ))?;
         }
         Ok(())
-    }
-}
-
-/// Formats a size in the largest unit that does not round it down to zero.
-fn format_size(bytes: usize) -> String {
-    match (bytes >> 20, bytes >> 10) {
-        (0, 0) => format!("{bytes} B"),
-        (0, kibibytes) => format!("{kibibytes} KiB"),
-        (mebibytes, _) => format!("{mebibytes} MiB"),
     }
 }

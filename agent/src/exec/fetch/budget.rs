@@ -7,7 +7,6 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::Cancel;
-use crate::config::fetcher::format_size;
 
 /// Free space left for the checkpoint and for volumes on the same file system.
 const FREE_BYTES_MIN: u64 = 256 << 20;
@@ -49,7 +48,7 @@ impl<'a> Budget<'a> {
         if self.used.saturating_add(bytes) <= self.limit.bytes {
             return Ok(());
         }
-        let limit = format_size(self.limit.bytes);
+        let limit = edge::input::size::format(self.limit.bytes);
         let origin = if self.limit.is_task_disk { "the task's disk" } else { "--fetcher-max-size" };
         Err(io::Error::other(format!("the content exceeds the limit of {limit} ({origin})")))
     }
@@ -92,7 +91,7 @@ pub(crate) fn check_free_space(file: &File) -> io::Result<()> {
     let space = rustix::fs::fstatvfs(file)?;
     // A file system without a size, such as ramfs, reports no blocks.
     if space.f_blocks > 0 && space.f_bavail.saturating_mul(space.f_frsize) < FREE_BYTES_MIN {
-        let minimum = format_size(FREE_BYTES_MIN);
+        let minimum = edge::input::size::format(FREE_BYTES_MIN);
         return Err(io::Error::other(format!("the agent's disk has less than {minimum} free")));
     }
     Ok(())

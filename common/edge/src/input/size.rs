@@ -37,3 +37,20 @@ pub fn megabytes(text: &str) -> Option<f64> {
     let factor = if unit.is_empty() { 1.0 } else { unit_bytes(unit)? as f64 / MEGABYTE };
     Some(number.parse::<f64>().ok()? * factor).filter(|size| size.is_finite() && *size >= 0.0)
 }
+
+/// Formats a size for people, in the largest unit that fits and with at most one decimal.
+#[must_use]
+pub fn format(bytes: u64) -> String {
+    let power = bytes.max(1).ilog(1024).min(5);
+    let tenths = (bytes as f64 * 10.0 / 1024_u64.pow(power) as f64).round();
+    format!("{} {}", tenths / 10.0, ["B", "KB", "MB", "GB", "TB", "PB"][power as usize])
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn sizes_for_people() {
+        let sizes = [0, 1023, 1024, 1_600_000, 3 << 30, u64::MAX].map(super::format);
+        assert_eq!(sizes, ["0 B", "1023 B", "1 KB", "1.5 MB", "3 GB", "16384 PB"]);
+    }
+}
