@@ -4,6 +4,8 @@
 use std::cmp::Ordering;
 
 use clap::Args;
+use schema::routes::Endpoint;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::client::Client;
@@ -24,6 +26,31 @@ pub(crate) struct Listing {
 }
 
 impl Listing {
+    /// Builds a list. `columns` has the form `ID, ROLE | LABELS`; those after `|` need `-o wide`.
+    pub(crate) fn new(
+        columns: &'static str,
+        rows: impl IntoIterator<Item = Vec<String>>,
+        json: Value,
+    ) -> Self {
+        let headers = columns.split([',', '|']).map(str::trim).collect();
+        let default_columns = columns.split('|').take(1).flat_map(|it| it.split(',')).count();
+        Self { headers, default_columns, rows: rows.into_iter().collect(), json }
+    }
+
+    /// Returns the first row as pairs of column and value.
+    pub(super) fn fields(&self) -> Vec<[String; 2]> {
+        let names = self.headers.iter().map(|header| header.to_lowercase());
+        names.zip(self.rows.iter().flatten().cloned()).map(Into::into).collect()
+    }
+
+    /// Prints a list of one object with a line per column, followed by `more`.
+    pub(super) fn print_fields(self, output: Output, more: &[[String; 2]]) -> Result<(), Failure> {
+        if output.is_data() {
+            return self.print(output);
+        }
+        print(&table::render(&["FIELD", "VALUE"], &[self.fields().as_slice(), more].concat()))
+    }
+
     /// Prints the list in the given format.
     pub(crate) fn print(self, output: Output) -> Result<(), Failure> {
         print(&self.text(output, Screen::of_output())?)
@@ -78,6 +105,22 @@ pub(super) struct ListFlags {
 }
 
 impl ListFlags {
+    /// Prints the entries of a paged list.
+    pub(super) async fn show_list<T: DeserializeOwned + Clone>(
+        &self,
+        client: &mut Client,
+        output: Output,
+        endpoint: Endpoint<Vec<T>>,
+        columns: &'static str,
+        cells: fn(&T) -> Vec<String>,
+    ) -> Result<(), Failure> {
+        let fetch = async |client: &mut Client| {
+            let entries = client.list(endpoint.clone()).await?;
+            Ok(Listing::new(columns, entries.iter().map(cells), entries.json()))
+        };
+        self.show(client, output, fetch).await
+    }
+
     /// Prints the list that `fetch` returns, once or repeatedly with `--watch`.
     pub(super) async fn show(
         &self,
@@ -138,16 +181,8 @@ mod tests {
 
     fn listing() -> Listing {
         let row = |id: &str, text: &str, more: &str| [id, text, more].map(str::to_owned).to_vec();
-        Listing {
-            headers: vec!["ID", "TEXT", "MORE"],
-            default_columns: 2,
-            rows: vec![
-                row("S10", "x", "1"),
-                row("S2", &"long ".repeat(30), "3"),
-                row("S1", "", "2"),
-            ],
-            json: json!([{"id": "S10"}, {"id": "S2"}, {"id": "S1"}]),
-        }
+        let rows = [row("S10", "x", "1"), row("S2", &"long ".repeat(30), "3"), row("S1", "", "2")];
+        Listing::new("ID, TEXT | MORE", rows, json!([{"id": "S10"}, {"id": "S2"}, {"id": "S1"}]))
     }
 
     #[test]

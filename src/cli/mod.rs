@@ -34,36 +34,11 @@ pub(crate) use listing::Listing;
 pub(crate) use output::human::translate;
 pub(crate) use output::{Output, print};
 
-use self::commands::agent;
-use self::commands::apply;
-use self::commands::audit;
-use self::commands::auth;
-use self::commands::completion;
-use self::commands::context;
-use self::commands::debug;
-use self::commands::doctor;
-use self::commands::events;
-use self::commands::explain;
-use self::commands::framework;
-use self::commands::import;
-use self::commands::init;
-use self::commands::maintenance;
-use self::commands::manual;
-use self::commands::operation;
-use self::commands::purge;
-use self::commands::quota;
-use self::commands::recover;
-use self::commands::reservation;
-use self::commands::restore;
-use self::commands::role;
-use self::commands::server;
-use self::commands::service;
-use self::commands::snapshot;
-use self::commands::status;
-use self::commands::task;
-use self::commands::top;
-use self::commands::volume;
-use self::commands::weight;
+use self::commands::{
+    agent, apply, audit, auth, completion, context, debug, doctor, events, explain, framework,
+    import, init, maintenance, manual, operation, purge, quota, recover, reservation, restore,
+    role, server, service, snapshot, status, task, top, volume, weight,
+};
 use client::target::Target;
 use watch::Watch;
 
@@ -366,6 +341,26 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Builds a response of the API from its JSON.
+    pub(super) fn parsed<T: serde::de::DeserializeOwned>(json: serde_json::Value) -> T {
+        serde_json::from_value(json).unwrap()
+    }
+
+    /// Clap accepts such an argument, and passes its value to the global flag as well.
+    #[test]
+    fn no_argument_has_the_id_of_a_global_flag() {
+        let root = definition();
+        let globals: Vec<_> = root.get_arguments().map(|flag| flag.get_id().as_str()).collect();
+        assert!(globals.contains(&"principal"));
+        let mut commands: Vec<_> = root.get_subcommands().collect();
+        while let Some(command) = commands.pop() {
+            for id in command.get_arguments().map(|argument| argument.get_id().as_str()) {
+                assert!(!globals.contains(&id), "{}: give '{id}' another id", command.get_name());
+            }
+            commands.extend(command.get_subcommands());
+        }
+    }
 
     #[test]
     fn clap_definition_is_valid() {

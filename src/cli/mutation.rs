@@ -5,12 +5,15 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use client::{Reply, Request, Response};
 use resources::format::parse;
-use serde_json::{Value, json};
+use schema::routes::Endpoint;
+use schema::{DryRun, ResourceChange, TransactionResponse};
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value, json};
 
-use super::client::call::{Key, MutatingCall};
-use super::client::{Client, error};
-use super::output::{Output, escape, human, print, print_data, print_line};
+use super::client::{Client, decode, error};
+use super::output::{Output, escape, human, join, print, print_data, print_line, print_result};
 use super::resource;
 use crate::exit::{DETAIL_INDENT, Failure};
 use crate::progress::Progress;
@@ -50,9 +53,6 @@ pub(super) struct Mutation {
     /// executing again [default: random]
     #[arg(long, value_name = "TEXT", value_parser = key)]
     key: Option<String>,
-    /// Whether to send `force=true`, which overrides safety checks.
-    #[arg(skip)]
-    is_forced: bool,
 }
 
 /// Flag of mutating commands on one agent.
@@ -79,27 +79,14 @@ pub(super) fn key(text: &str) -> Result<String, String> {
 }
 
 impl Mutation {
-    /// Sets whether the call overrides safety checks.
-    pub(super) fn forced(self, is_forced: bool) -> Self {
-        Self { is_forced, ..self }
-    }
-
     /// Returns whether `--dry-run` was given.
     pub(super) fn is_dry_run(&self) -> bool {
         self.dry_run
     }
 
-    /// Sends an operator call of type `kind` for one agent and prints its operation id.
-    pub(super) async fn execute(
-        &self,
-        client: &mut Client,
-        output: Output,
-        version: &IfVersion,
-        kind: &str,
-        body: Value,
-    ) -> Result<(), Failure> {
-        let call = json!({"type": kind, kind.to_lowercase(): body});
-        self.send(client, output, "/api/v1", &call, version.if_version).await
+    /// Asks for confirmation, unless `--yes` or `--dry-run` was given.
+    pub(super) fn confirm(&self, yes: bool, question: &str) -> Result<(), Failure> {
+        if yes || self.dry_run { Ok(()) } else { confirm(question) }
     }
 
     /// Returns how long to wait for agents, or `None` if the command only waits for the commit.
@@ -112,123 +99,122 @@ impl Mutation {
         self.timeout
     }
 
-    /// Builds the call that POSTs `body` to `path` with these flags.
-    pub(super) fn call<'a>(&self, path: &str, body: &'a Value) -> MutatingCall<'a> {
-        MutatingCall {
-            path: format!("{path}{}", self.query()),
-            body,
-            wait: self.wait_timeout().unwrap_or_default(),
-            key: match &self.key {
-                Some(key) => Key::Given(key.clone()),
-                None if self.dry_run => Key::None,
-                None => Key::Generated(format!("cli-{:032x}", rand::random::<u128>())),
-            },
-            if_version: None,
+    /// Builds a request with these flags, except `--key`.
+    pub(super) fn request_without_key<T, P>(&self, endpoint: Endpoint<T, P>) -> Request {
+        let request = Request::from(endpoint).may_take(self.wait_timeout().unwrap_or_default());
+        if self.dry_run {
+            return request.query([("dry_run", "true")]);
         }
+        let timeout = self.wait_timeout().map(millis);
+        request
+            .query([("wait", self.wait.name())])
+            .query(timeout.as_deref().map(|it| ("timeout", it)))
     }
 
-    /// POSTs `body` to `path` and prints the result.
-    pub(super) async fn send(
+    /// Builds a request with these flags.
+    pub(super) fn request<T, P>(&self, endpoint: Endpoint<T, P>) -> Request {
+        with_key(self.request_without_key(endpoint), self.key.as_deref(), self.dry_run)
+    }
+
+    /// Sends a call that the master answers without waiting for an agent.
+    pub(super) async fn submit<T, P>(
+        &self,
+        client: &mut Client,
+        endpoint: Endpoint<T, P>,
+    ) -> Result<Response, Failure> {
+        client.execute(self.request(endpoint).may_take(Duration::ZERO)).await
+    }
+
+    /// Like [`Self::submit`], and decodes the response. A dry run whose response has another type
+    /// must use [`Client::preview`].
+    pub(super) async fn execute<T: DeserializeOwned, P>(
+        &self,
+        client: &mut Client,
+        endpoint: Endpoint<T, P>,
+    ) -> Result<Reply<T>, Failure> {
+        decode(self.submit(client, endpoint).await?)
+    }
+
+    /// Sends a call, and prints its operation id or the result of its dry run.
+    pub(super) async fn send<T>(
         &self,
         client: &mut Client,
         output: Output,
-        path: &str,
-        body: &Value,
+        endpoint: Endpoint<T>,
         if_version: Option<u64>,
     ) -> Result<(), Failure> {
-        let call = MutatingCall { if_version, ..self.call(path, body) };
+        let request = if_version.into_iter().fold(self.request(endpoint), Request::if_version);
         let waits_for_agent = self.wait == Wait::Checkpointed && !self.dry_run;
         let _progress = waits_for_agent.then(|| Progress::start("waiting for the agent"));
-        let accepted = client.execute(&call).await?;
+        let response = client.execute(request).await?;
         if self.dry_run {
-            return show_dry_run(&accepted.body.unwrap_or_default(), output);
+            return show_dry_run(&decode(response)?, output);
         }
-        let state = self.wait.name();
-        if output.is_data() {
-            let mut shown = json!({"operation_id": accepted.operation_id, "state": state});
-            let extra = accepted.body.as_ref().and_then(Value::as_object);
-            for (key, value) in extra.into_iter().flatten() {
-                shown[key] = value.clone();
+        let (state, id) = (self.wait.name(), response.operation_id());
+        let line = match (id, serde_json::from_slice(&response.body)) {
+            (_, Ok(TransactionResponse { transaction_id, operation_ids: all, .. })) => {
+                format!("{state}: transaction {transaction_id} of {} operations", all.len())
             }
-            return print_data(output, &shown);
-        }
-        let members = accepted.body.as_ref().and_then(|body| body["operation_ids"].as_array());
-        let noun = if members.is_some() { "transaction" } else { "operation" };
-        let id = accepted.operation_id.map(|id| format!(": {noun} {id}")).unwrap_or_default();
-        let members = members.map(|ids| format!(" of {} operations", ids.len()));
-        print(&format!("{state}{id}{}\n", members.unwrap_or_default()))
-    }
-
-    fn query(&self) -> String {
-        let force = if self.is_forced { "&force=true" } else { "" };
-        if self.dry_run {
-            return format!("?dry_run=true{force}");
-        }
-        match self.wait {
-            Wait::Committed => format!("?wait=committed{force}"),
-            Wait::Checkpointed => {
-                format!("?wait=checkpointed&timeout={}ms{force}", self.timeout.as_millis())
-            }
-        }
+            (Some(id), Err(_)) => format!("{state}: operation {id}"),
+            (None, Err(_)) => state.to_owned(),
+        };
+        let mut data = json!({"operation_id": id, "state": state});
+        let extra: Map<String, Value> = serde_json::from_slice(&response.body).unwrap_or_default();
+        extra.into_iter().for_each(|(key, value)| data[key] = value);
+        print_result(output, &data, &line)
     }
 }
 
-/// Builds a dry run of a call, regardless of the flags.
-pub(super) fn dry_run_call<'a>(path: &str, body: &'a Value) -> MutatingCall<'a> {
-    let path = format!("{path}?dry_run=true");
-    MutatingCall { path, body, wait: Duration::ZERO, key: Key::None, if_version: None }
+/// Replaces a request's random key with that of `--key`. A dry run needs none.
+pub(super) fn with_key(request: Request, key: Option<&str>, is_dry_run: bool) -> Request {
+    match key {
+        Some(key) => request.key(key),
+        None if is_dry_run => request.read_only(),
+        None => request,
+    }
+}
+
+/// Formats a duration for a request.
+pub(super) fn millis(duration: Duration) -> String {
+    format!("{}ms", duration.as_millis())
 }
 
 /// Prints a dry run's changes by agent. Fails as the real call would if any check fails.
-pub(super) fn show_dry_run(response: &Value, output: Output) -> Result<(), Failure> {
+pub(super) fn show_dry_run(response: &Reply<DryRun>, output: Output) -> Result<(), Failure> {
     if output.is_data() {
-        print_data(output, response)?;
-    } else {
-        for change in response["changes"].as_array().into_iter().flatten() {
-            print(&format_change(change)?)?;
-        }
-        for (sign, lines) in [('-', &response["before"]), ('+', &response["after"])] {
-            for line in lines.as_array().into_iter().flatten().filter_map(Value::as_str) {
-                print_line(&format!("{sign} {}", human::translate(line)))?;
-            }
+        print_data(output, &response.json())?;
+        return verdict(response);
+    }
+    response.changes.iter().try_for_each(|change| print(&format_change(change)))?;
+    for (sign, lines) in [('-', &response.before), ('+', &response.after)] {
+        for line in lines.iter().flatten() {
+            print_line(&format!("{sign} {}", human::translate(line)))?;
         }
     }
-    let failing = response["failing"].as_array().map_or(&[][..], Vec::as_slice);
-    let Some(first) = failing.first() else {
-        let text = "dry run: the call would be accepted; nothing was changed\n";
-        return if output.is_data() { Ok(()) } else { print(text) };
-    };
-    let reports: Vec<String> = failing
-        .iter()
-        .filter_map(|check| Some(error::report(status(check), check.as_object()?)))
-        .collect();
-    let text = format!(
-        "dry run: {} of the checks would fail: {}",
-        failing.len(),
-        reports.join(&format!("\n{DETAIL_INDENT}and: "))
-    );
-    Err(match status(first) {
+    verdict(response)?;
+    print("dry run: the call would be accepted; nothing was changed\n")
+}
+
+fn verdict(DryRun { failing, .. }: &DryRun) -> Result<(), Failure> {
+    let Some(first) = failing.first() else { return Ok(()) };
+    let reports = failing.iter().map(|check| error::report(check.status, &check.report));
+    let reports = join(reports, &format!("\n{DETAIL_INDENT}and: "));
+    let text = format!("dry run: {} of the checks would fail: {reports}", failing.len());
+    Err(match first.status {
         409 | 412 | 422 => Failure::Conflict(text),
         _ => Failure::Refused(text),
     })
 }
 
-fn status(check: &Value) -> u16 {
-    check["status"].as_u64().and_then(|status| status.try_into().ok()).unwrap_or(400)
-}
-
-fn format_change(change: &Value) -> Result<String, Failure> {
-    let agent = escape::line(change["agent_id"].as_str().unwrap_or_default());
-    let mut text = format!("agent {agent}, version {}\n", change["resource_version"]);
-    for (key, sign) in [("removed", '-'), ("added", '+')] {
-        for json in change[key].as_array().into_iter().flatten() {
-            text = format!(
-                "{text}{DETAIL_INDENT}{sign} {}\n",
-                escape::line(resource::read(json)?.human())
-            );
+fn format_change(change: &ResourceChange) -> String {
+    let agent = escape::line(&change.agent_id);
+    let mut text = format!("agent {agent}, version {}\n", change.resource_version);
+    for (sign, resources) in [('-', &change.removed), ('+', &change.added)] {
+        for resource in resources.iter().map(resource::describe) {
+            text = format!("{text}{DETAIL_INDENT}{sign} {}\n", escape::line(resource));
         }
     }
-    Ok(text)
+    text
 }
 
 /// Asks for confirmation on the terminal. Without a terminal, `--yes` is required.
@@ -248,6 +234,7 @@ pub(super) fn confirm(question: &str) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::tests::parsed;
 
     #[test]
     fn keys() {
@@ -259,18 +246,19 @@ mod tests {
 
     #[test]
     fn dry_run_fails_like_the_real_call() {
-        let passing = json!({"changes": [], "failing": []});
-        assert_eq!(show_dry_run(&passing, Output::Table), Ok(()));
-        let check = |status: u16| json!({"failing": [{"status": status, "message": "m"}]});
-        let conflict = show_dry_run(&check(409), Output::Table);
-        assert!(matches!(conflict, Err(Failure::Conflict(_))));
-        assert!(matches!(show_dry_run(&check(400), Output::Table), Err(Failure::Refused(_))));
+        assert_eq!(verdict(&DryRun::default()), Ok(()));
+        let check = |status: u16| {
+            let failing = json!([{"status": status, "code": "", "message": "m", "hint": ""}]);
+            verdict(&DryRun { failing: parsed(failing), ..DryRun::default() })
+        };
+        assert!(matches!(check(409), Err(Failure::Conflict(_))));
+        assert!(matches!(check(400), Err(Failure::Refused(_))));
     }
 
     #[test]
     fn changes_are_shown_with_their_reservations() {
         let change = json!({"agent_id": "c-S0", "resource_version": 7, "removed": [
             {"name": "cpus", "type": "SCALAR", "scalar": {"value": 1.0}}], "added": []});
-        assert_eq!(format_change(&change).unwrap(), "agent c-S0, version 7\n  - cpus 1\n");
+        assert_eq!(format_change(&parsed(change)), "agent c-S0, version 7\n  - cpus 1\n");
     }
 }

@@ -1,76 +1,45 @@
 //! Converts resources between command-line text (`cpus:1;mem:128`) and the masters' JSON, using the
 //! parser and formatting of the `resources` crate.
 
+use proto::mesos::v1;
 use resources::format::parse;
 use resources::format::wire::{Format, ResourceForm};
-use resources::resource::value::Value as Amount;
-use resources::resource::{Label, Labels, Reservation, Resource};
+use resources::resource::{Label, Labels, Resource};
 use resources::types::role::Role;
-use serde_json::{Value, json};
+use schema::mesos::Slave;
+use serde::Serialize;
+use serde_json::json;
 
-use super::output::{human, text};
+use super::output::{human, join, text};
 use crate::exit::Failure;
 
-/// A reserved resource of an agent.
-#[derive(Debug, Clone)]
-pub(super) struct ReservedResource {
-    /// The resource.
-    pub(super) resource: Resource,
-    /// Role of the top reservation.
-    pub(super) role: String,
-    /// The volume id, if this is a volume.
-    pub(super) volume_id: Option<String>,
-    /// One-line text without the reservations.
-    pub(super) text: String,
-    /// The JSON as the master sent it, which can be posted back.
-    pub(super) json: Value,
+/// Returns the reserved resources of an agent.
+pub(super) fn reserved(agent: &Slave) -> Result<Vec<Resource>, Failure> {
+    agent.reserved_resources_full.values().flatten().map(read).collect()
 }
 
-impl ReservedResource {
-    /// The top reservation.
-    pub(super) fn top(&self) -> Option<&Reservation> {
-        self.resource.reservations.last()
-    }
-
-    /// Principal of the top reservation.
-    pub(super) fn principal(&self) -> &str {
-        let principal = self.top().and_then(|top| top.principal.as_ref());
-        principal.map_or("", resources::types::id::Principal::as_str)
-    }
+/// Returns the principal of the top reservation.
+pub(super) fn principal(resource: &Resource) -> Option<&str> {
+    Some(resource.reservations.last()?.principal.as_ref()?.as_str())
 }
 
-/// Returns the reserved resources of a `/slaves` entry.
-pub(super) fn reserved(agent: &Value) -> Result<Vec<ReservedResource>, Failure> {
-    let roles = agent["reserved_resources_full"].as_object();
-    let lists = roles.into_iter().flat_map(|roles| roles.values()).filter_map(Value::as_array);
-    lists.flatten().map(parse_reserved).collect()
+pub(super) fn count_volumes<'a>(all: impl IntoIterator<Item = &'a schema::Resource>) -> usize {
+    all.into_iter().filter_map(|it| it.disk.as_ref()?.persistence.as_ref()).count()
 }
 
-/// Parses a reserved resource from the master's JSON.
-pub(super) fn parse_reserved(json: &Value) -> Result<ReservedResource, Failure> {
-    let resource = read(json)?;
-    Ok(ReservedResource {
-        role: resource.reservation_role().map(ToString::to_string).unwrap_or_default(),
-        volume_id: resource.volume_id().map(ToString::to_string),
-        text: resource.to_unreserved().human().to_string(),
-        json: json.clone(),
-        resource,
-    })
-}
-
-/// Parses a resource from the master's JSON.
-pub(super) fn read(json: &Value) -> Result<Resource, Failure> {
+/// Parses a resource that the master has sent.
+pub(super) fn read(resource: &schema::Resource) -> Result<Resource, Failure> {
     let unreadable = |error: &dyn std::fmt::Display| {
         Failure::Refused(format!("cannot parse a resource from the master: {error}"))
     };
     let form: ResourceForm =
-        serde_json::from_value(json.clone()).map_err(|error| unreadable(&error))?;
+        serde_json::from_value(json!(resource)).map_err(|error| unreadable(&error))?;
     Resource::try_from(form).map_err(|error| unreadable(&error))
 }
 
-/// Formats a resource from the master's JSON, or returns the JSON if it does not parse.
-pub(super) fn describe(json: &Value) -> String {
-    read(json).map_or_else(|_| json.to_string(), |resource| resource.human().to_string())
+/// Formats a resource that the master has sent, as JSON if it does not parse.
+pub(super) fn describe(sent: &schema::Resource) -> String {
+    read(sent).map_or_else(|_| json!(sent).to_string(), |resource| resource.human().to_string())
 }
 
 /// Reads `cpus:1;mem:128`.
@@ -109,61 +78,53 @@ pub(super) fn labels(labels: &[Label]) -> Labels {
     Labels::from(labels.to_vec())
 }
 
-/// Formats the master's JSON labels on one line.
-pub(super) fn listed_labels(labels: &Value) -> String {
-    let label = |label: &Value| match label["value"].as_str() {
-        Some(value) => format!("{}={value}", text(&label["key"])),
-        None => text(&label["key"]),
+/// Formats the master's labels on one line.
+pub(super) fn listed_labels(labels: &[schema::Label]) -> String {
+    let label = |label: &schema::Label| match &label.value {
+        Some(value) => format!("{}={value}", label.key),
+        None => label.key.clone(),
     };
-    let labels = labels.as_array().into_iter().flatten().map(label);
-    labels.collect::<Vec<_>>().join(" ")
+    join(labels.iter().map(label), " ")
 }
 
-/// Serializes resources for an operator call.
-pub(super) fn to_json(resources: &[Resource]) -> Result<Vec<Value>, Failure> {
-    let invalid = |error: &dyn std::fmt::Display| Failure::Usage(error.to_string());
-    let forms = resources.iter().map(|resource| {
-        let form = resource.to_form(Format::Post).map_err(|error| invalid(&error))?;
-        serde_json::to_value(form).map_err(|error| invalid(&error))
-    });
-    forms.collect()
+/// Converts a resource for one of Mesos' operator calls.
+pub(super) fn to_wire(resource: &Resource) -> v1::Resource {
+    proto::convert::resource::to_wire(resource, Format::Post)
 }
 
-/// Formats a Mesos summary such as `{"cpus": 4.0, …}` on one line, omitting zeros.
-pub(super) fn summary(summary: &Value) -> String {
-    let entries = summary.as_object().into_iter().flatten();
-    amounts(entries.filter(|(_, amount)| amount.as_f64() != Some(0.0)))
+/// Converts a resource for one of Holdfast's own calls.
+pub(super) fn to_schema(resource: &Resource) -> schema::Resource {
+    let json = proto::json::encode(&to_wire(resource));
+    serde_json::from_slice(&json).expect("both types have Mesos' JSON")
 }
 
-/// Formats named amounts as `cpus 1, mem 0 MB`. Zeros are kept, because zero is a valid limit.
-pub(super) fn amounts<'a>(entries: impl Iterator<Item = (&'a String, &'a Value)>) -> String {
-    let texts = entries.map(|(name, amount)| match amount.as_f64() {
+/// Formats named amounts as `cpus 1, ports 80-90`, omitting zeros.
+pub(super) fn summary<'a>(
+    entries: impl IntoIterator<Item = (&'a String, impl Serialize)>,
+) -> String {
+    amounts(entries.into_iter().filter(|(_, amount)| json!(amount).as_f64() != Some(0.0)))
+}
+
+/// Like [`summary`], but keeps zeros, which are valid limits.
+pub(super) fn amounts<'a>(
+    entries: impl IntoIterator<Item = (&'a String, impl Serialize)>,
+) -> String {
+    let texts = entries.into_iter().map(|(name, amount)| match json!(amount).as_f64() {
         Some(number) => human::amount(name, &format!("{number:.3}")),
-        None => human::amount(name, &text(amount)),
+        None => human::amount(name, &text(&json!(amount))),
     });
-    texts.collect::<Vec<_>>().join(", ")
-}
-
-/// An amount of a scalar resource as `{"value": …}`.
-pub(super) fn scalar(value: &Amount) -> Value {
-    let amount = value.as_scalar().map(resources::resource::value::Scalar::to_f64);
-    json!({"value": amount})
-}
-
-/// The body of an operator call that names resources, or volumes, of an agent.
-pub(super) fn body(agent_id: &str, list: &str, resources: &[Value]) -> Value {
-    json!({"agent_id": {"value": agent_id}, list: resources})
+    join(texts, ", ")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::tests::parsed;
 
     #[test]
     fn summaries_leave_zeros_out() {
         let value = json!({"cpus": 4.0, "gpus": 0.0, "mem": 0.5, "ports": "[1-2]"});
-        assert_eq!(summary(&value), "cpus 4, mem 0.5 MB, ports 1-2");
-        assert_eq!(summary(&Value::Null), "");
+        assert_eq!(summary(value.as_object().unwrap()), "cpus 4, mem 0.5 MB, ports 1-2");
     }
 
     #[test]
@@ -186,10 +147,10 @@ mod tests {
              "disk": {"persistence": {"id": "v1", "principal": "ops"},
                       "volume": {"mode": "RW", "container_path": "data"}}},
         ]}});
-        let resources = reserved(&agent).unwrap();
-        assert_eq!(resources[0].role, "ads");
-        assert_eq!(resources[0].principal(), "ops");
-        assert_eq!(resources[0].volume_id.as_deref(), Some("v1"));
-        assert_eq!(resources[0].text, "disk 512 MB (volume v1)");
+        let volume = &reserved(&parsed(agent)).unwrap()[0];
+        assert_eq!(principal(volume), Some("ops"));
+        let sent = to_schema(volume);
+        assert_eq!(describe(&sent), "disk 512 MB (role ads, principal ops, volume v1)");
+        assert_eq!(count_volumes([&sent]), 1);
     }
 }

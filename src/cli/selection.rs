@@ -3,14 +3,12 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use schema::routes::{self, Endpoint};
 
 use super::client::Client;
-use super::client::call::query;
 use super::resolve::agent;
 use crate::exit::Failure;
 
-/// The operations endpoint, whose `state` filter accepts short names.
-pub(super) const OPERATIONS: &str = "/api/v1/operations";
 /// The field that holds an entry's agent id.
 const AGENT_ID: &str = "agent_id";
 
@@ -38,24 +36,21 @@ fn field(text: &str) -> Result<(String, String), String> {
 }
 
 impl Fields {
-    /// Returns `path` with the filters as its query. Agent names are resolved to ids.
-    pub(super) async fn path(&self, client: &mut Client, path: &str) -> Result<String, Failure> {
-        self.path_with(client, path, &Labels::default()).await
-    }
-
-    /// Like `path`, with label filters too.
-    pub(super) async fn path_with(
+    /// Adds the filters to the query of a list. Agent names are resolved to ids.
+    pub(super) async fn filter<T>(
         &self,
         client: &mut Client,
-        path: &str,
+        list: Endpoint<T>,
         labels: &Labels,
-    ) -> Result<String, Failure> {
+    ) -> Result<Endpoint<T>, Failure> {
         let mut wanted = BTreeMap::new();
         for (name, value) in &self.fields {
             let value = match name.as_str() {
                 AGENT_ID => agent::resolve(client, value).await?,
-                "id" if path == agent::PATH => agent::resolve(client, value).await?,
-                "state" if path == OPERATIONS => full_state(value),
+                "id" if list.path == routes::list_agents().path => {
+                    agent::resolve(client, value).await?
+                }
+                "state" if list.path == routes::list_operations().path => full_state(value),
                 _ => value.clone(),
             };
             if wanted.insert(name.as_str(), value).is_some() {
@@ -63,9 +58,9 @@ impl Fields {
             }
         }
         if !labels.labels.is_empty() {
-            wanted.insert("label", labels.labels.join(","));
+            wanted.insert(schema::filters::LABEL, labels.labels.join(","));
         }
-        Ok(query(path, wanted.iter().map(|(name, value)| (*name, value.as_str()))))
+        Ok(list.query(wanted.iter().map(|(name, value)| (*name, value.as_str()))))
     }
 }
 
@@ -84,15 +79,16 @@ mod tests {
         let fields = fields.iter().map(|text| field(text).unwrap()).collect();
         let labels = labels.iter().map(|label| (*label).to_owned()).collect();
         let mut client = Client::new(vec!["127.0.0.1:1".to_owned()], None, None)?;
-        Fields { fields }.path_with(&mut client, "/api/v1/x", &Labels { labels }).await
+        let list = routes::list_volumes();
+        Ok(Fields { fields }.filter(&mut client, list, &Labels { labels }).await?.path)
     }
 
     #[tokio::test]
     async fn paths() {
-        assert_eq!(path(&[], &[]).await.unwrap(), "/api/v1/x");
+        assert_eq!(path(&[], &[]).await.unwrap(), "/api/v1/volumes");
         assert_eq!(
             path(&["role=a/b", "principal=me & you"], &["env=prod", "team"]).await.unwrap(),
-            "/api/v1/x?label=env%3Dprod%2Cteam&principal=me%20%26%20you&role=a/b"
+            "/api/v1/volumes?label=env%3Dprod%2Cteam&principal=me%20%26%20you&role=a/b"
         );
         assert!(matches!(path(&["role=a", "role=b"], &[]).await, Err(Failure::Usage(_))));
         assert!(field("role").is_err() && field("=a").is_err());

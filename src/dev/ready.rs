@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use chaos::client::{Client, observe, trusted_file};
+use chaos::client::{Client, trusted_file};
 use chaos::cluster::{Cluster, Member};
-use serde_json::Value;
+use schema::mesos::{Slave, Slaves};
 
 use super::refused;
 use crate::cli::output::table;
@@ -20,7 +20,7 @@ pub(super) struct Ready {
     /// Index of the leader in the list of masters.
     leader: usize,
     /// The leader's `/slaves`.
-    slaves: Value,
+    slaves: Slaves,
 }
 
 /// The result of polling the cluster.
@@ -57,12 +57,11 @@ pub(super) async fn wait(cluster: &Cluster, started: &[Member]) -> Result<Ready,
 async fn probe(client: &Client, cluster: &Cluster) -> Result<Ready, String> {
     let mut last_error = String::new();
     for (leader, master) in cluster.layout().masters.iter().enumerate() {
-        match client.get(&master.http, "/slaves").await {
+        match client.get(&master.http, Slaves::PATH).await {
             Ok(slaves) => {
-                let absent = cluster.layout().agents.iter().find(|agent| {
-                    !observe::slave(&slaves, &agent.http)
-                        .is_some_and(|entry| entry["active"] == true)
-                });
+                let slaves = serde_json::from_value(slaves).map_err(|error| error.to_string())?;
+                let absent =
+                    cluster.layout().agents.iter().find(|it| active(&slaves, &it.http).is_none());
                 return match absent {
                     Some(agent) => Err(format!("{} is not registered", agent.name)),
                     None => Ok(Ready { leader, slaves }),
@@ -72,6 +71,12 @@ async fn probe(client: &Client, cluster: &Cluster) -> Result<Ready, String> {
         }
     }
     Err(last_error)
+}
+
+/// Returns the active agent at an address.
+fn active<'a>(all: &'a Slaves, address: &str) -> Option<&'a Slave> {
+    let suffix = format!("@{address}");
+    all.slaves.iter().map(|it| &it.value).find(|it| it.active && it.pid.ends_with(&suffix))
 }
 
 fn last_line(log: &Path) -> String {
@@ -96,8 +101,7 @@ pub(super) fn describe(cluster: &Cluster, ready: &Ready) -> String {
         ]);
     }
     for agent in &layout.agents {
-        let entry = observe::slave(&ready.slaves, &agent.http);
-        let id = entry.and_then(|entry| entry["id"].as_str()).unwrap_or(&agent.name);
+        let id = active(&ready.slaves, &agent.http).map_or(&agent.name, |entry| &entry.id);
         let pid = agent.pid.to_string();
         rows.push([id.to_owned(), "agent".into(), agent.http.clone(), pid, agent.log.clone()]);
     }

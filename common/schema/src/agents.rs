@@ -145,6 +145,8 @@ pub struct ReconcileRequest {
     /// Adopts all other foreign objects and forgets all other missing ones.
     pub accept: bool,
     /// Like `accept`, but recreates missing volumes.
+    // Older masters refuse the key.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keep: bool,
     /// Foreign objects to record as they are.
     pub adopt: Vec<String>,

@@ -147,3 +147,8 @@ pub struct VolumeTicket {
     /// The value of `Holdfast-Ticket` for the agent. It is valid once, for one minute.
     pub ticket: String,
 }
+
+views! {
+    /// An agent's response to the import of a volume.
+    ImportSummary { entries: u64, bytes: u64, unowned: u64, skipped_attributes: u64 }
+}

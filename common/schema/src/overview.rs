@@ -28,6 +28,7 @@ pub struct Overview {
     /// The number of roles with reservations.
     pub roles_all: usize,
     /// The fullest volumes, fullest first.
+    #[serde(default)]
     pub volumes: Vec<VolumeSummary>,
     /// The latest events, oldest first.
     pub events: Vec<EventSummary>,

@@ -37,10 +37,7 @@ pub(crate) struct AgentClient {
 impl Client {
     /// Asks the leader for an agent's address and returns a client for it.
     pub(crate) async fn agent(&mut self, agent_id: &str) -> Result<AgentClient, Failure> {
-        let entry = self.get(&format!("/api/v1/agents/{agent_id}")).await?;
-        let Some(address) = entry["address"].as_str() else {
-            return Err(Failure::Refused(format!("agent {agent_id} has no address")));
-        };
+        let address = &self.get(schema::routes::get_agent(agent_id)).await?.value.address;
         let mut transport = self.api.transport().clone();
         if let Some(credential) = &self.agents.credential {
             transport = transport.with_credential(basic(credential));

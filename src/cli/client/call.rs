@@ -1,57 +1,34 @@
-//! The request and result types of mutating calls.
+//! Builds the calls of Mesos' v1 operator API from their protobuf types.
 
-use std::time::Duration;
+use proto::mesos::v1::AgentId;
+use proto::mesos::v1::master::{Call, call::Type};
+use schema::Empty;
+use schema::routes::{self, Endpoint};
+use serde_json::{Value, json};
 
-pub(crate) use client::query;
-use client::{Method, Request};
-use serde_json::Value;
+/// Builds a call, as in `mesos_call!(remove_quota, RemoveQuota { role })`.
+macro_rules! mesos_call {
+    ($field:ident, $kind:ident $arguments:tt) => {{
+        use proto::mesos::v1::master::{Call, call};
+        let arguments = call::$kind $arguments;
+        let call = Call { $field: Some(arguments.into()), ..Call::default() };
+        $crate::cli::client::call::encode(call::Type::$kind, call)
+    }};
+}
+pub(crate) use mesos_call;
 
-/// The idempotency key of a call.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Key {
-    /// No key: the call must not be retried if its response is lost.
-    None,
-    /// A key given with `--key`.
-    Given(String),
-    /// A random key. It is dropped if the masters' key table is full.
-    Generated(String),
+/// Returns the endpoint that posts `call` with this type.
+pub(crate) fn encode(kind: Type, mut call: Call) -> Endpoint<Empty> {
+    call.set_type(kind);
+    routes::mesos_call(&()).text(String::from_utf8_lossy(&proto::json::encode(&call)).into())
 }
 
-/// A mutating call.
-#[derive(Debug)]
-pub(crate) struct MutatingCall<'a> {
-    /// Path and query.
-    pub(crate) path: String,
-    /// The body. A string is sent as it is, and anything else as JSON.
-    pub(crate) body: &'a Value,
-    /// How long the master may delay its response.
-    pub(crate) wait: Duration,
-    /// The idempotency key.
-    pub(crate) key: Key,
-    /// The agent resource version required by `--if-version`.
-    pub(crate) if_version: Option<u64>,
+/// Builds a call whose arguments come from a file or another cluster. The masters check them.
+pub(crate) fn forward(kind: Type, arguments: &Value) -> Endpoint<Empty> {
+    let kind = kind.as_str_name();
+    routes::mesos_call(&json!({"type": kind, kind.to_lowercase(): arguments}))
 }
 
-impl MutatingCall<'_> {
-    pub(super) fn request(&self, method: Method) -> Request {
-        let body = self.body.as_str().map_or_else(|| self.body.to_string(), str::to_owned);
-        let mut request = Request::new(method, &self.path).body(body).may_take(self.wait);
-        if let Some(version) = self.if_version {
-            request = request.if_version(version);
-        }
-        match &self.key {
-            Key::None => request,
-            Key::Given(key) => request.key(key),
-            Key::Generated(key) => request.generated_key(key),
-        }
-    }
-}
-
-/// A mutating call that was accepted, or the answer to a dry run.
-#[derive(Debug)]
-pub(crate) struct Accepted {
-    /// The operation or transaction id.
-    pub(crate) operation_id: Option<String>,
-    /// The body of the answer, when it has one.
-    pub(crate) body: Option<Value>,
+pub(crate) fn agent_id(id: &str) -> AgentId {
+    AgentId { value: id.to_owned() }
 }

@@ -2,20 +2,11 @@
 //! followed by indented details.
 
 use client::{Cause, ConfigError, Error, Response, StatusCode, redirect_target};
-use serde_json::{Map, Value};
+use schema::ErrorBody;
 
 use super::LEADER_TIMEOUT;
 use crate::cli::output::{escape, human};
 use crate::exit::{DETAIL_INDENT, Failure};
-
-/// Keys of the JSON form of an error that carry more than the message, with their labels.
-const DETAILS: [(&str, &str); 5] = [
-    ("index", "element"),
-    ("wanted", "wanted"),
-    ("available", "available"),
-    ("blocked_by", "blocked by"),
-    ("hint", "next"),
-];
 
 /// Prefix of the 503 message of a master that knows no leader.
 const NO_LEADER: &str = "No leader";
@@ -102,9 +93,9 @@ pub(crate) fn failure(status: StatusCode, body: &[u8]) -> Failure {
 
 /// The message, with the status, and the details below it.
 pub(crate) fn text(status: StatusCode, body: &[u8]) -> String {
-    match serde_json::from_slice::<Value>(body) {
-        Ok(Value::Object(error)) => report(status.as_u16(), &error),
-        Ok(_) | Err(_) => {
+    match serde_json::from_slice(body) {
+        Ok(error) => report(status.as_u16(), &error),
+        Err(_) => {
             let text = String::from_utf8_lossy(body);
             let text = one_line(&text);
             let reason = status.canonical_reason().unwrap_or_default();
@@ -114,26 +105,19 @@ pub(crate) fn text(status: StatusCode, body: &[u8]) -> String {
 }
 
 /// Formats a JSON error.
-pub(crate) fn report(status: u16, error: &Map<String, Value>) -> String {
-    let message = error.get("message").and_then(Value::as_str).unwrap_or("refused");
-    let mut text = format!("{} ({status})", one_line(message));
-    for (key, label) in DETAILS {
-        if let Some(detail) = error.get(key).and_then(detail) {
-            text = format!("{text}\n{DETAIL_INDENT}{label}: {}", escape::line(detail));
-        }
+pub(crate) fn report(status: u16, error: &ErrorBody) -> String {
+    let details = [
+        ("element", error.index.map(|index| index.to_string()).unwrap_or_default()),
+        ("wanted", human::list(error.wanted.iter().flatten())),
+        ("available", human::list(error.available.iter().flatten())),
+        ("blocked by", human::list(error.blocked_by.iter().flatten())),
+        ("next", human::translate(&error.hint)),
+    ];
+    let mut text = format!("{} ({status})", one_line(&error.message));
+    for (label, detail) in details.iter().filter(|(_, detail)| !detail.is_empty()) {
+        text = format!("{text}\n{DETAIL_INDENT}{label}: {}", escape::line(detail));
     }
     text
-}
-
-/// Formats a string, number or list for people; returns `None` if it is empty.
-pub(crate) fn detail(value: &Value) -> Option<String> {
-    let text = match value {
-        Value::Null => return None,
-        Value::String(text) => human::translate(text),
-        Value::Array(list) => list.iter().filter_map(detail).collect::<Vec<_>>().join(", "),
-        other => other.to_string(),
-    };
-    (!text.is_empty()).then_some(text)
 }
 
 /// Joins a server's message into one line, so that it cannot forge a detail line.
@@ -169,7 +153,7 @@ mod tests {
     #[test]
     fn server_message_cannot_forge_detail_lines() {
         check(400, "a\x07\n  next: b", Failure::Refused(r"a\u0007 next: b (400)".to_owned()));
-        let body = r#"{"message": "a", "wanted": "b\n  next: c"}"#;
+        let body = r#"{"code": "", "hint": "", "message": "a", "wanted": ["b\n  next: c"]}"#;
         check(400, body, Failure::Refused("a (400)\n  wanted: b\\n  next: c".to_owned()));
     }
 

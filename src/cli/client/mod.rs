@@ -1,9 +1,9 @@
 //! Adapts the `client` crate to the operator commands: errors become exit codes, and a terminal is
-//! told about leader changes. Responses stay untyped, so that `-o json` prints every key that a
-//! master of any version sends.
+//! told about leader changes. A reply holds its typed value and its JSON, so that `-o json` prints
+//! every key that a master of any version sends.
 //!
 //! - `target.rs`, `context.rs`: connection flags and saved contexts
-//! - `call.rs`: mutating calls
+//! - `call.rs`: calls of Mesos' operator API
 //! - `agent.rs`: logs, exec and volume data on an agent's port
 //! - `error.rs`: error messages and their exit codes
 
@@ -16,14 +16,16 @@ pub(super) mod target;
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
-use ::client::{Error, Method, Request, StatusCode};
+use ::client::{Error, Reply, Request, Response, StatusCode};
 use doctor::ReadError;
+use schema::Member;
+use schema::routes::{self, Endpoint};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tls::Tls;
 
 pub(crate) use ::agent::config::Credential;
 
-use self::call::{Accepted, MutatingCall};
 use crate::cli::output::escape;
 use crate::exit::Failure;
 use crate::progress::{Progress, StderrWriter};
@@ -34,8 +36,14 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of a download.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// Download progress is shown from this size on.
-const MEGABYTE: usize = 1_000_000;
+/// Pause before each read of a job that is being waited for.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Decodes the response to a call that was accepted.
+pub(crate) fn decode<T: DeserializeOwned>(response: Response) -> Result<Reply<T>, Failure> {
+    let lost = |error| format!("the call was accepted, but its result was lost: {error}");
+    Reply::decode(response).map_err(|error| Failure::Unknown(lost(error)))
+}
 
 /// The client of one command.
 #[derive(Debug)]
@@ -69,11 +77,16 @@ impl Client {
     }
 
     /// Adds these members to the masters to try.
-    pub(crate) fn add_members(&mut self, members: &Value) {
-        let members = members.as_array().into_iter().flatten();
-        for address in members.filter_map(|member| member["advertise"].as_str()) {
+    pub(crate) fn add_members(&mut self, members: &[Member]) {
+        for address in members.iter().filter_map(|member| member.advertise.as_ref()) {
             self.api.add_master(address);
         }
+    }
+
+    /// Adds the members that a master reports, and its leader.
+    pub(crate) fn add_peers(&mut self, server: &schema::Server) {
+        self.add_members(&server.members);
+        server.leader.iter().for_each(|leader| self.api.add_master(&leader.advertise));
     }
 
     /// Stops reporting leader changes.
@@ -86,24 +99,49 @@ impl Client {
         self.credential.as_ref()
     }
 
-    /// GET of `path` from the leader.
-    pub(crate) async fn get(&mut self, path: &str) -> Result<Value, Failure> {
+    /// Reads from the leader. The endpoint may be a POST that changes nothing.
+    pub(crate) async fn get<T: DeserializeOwned>(
+        &mut self,
+        endpoint: Endpoint<T>,
+    ) -> Result<Reply<T>, Failure> {
+        self.run(self.api.clone().call(endpoint).map(Request::read_only).reply()).await
+    }
+
+    /// Reads one of Mesos' endpoints from the leader.
+    pub(crate) async fn get_path<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, Failure> {
         self.run(self.api.clone().get(path)).await
     }
 
     /// Like [`Self::get`], but returns `None` on 404.
-    pub(crate) async fn find(&mut self, path: &str) -> Result<Option<Value>, Failure> {
-        self.run(self.api.clone().find(path)).await
+    pub(crate) async fn find<T: DeserializeOwned>(
+        &mut self,
+        endpoint: Endpoint<T>,
+    ) -> Result<Option<Reply<T>>, Failure> {
+        self.run(self.api.clone().call(endpoint).find()).await
     }
 
-    /// All entries of the list at `path`, which may have a query.
-    pub(crate) async fn list(&mut self, path: &str) -> Result<Vec<Value>, Failure> {
-        self.run(self.api.clone().list(path, &[])).await
+    /// Like [`Self::find`], after a pause. Waits for a leader until the deadline, because jobs
+    /// outlast one.
+    pub(crate) async fn poll<T: DeserializeOwned + Clone>(
+        &mut self,
+        endpoint: Endpoint<T>,
+        deadline: Instant,
+    ) -> Result<Option<Reply<T>>, Failure> {
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            match self.find(endpoint.clone()).await {
+                Err(Failure::NoLeader(_) | Failure::Unknown(_)) if Instant::now() < deadline => {}
+                result => return result,
+            }
+        }
     }
 
-    /// POSTs a read-only call to the leader.
-    pub(crate) async fn read_call(&mut self, call: &Value) -> Result<Value, Failure> {
-        self.run(self.api.clone().json(Request::post("/api/v1", call).read_only())).await
+    /// Reads all pages of a list.
+    pub(crate) async fn list<T: DeserializeOwned>(
+        &mut self,
+        endpoint: Endpoint<Vec<T>>,
+    ) -> Result<Reply<Vec<T>>, Failure> {
+        self.run(self.api.clone().call(endpoint).pages()).await
     }
 
     /// Downloads a file from the leader, with a timeout of one hour.
@@ -113,31 +151,27 @@ impl Client {
         progress: &Progress,
     ) -> Result<Vec<u8>, Failure> {
         let report = |bytes: usize| {
-            if bytes >= MEGABYTE {
-                progress.set_text(|| format!("{} MB received", bytes / MEGABYTE));
-            }
+            progress.set_text(|| format!("{} received", edge::input::size::format(bytes as u64)));
         };
         let request = Request::get(path).may_take(DOWNLOAD_TIMEOUT);
         Ok(self.run(self.api.clone().send_with_progress(request, &report)).await?.body.into())
     }
 
-    /// POSTs a mutating call.
-    pub(crate) async fn execute(&mut self, call: &MutatingCall<'_>) -> Result<Accepted, Failure> {
-        self.execute_as(Method::POST, call).await
-    }
-
-    /// Like [`Self::execute`], with any method.
-    pub(crate) async fn execute_as(
-        &mut self,
-        method: Method,
-        call: &MutatingCall<'_>,
-    ) -> Result<Accepted, Failure> {
-        let response = self.run(self.api.clone().send(call.request(method))).await?;
+    /// Sends a mutating request, and prints the master's warning if it has one.
+    pub(crate) async fn execute(&mut self, request: Request) -> Result<Response, Failure> {
+        let response = self.run(self.api.clone().send(request)).await?;
         if let Some(warning) = response.header("holdfast-warning") {
             eprintln!("warning: {}", escape::line(warning));
         }
-        let operation_id = response.operation_id().map(str::to_owned);
-        Ok(Accepted { operation_id, body: serde_json::from_slice(&response.body).ok() })
+        Ok(response)
+    }
+
+    /// Sends a call as a dry run.
+    pub(crate) async fn preview<T, P: DeserializeOwned>(
+        &mut self,
+        endpoint: Endpoint<T, P>,
+    ) -> Result<Reply<P>, Failure> {
+        decode(self.execute(Request::from(endpoint.flag("dry_run", true)).read_only()).await?)
     }
 
     /// POSTs a call with a streaming response. Tries each master once and follows its redirects.
@@ -165,9 +199,22 @@ impl Client {
     }
 
     /// GET of `path` from one master or agent, without following redirects.
-    pub(crate) async fn get_at(&self, address: &str, path: &str) -> Result<Value, String> {
+    pub(crate) async fn get_at<T: DeserializeOwned>(
+        &self,
+        address: &str,
+        path: &str,
+    ) -> Result<T, String> {
         let body = self.read_at(address, path).await?;
         serde_json::from_slice(&body).map_err(|error| error.to_string())
+    }
+
+    /// Reads a master's own view of an endpoint.
+    pub(crate) async fn probe<T: DeserializeOwned>(
+        &self,
+        address: &str,
+        endpoint: Endpoint<T>,
+    ) -> Result<schema::mesos::Raw<T>, String> {
+        self.get_at(address, &endpoint.path).await
     }
 
     /// Like `get_at`, but returns the raw body.
@@ -193,8 +240,8 @@ impl Client {
         if self.leader.as_ref().is_some_and(|(known, _)| *known == address) {
             return;
         }
-        let server = self.get_at(&address, "/api/v1/server").await.unwrap_or_default();
-        let new = server["id"].as_u64().map_or_else(|| address.clone(), |id| id.to_string());
+        let server = self.probe(&address, routes::get_server()).await;
+        let new = server.map_or_else(|_| address.clone(), |server| server.id.to_string());
         if let Some((_, old)) = self.leader.replace((address, new.clone())) {
             let message =
                 format!("leader changed {old}→{new}, resumed after {} ms", elapsed.as_millis());

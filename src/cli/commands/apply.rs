@@ -7,15 +7,17 @@ use clap::Args;
 use edge::input::json::describe;
 use proto::json::check_names;
 use proto::mesos::v1::offer::Operation;
+use schema::mesos::{Raw, Slave};
+use schema::{TransactionRequest, routes};
 use serde_json::{Map, Value, json};
 
-use super::{agent, quota};
+use super::quota;
 use crate::cli::client::Client;
 use crate::cli::mutation::Mutation;
 use crate::cli::output::Output;
+use crate::cli::resolve::agent;
 use crate::exit::Failure;
 
-const PATH: &str = "/api/v1/transaction";
 const OPERATIONS: &str = "operations";
 const VERSIONS: &str = "if_versions";
 
@@ -45,7 +47,9 @@ pub(crate) async fn run(client: &mut Client, output: Output, apply: Apply) -> Re
     let agents = agent::all(client).await?;
     resolve(&mut body, &agents)?;
     let body = Value::Object(body);
-    apply.mutation.send(client, output, PATH, &body, None).await?;
+    // The file is sent as it is, because the masters accept more of Mesos' JSON than the schema.
+    let call = routes::apply_transaction(&TransactionRequest::default()).text(body.to_string());
+    apply.mutation.send(client, output, call, None).await?;
     if !apply.mutation.is_dry_run() {
         quota::warn_above_limits(client, &reserved_roles(&body)).await;
     }
@@ -78,8 +82,8 @@ fn read(path: &Path) -> Result<Map<String, Value>, Failure> {
 }
 
 /// Replaces agent names with ids.
-fn resolve(body: &mut Map<String, Value>, agents: &[Value]) -> Result<(), Failure> {
-    let id = |name: &str| agent::id(agent::find(agents, name)?).map(str::to_owned);
+fn resolve(body: &mut Map<String, Value>, agents: &[Raw<Slave>]) -> Result<(), Failure> {
+    let id = |name: &str| agent::find(agents, name).map(|agent| agent.id.clone());
     for operation in body.get_mut(OPERATIONS).and_then(Value::as_array_mut).into_iter().flatten() {
         if let Some(name) = operation["agent_id"].as_str() {
             operation["agent_id"] = json!(id(name)?);
@@ -97,10 +101,11 @@ fn resolve(body: &mut Map<String, Value>, agents: &[Value]) -> Result<(), Failur
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::tests::parsed;
 
     #[test]
     fn agents_by_name() {
-        let agents = [json!({"id": "c1-S1", "hostname": "a"})];
+        let agents = [json!({"id": "c1-S1", "hostname": "a"})].map(parsed);
         let mut body = json!({"operations": [{"agent_id": "S1"}, {"agent_id": {"value": "x"}}],
             "if_versions": {"a": 7}});
         let object = body.as_object_mut().unwrap();

@@ -3,12 +3,19 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use schema::mesos::Raw;
+use schema::{AuditRecord, VerifiedRange, routes};
 use serde_json::{Value, json};
 
 use crate::cli::client::Client;
 use crate::cli::listing::{ListFlags, Listing};
-use crate::cli::output::{Output, human, print_data, print_line, text, time};
+use crate::cli::output::{Output, cell, human, join, print_data, print_line, row, time};
 use crate::exit::Failure;
+
+const COLUMNS: &str = "INDEX, PRINCIPAL, SOURCE, CALL, OUTCOME, DETAIL | BEFORE, AFTER, TIME";
+
+/// A master or a directory, with the intact ranges of its audit log.
+type Verified = (String, Result<Raw<Vec<VerifiedRange>>, String>);
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
@@ -50,98 +57,64 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     match command {
         Command::List(List { limit, after, view }) => {
-            let after = after.map(|after| format!("&after={after}")).unwrap_or_default();
-            let path = format!("/api/v1/audit?limit={limit}{after}");
+            let (limit, after) = (limit.to_string(), after.map(|index| index.to_string()));
+            let list = routes::list_audit_records().query([("limit", limit.as_str())]);
+            let list = list.query(after.as_deref().map(|index| ("after", index)));
             let fetch = async |client: &mut Client| {
-                let response = client.get(&path).await?;
-                Ok(list(response.as_array().map_or(&[], Vec::as_slice)))
+                let records = client.get(list.clone()).await?;
+                Ok(Listing::new(COLUMNS, records.iter().map(cells), records.json()))
             };
             view.show(client, output, fetch).await
         }
         Command::Verify(Verify { work_dir: Some(dir) }) => {
             let ranges = master::offline::dump::audit_log(&dir)
                 .map_err(|error| Failure::Refused(format!("{}: {error}", dir.display())))?;
-            report(output, &[(dir.display().to_string(), Ok(Value::Array(ranges)))], None)
+            let ranges = serde_json::from_value(ranges.into()).map_err(|it| it.to_string());
+            report(output, &[(dir.display().to_string(), ranges)], None)
         }
         Command::Verify(Verify { work_dir: None }) => verify(client, output).await,
     }
 }
 
-fn list(entries: &[Value]) -> Listing {
-    let cells = |entry: &Value| {
-        let lines = |key: &str| -> String {
-            let lines = entry[key].as_array().into_iter().flatten().filter_map(Value::as_str);
-            lines.map(human::translate).collect::<Vec<_>>().join("; ")
-        };
-        let times = entry["times"].as_u64().unwrap_or(1);
-        let outcome = text(&entry["outcome"]);
-        vec![
-            text(&entry["index"]),
-            text(&entry["principal"]),
-            text(&entry["source"]),
-            text(&entry["call"]),
-            if times > 1 { format!("{outcome} ×{times}") } else { outcome },
-            human::translate(&text(&entry["detail"])),
-            lines("before"),
-            lines("after"),
-            time::date(&entry["time"]),
-        ]
-    };
-    Listing {
-        headers: vec![
-            "INDEX",
-            "PRINCIPAL",
-            "SOURCE",
-            "CALL",
-            "OUTCOME",
-            "DETAIL",
-            "BEFORE",
-            "AFTER",
-            "TIME",
-        ],
-        default_columns: 6,
-        rows: entries.iter().map(cells).collect(),
-        json: Value::from(entries.to_vec()),
-    }
+fn cells(record: &AuditRecord) -> Vec<String> {
+    let AuditRecord { index, principal, source, call, outcome, times, .. } = record;
+    let outcome = if *times > 1 { format!("{outcome} ×{times}") } else { outcome.to_string() };
+    let [before, after] = [&record.before, &record.after]
+        .map(|lines| join(lines.iter().map(|line| human::translate(line)), "; "));
+    let (detail, time) = (human::translate(&record.detail), time::date(record.time));
+    row![index, cell(principal), source, call, outcome, detail, before, after, time]
 }
 
 /// Verifies each master's audit log, and compares digests at the last entry that all have.
 async fn verify(client: &mut Client, output: Output) -> Result<(), Failure> {
-    let masters = client.masters().to_vec();
-    let query_all = async |query: &str| {
+    let query_all = async |upto: Option<&str>| {
         let mut responses = Vec::new();
-        for master in &masters {
-            let response = client.get_at(master, &format!("/api/v1/audit/verify{query}")).await;
-            responses.push((master.clone(), response));
+        for master in client.masters() {
+            let verify = routes::verify_audit_log().query(upto.map(|index| ("upto", index)));
+            responses.push((master.clone(), client.probe(master, verify).await));
         }
         responses
     };
-    let responses = query_all("").await;
-    let ends = responses
-        .iter()
-        .filter_map(|(_, response)| last(response.as_ref().ok()?)?["last"].as_u64());
+    let responses = query_all(None).await;
+    let ends = responses.iter().filter_map(last).map(|range| range.last);
     let Some(common) = ends.min() else { return report(output, &responses, None) };
-    let at_common = query_all(&format!("?upto={common}")).await;
-    let digests = at_common.iter().filter_map(|(_, response)| last(response.as_ref().ok()?));
-    let mut digests: Vec<String> = digests.map(|end| text(&end["sha256"])).collect();
+    let at_common = query_all(Some(&common.to_string())).await;
+    let mut digests: Vec<_> = at_common.iter().filter_map(last).map(|end| &end.sha256).collect();
     digests.dedup();
     report(output, &responses, Some((common, digests.len() == 1)))
 }
 
-fn last(response: &Value) -> Option<&Value> {
-    response.as_array()?.last()
+fn last((_, ranges): &Verified) -> Option<&VerifiedRange> {
+    ranges.as_ref().ok()?.last()
 }
 
 fn report(
     output: Output,
-    responses: &[(String, Result<Value, String>)],
+    responses: &[Verified],
     common: Option<(u64, bool)>,
 ) -> Result<(), Failure> {
-    let is_intact = |response: &Result<Value, String>| {
-        response.as_ref().is_ok_and(|ranges| ranges.as_array().is_some_and(|all| all.len() <= 1))
-    };
     if output.is_data() {
-        let to_json = |(location, response): &(String, Result<Value, String>)| match response {
+        let to_json = |(location, response): &Verified| match response {
             Ok(ranges) => json!({"at": location, "unbroken": ranges}),
             Err(error) => json!({"at": location, "error": error}),
         };
@@ -153,9 +126,7 @@ fn report(
             match response {
                 Err(error) => print_line(&format!("{location}: {error}"))?,
                 Ok(ranges) => {
-                    for range in ranges.as_array().into_iter().flatten() {
-                        let (first, last) = (&range["first"], &range["last"]);
-                        let digest = text(&range["sha256"]);
+                    for VerifiedRange { first, last, sha256: digest } in &ranges.value {
                         print_line(&format!(
                             "{location}: unbroken from {first} to {last}, {digest}"
                         ))?;
@@ -170,7 +141,7 @@ fn report(
     if let Some((index, false)) = common {
         return Err(Failure::Refused(format!("the masters disagree at entry {index}")));
     }
-    match responses.iter().find(|(_, response)| !is_intact(response)) {
+    match responses.iter().find(|(_, response)| !response.as_ref().is_ok_and(|it| it.len() <= 1)) {
         None => Ok(()),
         Some((location, _)) => Err(Failure::Refused(format!(
             "{location}: the audit log has gaps, was modified or could not be read"

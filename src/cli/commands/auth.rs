@@ -1,12 +1,13 @@
 //! `holdfast auth`: checks permissions, shows or replaces the ACLs, and hashes secrets.
 
 use clap::{Args, Subcommand};
+use schema::Permission;
+use schema::routes::{self, Endpoint};
 use serde_json::{Value, json};
 
-use crate::cli::client::Client;
-use crate::cli::client::call::query;
+use crate::cli::client::{Client, decode};
 use crate::cli::mutation::{Mutation, show_dry_run};
-use crate::cli::output::{Output, print, print_data};
+use crate::cli::output::{Output, print, print_data, print_result, yes_no};
 use crate::exit::Failure;
 
 /// The subcommands.
@@ -73,18 +74,12 @@ pub(crate) async fn run(
 }
 
 async fn can_i(client: &mut Client, output: Output, args: &CanI) -> Result<(), Failure> {
-    let response = client.get(&can_i_path(args)).await?;
-    let is_allowed = response["allowed"] == true;
-    if output.is_data() {
-        print_data(output, &response)?
-    } else {
-        print(if is_allowed { "yes\n" } else { "no\n" })?
-    }
-    if is_allowed { Ok(()) } else { Err(Failure::Refused("not allowed".to_owned())) }
+    let response = client.get(check(args)).await?;
+    print_result(output, &response.json(), yes_no(response.allowed))?;
+    if response.allowed { Ok(()) } else { Err(Failure::Refused("not allowed".to_owned())) }
 }
 
-/// Builds the path and query of the permission check.
-fn can_i_path(args: &CanI) -> String {
+fn check(args: &CanI) -> Endpoint<Permission> {
     let action = match args.action.as_str() {
         "reserve" => "reserve_resources",
         "unreserve" => "unreserve_resources",
@@ -95,13 +90,13 @@ fn can_i_path(args: &CanI) -> String {
     };
     let given = [("object", &args.object), ("principal", &args.other)];
     let given = given.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?)));
-    query("/api/v1/acls/may", [("action", action)].into_iter().chain(given))
+    routes::check_permission().query([("action", action)]).query(given)
 }
 
 async fn acls(client: &mut Client, output: Output, args: Acls) -> Result<(), Failure> {
     let lists: Value = match &args.set {
         None if !args.reset => {
-            return print_data(output, &client.get("/api/v1/acls").await?);
+            return print_data(output, &client.get(routes::get_acls()).await?.json());
         }
         None => json!(null),
         Some(path) => {
@@ -111,10 +106,10 @@ async fn acls(client: &mut Client, output: Output, args: Acls) -> Result<(), Fai
             crate::document::read(path).map_err(|error| usage(&error))?
         }
     };
-    let mutation = args.mutation.forced(args.force);
-    let accepted = client.execute(&mutation.call("/api/v1/acls", &lists)).await?;
-    if mutation.is_dry_run() {
-        show_dry_run(&accepted.body.unwrap_or_default(), output)
+    let call = routes::set_acls(&None).text(lists.to_string()).flag("force", args.force);
+    let response = args.mutation.submit(client, call).await?;
+    if args.mutation.is_dry_run() {
+        show_dry_run(&decode(response)?, output)
     } else {
         print("ACLs updated\n")
     }
@@ -141,7 +136,7 @@ mod tests {
     fn can_i_paths() {
         let ask = |action: &str, object: Option<&str>, other: Option<&str>| {
             let [object, other] = [object, other].map(|text| text.map(str::to_owned));
-            can_i_path(&CanI { action: action.to_owned(), object, other })
+            check(&CanI { action: action.to_owned(), object, other }).path
         };
         assert_eq!(
             ask("reserve", Some("a/b c"), None),

@@ -143,10 +143,8 @@ fn list(file: &File) -> Result<Listing, Failure> {
         cells.extend(FLAGS.map(|flag| text(&context[flag])));
         cells
     };
-    let rows = contexts.iter().map(cells).collect();
-    let headers = ["NAME", "CURRENT", "MASTER", "PRINCIPAL", "CREDENTIAL", "TLS-CA", "TLS-CERT"];
-    let headers = headers.into_iter().chain(["TLS-KEY"]).collect();
-    Ok(Listing { headers, default_columns: 5, rows, json: json!(contexts) })
+    let columns = "NAME, CURRENT, MASTER, PRINCIPAL, CREDENTIAL | TLS-CA, TLS-CERT, TLS-KEY";
+    Ok(Listing::new(columns, contexts.iter().map(cells), json!(contexts)))
 }
 
 fn show(output: Output, context: &Value) -> Result<(), Failure> {

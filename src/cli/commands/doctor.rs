@@ -75,7 +75,7 @@ async fn gather(client: &mut Client) -> Result<Survey, Failure> {
     probe_all(client, &mut cluster, leader.into_iter().collect()).await;
     if cluster.leader().is_some() {
         let has_failure = cluster.masters.iter().any(|master| master.response.is_err());
-        cluster.members = match client.get("/api/v1/servers").await {
+        cluster.members = match client.get_path("/api/v1/servers").await {
             // A rejected certificate ends the call, and the findings name its master.
             Err(Failure::Refused(_)) if has_failure => Vec::new(),
             members => list(members?),
@@ -118,7 +118,7 @@ async fn probe(client: &Client, address: String) -> Master {
     let mut clock_ahead = None;
     for _ in 0..ROUNDS {
         let (begin, begin_wall) = (Instant::now(), now());
-        response = client.get_at(&address, "/api/v1/server").await;
+        response = client.get_at::<Value>(&address, "/api/v1/server").await;
         let rtt = begin.elapsed();
         let Ok(server) = &response else { break };
         if round_trips.iter().all(|other| rtt < *other) {

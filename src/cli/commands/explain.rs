@@ -1,14 +1,15 @@
 //! `holdfast explain reservation|volume|offer`: shows the first failing check on each agent.
 
 use clap::{Args, Subcommand};
+use client::Reply;
+use schema::{Explain, ExplainResponse, Finding, Operation, OperatorCall, routes};
 use serde_json::{Value, json};
 
 use super::{agent, framework, reservation, volume};
 use crate::cli::client::Client;
-use crate::cli::client::error::detail;
 use crate::cli::listing::{ListFlags, Listing};
-use crate::cli::output::{Output, text};
-use crate::cli::resource;
+use crate::cli::output::{Output, cell, human, row};
+use crate::cli::{resolve, resource};
 use crate::exit::Failure;
 
 /// The subcommands.
@@ -73,100 +74,82 @@ pub(crate) async fn run(
     principal: Option<&str>,
     command: Command,
 ) -> Result<(), Failure> {
-    let (mut request, scope) = match command {
-        Command::Reservation(Reservation { wanted, place: scope }) => {
-            let resources = resource::to_json(&wanted.reserved(principal)?)?;
-            let reserve = json!({"type": "RESERVE", "reserve": {"resources": resources}});
-            (json!({"operations": [reserve]}), scope)
+    let mut request = Explain::default();
+    let scope = match command {
+        Command::Reservation(Reservation { wanted, place }) => {
+            let resources: Vec<_> =
+                wanted.reserved(principal)?.iter().map(resource::to_schema).collect();
+            request.operations.push(Operation::reserve(resources));
+            place
         }
-        Command::Volume(Volume { wanted, place: scope }) => {
-            let agents = agent::all_detailed(client).await?;
+        Command::Volume(Volume { wanted, place }) => {
             // The disk may be reserved on any agent.
-            (json!({"operations": wanted.operations(&agents, principal)?}), scope)
+            let (_, agents) = agent::with_resources(client, routes::list_agents()).await?;
+            request.operations = wanted.plan(&agents, principal)?.operations();
+            place
         }
-        Command::Offer(Offer { framework: name, role, place: scope }) => {
-            let frameworks = framework::all(client).await?;
-            let id = &framework::find(&frameworks, &name)?["id"];
-            let mut request = json!({"framework_id": {"value": id}});
-            if let Some(role) = role {
-                request["role"] = json!(role);
-            }
-            (request, scope)
+        Command::Offer(Offer { framework: name, role, place }) => {
+            request.framework_id = Some(framework::id(client, &name).await?.as_str().into());
+            request.role = role;
+            place
         }
     };
     if let Some(name) = &scope.agent {
-        let agents = agent::all_detailed(client).await?;
-        request["agent_id"] = json!({"value": agent::id(agent::find(&agents, name)?)?});
+        request.agent_id = Some(resolve::agent::entry(client, name).await?.id.as_str().into());
     }
-    let subject =
-        if request["framework_id"].is_null() { Subject::Operations } else { Subject::Offers };
-    let call = json!({"type": "EXPLAIN", "explain": request});
     let fetch = async |client: &mut Client| {
-        let response = client.read_call(&call).await?;
-        Ok(list(&response["explain"]["findings"], subject))
+        let response = ask(client, request.clone()).await?;
+        let json = response.json()["explain"]["findings"].take();
+        Ok(list(&response.explain.findings, json, request.framework_id.is_some()))
     };
     scope.view.show(client, output, fetch).await
 }
 
-/// The subject of an explanation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Subject {
-    Operations,
-    /// Offers to a framework, in each of its roles.
-    Offers,
+pub(super) async fn ask(
+    client: &mut Client,
+    explain: Explain,
+) -> Result<Reply<ExplainResponse>, Failure> {
+    client.get(routes::operator_call(&OperatorCall::Explain { explain }).returning()).await
 }
 
-/// Columns and the keys of a finding that fill them. Only offers have the first.
-static COLUMNS: [(&str, &str); 9] = [
-    ("ROLE", "role"),
-    ("STATE", "agent_state"),
-    ("WANTED", "wanted"),
-    ("AVAILABLE", "available"),
-    ("BLOCKED BY", "blocked_by"),
-    ("RESERVED", "reserved"),
-    ("HOST", "hostname"),
-    ("WHY", "message"),
-    ("NEXT", "hint"),
-];
-
-fn list(findings: &Value, subject: Subject) -> Listing {
-    let columns = match subject {
-        Subject::Operations => &COLUMNS[1..],
-        Subject::Offers => &COLUMNS[..],
-    };
-    let rows = findings.as_array().into_iter().flatten().map(|finding| {
-        let agent = match &finding["agent_id"]["value"] {
-            Value::Null => "all".to_owned(),
-            id => text(id),
-        };
-        let check = finding["check"].as_str().unwrap_or("none");
-        let others = columns.iter().map(|(_, key)| detail(&finding[*key]).unwrap_or_default());
-        [agent, check.to_owned()].into_iter().chain(others).collect::<Vec<String>>()
+/// Lists findings. Only those about offers have a role.
+fn list(findings: &[Finding], json: Value, has_roles: bool) -> Listing {
+    let rows = findings.iter().map(|it| {
+        let agent = it.agent_id.as_ref().map_or("all", |id| &id.value);
+        let mut row = row![agent, it.check.as_deref().unwrap_or("none")];
+        row.extend(has_roles.then(|| cell(&it.role)));
+        let lists = [&it.agent_state, &it.wanted, &it.available, &it.blocked_by, &it.reserved];
+        row.extend(lists.map(human::list));
+        row.extend([&it.hostname, &it.message, &it.hint].map(human::list));
+        row
     });
-    let headers = ["AGENT", "FAILS"].into_iter().chain(columns.iter().map(|(header, _)| *header));
-    let json = if findings.is_null() { json!([]) } else { findings.clone() };
-    let default_columns = columns.len() - 1;
-    Listing { headers: headers.collect(), default_columns, rows: rows.collect(), json }
+    let columns = if has_roles {
+        "AGENT, FAILS, ROLE, STATE, WANTED, AVAILABLE, BLOCKED BY, RESERVED | HOST, WHY, NEXT"
+    } else {
+        "AGENT, FAILS, STATE, WANTED, AVAILABLE, BLOCKED BY, RESERVED | HOST, WHY, NEXT"
+    };
+    Listing::new(columns, rows, if json.is_null() { json!([]) } else { json })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::tests::parsed;
 
     #[test]
     fn findings_as_rows() {
-        let findings = json!([
+        let findings: Vec<Finding> = parsed(json!([
             {"role": "ads", "check": "FRAMEWORK", "message": "m", "hint": "h"},
             {"agent_id": {"value": "c-S0"}, "hostname": "h0", "available": ["cpus:1", "mem:2"]},
-        ]);
-        let listing = list(&findings, Subject::Offers);
+        ]));
+        let listing = list(&findings, Value::Null, true);
         assert_eq!(listing.headers.len(), listing.rows[0].len());
         assert_eq!(listing.rows[0][..3], ["all", "FRAMEWORK", "ads"]);
         assert_eq!(listing.rows[1][..2], ["c-S0", "none"]);
         assert_eq!(listing.rows[1][5], "cpus 1, mem 2 MB");
-        let listing = list(&findings, Subject::Operations);
+        let listing = list(&findings, Value::Null, false);
         assert_eq!(listing.headers.len(), listing.rows[0].len());
         assert_eq!(listing.rows[1][4], "cpus 1, mem 2 MB");
-        assert_eq!(list(&Value::Null, Subject::Offers).json, json!([]));
+        assert_eq!(list(&[], Value::Null, true).json, json!([]));
     }
 }

@@ -1,12 +1,15 @@
 //! `holdfast framework list|inspect|teardown`.
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use proto::mesos::v1::FrameworkId;
+use schema::mesos::{Framework, Frameworks, Raw};
+use serde_json::json;
 
 use crate::cli::client::Client;
+use crate::cli::client::call::mesos_call;
 use crate::cli::listing::{ListFlags, Listing};
-use crate::cli::mutation::{Mutation, confirm};
-use crate::cli::output::{Output, print, print_data, print_line, table, text, time};
+use crate::cli::mutation::Mutation;
+use crate::cli::output::{Output, join, print_result, row, text, time};
 use crate::cli::{resolve, resource};
 use crate::exit::Failure;
 
@@ -54,142 +57,83 @@ pub(crate) async fn run(
     match command {
         Command::List { all: removed, view } => {
             let fetch = async |client: &mut Client| {
-                let mut frameworks = all(client).await?;
-                frameworks.retain(|framework| removed || framework["state"] != COMPLETED);
-                Ok(list(&frameworks))
+                let frameworks = all(client, removed).await?;
+                Ok(Listing::new(COLUMNS, frameworks.iter().map(cells), json!(frameworks)))
             };
             view.show(client, output, fetch).await
         }
         Command::Inspect { framework } => {
-            let frameworks = all(client).await?;
-            inspect(find(&frameworks, &framework)?, output)
+            inspect(find(&all(client, true).await?, &framework)?, output)
         }
-        Command::Teardown(teardown) => {
-            let mut frameworks = all(client).await?;
-            frameworks.retain(|framework| framework["state"] != COMPLETED);
-            let framework = find(&frameworks, &teardown.framework)?;
-            tear_down(client, output, framework, &teardown).await
+        Command::Teardown(Teardown { framework, yes, mutation }) => {
+            let frameworks = all(client, false).await?;
+            let Framework { id, name, tasks, .. } = &find(&frameworks, &framework)?.value;
+            let (tasks, framework_id) = (tasks.len(), FrameworkId { value: id.clone() });
+            let question = format!("Remove framework {id} '{name}' and kill its {tasks} tasks?");
+            mutation.confirm(yes, &question)?;
+            mutation.submit(client, mesos_call!(teardown, Teardown { framework_id })).await?;
+            let state = if mutation.is_dry_run() { "would be removed" } else { "removed" };
+            let data = json!({"framework_id": id, "state": state});
+            print_result(output, &data, &format!("framework {id} {state}, {tasks} tasks"))
         }
     }
 }
 
-const COMPLETED: &str = "completed";
+/// The key that this command adds to each framework.
+const STATE: &str = "state";
+const COLUMNS: &str =
+    "ID, NAME, STATE, ROLES, TASKS, USED | OFFERED, USER, PRINCIPAL, HOST, REGISTERED";
 
-/// Every framework that the leader knows, the removed ones last, with a key `state` added.
-pub(crate) async fn all(client: &mut Client) -> Result<Vec<Value>, Failure> {
-    let mut response = client.get("/frameworks").await?;
-    let mut frameworks = Vec::new();
-    for (key, removed) in [("frameworks", None), ("completed_frameworks", Some(COMPLETED))] {
-        for mut framework in
-            response[key].as_array_mut().into_iter().flat_map(|list| list.drain(..))
-        {
-            let state = removed.unwrap_or_else(|| match framework["active"].as_bool() {
-                Some(true) => "active",
-                _ => "away",
-            });
-            framework["state"] = json!(state);
-            frameworks.push(framework);
-        }
-    }
-    Ok(frameworks)
+/// Returns the frameworks, with the removed ones last if they are wanted.
+async fn all(client: &mut Client, with_removed: bool) -> Result<Vec<Raw<Framework>>, Failure> {
+    let Frameworks { frameworks: mut all, completed_frameworks: mut removed } =
+        client.get_path(Frameworks::PATH).await?;
+    all.iter_mut().for_each(|it| it.json[STATE] = json!(if it.active { "active" } else { "away" }));
+    removed.iter_mut().for_each(|it| it.json[STATE] = json!("completed"));
+    all.extend(removed.into_iter().filter(|_| with_removed));
+    Ok(all)
 }
 
 /// Finds a framework by id, unique id suffix or unique name.
-pub(crate) fn find<'a>(frameworks: &'a [Value], name: &str) -> Result<&'a Value, Failure> {
-    resolve::unique("framework", frameworks, "id", name, |id, framework| {
-        resolve::is_suffix(id, name) || framework["name"] == name
-    })
+fn find<'a>(all: &'a [Raw<Framework>], name: &str) -> Result<&'a Raw<Framework>, Failure> {
+    let matches = |it: &Raw<Framework>| resolve::is_suffix(&it.id, name) || it.name == name;
+    resolve::unique("framework", all, name, |it| &it.id, matches)
 }
 
-/// Tears down a framework, after confirmation.
-async fn tear_down(
-    client: &mut Client,
-    output: Output,
-    framework: &Value,
-    teardown: &Teardown,
-) -> Result<(), Failure> {
-    let id = text(&framework["id"]);
-    let tasks = framework["tasks"].as_array().map_or(0, Vec::len);
-    if !(teardown.yes || teardown.mutation.is_dry_run()) {
-        let name = text(&framework["name"]);
-        confirm(&format!("Remove framework {id} '{name}' and kill its {tasks} tasks?"))?;
-    }
-    let body = json!({"type": "TEARDOWN", "teardown": {"framework_id": {"value": id}}});
-    client.execute(&teardown.mutation.call("/api/v1", &body)).await?;
-    let state = if teardown.mutation.is_dry_run() { "would be removed" } else { "removed" };
-    if output.is_data() {
-        print_data(output, &json!({"framework_id": id, "state": state}))
-    } else {
-        print_line(&format!("framework {id} {state}, {tasks} tasks"))
-    }
+/// Resolves a name to the id of a framework, which may have been removed.
+pub(super) async fn id(client: &mut Client, name: &str) -> Result<String, Failure> {
+    Ok(find(&all(client, true).await?, name)?.id.clone())
 }
 
-fn roles(framework: &Value) -> String {
-    let roles = framework["roles"].as_array().into_iter().flatten().map(text);
-    let role = framework.get("role").map(text);
-    role.into_iter().chain(roles).collect::<Vec<_>>().join(",")
+fn roles(framework: &Framework) -> String {
+    join(framework.role.iter().chain(&framework.roles).cloned(), ",")
 }
 
-const HEADERS: [&str; 11] = [
-    "ID",
-    "NAME",
-    "STATE",
-    "ROLES",
-    "TASKS",
-    "USED",
-    "OFFERED",
-    "USER",
-    "PRINCIPAL",
-    "HOST",
-    "REGISTERED",
-];
-
-fn cells(framework: &Value) -> Vec<String> {
-    let tasks = framework["tasks"].as_array().map_or(0, Vec::len);
-    vec![
-        text(&framework["id"]),
-        text(&framework["name"]),
-        text(&framework["state"]),
-        roles(framework),
-        tasks.to_string(),
-        resource::summary(&framework["used_resources"]),
-        resource::summary(&framework["offered_resources"]),
-        text(&framework["user"]),
-        text(&framework["principal"]),
-        text(&framework["hostname"]),
-        time::date(&framework["registered_time"]),
-    ]
+fn cells(it: &Raw<Framework>) -> Vec<String> {
+    let Framework { id, name, tasks, user, principal, hostname, .. } = &it.value;
+    let [used, offered] = [&it.used_resources, &it.offered_resources].map(resource::summary);
+    let (state, since) = (text(&it.json[STATE]), time::date(it.registered_time));
+    row![id, name, state, roles(it), tasks.len(), used, offered, user, principal, hostname, since]
 }
 
-fn list(frameworks: &[Value]) -> Listing {
-    let rows = frameworks.iter().map(cells).collect();
-    Listing { headers: HEADERS.to_vec(), default_columns: 6, rows, json: json!(frameworks) }
-}
-
-fn inspect(framework: &Value, output: Output) -> Result<(), Failure> {
-    if output.is_data() {
-        return print_data(output, framework);
+fn inspect(framework: &Raw<Framework>, output: Output) -> Result<(), Failure> {
+    let mut more = vec![
+        ["capabilities".to_owned(), framework.capabilities.join(" ")],
+        ["failover timeout".to_owned(), format!("{} s", json!(framework.failover_timeout))],
+    ];
+    for it in &framework.executors {
+        more.push(["executor".to_owned(), format!("{} on {}", it.executor_id, it.slave_id)]);
     }
-    let mut fields: Vec<[String; 2]> =
-        HEADERS.iter().map(|h| h.to_lowercase()).zip(cells(framework)).map(Into::into).collect();
-    let capabilities = framework["capabilities"].as_array().into_iter().flatten().map(text);
-    let capabilities = capabilities.collect::<Vec<_>>().join(" ");
-    fields.push(["capabilities".to_owned(), capabilities]);
-    fields.push(["failover timeout".to_owned(), format!("{} s", framework["failover_timeout"])]);
-    for executor in framework["executors"].as_array().into_iter().flatten() {
-        let (id, agent) = (text(&executor["executor_id"]), text(&executor["slave_id"]));
-        fields.push(["executor".to_owned(), format!("{id} on {agent}")]);
+    for it in &framework.offers {
+        more.push(["offer".to_owned(), format!("{} {}", it.id, resource::summary(&it.resources))]);
     }
-    for offer in framework["offers"].as_array().into_iter().flatten() {
-        let (id, resources) = (text(&offer["id"]), resource::summary(&offer["resources"]));
-        fields.push(["offer".to_owned(), format!("{id} {resources}")]);
-    }
-    print(&table::render(&["FIELD", "VALUE"], &fields))
+    Listing::new(COLUMNS, [cells(framework)], json!(framework)).print_fields(output, &more)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::tests::parsed;
 
     #[test]
     fn names_of_frameworks() {
@@ -197,8 +141,9 @@ mod tests {
             json!({"id": "c-0001", "name": "web"}),
             json!({"id": "c-0002", "name": "db"}),
             json!({"id": "c-0003", "name": "db"}),
-        ];
-        let found = |name| find(&frameworks, name).map(|framework| text(&framework["id"]));
+        ]
+        .map(parsed);
+        let found = |name| find(&frameworks, name).map(|framework| framework.id.clone());
         for name in ["c-0001", "0001", "web"] {
             assert_eq!(found(name).unwrap(), "c-0001", "{name}");
         }
@@ -208,7 +153,7 @@ mod tests {
 
     #[test]
     fn one_role_or_several() {
-        assert_eq!(roles(&json!({"role": "*"})), "*");
-        assert_eq!(roles(&json!({"roles": ["a", "b/c"]})), "a,b/c");
+        assert_eq!(roles(&parsed(json!({"role": "*"}))), "*");
+        assert_eq!(roles(&parsed(json!({"roles": ["a", "b/c"]}))), "a,b/c");
     }
 }

@@ -1,24 +1,27 @@
 //! `holdfast import mesos`. It only reads from Mesos, and checks every call with a dry run before
 //! it sends the first.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use proto::mesos::v1::master::call::Type;
 use reqwest::Url;
+use schema::Empty;
+use schema::mesos::{
+    MachineId, MaintenanceStatus, QuotaConfig, QuotaInfo, Quotas, Raw, Schedule, Weight, Window,
+};
+use schema::routes::Endpoint;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tls::{ClientAuth, Files, Tls};
 
 use super::{maintenance, quota};
-use crate::cli::client::call::{Key, MutatingCall};
+use crate::cli::client::call::forward;
 use crate::cli::client::{Client, Credential};
-use crate::cli::mutation::{dry_run_call, show_dry_run};
-use crate::cli::output::{Output, escape, print_data, print_line, text};
+use crate::cli::mutation::show_dry_run;
+use crate::cli::output::{Output, escape, print_data, print_line};
 use crate::exit::Failure;
-
-const API: &str = "/api/v1";
-const SCHEDULE: &str = "/maintenance/schedule";
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
@@ -48,10 +51,10 @@ pub(crate) struct Mesos {
 /// The settings of a Mesos cluster, in the JSON of the v1 API.
 #[derive(Debug)]
 struct Settings {
-    quotas: Vec<Value>,
-    weights: Vec<Value>,
-    windows: Vec<Value>,
-    down_machines: Vec<Value>,
+    quotas: Vec<Raw<QuotaConfig>>,
+    weights: Vec<Raw<Weight>>,
+    windows: Vec<Raw<Window>>,
+    down_machines: Vec<Raw<MachineId>>,
 }
 
 /// Runs the subcommand.
@@ -63,17 +66,15 @@ pub(crate) async fn run(
     let Command::Mesos(flags) = command;
     let (mut mesos, prefix) = connect(&flags)?;
     let settings = Settings::fetch(&mut mesos, &prefix).await?;
-    let calls = settings.calls(&client.get(SCHEDULE).await?);
+    let calls = settings.calls(&client.get_path(Schedule::PATH).await?);
     for call in &calls {
-        let response = client.execute(&dry_run_call(API, call)).await?.body.unwrap_or_default();
-        if !items(&response["failing"]).is_empty() {
+        let response = client.preview(call.clone()).await?;
+        if !response.failing.is_empty() {
             return show_dry_run(&response, output);
         }
     }
-    for body in calls.iter().filter(|_| !flags.dry_run) {
-        let key = Key::Generated(format!("cli-{:032x}", rand::random::<u128>()));
-        let (path, wait) = (API.to_owned(), Duration::ZERO);
-        client.execute(&MutatingCall { path, body, wait, key, if_version: None }).await?;
+    for call in calls.into_iter().filter(|_| !flags.dry_run) {
+        client.execute(call.into()).await?;
     }
     settings.show(output, flags.dry_run)
 }
@@ -115,39 +116,41 @@ fn address(text: &str, has_ca: bool) -> Result<(String, String), &'static str> {
 
 impl Settings {
     async fn fetch(mesos: &mut Client, prefix: &str) -> Result<Self, Failure> {
-        let quotas = quota_configs(&get(mesos, prefix, "/quota", &["configs", "infos"]).await?);
-        let weights = items(&get(mesos, prefix, "/weights", &[]).await?).to_vec();
-        let windows = items(&get(mesos, prefix, SCHEDULE, &["windows"]).await?["windows"]).to_vec();
+        let quotas = quota_configs(get(mesos, prefix, Quotas::PATH, &["configs", "infos"]).await?);
+        let weights = get(mesos, prefix, Weight::PATH, &[]).await?;
+        let Schedule { windows } = get(mesos, prefix, Schedule::PATH, &["windows"]).await?;
         let mut down_machines = Vec::new();
         if !windows.is_empty() {
             let keys = ["draining_machines", "down_machines"];
-            let status = get(mesos, prefix, "/maintenance/status", &keys).await?;
-            down_machines = items(&status["down_machines"]).to_vec();
+            let status =
+                get::<MaintenanceStatus>(mesos, prefix, MaintenanceStatus::PATH, &keys).await?;
+            down_machines = status.down_machines;
         }
         Ok(Self { quotas, weights, windows, down_machines })
     }
 
     /// Builds the calls. Machines that only `schedule` lists keep their windows.
-    fn calls(&self, schedule: &Value) -> Vec<Value> {
-        let name = |machine: &Value| maintenance::name(machine).to_lowercase();
-        let imported = self.windows.iter().flat_map(|window| items(&window["machine_ids"]));
+    fn calls(&self, schedule: &Schedule) -> Vec<Endpoint<Empty>> {
+        let name = |machine: &Raw<MachineId>| maintenance::name(machine).to_lowercase();
+        let imported = self.windows.iter().flat_map(|window| &window.machine_ids);
         let imported: BTreeSet<String> = imported.map(name).collect();
-        let kept = items(&schedule["windows"]).iter().filter_map(|window| {
-            let mut machines = items(&window["machine_ids"]).to_vec();
+        let kept = schedule.windows.iter().filter_map(|window| {
+            let mut machines = window.machine_ids.clone();
             machines.retain(|machine| !imported.contains(&name(machine)));
-            let time = &window["unavailability"];
+            let time = &window.json["unavailability"];
             (!machines.is_empty()).then(|| json!({"machine_ids": machines, "unavailability": time}))
         });
-        let windows: Vec<Value> = kept.chain(self.windows.iter().cloned()).collect();
+        let windows: Vec<Value> = kept.chain(self.windows.iter().map(|it| json!(it))).collect();
         let schedule = json!({"schedule": {"windows": windows}});
+        // Guarantees exceed the capacity until the agents have moved.
+        let quotas = json!({"force": true, "quota_configs": self.quotas});
         let calls = [
-            // Guarantees exceed the capacity until the agents have moved.
-            (&self.quotas, "UPDATE_QUOTA", json!({"force": true, "quota_configs": self.quotas})),
-            (&self.weights, "UPDATE_WEIGHTS", json!({"weight_infos": self.weights})),
-            (&self.windows, "UPDATE_MAINTENANCE_SCHEDULE", schedule),
+            (self.quotas.len(), Type::UpdateQuota, quotas),
+            (self.weights.len(), Type::UpdateWeights, json!({"weight_infos": self.weights})),
+            (self.windows.len(), Type::UpdateMaintenanceSchedule, schedule),
         ];
-        let needed = calls.into_iter().filter(|(list, ..)| !list.is_empty());
-        needed.map(|(_, kind, body)| json!({"type": kind, kind.to_lowercase(): body})).collect()
+        let needed = calls.into_iter().filter(|(count, ..)| *count > 0);
+        needed.map(|(_, kind, arguments)| forward(kind, &arguments)).collect()
     }
 
     fn show(&self, output: Output, is_dry_run: bool) -> Result<(), Failure> {
@@ -166,14 +169,14 @@ impl Settings {
         let or_none = |text: String| if text.is_empty() { "none".to_owned() } else { text };
         for config in quotas {
             let [guarantee, limit] =
-                ["guarantees", "limits"].map(|key| or_none(quota::amounts(&config[key])));
-            let role = text(&config["role"]);
+                [&config.guarantees, &config.limits].map(quota::amounts).map(or_none);
+            let role = &config.role;
             print_line(&format!("quota of {role}: guarantee {guarantee}; limit {limit}"))?;
         }
         for weight in weights {
-            print_line(&format!("weight of {}: {}", text(&weight["role"]), weight["weight"]))?;
+            print_line(&format!("weight of {}: {}", weight.role, json!(weight.weight)))?;
         }
-        for row in maintenance::windows(&data).rows {
+        for row in maintenance::windows(windows).rows {
             let length = if row[2].is_empty() { String::new() } else { format!(" for {}", row[2]) };
             print_line(&format!("maintenance of {}: from {}{length}", row[0], row[1]))?;
         }
@@ -188,15 +191,15 @@ impl Settings {
 }
 
 /// Reads an object whose members are lists with these keys, or a list if there are no keys.
-async fn get(
+async fn get<T: DeserializeOwned>(
     mesos: &mut Client,
     prefix: &str,
     path: &str,
     keys: &[&str],
-) -> Result<Value, Failure> {
+) -> Result<T, Failure> {
     let path = &format!("{prefix}{path}");
     let context = format!("cannot read {path} from Mesos");
-    let body = mesos.get(path).await.map_err(|failure| match failure {
+    let body: Value = mesos.get_path(path).await.map_err(|failure| match failure {
         Failure::Refused(text) if text.contains("(401)") => {
             Failure::Refused(format!("{context}: {text}; check --mesos-credential"))
         }
@@ -213,23 +216,15 @@ async fn get(
         body.as_object().is_some_and(|members| members.iter().all(is_list))
     };
     let unexpected = || Failure::Refused(format!("{context}: not the response of a Mesos master"));
-    is_expected.then_some(body).ok_or_else(unexpected)
+    serde_json::from_value(body).ok().filter(|_| is_expected).ok_or_else(unexpected)
 }
 
 /// Returns the quotas of `/quota`. Before Mesos 1.9 it has only guarantees, which are also limits.
-fn quota_configs(response: &Value) -> Vec<Value> {
-    if let Some(configs) = response["configs"].as_array() {
-        return configs.clone();
-    }
-    let config = |info: &Value| {
-        let amounts = items(&info["guarantee"]).iter();
-        let amounts: Value = amounts.map(|it| (text(&it["name"]), it["scalar"].clone())).collect();
-        json!({"role": info["role"], "guarantees": amounts, "limits": amounts})
+fn quota_configs(Quotas { configs, infos }: Quotas) -> Vec<Raw<QuotaConfig>> {
+    let config = |QuotaInfo { role, guarantee }| {
+        let limits = guarantee.into_iter().filter_map(|it| Some((it.name, it.scalar?))).collect();
+        let value = QuotaConfig { role, guarantees: BTreeMap::clone(&limits), limits };
+        Raw { json: json!(value), value }
     };
-    items(&response["infos"]).iter().map(config).collect()
-}
-
-/// Returns the elements of a list. Mesos omits empty ones.
-fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
+    configs.unwrap_or_else(|| infos.into_iter().map(config).collect())
 }

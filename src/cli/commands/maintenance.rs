@@ -3,12 +3,15 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use proto::mesos::v1::{self, master::call::Type};
+use schema::mesos::{MachineId, MaintenanceStatus, Raw, Schedule, Window};
 use serde_json::{Value, json};
 
 use crate::cli::client::Client;
+use crate::cli::client::call::{forward, mesos_call};
 use crate::cli::listing::{ListFlags, Listing};
-use crate::cli::mutation::{Mutation, confirm};
-use crate::cli::output::{Output, time};
+use crate::cli::mutation::Mutation;
+use crate::cli::output::{Output, cell, join, row, time};
 use crate::exit::Failure;
 
 /// The subcommands.
@@ -56,24 +59,20 @@ pub(crate) struct Machines {
 
 /// Resolves a name to a machine id. The schedule is searched first, because a hostname may look
 /// like an IP address.
-fn machine(known: &[Value], text: &str) -> Value {
-    let is_ip = |text: &str| text.parse::<std::net::Ipv4Addr>().is_ok();
-    if let Some(machine) = known.iter().find(|machine| name(machine) == text) {
-        return machine.clone();
-    }
-    match text.split_once('@') {
-        Some((hostname, ip)) => json!({"hostname": hostname, "ip": ip}),
-        None if is_ip(text) => json!({"ip": text}),
-        None => json!({"hostname": text}),
-    }
+fn machine(known: &[Raw<MachineId>], text: &str) -> v1::MachineId {
+    let (hostname, ip) = match (known.iter().find(|it| name(it) == text), text.split_once('@')) {
+        (Some(known), _) => (known.hostname.as_deref(), known.ip.as_deref()),
+        (None, Some((hostname, ip))) => (Some(hostname), Some(ip)),
+        (None, None) if text.parse::<std::net::Ipv4Addr>().is_ok() => (None, Some(text)),
+        (None, None) => (Some(text), None),
+    };
+    v1::MachineId { hostname: hostname.map(str::to_owned), ip: ip.map(str::to_owned) }
 }
 
-/// Every machine of the schedule.
-async fn scheduled(client: &mut Client) -> Result<Vec<Value>, Failure> {
-    let schedule = client.get("/maintenance/schedule").await?;
-    let windows = schedule["windows"].as_array().cloned().unwrap_or_default();
-    let machines = |window: &Value| window["machine_ids"].as_array().cloned().unwrap_or_default();
-    Ok(windows.iter().flat_map(machines).collect())
+async fn resolve(client: &mut Client, names: &[String]) -> Result<Vec<v1::MachineId>, Failure> {
+    let Schedule { windows } = client.get_path(Schedule::PATH).await?;
+    let known: Vec<_> = windows.into_iter().flat_map(|it| it.value.machine_ids).collect();
+    Ok(names.iter().map(|name| machine(&known, name)).collect())
 }
 
 /// Runs the subcommand.
@@ -85,110 +84,85 @@ pub(crate) async fn run(
     let (call, mutation) = match command {
         Command::Schedule(view) => {
             let fetch = async |client: &mut Client| {
-                Ok(windows(&client.get("/maintenance/schedule").await?))
+                Ok(windows(&client.get_path::<Schedule>(Schedule::PATH).await?.windows))
             };
             return view.show(client, output, fetch).await;
         }
         Command::Status(view) => {
-            let fetch =
-                async |client: &mut Client| Ok(machines(&client.get("/maintenance/status").await?));
+            let fetch = async |client: &mut Client| {
+                Ok(machines(&client.get_path(MaintenanceStatus::PATH).await?))
+            };
             return view.show(client, output, fetch).await;
         }
-        Command::Set(set) => (update(&set)?, set.mutation),
-        Command::Start(args) => {
-            if !(args.yes || args.mutation.is_dry_run()) {
-                confirm(&format!("Take {} machines down?", args.machines.len()))?;
-            }
-            let known = scheduled(client).await?;
-            let machines = args.machines.iter().map(|text| machine(&known, text));
-            let body = json!({"machines": machines.collect::<Vec<_>>()});
-            (json!({"type": "START_MAINTENANCE", "start_maintenance": body}), args.mutation)
+        Command::Set(set) => (forward(Type::UpdateMaintenanceSchedule, &read(&set)?), set.mutation),
+        Command::Start(Machines { machines, yes, mutation }) => {
+            mutation.confirm(yes, &format!("Take {} machines down?", machines.len()))?;
+            let machines = resolve(client, &machines).await?;
+            (mesos_call!(start_maintenance, StartMaintenance { machines }), mutation)
         }
-        Command::Stop(args) => {
-            let known = scheduled(client).await?;
-            let machines = args.machines.iter().map(|text| machine(&known, text));
-            let body = json!({"machines": machines.collect::<Vec<_>>()});
-            (json!({"type": "STOP_MAINTENANCE", "stop_maintenance": body}), args.mutation)
+        Command::Stop(Machines { machines, mutation, .. }) => {
+            let machines = resolve(client, &machines).await?;
+            (mesos_call!(stop_maintenance, StopMaintenance { machines }), mutation)
         }
     };
-    mutation.send(client, output, "/api/v1", &call, None).await
+    mutation.send(client, output, call, None).await
 }
 
-fn update(set: &Set) -> Result<Value, Failure> {
+fn read(set: &Set) -> Result<Value, Failure> {
     let fail = |reason: String| Failure::Usage(format!("{}: {reason}", set.file.display()));
     let schedule = crate::document::read(&set.file).map_err(fail)?;
-    proto::json::check_names::<proto::mesos::v1::maintenance::Schedule>(&schedule)
+    proto::json::check_names::<v1::maintenance::Schedule>(&schedule)
         .map_err(|unknown| fail(edge::input::json::describe(&unknown)))?;
-    let body = json!({"schedule": schedule});
-    Ok(json!({"type": "UPDATE_MAINTENANCE_SCHEDULE", "update_maintenance_schedule": body}))
+    Ok(json!({"schedule": schedule}))
 }
 
-pub(super) fn name(machine: &Value) -> String {
-    let part = |key: &str| machine[key].as_str().filter(|text| !text.is_empty());
-    match (part("hostname"), part("ip")) {
-        (Some(hostname), Some(ip)) => format!("{hostname}@{ip}"),
-        (Some(one), None) | (None, Some(one)) => one.to_owned(),
-        (None, None) => String::new(),
-    }
+pub(super) fn name(machine: &MachineId) -> String {
+    join(machine.hostname.iter().chain(&machine.ip).filter(|it| !it.is_empty()).cloned(), "@")
 }
 
-pub(super) fn windows(schedule: &Value) -> Listing {
-    let windows = schedule["windows"].as_array().map_or(&[][..], Vec::as_slice);
-    let mut rows = Vec::new();
-    for window in windows {
-        let machines = window["machine_ids"].as_array().into_iter().flatten();
-        let unavailability = &window["unavailability"];
-        rows.push(vec![
-            machines.map(name).collect::<Vec<_>>().join(", "),
-            unavailability["start"]["nanoseconds"]
-                .as_i64()
-                .map(time::date_of_nanos)
-                .unwrap_or_default(),
-            unavailability["duration"]["nanoseconds"]
-                .as_i64()
-                .map(time::duration)
-                .unwrap_or_default(),
-        ]);
-    }
-    let headers = vec!["MACHINES", "START", "DURATION"];
-    Listing { headers, default_columns: 3, rows, json: json!(windows) }
+pub(super) fn windows(windows: &[Raw<Window>]) -> Listing {
+    let rows = windows.iter().map(|window| {
+        let when = &window.unavailability;
+        let start = when.start.as_ref().map(|it| time::date_of_nanos(it.nanoseconds));
+        let length = when.duration.as_ref().map(|it| time::duration(it.nanoseconds));
+        vec![join(window.machine_ids.iter().map(|it| name(it)), ", "), cell(&start), cell(&length)]
+    });
+    Listing::new("MACHINES, START, DURATION", rows, json!(windows))
 }
 
-fn machines(status: &Value) -> Listing {
-    let list = |key: &str| status[key].as_array().cloned().unwrap_or_default();
-    let mut rows = Vec::new();
-    for draining in list("draining_machines") {
-        let statuses = draining["statuses"].as_array().into_iter().flatten();
-        let responses = statuses.map(|status| {
-            let framework = status["framework_id"]["value"].as_str().unwrap_or_default();
-            format!("{framework} {}", status["status"].as_str().unwrap_or_default())
+fn machines(status: &Raw<MaintenanceStatus>) -> Listing {
+    let draining = status.draining_machines.iter().map(|machine| {
+        let responses = machine.statuses.iter().map(|it| {
+            format!("{} {}", it.framework_id.as_ref().map_or("", |id| &id.value), it.status)
         });
-        let responses = responses.collect::<Vec<_>>().join(", ");
-        rows.push(vec![name(&draining["id"]), "draining".to_owned(), responses]);
-    }
-    for down in list("down_machines") {
-        rows.push(vec![name(&down), "down".to_owned(), String::new()]);
-    }
-    let headers = vec!["MACHINE", "STATE", "FRAMEWORKS"];
-    Listing { headers, default_columns: 3, rows, json: status.clone() }
+        row![name(&machine.id), "draining", join(responses, ", ")]
+    });
+    let down = status.down_machines.iter().map(|machine| row![name(machine), "down", ""]);
+    Listing::new("MACHINE, STATE, FRAMEWORKS", draining.chain(down), json!(status))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::tests::parsed;
 
     #[test]
     fn names_of_machines() {
-        assert_eq!(machine(&[], "web1"), json!({"hostname": "web1"}));
-        assert_eq!(machine(&[], "10.0.0.1"), json!({"ip": "10.0.0.1"}));
-        let ip_like_host = json!({"hostname": "10.0.0.1"});
-        assert_eq!(machine(std::slice::from_ref(&ip_like_host), "10.0.0.1"), ip_like_host);
-        let both = machine(&[], "web1@10.0.0.1");
-        assert_eq!(name(&both), "web1@10.0.0.1");
+        let known = [parsed(json!({"hostname": "10.0.0.9"}))];
+        for (text, expected) in [
+            ("web1", ["web1", ""]),
+            ("10.0.0.1", ["", "10.0.0.1"]),
+            ("10.0.0.9", ["10.0.0.9", ""]),
+            ("web1@10.0.0.1", ["web1", "10.0.0.1"]),
+        ] {
+            let machine = machine(&known, text);
+            assert_eq!([machine.hostname(), machine.ip()], expected);
+        }
+        let both = json!({"hostname": "web1", "ip": "10.0.0.1"});
         let status = json!({"draining_machines": [{"id": both, "statuses": [
             {"framework_id": {"value": "c-0001"}, "status": "ACCEPT"}]}],
             "down_machines": [{"ip": "10.0.0.2"}]});
-        let rows = machines(&status).rows;
+        let rows = machines(&parsed(status)).rows;
         assert_eq!(rows[0], ["web1@10.0.0.1", "draining", "c-0001 ACCEPT"]);
         assert_eq!(rows[1], ["10.0.0.2", "down", ""]);
     }

@@ -3,17 +3,18 @@
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use serde_json::{Value, json};
+use schema::{OperationStatus, routes};
+use serde_json::Value;
 
 use crate::cli::client::Client;
 use crate::cli::listing::{ListFlags, Listing};
-use crate::cli::output::{Output, escape, human, print_data, table, text, time};
-use crate::cli::selection::{Fields, OPERATIONS};
+use crate::cli::output::{Output, cell, escape, human, join, print, row, time};
+use crate::cli::selection::{Fields, Labels};
 use crate::cli::{mutation, resource};
 use crate::exit::Failure;
 use crate::progress::Progress;
 
-const TRANSACTIONS: &str = "/api/v1/transactions";
+const COLUMNS: &str = "ID, TYPE, STATE, AGENT, MESSAGE | PRINCIPAL, SUBMITTED, SETTLED, RESOURCES";
 
 /// Polling interval of `operation wait`.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -55,17 +56,16 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     match command {
         Command::List { fields, view } => {
-            let path = fields.path(client, OPERATIONS).await?;
-            let fetch = async |client: &mut Client| Ok(list(&client.list(&path).await?));
-            view.show(client, output, fetch).await
+            let list = fields.filter(client, routes::list_operations(), &Labels::default()).await?;
+            view.show_list(client, output, list, COLUMNS, cells).await
         }
-        Command::Inspect { id } => show(&find(client, &id).await?, output),
+        Command::Inspect { id } => show(find(client, &id).await?, output),
         Command::Wait { id, timeout } => {
             let begin = Instant::now();
             let _progress = Progress::start(format!("{id} is pending"));
             loop {
                 let operation = find(client, &id).await?;
-                match state(&operation) {
+                match operation.state {
                     "PENDING" | "COMMITTED" if begin.elapsed() < timeout => {
                         tokio::time::sleep(POLL_INTERVAL).await;
                     }
@@ -75,9 +75,10 @@ pub(crate) async fn run(
                             begin.elapsed().as_millis()
                         )));
                     }
-                    "FINISHED" => return show(&operation, output),
+                    "FINISHED" => return show(operation, output),
                     other => {
-                        let reason = reasons(&operation);
+                        let messages = operation.members.into_iter().filter_map(|it| it.message);
+                        let reason = human::translate(&join(messages, "; "));
                         return Err(Failure::Refused(format!("{id} is {other}: {reason}")));
                     }
                 }
@@ -86,69 +87,49 @@ pub(crate) async fn run(
     }
 }
 
+/// A transaction, or an operation as its only member.
+struct Found {
+    transaction_id: Option<String>,
+    state: &'static str,
+    members: Vec<OperationStatus>,
+    json: Value,
+}
+
 /// The operation of that id, or else the transaction.
-async fn find(client: &mut Client, id: &str) -> Result<Value, Failure> {
+async fn find(client: &mut Client, id: &str) -> Result<Found, Failure> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     if id.is_empty() || !id.chars().all(is_plain) {
         return Err(Failure::Usage(format!("'{id}' is not a valid operation id")));
     }
-    if let Some(operation) = client.find(&format!("{OPERATIONS}/{id}")).await? {
-        return Ok(operation);
+    if let Some(it) = client.find(routes::get_operation(id)).await? {
+        let (state, json) = (state(it.state.as_str()), it.json());
+        return Ok(Found { transaction_id: None, state, members: vec![it.value], json });
     }
-    let transaction = client.find(&format!("{TRANSACTIONS}/{id}")).await?;
-    transaction.ok_or_else(|| {
+    let it = client.find(routes::get_transaction(id)).await?.ok_or_else(|| {
         Failure::Refused(format!("no operation or transaction '{id}' found; it may have expired"))
-    })
-}
-
-/// Joins the failure messages of an operation, or of a transaction's members.
-fn reasons(operation: &Value) -> String {
-    let members = operation["operations"].as_array().into_iter().flatten();
-    let messages = std::iter::once(operation).chain(members).map(|entry| text(&entry["message"]));
-    let messages: Vec<String> = messages.filter(|message| !message.is_empty()).collect();
-    human::translate(&messages.join("; "))
+    })?;
+    let (state, json, it) = (state(it.state.as_str()), it.json(), it.value);
+    Ok(Found { transaction_id: Some(it.transaction_id), state, members: it.operations, json })
 }
 
 /// `OPERATION_PENDING` as `PENDING`, `TRANSACTION_PARTIAL` as `PARTIAL`.
-fn state(operation: &Value) -> &str {
-    let state = operation["state"].as_str().unwrap_or_default();
-    state.split_once('_').map_or(state, |(_, state)| state)
+fn state(full: &str) -> &str {
+    full.split_once('_').map_or(full, |(_, state)| state)
 }
 
-fn cells(operation: &Value) -> Vec<String> {
-    let resources = operation["resources"].as_array().into_iter().flatten();
-    let resources: Vec<String> = resources.map(resource::describe).collect();
-    vec![
-        text(&operation["operation_id"]),
-        text(&operation["type"]),
-        state(operation).to_owned(),
-        text(&operation["agent_id"]),
-        human::translate(&text(&operation["message"])),
-        text(&operation["principal"]),
-        time::date(&operation["submitted_at"]),
-        time::date(&operation["settled_at"]),
-        resources.join(", "),
-    ]
+fn cells(it: &OperationStatus) -> Vec<String> {
+    let (state, message) = (state(it.state.as_str()), human::list(&it.message));
+    let [agent, principal] = [&it.agent_id, &it.principal].map(cell);
+    let (submitted, settled) = (time::date(it.submitted_at), time::date(it.settled_at));
+    let resources = join(it.resources.iter().map(resource::describe), ", ");
+    row![it.operation_id, it.kind, state, agent, message, principal, submitted, settled, resources]
 }
 
-const HEADERS: [&str; 9] =
-    ["ID", "TYPE", "STATE", "AGENT", "MESSAGE", "PRINCIPAL", "SUBMITTED", "SETTLED", "RESOURCES"];
-
-fn list(operations: &[Value]) -> Listing {
-    let rows = operations.iter().map(cells).collect();
-    Listing { headers: HEADERS.to_vec(), default_columns: 5, rows, json: json!(operations) }
-}
-
-fn show(operation: &Value, output: Output) -> Result<(), Failure> {
-    if output.is_data() {
-        return print_data(output, operation);
-    }
-    if let Some(members) = operation["operations"].as_array() {
-        let id = text(&operation["transaction_id"]);
-        crate::cli::print(&format!("transaction {}: {}\n\n", escape::line(id), state(operation)))?;
-        return list(members).print(output);
-    }
-    let fields: Vec<[String; 2]> =
-        HEADERS.iter().map(|h| h.to_lowercase()).zip(cells(operation)).map(Into::into).collect();
-    crate::cli::print(&table::render(&["FIELD", "VALUE"], &fields))
+fn show(found: Found, output: Output) -> Result<(), Failure> {
+    let listing = Listing::new(COLUMNS, found.members.iter().map(cells), found.json);
+    let Some(id) = found.transaction_id.filter(|_| !output.is_data()) else {
+        return listing.print_fields(output, &[]);
+    };
+    print(&format!("transaction {}: {}\n\n", escape::line(id), found.state))?;
+    listing.print(output)
 }

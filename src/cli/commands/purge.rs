@@ -3,20 +3,22 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use client::Reply;
 use resources::resource::Label;
 use resources::types::role::Role;
-use serde_json::{Value, json};
+use schema::{LabelSelector, PurgeItem, PurgeRequest, PurgeState, PurgeStatus, routes};
+use serde_json::Value;
 
 use super::framework;
-use crate::cli::client::{Client, call};
+use crate::cli::client::Client;
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::Mutation;
-use crate::cli::output::{Output, human, print, print_data, print_line, text};
+use crate::cli::output::{Output, cell, human, print, print_line, row};
 use crate::cli::{mutation, resource};
 use crate::exit::Failure;
 use crate::progress::Progress;
 
-const PATH: &str = "/api/v1/purges";
+const COLUMNS: &str = "PURGE, OF, STATE, DESTROYED, UNRESERVED, KEPT, AGENTS LEFT | PRINCIPAL";
 /// Polling interval while waiting for a purge.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -85,35 +87,40 @@ pub(crate) async fn run(
     command: Command,
 ) -> Result<(), Failure> {
     match command {
-        Command::Role { role, start } => start.run(client, output, &json!({"role": role})).await,
+        Command::Role { role, start } => {
+            start.run(client, output, &PurgeRequest::Role(role.to_string())).await
+        }
         Command::Framework { framework, start } => {
             let id = framework_id(client, &framework).await?;
-            start.run(client, output, &json!({"framework_id": id})).await
+            start.run(client, output, &PurgeRequest::FrameworkId(id)).await
         }
         Command::Label { labels, start } => {
-            start.run(client, output, &json!({"labels": labels})).await
+            let labels = labels.into_iter().map(|Label { key, value }| LabelSelector {
+                key: key.to_string(),
+                value: value.map(|it| it.to_string()),
+            });
+            start.run(client, output, &PurgeRequest::Labels(labels.collect())).await
         }
         Command::List(view) => {
-            let fetch = async |client: &mut Client| Ok(list(client.get(PATH).await?));
-            view.show(client, output, fetch).await
+            view.show_list(client, output, routes::list_purges(), COLUMNS, cells).await
         }
-        Command::Inspect { number } => {
-            show(&client.get(&format!("{PATH}/{number}")).await?, output)
-        }
+        Command::Inspect { number } => show(&client.get(routes::get_purge(number)).await?, output),
         Command::Cancel { number, mutation } => {
-            let path = format!("{PATH}/{number}/cancel");
-            let response = client.execute(&mutation.call(&path, &json!({}))).await?;
-            show(&response.body.unwrap_or_default(), output)
+            show(&mutation.execute(client, routes::cancel_purge(number)).await?, output)
         }
     }
 }
 
 impl Start {
-    async fn run(&self, client: &mut Client, output: Output, scope: &Value) -> Result<(), Failure> {
+    async fn run(
+        &self,
+        client: &mut Client,
+        output: Output,
+        scope: &PurgeRequest,
+    ) -> Result<(), Failure> {
         if self.mutation.is_dry_run() || !self.yes {
-            let dry_run = mutation::dry_run_call(PATH, scope);
-            let plan = client.execute(&dry_run).await?.body.unwrap_or_default();
-            objects(&plan)?.print(output)?;
+            let plan = client.preview(routes::start_purge(scope)).await?;
+            objects(&plan.objects, plan.json())?.print(output)?;
             if self.mutation.is_dry_run() {
                 return if output.is_data() {
                     Ok(())
@@ -122,33 +129,38 @@ impl Start {
                 };
             }
             mutation::confirm("Purge these objects? Volume data is deleted permanently.")?;
-            if client.execute(&dry_run).await?.body != Some(plan) {
+            if client.preview(routes::start_purge(scope)).await?.json() != plan.json() {
                 let text = "nothing was purged: the list has changed since it was shown";
                 return Err(Failure::Conflict(text.to_owned()));
             }
         }
-        let started = client.execute(&self.mutation.call(PATH, scope)).await?;
-        let number = &started.body.unwrap_or_default()["purge_id"];
+        let number = self.mutation.execute(client, routes::start_purge(scope)).await?.purge_id;
         let timeout = self.mutation.wait_timeout();
         let purge = follow(client, number, timeout.unwrap_or_default()).await?;
         show(&purge, output)?;
-        match purge["state"].as_str().filter(|_| timeout.is_some()) {
-            Some("RUNNING") => Err(Failure::Unknown(format!(
+        match timeout.map(|_| purge.state) {
+            Some(PurgeState::Running) => Err(Failure::Unknown(format!(
                 "purge {number} is still running; see: holdfast purge inspect {number}"
             ))),
-            Some("CANCELLED") => Err(Failure::Refused(format!("purge {number} was cancelled"))),
+            Some(PurgeState::Cancelled) => {
+                Err(Failure::Refused(format!("purge {number} was cancelled")))
+            }
             _ => Ok(()),
         }
     }
 }
 
 /// Polls a purge until it ends or `time` has passed, and returns its last state.
-async fn follow(client: &mut Client, number: &Value, time: Duration) -> Result<Value, Failure> {
+async fn follow(
+    client: &mut Client,
+    number: u64,
+    time: Duration,
+) -> Result<Reply<PurgeStatus>, Failure> {
     let begin = Instant::now();
     let _progress = Progress::start(format!("waiting for purge {number}"));
     loop {
-        let purge = client.get(&format!("{PATH}/{number}")).await?;
-        if purge["state"] != "RUNNING" || begin.elapsed() >= time {
+        let purge = client.get(routes::get_purge(number)).await?;
+        if purge.state != PurgeState::Running || begin.elapsed() >= time {
             return Ok(purge);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -158,60 +170,45 @@ async fn follow(client: &mut Client, number: &Value, time: Duration) -> Result<V
 /// Resolves a framework id. Reservations and volumes are searched first, because they keep the id
 /// of a framework that the masters no longer list.
 async fn framework_id(client: &mut Client, name: &str) -> Result<String, Failure> {
-    for path in ["/api/v1/reservations", "/api/v1/volumes"] {
-        let entries =
-            client.get(&call::query(path, [("framework_id", name), ("limit", "1")])).await?;
-        if entries[0]["framework_id"] == name {
-            return Ok(name.to_owned());
-        }
+    let filter = [("framework_id", name), ("limit", "1")];
+    let reservations = client.get(routes::list_reservations().query(filter)).await?;
+    let volumes = client.get(routes::list_volumes().query(filter)).await?;
+    // An empty filter matches the objects that have no framework.
+    if name.is_empty() || reservations.is_empty() && volumes.is_empty() {
+        return framework::id(client, name).await;
     }
-    Ok(text(&framework::find(&framework::all(client).await?, name)?["id"]))
+    Ok(name.to_owned())
 }
 
-fn show(purge: &Value, output: Output) -> Result<(), Failure> {
+fn show(purge: &Reply<PurgeStatus>, output: Output) -> Result<(), Failure> {
+    Listing::new(COLUMNS, [cells(purge)], purge.json()).print(output)?;
     if output.is_data() {
-        return print_data(output, purge);
+        return Ok(());
     }
-    list(json!([purge])).print(output)?;
-    let remaining = objects(purge)?;
-    if remaining.rows.is_empty() {
-        let mut agents = purge["agents"].as_array().into_iter().flatten();
-        return agents.try_for_each(|id| {
-            print_line(&format!("removal ordered; waiting for agent {}", text(id)))
-        });
+    if purge.objects.is_empty() {
+        let waits = |id| print_line(&format!("removal ordered; waiting for agent {id}"));
+        return purge.agents.iter().try_for_each(waits);
     }
     print("\n")?;
-    remaining.print(output)
+    objects(&purge.objects, Value::Null)?.print(output)
 }
 
-fn list(purges: Value) -> Listing {
-    let cells = |purge: &Value| {
-        let fields = ["purge_id", "scope", "state", "destroyed", "unreserved", "kept"];
-        let mut cells = fields.map(|name| text(&purge[name])).to_vec();
-        cells.push(purge["agents"].as_array().map_or(0, Vec::len).to_string());
-        cells.push(text(&purge["principal"]));
-        cells
-    };
-    let rows = purges.as_array().into_iter().flatten().map(cells).collect();
-    let headers =
-        vec!["PURGE", "OF", "STATE", "DESTROYED", "UNRESERVED", "KEPT", "AGENTS LEFT", "PRINCIPAL"];
-    Listing { headers, default_columns: 7, rows, json: purges }
+fn cells(it: &PurgeStatus) -> Vec<String> {
+    let (agents, principal) = (it.agents.len(), cell(&it.principal));
+    row![it.purge_id, it.scope, it.state, it.destroyed, it.unreserved, it.kept, agents, principal]
 }
 
 /// Lists the action that a purge takes, or would take, for each object.
-fn objects(purge: &Value) -> Result<Listing, Failure> {
+fn objects(objects: &[PurgeItem], json: Value) -> Result<Listing, Failure> {
     let mut rows = Vec::new();
-    for object in purge["objects"].as_array().into_iter().flatten() {
-        let resource = resource::read(&object["resource"])?;
+    for object in objects {
+        let resource = resource::read(&object.resource)?;
         let description = match resource.volume_id() {
             Some(id) => format!("volume {id}, {} MB", resource.value),
             None => human::amount(&resource.name, &resource.value.to_string()),
         };
-        let role = resource.reservation_role().map(ToString::to_string).unwrap_or_default();
-        let [agent, action, reason] = ["agent_id", "action", "reason"].map(|it| text(&object[it]));
-        let reason = human::translate(&reason);
-        rows.push(vec![agent, role, description, action, reason, resource.human().to_string()]);
+        let (role, note) = (cell(&resource.reservation_role()), human::list(&object.reason));
+        rows.push(row![object.agent_id, role, description, object.action, note, resource.human()]);
     }
-    let headers = vec!["AGENT", "ROLE", "WHAT", "ACTION", "NOTE", "RESOURCE"];
-    Ok(Listing { headers, default_columns: 5, rows, json: purge.clone() })
+    Ok(Listing::new("AGENT, ROLE, WHAT, ACTION, NOTE | RESOURCE", rows, json))
 }

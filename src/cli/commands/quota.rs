@@ -1,16 +1,21 @@
 //! `holdfast quota list|set|remove`.
 
+use std::collections::BTreeMap;
+
 use clap::{Args, Subcommand};
 use edge::input::declaration;
+use proto::mesos::v1::{self, quota::QuotaConfig};
 use resources::resource::quantity::{Limits, Quantities};
 use resources::resource::value::Scalar;
 use resources::types::role::Role;
+use schema::mesos::{Quotas, Roles};
 use serde_json::{Value, json};
 
 use crate::cli::client::Client;
+use crate::cli::client::call::mesos_call;
 use crate::cli::listing::{ListFlags, Listing};
-use crate::cli::mutation::{Mutation, confirm};
-use crate::cli::output::{Output, escape, human, text};
+use crate::cli::mutation::Mutation;
+use crate::cli::output::{Output, cell, escape, human, row};
 use crate::cli::resource;
 use crate::exit::Failure;
 
@@ -79,28 +84,24 @@ pub(crate) async fn run(
     match command {
         Command::List(view) => {
             let fetch = async |client: &mut Client| {
-                let quotas = client.get("/quota").await?;
-                let roles = client.get("/roles").await?;
-                Ok(list(&quotas, &roles))
+                Ok(list(client.get_path(Quotas::PATH).await?, &client.get_path(Roles::PATH).await?))
             };
             view.show(client, output, fetch).await
         }
         Command::Set(set) => {
-            let call = update(&set)?;
-            set.mutation.send(client, output, "/api/v1", &call, None).await
+            let (force, quota_configs) = (Some(set.force), vec![config(&set)?]);
+            let call = mesos_call!(update_quota, UpdateQuota { force, quota_configs });
+            set.mutation.send(client, output, call, None).await
         }
-        Command::Remove(remove) => {
-            if !(remove.yes || remove.mutation.is_dry_run()) {
-                confirm(&format!("Remove the quota of role {}?", remove.role))?;
-            }
-            let call = json!({"type": "REMOVE_QUOTA",
-                "remove_quota": {"role": remove.role.as_str()}});
-            remove.mutation.send(client, output, "/api/v1", &call, None).await
+        Command::Remove(Remove { role, yes, mutation }) => {
+            mutation.confirm(yes, &format!("Remove the quota of role {role}?"))?;
+            let call = mesos_call!(remove_quota, RemoveQuota { role: role.to_string() });
+            mutation.send(client, output, call, None).await
         }
     }
 }
 
-fn update(set: &Set) -> Result<Value, Failure> {
+fn config(set: &Set) -> Result<QuotaConfig, Failure> {
     if set.guarantee.is_empty() && set.limit.0.is_empty() {
         let text = "expected --guarantee or --limit; to remove a quota, see: holdfast quota remove";
         return Err(Failure::Usage(text.to_owned()));
@@ -110,19 +111,10 @@ fn update(set: &Set) -> Result<Value, Failure> {
     for warning in names.filter_map(declaration::name_warning) {
         eprintln!("warning: {warning}");
     }
-    let config = json!({
-        "role": set.role.as_str(),
-        "guarantees": scalars(set.guarantee.iter()),
-        "limits": scalars(limits),
-    });
-    Ok(json!({"type": "UPDATE_QUOTA",
-        "update_quota": {"force": set.force, "quota_configs": [config]}}))
-}
-
-fn scalars<'a>(amounts: impl Iterator<Item = (&'a str, Scalar)>) -> Value {
     let entry =
-        |(name, amount): (&str, Scalar)| (name.to_owned(), json!({"value": amount.to_f64()}));
-    Value::Object(amounts.map(entry).collect())
+        |(name, it): (&str, Scalar)| (name.to_owned(), v1::value::Scalar { value: it.to_f64() });
+    let guarantees = set.guarantee.iter().map(entry).collect();
+    Ok(QuotaConfig { role: set.role.to_string(), guarantees, limits: limits.map(entry).collect() })
 }
 
 /// Warns of each limit that the top-level roles of these roles now exceed: an operator's RESERVE
@@ -131,20 +123,18 @@ pub(super) async fn warn_above_limits(client: &mut Client, roles: &[&str]) {
     if roles.is_empty() {
         return;
     }
-    let is_affected =
-        |name: &Value| roles.iter().any(|role| role.split('/').next() == name.as_str());
+    let is_affected = |name: &str| roles.iter().any(|role| role.split('/').next() == Some(name));
     // `/roles` sums over all agents, so it is read only where there is a quota.
-    let Ok(quotas) = client.get("/quota").await else { return };
-    if !quotas["configs"].as_array().into_iter().flatten().any(|it| is_affected(&it["role"])) {
+    let Ok(Quotas { configs, .. }) = client.get_path(Quotas::PATH).await else { return };
+    if !configs.iter().flatten().any(|it| is_affected(&it.role)) {
         return;
     }
-    let Ok(all) = client.get("/roles").await else { return };
-    for role in all["roles"].as_array().into_iter().flatten().filter(|it| is_affected(&it["name"]))
-    {
-        for (name, limit) in role["quota"]["limit"].as_object().into_iter().flatten() {
-            let amounts = role["quota"]["consumed"][name].as_f64().zip(limit.as_f64());
+    let Ok(Roles { roles: all }) = client.get_path(Roles::PATH).await else { return };
+    for role in all.iter().filter(|it| is_affected(&it.name)) {
+        for (name, limit) in &role.quota.limit {
+            let amounts = role.quota.consumed.get(name).and_then(Value::as_f64).zip(limit.as_f64());
             if let Some((consumed, limit)) = amounts.filter(|(consumed, limit)| consumed > limit) {
-                let role = escape::line(text(&role["name"]));
+                let role = escape::line(&role.name);
                 let [consumed, limit] = [consumed, limit]
                     .map(|amount| escape::line(human::amount(name, &amount.to_string())));
                 eprintln!(
@@ -156,36 +146,24 @@ pub(super) async fn warn_above_limits(client: &mut Client, roles: &[&str]) {
     }
 }
 
-const HEADERS: [&str; 4] = ["ROLE", "GUARANTEE", "LIMIT", "CONSUMED"];
-
-fn list(quotas: &Value, roles: &Value) -> Listing {
-    let configs = quotas["configs"].as_array().map_or(&[][..], Vec::as_slice);
-    let consumed = |role: &Value| {
-        let mut roles = roles["roles"].as_array().into_iter().flatten();
-        let entry = roles.find(|entry| entry["name"] == *role);
-        entry.map(|entry| resource::summary(&entry["quota"]["consumed"])).unwrap_or_default()
-    };
-    let cells = |config: &Value| {
-        vec![
-            text(&config["role"]),
-            amounts(&config["guarantees"]),
-            amounts(&config["limits"]),
-            consumed(&config["role"]),
-        ]
-    };
-    let rows = configs.iter().map(cells).collect();
-    Listing { headers: HEADERS.to_vec(), default_columns: 4, rows, json: json!(configs) }
+fn list(quotas: Quotas, Roles { roles }: &Roles) -> Listing {
+    let configs = quotas.configs.unwrap_or_default();
+    let rows = configs.iter().map(|it| {
+        let role = roles.iter().find(|role| role.name == it.role);
+        let consumed = role.map(|role| resource::summary(&role.quota.consumed));
+        row![it.role, amounts(&it.guarantees), amounts(&it.limits), cell(&consumed)]
+    });
+    Listing::new("ROLE, GUARANTEE, LIMIT, CONSUMED", rows, json!(configs))
 }
 
-/// Formats a map of `{"value": …}` scalars.
-pub(super) fn amounts(scalars: &Value) -> String {
-    let entries = scalars.as_object().into_iter().flatten();
-    resource::amounts(entries.map(|(name, scalar)| (name, &scalar["value"])))
+pub(super) fn amounts(scalars: &BTreeMap<String, schema::Scalar>) -> String {
+    resource::amounts(scalars.iter().map(|(name, scalar)| (name, scalar.value)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::tests::parsed;
 
     #[test]
     fn a_row() {
@@ -194,6 +172,6 @@ mod tests {
         let roles = json!({"roles": [{"name": "web"},
             {"name": "ads", "quota": {"consumed": {"cpus": 1.0}}}]});
         let expected = ["ads", "cpus 1.5", "cpus 2, mem 0 MB", "cpus 1"];
-        assert_eq!(list(&quotas, &roles).rows, [expected.map(str::to_owned)]);
+        assert_eq!(list(parsed(quotas), &parsed(roles)).rows, [expected.map(str::to_owned)]);
     }
 }

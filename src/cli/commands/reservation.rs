@@ -7,19 +7,21 @@ use resources::resource::lease::{TTL_LABEL, TTL_MIN};
 use resources::resource::{Label, Reservation, ReservationKind, Resource};
 use resources::types::id::Principal;
 use resources::types::role::Role;
-use serde_json::Value;
+use schema::{OperatorCall, RenewReservations, routes};
 
-use super::{agent, quota};
+use super::quota;
 use crate::cli::client::Client;
-use crate::cli::listing::{ListFlags, Listing};
+use crate::cli::client::call::{agent_id, mesos_call};
+use crate::cli::listing::ListFlags;
 use crate::cli::mutation::{IfVersion, Mutation};
-use crate::cli::output::{Output, text};
-use crate::cli::resource::ReservedResource;
+use crate::cli::output::{Output, cell, join, row, yes_no};
+use crate::cli::resolve::agent;
 use crate::cli::selection::{Fields, Labels};
 use crate::cli::{mutation, resolve, resource};
 use crate::exit::Failure;
 
-const PATH: &str = "/api/v1/reservations";
+const COLUMNS: &str = "ID, AGENT, ROLE, TYPE, PRINCIPAL, RESOURCES \
+                       | LABELS, VOLUMES, REFINES, CONFIRMED, FRAMEWORK, EXPIRES IN";
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
@@ -147,86 +149,69 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     match command {
         Command::List { fields, labels, view } => {
-            let path = fields.path_with(client, PATH, &labels).await?;
-            let fetch = async |client: &mut Client| list(client.list(&path).await?);
-            view.show(client, output, fetch).await
+            let list = fields.filter(client, routes::list_reservations(), &labels).await?;
+            view.show_list(client, output, list, COLUMNS, cells).await
         }
         Command::Create(create) => {
-            let agents = agent::all(client).await?;
-            let agent = agent::id(agent::find(&agents, &create.agent)?)?;
+            let agent_id = agent_id(&agent::find(&agent::all(client).await?, &create.agent)?.id);
             let wanted = create.wanted.reserved(principal)?;
-            let body = resource::body(agent, "resources", &resource::to_json(&wanted)?);
-            let (version, kind) = (&create.version, "RESERVE_RESOURCES");
-            create.mutation.execute(client, output, version, kind, body).await?;
+            let (resources, source) = (wanted.iter().map(resource::to_wire).collect(), Vec::new());
+            let call =
+                mesos_call!(reserve_resources, ReserveResources { agent_id, resources, source });
+            create.mutation.send(client, output, call, create.version.if_version).await?;
             if !create.mutation.is_dry_run() {
                 quota::warn_above_limits(client, &[create.wanted.role.as_str()]).await;
             }
             Ok(())
         }
         Command::Renew { id, version, mutation } => {
-            let (agent, reserved) = find_by_id(client, &id).await?;
-            let any: Vec<Value> =
-                reserved.into_iter().take(1).map(|reserved| reserved.json).collect();
-            let body = resource::body(&agent, "resources", &any);
-            mutation.execute(client, output, &version, "RENEW_RESERVATIONS", body).await
+            let schema::Reservation { agent_id, mut resources, .. } = find(client, &id).await?;
+            resources.truncate(1);
+            let renew_reservations =
+                RenewReservations { agent_id: agent_id.as_str().into(), resources };
+            let call =
+                routes::operator_call(&OperatorCall::RenewReservations { renew_reservations });
+            mutation.send(client, output, call, version.if_version).await
         }
         Command::Delete(delete) => {
-            let (agent, reserved) = find_target(client, &delete).await?;
-            let body =
-                resource::body(&agent, "resources", &to_unreserve(&reserved, principal, &delete)?);
-            let (version, kind) = (&delete.version, "UNRESERVE_RESOURCES");
-            delete.mutation.execute(client, output, version, kind, body).await
+            let (agent_id, reserved) = if let Some(id) = &delete.id {
+                let found = find(client, id).await?;
+                (agent_id(&found.agent_id), found.resources.iter().map(resource::read).collect())
+            } else {
+                let agents = agent::all(client).await?;
+                let agent = agent::find(&agents, delete.agent.as_deref().unwrap_or_default())?;
+                (agent_id(&agent.id), resource::reserved(agent))
+            };
+            let released = to_unreserve(reserved?, principal, &delete)?;
+            let resources = released.iter().map(resource::to_wire).collect();
+            let call = mesos_call!(unreserve_resources, UnreserveResources { agent_id, resources });
+            delete.mutation.send(client, output, call, delete.version.if_version).await
         }
     }
 }
 
-/// Returns the agent that `reservation delete` targets and its reserved resources, limited to one
-/// reservation if an id was given.
-async fn find_target(
-    client: &mut Client,
-    delete: &Delete,
-) -> Result<(String, Vec<ReservedResource>), Failure> {
-    let Some(id) = &delete.id else {
-        let agents = agent::all(client).await?;
-        let agent = agent::find(&agents, delete.agent.as_deref().unwrap_or_default())?;
-        return Ok((agent::id(agent)?.to_owned(), resource::reserved(agent)?));
-    };
-    find_by_id(client, id).await
-}
-
-/// The agent of a reservation, and what the reservation holds.
-async fn find_by_id(
-    client: &mut Client,
-    id: &str,
-) -> Result<(String, Vec<ReservedResource>), Failure> {
-    let all = client.list(PATH).await?;
-    let matches = |full_id: &str, _: &Value| resolve::is_reservation(full_id, id);
-    let entry = resolve::unique("reservation", &all, "reservation_id", id, matches)?;
-    let agent = entry["agent_id"].as_str().unwrap_or_default().to_owned();
-    let resources = entry["resources"].as_array().into_iter().flatten();
-    Ok((agent, resources.map(resource::parse_reserved).collect::<Result<_, _>>()?))
+async fn find(client: &mut Client, id: &str) -> Result<schema::Reservation, Failure> {
+    let all = client.list(routes::list_reservations()).await?;
+    let matches = |it: &schema::Reservation| resolve::is_reservation(&it.reservation_id, id);
+    resolve::unique("reservation", &all, id, |it| &it.reservation_id, matches).cloned()
 }
 
 /// Returns the resources to unreserve. Without an id, the role, principal and labels must select
 /// exactly one reservation stack on the agent.
 fn to_unreserve(
-    reserved: &[ReservedResource],
+    mut matching: Vec<Resource>,
     principal: Option<&str>,
     delete: &Delete,
-) -> Result<Vec<Value>, Failure> {
+) -> Result<Vec<Resource>, Failure> {
     let (labels, is_named) = (resource::labels(&delete.label), delete.id.is_some());
-    let matching: Vec<&ReservedResource> = reserved
-        .iter()
-        .filter(|reserved| reserved.volume_id.is_none())
-        .filter(|reserved| delete.role.as_ref().is_none_or(|role| reserved.role == role.as_str()))
-        .filter(|reserved| reserved.resource.is_dynamically_reserved())
-        .filter(|reserved| is_named || principal.is_none_or(|name| reserved.principal() == name))
-        .filter(|reserved| {
-            labels.is_empty() || reserved.top().is_some_and(|top| top.labels == labels)
-        })
-        .collect();
-    let stacks: BTreeSet<&[Reservation]> =
-        matching.iter().map(|reserved| &*reserved.resource.reservations).collect();
+    matching.retain(|it| {
+        it.volume_id().is_none()
+            && it.is_dynamically_reserved()
+            && delete.role.as_ref().is_none_or(|role| it.reservation_role() == Some(role))
+            && (is_named || principal.is_none() || resource::principal(it) == principal)
+            && (labels.is_empty() || it.reservations.last().is_some_and(|top| top.labels == labels))
+    });
+    let stacks: BTreeSet<&[Reservation]> = matching.iter().map(|it| &*it.reservations).collect();
     let mut stacks = stacks.into_iter();
     let (Some(stack), None) = (stacks.next(), stacks.next()) else {
         return Err(if matching.is_empty() {
@@ -241,59 +226,28 @@ fn to_unreserve(
             )
         });
     };
-    let Some(text) = &delete.resources else {
-        return Ok(matching.iter().map(|reserved| reserved.json.clone()).collect());
-    };
+    let Some(text) = &delete.resources else { return Ok(matching.clone()) };
     let mut to_release = resource::parse("--resources", text)?;
     for resource in &mut to_release {
         resource.reservations = stack.to_vec().into();
     }
-    resource::to_json(&to_release)
+    Ok(to_release)
 }
 
-const HEADERS: [&str; 12] = [
-    "ID",
-    "AGENT",
-    "ROLE",
-    "TYPE",
-    "PRINCIPAL",
-    "RESOURCES",
-    "LABELS",
-    "VOLUMES",
-    "REFINES",
-    "CONFIRMED",
-    "FRAMEWORK",
-    "EXPIRES IN",
-];
-
-fn list(all: Vec<Value>) -> Result<Listing, Failure> {
-    let mut rows = Vec::new();
-    for entry in &all {
-        let volumes = entry["volumes"].as_array().into_iter().flatten().map(text);
-        rows.push(vec![
-            text(&entry["reservation_id"]),
-            text(&entry["agent_id"]),
-            text(&entry["role"]),
-            text(&entry["type"]),
-            text(&entry["principal"]),
-            resource::summary(&entry["quantities"]),
-            resource::listed_labels(&entry["labels"]),
-            volumes.collect::<Vec<_>>().join(" "),
-            refined_roles(&entry["resources"][0])?,
-            if entry["confirmed"] == true { "yes" } else { "no" }.to_owned(),
-            text(&entry["framework_id"]),
-            entry["expires_in"]
-                .as_f64()
-                .map(|seconds| format!("{seconds:.0}s"))
-                .unwrap_or_default(),
-        ]);
-    }
-    Ok(Listing { headers: HEADERS.to_vec(), default_columns: 6, rows, json: Value::Array(all) })
-}
-
-/// The roles that the reservation of this resource refines.
-fn refined_roles(resource: &Value) -> Result<String, Failure> {
-    let stack = resource::read(resource)?.reservations;
-    let parent = stack.iter().rev().skip(1).map(|parent| parent.role.to_string());
-    Ok(parent.collect::<Vec<_>>().join(" < "))
+fn cells(it: &schema::Reservation) -> Vec<String> {
+    let stack = it.resources.first().into_iter().flat_map(|first| &first.reservations);
+    row![
+        it.reservation_id,
+        it.agent_id,
+        it.role,
+        it.kind,
+        cell(&it.principal),
+        resource::summary(&it.quantities),
+        resource::listed_labels(&it.labels),
+        it.volumes.join(" "),
+        join(stack.rev().skip(1).map(|refined| cell(&refined.role)), " < "),
+        yes_no(it.confirmed),
+        cell(&it.framework_id),
+        cell(&it.expires_in.map(|seconds| format!("{seconds:.0}s")))
+    ]
 }

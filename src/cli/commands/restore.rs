@@ -1,15 +1,14 @@
 //! `holdfast restore status|keep|finish`: the steps after `snapshot restore` or `recover`.
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use client::Reply;
+use schema::{CandidateCopy, HeldAgentState, RestoreDecision, RestoreStatus, routes};
 
 use crate::cli::client::Client;
 use crate::cli::mutation::{Mutation, confirm};
-use crate::cli::output::{Output, escape, print, print_data};
+use crate::cli::output::{Output, print, print_data, print_line};
 use crate::cli::resolve;
 use crate::exit::{DETAIL_INDENT, Failure};
-
-const PATH: &str = "/api/v1/restore";
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
@@ -57,27 +56,27 @@ pub(crate) async fn run(
     command: Command,
 ) -> Result<(), Failure> {
     let (body, question, Flags { mutation, yes }) = match command {
-        Command::Status => return show(output, &client.get(PATH).await?),
+        Command::Status => return show(output, &client.get(routes::get_restore()).await?),
         Command::Keep { volume, agent, flags } => {
             let usage = || Failure::Usage(format!("expected ROLE/ID, found '{volume}'"));
             let (role, id) = volume.rsplit_once('/').ok_or_else(usage)?;
             let agent_id = resolve::agent::resolve(client, &agent).await?;
-            let body = json!({"keep": {"agent_id": agent_id, "role": role, "volume_id": id}});
+            let body = RestoreDecision::Keep { agent_id, role: role.into(), volume_id: id.into() };
             (body, "The other copies of this volume go to the trash. Continue?", flags)
         }
         Command::Finish { force, flags } => {
             let question =
                 "Deletions resume, and instances without a volume start empty. Continue?";
-            (json!({"finish": {"force": force}}), question, flags)
+            (RestoreDecision::Finish { force }, question, flags)
         }
     };
     if !(yes || mutation.is_dry_run()) {
         if !output.is_data() {
-            show(output, &client.get(PATH).await?)?;
+            show(output, &client.get(routes::get_restore()).await?)?;
         }
         confirm(question)?;
     }
-    let status = client.execute(&mutation.call(PATH, &body)).await?.body.unwrap_or_default();
+    let status = mutation.execute(client, routes::decide_restore(&body)).await?;
     if mutation.is_dry_run() && !output.is_data() {
         print("dry run: nothing was changed; the call would leave this:\n")?;
     }
@@ -86,49 +85,40 @@ pub(crate) async fn run(
 
 /// Returns the tasks that reconciling an agent stops. Older masters, and a caller who may not
 /// manage the masters, get none; the agent's discrepancy still has their number.
-pub(super) async fn stops(client: &mut Client, agent_id: &str) -> Vec<Value> {
-    let status = client.get(PATH).await.unwrap_or_default();
-    let agents = list(&status["agents"]).iter().filter(|it| it["agent_id"] == agent_id);
-    agents.flat_map(|agent| list(&agent["stops"])).cloned().collect()
+pub(super) async fn stops(client: &mut Client, agent_id: &str) -> Vec<String> {
+    let agents = client.get(routes::get_restore()).await.into_iter().flat_map(|it| it.value.agents);
+    agents.filter(|it| it.agent_id == agent_id).flat_map(|it| it.stops).collect()
 }
 
-fn list(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
-}
-
-fn show(output: Output, status: &Value) -> Result<(), Failure> {
+fn show(output: Output, status: &Reply<RestoreStatus>) -> Result<(), Failure> {
     if output.is_data() {
-        return print_data(output, status);
+        return print_data(output, &status.json());
     }
-    let text = |value: &Value| escape::line(value.as_str().unwrap_or_default()).to_string();
     let mut lines = Vec::new();
-    for agent in list(&status["agents"]) {
-        let id = text(&agent["agent_id"]);
-        lines.push(if agent["state"] == "awaited" {
+    for agent in &status.agents {
+        let id = &agent.agent_id;
+        lines.push(if agent.state == HeldAgentState::Awaited {
             format!("agent {id} has not connected: bring it back, or mark it gone")
         } else {
             format!("agent {id} differs: holdfast agent reconcile {id}")
         });
-        let stops = list(&agent["stops"]).iter();
-        lines.extend(stops.map(|it| format!("{DETAIL_INDENT}reconciling stops {}", text(it))));
+        lines.extend(agent.stops.iter().map(|it| format!("{DETAIL_INDENT}reconciling stops {it}")));
     }
-    for conflict in list(&status["conflicts"]) {
+    for conflict in &status.conflicts {
         lines.push("choose the current copy:".to_owned());
-        for copy in list(&conflict["copies"]) {
-            let [role, id, agent] = ["role", "volume_id", "agent_id"].map(|key| text(&copy[key]));
-            let has_instance = copy["has_instance"] == true;
-            let note = if has_instance { "  # has the instance's CPUs and memory" } else { "" };
-            let command = format!("holdfast restore keep {role}/{id} --agent {agent}");
+        for CandidateCopy { role, volume_id, agent_id, has_instance, .. } in &conflict.copies {
+            let note = if *has_instance { "  # has the instance's CPUs and memory" } else { "" };
+            let command = format!("holdfast restore keep {role}/{volume_id} --agent {agent_id}");
             lines.push(format!("{DETAIL_INDENT}{command}{note}"));
         }
     }
-    for it in list(&status["deletions"]) {
-        lines.push(format!("held on {}: {}", text(&it["agent_id"]), text(&it["description"])));
+    for it in &status.deletions {
+        lines.push(format!("held on {}: {}", it.agent_id, it.description));
     }
-    lines.push(String::from(if status["open"] == true {
-        "once all agents are back, also those newer than the backup: holdfast restore finish\n"
+    lines.push(String::from(if status.open {
+        "once all agents are back, also those newer than the backup: holdfast restore finish"
     } else {
-        "no restore is in progress\n"
+        "no restore is in progress"
     }));
-    print(&lines.join("\n"))
+    lines.iter().try_for_each(|line| print_line(line))
 }

@@ -2,12 +2,14 @@
 
 use clap::{Args, Subcommand};
 use resources::types::role::Role;
-use serde_json::{Value, json};
+use schema::mesos::Roles;
+use schema::{GuardRole, OperatorCall, routes};
+use serde_json::json;
 
 use crate::cli::client::Client;
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::Mutation;
-use crate::cli::output::Output;
+use crate::cli::output::{Output, row, yes_no};
 use crate::cli::resource;
 use crate::exit::Failure;
 
@@ -43,61 +45,44 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     match &command {
         Command::List(view) => {
-            let fetch = async |client: &mut Client| {
-                let response = client.get("/roles").await?;
-                Ok(list(response["roles"].as_array().map_or(&[], Vec::as_slice)))
-            };
+            let fetch = async |client: &mut Client| Ok(list(&client.get_path(Roles::PATH).await?));
             view.show(client, output, fetch).await
         }
         Command::Guard(guard) | Command::Unguard(guard) => {
-            let is_guarded = matches!(command, Command::Guard(_));
-            let request = json!({"role": guard.role.as_str(), "guarded": is_guarded});
-            let call = json!({"type": "GUARD_ROLE", "guard_role": request});
-            guard.mutation.send(client, output, "/api/v1", &call, None).await
+            let guarded = matches!(command, Command::Guard(_));
+            let guard_role = GuardRole { role: guard.role.to_string(), guarded };
+            let call = routes::operator_call(&OperatorCall::GuardRole { guard_role });
+            guard.mutation.send(client, output, call, None).await
         }
     }
 }
 
-const HEADERS: [&str; 9] = [
-    "ROLE",
-    "WEIGHT",
-    "FRAMEWORKS",
-    "RESERVED",
-    "ALLOCATED",
-    "OFFERED",
-    "GUARANTEE",
-    "LIMIT",
-    "GUARDED",
-];
-
-fn list(roles: &[Value]) -> Listing {
-    let cells = |role: &Value| {
-        vec![
-            role["name"].as_str().unwrap_or_default().to_owned(),
-            role["weight"].to_string().trim_end_matches(".0").to_owned(),
-            role["frameworks"].as_array().map_or(0, Vec::len).to_string(),
-            resource::summary(&role["reserved"]),
-            resource::summary(&role["allocated"]),
-            resource::summary(&role["offered"]),
-            resource::summary(&role["quota"]["guarantee"]),
-            resource::amounts(role["quota"]["limit"].as_object().into_iter().flatten()),
-            if role["guarded"] == true { "yes" } else { "no" }.to_owned(),
-        ]
-    };
-    let rows = roles.iter().map(cells).collect();
-    Listing { headers: HEADERS.to_vec(), default_columns: 5, rows, json: json!(roles) }
+fn list(Roles { roles }: &Roles) -> Listing {
+    let rows = roles.iter().map(|it| {
+        let mut row = row![it.name, it.weight, it.frameworks.len()];
+        let amounts = [&it.reserved, &it.allocated, &it.offered, &it.quota.guarantee];
+        row.extend(amounts.map(resource::summary));
+        row.extend(row![resource::amounts(&it.quota.limit), yes_no(it.guarded)]);
+        row
+    });
+    let columns =
+        "ROLE, WEIGHT, FRAMEWORKS, RESERVED, ALLOCATED | OFFERED, GUARANTEE, LIMIT, GUARDED";
+    Listing::new(columns, rows, json!(roles))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::tests::parsed;
 
     #[test]
     fn a_row() {
         let role = json!({"name": "ads", "weight": 1.0, "frameworks": ["c-0001"],
             "reserved": {"disk": 100.0}, "allocated": {}, "offered": {"cpus": 1.5},
-            "quota": {"limit": {"mem": 0.0}}});
+            "quota": {"limit": {"mem": 0.0}}, "a_future_key": 1});
         let expected = ["ads", "1", "1", "disk 100 MB", "", "cpus 1.5", "", "mem 0 MB", "no"];
-        assert_eq!(list(&[role]).rows[0], expected);
+        let listing = list(&parsed(json!({"roles": [role]})));
+        assert_eq!(listing.rows[0], expected);
+        assert_eq!(listing.json, json!([role]));
     }
 }

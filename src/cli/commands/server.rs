@@ -4,14 +4,15 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use serde_json::{Value, json};
+use client::Request;
+use schema::{AddMember, Member, MemberId, ReplaceMember, TransferLeader, routes};
+use serde_json::Value;
 
 use super::status;
 use crate::cli::client::Client;
-use crate::cli::client::call::MutatingCall;
 use crate::cli::listing::{ListFlags, Listing};
-use crate::cli::mutation::{Mutation, confirm};
-use crate::cli::output::{Output, text};
+use crate::cli::mutation::Mutation;
+use crate::cli::output::{Output, cell, row};
 use crate::exit::Failure;
 use crate::progress::Progress;
 
@@ -92,52 +93,53 @@ pub(crate) async fn run(
     output: Output,
     command: Command,
 ) -> Result<(), Failure> {
-    let (verb, body, mutation) = match command {
+    let (verb, call, mutation) = match command {
         Command::List(view) => return members(client, output, &view).await,
         Command::Status(view) => {
             let fetch = async |client: &mut Client| Ok(status::list(&status::all(client).await));
             return view.show(client, output, fetch).await;
         }
-        Command::Add { id, peer, mutation } => ("add", json!({"id": id, "peer": peer}), mutation),
-        Command::Promote { id, mutation } => ("promote", json!({"id": id}), mutation),
+        Command::Add { id, peer, mutation } => {
+            ("add", routes::add_server(&AddMember { id, peer }), mutation)
+        }
+        Command::Promote { id, mutation } => {
+            ("promote", routes::promote_server(&MemberId { id }), mutation)
+        }
         Command::Remove { id, yes, mutation } => {
-            if !(yes || mutation.is_dry_run()) {
-                confirm(&format!("Remove master {id} from the cluster?"))?;
-            }
-            ("remove", json!({"id": id}), mutation)
+            mutation.confirm(yes, &format!("Remove master {id} from the cluster?"))?;
+            ("remove", routes::remove_server(&MemberId { id }), mutation)
         }
         Command::Replace { old, new, peer, yes, mutation } => {
-            if !(yes || mutation.is_dry_run()) {
-                confirm(&format!("Replace master {old} by master {new} at {peer}?"))?;
-            }
-            ("replace", json!({"old": old, "new": new, "peer": peer}), mutation)
+            mutation.confirm(yes, &format!("Replace master {old} by master {new} at {peer}?"))?;
+            ("replace", routes::replace_server(&ReplaceMember { old, new, peer }), mutation)
         }
         Command::TransferLeader { to, mutation } => {
-            ("transfer-leader", json!({"to": to}), mutation)
+            ("transfer-leader", routes::transfer_leader(&TransferLeader { to }), mutation)
         }
     };
-    let path = format!("/api/v1/servers/{verb}");
     if mutation.is_dry_run() {
-        return mutation.send(client, output, &path, &body, None).await;
+        return mutation.send(client, output, call, None).await;
     }
     let progress = Progress::start(format!("server {verb}: waiting for the masters"));
     let wait = mutation.wait_timeout().unwrap_or_default().max(CHANGE_TIMEOUT);
-    change(client, &MutatingCall { wait, ..mutation.call(&path, &body) }).await?;
+    change(client, &mutation.request(call).may_take(wait)).await?;
     drop(progress);
     // Ask the current leader, since only it knows the state of the other members.
     members(client, output, &ListFlags::default()).await
 }
 
 async fn members(client: &mut Client, output: Output, view: &ListFlags) -> Result<(), Failure> {
-    let fetch = async |client: &mut Client| Ok(list(&client.get("/api/v1/servers").await?));
+    let fetch = async |client: &mut Client| {
+        client.get(routes::list_servers()).await.map(|all| list(&all, all.json()))
+    };
     view.show(client, output, fetch).await
 }
 
 /// Requests a change, retrying if the response is lost. Changes are idempotent.
-async fn change(client: &mut Client, call: &MutatingCall<'_>) -> Result<(), Failure> {
+async fn change(client: &mut Client, call: &Request) -> Result<(), Failure> {
     let mut attempt = 1;
     loop {
-        match client.execute(call).await {
+        match client.execute(call.clone()).await {
             Ok(_) => return Ok(()),
             Err(Failure::Unknown(_)) if attempt < ATTEMPTS_MAX => attempt += 1,
             Err(failure) => return Err(failure),
@@ -146,33 +148,26 @@ async fn change(client: &mut Client, call: &MutatingCall<'_>) -> Result<(), Fail
 }
 
 /// Formats the leader's list of members.
-pub(crate) fn list(members: &Value) -> Listing {
-    let rows = members.as_array().into_iter().flatten().map(cells).collect();
-    let headers = ["ID", "ROLE", "STATE", "PEER", "ADDRESS", "LAG", "MATCHED"];
-    Listing { headers: headers.to_vec(), default_columns: 6, rows, json: members.clone() }
+pub(crate) fn list(members: &[Member], json: Value) -> Listing {
+    Listing::new("ID, ROLE, STATE, PEER, ADDRESS, LAG | MATCHED", members.iter().map(cells), json)
 }
 
-fn cells(member: &Value) -> Vec<String> {
-    let state = match (member["leader"].as_bool(), member["answering"].as_bool()) {
-        (Some(true), _) => "leader",
+fn cells(it: &Member) -> Vec<String> {
+    let state = match (it.leader, it.answering) {
+        (true, _) => "leader",
         (_, Some(true)) => "answering",
         (_, Some(false)) => "silent",
         (_, None) => "",
     };
-    vec![
-        text(&member["id"]),
-        text(&member["role"]),
-        state.to_owned(),
-        text(&member["peer"]),
-        text(&member["advertise"]),
-        text(&member["lag"]),
-        text(&member["matched"]),
-    ]
+    row![it.id, it.role, state, it.peer, cell(&it.advertise), cell(&it.lag), cell(&it.matched)]
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::cli::tests::parsed;
 
     #[test]
     fn members_as_lines() {
@@ -180,12 +175,12 @@ mod tests {
             json!({"id": 2, "role": "voter", "leader": leader, "peer": "a:6051",
                 "advertise": null, "answering": answering, "matched": 7, "lag": 0})
         };
-        let state = |member: Value| cells(&member)[2].clone();
+        let state = |member: Value| cells(&parsed(member))[2].clone();
         assert_eq!(state(member(true, json!(true))), "leader");
         assert_eq!(state(member(false, json!(true))), "answering");
         assert_eq!(state(member(false, json!(false))), "silent");
         assert_eq!(state(member(false, Value::Null)), "");
         let expected = ["2", "voter", "", "a:6051", "", "0", "7"];
-        assert_eq!(cells(&member(false, Value::Null)), expected);
+        assert_eq!(cells(&parsed(member(false, Value::Null))), expected);
     }
 }

@@ -10,10 +10,12 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use master::offline::backup::{AgentSummary, Backup, Summary};
 use resources::types::id::MasterId;
+use schema::mesos::AgentState;
+use schema::routes;
 use serde_json::{Value, json};
 
 use crate::cli::client::Client;
-use crate::cli::output::{Output, print, print_data, table};
+use crate::cli::output::{Output, print, print_data, row, table};
 use crate::exit::{self, Failure};
 use crate::progress::Progress;
 
@@ -82,7 +84,7 @@ pub(crate) async fn run(
     match command {
         Command::Save { file } => {
             let progress = Progress::start("waiting for the leader's snapshot");
-            let bytes = client.download("/api/v1/snapshot", &progress).await?;
+            let bytes = client.download(&routes::get_snapshot().path, &progress).await?;
             progress.set_text(|| format!("writing and verifying {}", file.display()));
             let summary = save(&file, &bytes)?;
             print_summary(output, "saved to", &file, &summary)
@@ -191,10 +193,10 @@ impl AgentComparison {
 async fn compare(client: &Client, agents: &[AgentSummary]) -> Vec<AgentComparison> {
     let mut compared = Vec::new();
     for agent in agents {
-        let state = client.get_at(&agent.address, "/state").await;
+        let state = client.get_at::<AgentState>(&agent.address, AgentState::PATH).await;
         let applied = state.and_then(|state| {
-            let is_same_agent = state["id"] == agent.id.as_str();
-            let applied = state["applied_seq"].as_u64().filter(|_| is_same_agent);
+            let is_same_agent = state.id.as_deref() == Some(agent.id.as_str());
+            let applied = state.applied_seq.filter(|_| is_same_agent);
             applied.ok_or_else(|| "a different agent is at this address".to_owned())
         });
         compared.push(AgentComparison { agent: agent.clone(), applied });
@@ -240,13 +242,7 @@ fn inspect(
 }
 
 fn cells(agent: &AgentSummary) -> Vec<String> {
-    vec![
-        agent.id.to_string(),
-        agent.address.clone(),
-        agent.last_seq.to_string(),
-        agent.reserved.to_string(),
-        agent.volumes.to_string(),
-    ]
+    row![agent.id, agent.address, agent.last_seq, agent.reserved, agent.volumes]
 }
 
 fn comparison(compared: &AgentComparison) -> Value {

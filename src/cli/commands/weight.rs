@@ -3,14 +3,17 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
+use proto::mesos::v1::WeightInfo;
 use resources::cluster::weight::Weight;
 use resources::types::role::Role;
-use serde_json::{Value, json};
+use schema::mesos::{self, Raw};
+use serde_json::json;
 
 use crate::cli::client::Client;
+use crate::cli::client::call::mesos_call;
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::Mutation;
-use crate::cli::output::{Output, text};
+use crate::cli::output::{Output, row};
 use crate::exit::Failure;
 
 /// The subcommands.
@@ -49,45 +52,37 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     match command {
         Command::List(view) => {
-            let fetch = async |client: &mut Client| {
-                let response = client.get("/weights").await?;
-                Ok(list(response.as_array().map_or(&[], Vec::as_slice)))
-            };
+            let fetch =
+                async |client: &mut Client| Ok(list(&client.get_path(mesos::Weight::PATH).await?));
             view.show(client, output, fetch).await
         }
         Command::Set(set) => {
-            let call = update(set.weights)?;
-            set.mutation.send(client, output, "/api/v1", &call, None).await
+            let weight_infos = infos(set.weights)?;
+            let call = mesos_call!(update_weights, UpdateWeights { weight_infos });
+            set.mutation.send(client, output, call, None).await
         }
     }
 }
 
-fn update(weights: Vec<(Role, Weight)>) -> Result<Value, Failure> {
+fn infos(weights: Vec<(Role, Weight)>) -> Result<Vec<WeightInfo>, Failure> {
     let mut known = BTreeMap::new();
     for (role, weight) in weights {
         if known.insert(role.clone(), weight).is_some() {
             return Err(Failure::Usage(format!("role {role} is given twice")));
         }
     }
-    let infos = known
-        .iter()
-        .map(|(role, weight)| json!({"role": role.as_str(), "weight": weight.to_f64()}));
-    let infos: Vec<Value> = infos.collect();
-    Ok(json!({"type": "UPDATE_WEIGHTS", "update_weights": {"weight_infos": infos}}))
+    let all = known.iter().map(|(role, weight)| (Some(role.to_string()), weight.to_f64()));
+    Ok(all.map(|(role, weight)| WeightInfo { role, weight }).collect())
 }
 
-fn list(weights: &[Value]) -> Listing {
-    let cells = |entry: &Value| {
-        let weight = entry["weight"].to_string();
-        vec![text(&entry["role"]), weight.trim_end_matches(".0").to_owned()]
-    };
-    let rows = weights.iter().map(cells).collect();
-    Listing { headers: vec!["ROLE", "WEIGHT"], default_columns: 2, rows, json: json!(weights) }
+fn list(weights: &Raw<Vec<mesos::Weight>>) -> Listing {
+    Listing::new("ROLE, WEIGHT", weights.iter().map(|it| row![it.role, it.weight]), json!(weights))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::tests::parsed;
 
     #[test]
     fn arguments_become_a_call() {
@@ -96,10 +91,13 @@ mod tests {
         }
         let weights = vec![parse_weight("ads=2.5").unwrap(), parse_weight("*=1").unwrap()];
         let expected = json!([{"role": "*", "weight": 1.0}, {"role": "ads", "weight": 2.5}]);
-        let call = update(weights.clone()).unwrap();
+        let weight_infos = infos(weights.clone()).unwrap();
+        let body = mesos_call!(update_weights, UpdateWeights { weight_infos }).body.unwrap();
+        let call: serde_json::Value = body.parse().unwrap();
+        assert_eq!(call["type"], "UPDATE_WEIGHTS");
         assert_eq!(call["update_weights"]["weight_infos"], expected);
         let twice = [weights.clone(), weights].concat();
-        assert!(matches!(update(twice), Err(Failure::Usage(_))));
-        assert_eq!(list(expected.as_array().unwrap()).rows[1], ["ads", "2.5"]);
+        assert!(matches!(infos(twice), Err(Failure::Usage(_))));
+        assert_eq!(list(&parsed(expected)).rows[1], ["ads", "2.5"]);
     }
 }

@@ -21,3 +21,8 @@ pub(crate) fn short(id: &str) -> Option<&str> {
         && number.bytes().all(|byte| byte.is_ascii_digit());
     is_id.then_some(rest)
 }
+
+/// Returns the abbreviation of an id, or else the id.
+pub(crate) fn shorten(id: &str) -> &str {
+    short(id).unwrap_or(id)
+}

@@ -71,6 +71,11 @@ pub(crate) fn translate(text: &str) -> String {
     NOTATION.replace_all(text, rewrite).into_owned()
 }
 
+/// Translates an optional text, or several as a list.
+pub(crate) fn list<'a>(texts: impl IntoIterator<Item = &'a String>) -> String {
+    super::join(texts.into_iter().map(|text| translate(text)), ", ")
+}
+
 /// Formats an unreserved amount, given as `1.5`, `[80-80, 90-99]` or `{a, b}`.
 pub(crate) fn amount(name: &str, amount: &str) -> String {
     match value(amount) {

@@ -69,6 +69,30 @@ pub(crate) fn text(value: &Value) -> String {
     }
 }
 
+/// Builds the cells of a table row from values that implement `Display`.
+macro_rules! row {
+    ($($cell:expr),+ $(,)?) => { vec![$($cell.to_string()),+] };
+}
+pub(crate) use row;
+
+/// Formats an optional value as a cell, which is empty for `None`.
+pub(crate) fn cell(value: &Option<impl ToString>) -> String {
+    value.as_ref().map(ToString::to_string).unwrap_or_default()
+}
+
+pub(crate) fn yes_no(flag: bool) -> &'static str {
+    if flag { "yes" } else { "no" }
+}
+
+pub(crate) fn join(texts: impl IntoIterator<Item = String>, separator: &str) -> String {
+    texts.into_iter().collect::<Vec<_>>().join(separator)
+}
+
+/// Prints the result of a command: `data` in a machine-readable format, and otherwise `line`.
+pub(crate) fn print_result(output: Output, data: &Value, line: &str) -> Result<(), Failure> {
+    if output.is_data() { print_data(output, data) } else { print_line(line) }
+}
+
 /// Prints a value in the given format.
 pub(crate) fn print_data(output: Output, value: &Value) -> Result<(), Failure> {
     print(&output.data(value)?)

@@ -2,23 +2,22 @@
 //! columns can be counted.
 
 use jiff::{SignedDuration, Timestamp};
-use serde_json::Value;
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
 /// Formats Unix seconds as `2026-11-30T18:29:19Z`. Returns an empty string for a missing value.
-pub(crate) fn date(seconds: &Value) -> String {
-    timestamp(seconds).map(|time| time.to_string()).unwrap_or_default()
+pub(crate) fn date(seconds: impl Into<Option<f64>>) -> String {
+    seconds.into().and_then(timestamp).map(|time| time.to_string()).unwrap_or_default()
 }
 
 /// Formats Unix nanoseconds like [`date`].
 pub(crate) fn date_of_nanos(nanos: i64) -> String {
-    date(&nanos.div_euclid(NANOS_PER_SECOND).into())
+    date(nanos.div_euclid(NANOS_PER_SECOND) as f64)
 }
 
 /// Formats Unix seconds as a time of day, `18:29:19`.
 pub(crate) fn clock(seconds: u64) -> String {
-    timestamp(&seconds.into()).unwrap_or(Timestamp::UNIX_EPOCH).strftime("%H:%M:%S").to_string()
+    timestamp(seconds as f64).unwrap_or(Timestamp::UNIX_EPOCH).strftime("%H:%M:%S").to_string()
 }
 
 /// Formats nanoseconds as `1h 30m`.
@@ -27,26 +26,24 @@ pub(crate) fn duration(nanos: i64) -> String {
 }
 
 /// Converts Unix seconds, dropping the fraction.
-fn timestamp(seconds: &Value) -> Option<Timestamp> {
-    let since_epoch = SignedDuration::try_from_secs_f64(seconds.as_f64()?).ok()?;
+fn timestamp(seconds: f64) -> Option<Timestamp> {
+    let since_epoch = SignedDuration::try_from_secs_f64(seconds).ok()?;
     Timestamp::from_second(since_epoch.as_secs()).ok()
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
     fn dates_are_utc_to_the_second() {
-        assert_eq!(date(&json!(1_700_000_000.75)), "2023-11-14T22:13:20Z");
+        assert_eq!(date(1_700_000_000.75), "2023-11-14T22:13:20Z");
         assert_eq!(date_of_nanos(5_900_000_000), "1970-01-01T00:00:05Z");
         assert_eq!(date_of_nanos(-1), "1969-12-31T23:59:59Z");
         assert_eq!(clock(1_700_000_000), "22:13:20");
         assert_eq!(duration(5400 * NANOS_PER_SECOND), "1h 30m");
-        for invalid in [Value::Null, json!("soon"), json!(1e300)] {
-            assert_eq!(date(&invalid), "");
+        for invalid in [None, Some(f64::NAN), Some(1e300)] {
+            assert_eq!(date(invalid), "");
         }
     }
 }

@@ -1,53 +1,44 @@
 //! Fetches the agents and finds one by id, id suffix or hostname.
 
-use serde_json::{Value, json};
+use schema::mesos::{Raw, Slave, Slaves};
+use schema::{Agent, routes};
 
 use super::{is_suffix, unique};
 use crate::cli::client::Client;
 use crate::cli::output::abbreviate;
 use crate::exit::Failure;
 
-/// The agent registry endpoint.
-pub(crate) const PATH: &str = "/api/v1/agents";
-
-/// Every agent that the leader knows, with a key `state` added.
-pub(crate) async fn all(client: &mut Client) -> Result<Vec<Value>, Failure> {
-    let mut response = client.get("/slaves").await?;
-    let mut agents = Vec::new();
-    for (key, unlisted) in [("slaves", None), ("unreachable_slaves", Some("unreachable"))] {
-        let Some(list) = response[key].as_array_mut() else { continue };
-        for mut agent in list.drain(..) {
-            let state = unlisted.unwrap_or_else(|| match agent["active"].as_bool() {
-                Some(true) => "active",
-                _ if agent["deactivated"] == true => "deactivated",
-                _ => "away",
-            });
-            agent["state"] = json!(state);
-            agents.push(agent);
-        }
-    }
-    Ok(agents)
+/// Returns the registered and the unreachable agents, with their resources.
+pub(crate) async fn all(client: &mut Client) -> Result<Vec<Raw<Slave>>, Failure> {
+    let Slaves { mut slaves, unreachable_slaves } = client.get_path(Slaves::PATH).await?;
+    slaves.extend(unreachable_slaves);
+    Ok(slaves)
 }
 
 /// Finds an agent by id, unique id suffix or unique hostname.
-pub(crate) fn find<'a>(agents: &'a [Value], name: &str) -> Result<&'a Value, Failure> {
-    unique("agent", agents, "id", name, |id, agent| {
-        is_suffix(id, name) || agent["hostname"] == name
-    })
+pub(crate) fn find<'a>(agents: &'a [Raw<Slave>], name: &str) -> Result<&'a Raw<Slave>, Failure> {
+    unique("agent", agents, name, |it| &it.id, |it| is_suffix(&it.id, name) || it.hostname == name)
+}
+
+/// Like [`find`], in the registry, which also has the agents that have unregistered.
+pub(crate) fn find_entry<'a>(agents: &'a [Agent], name: &str) -> Result<&'a Agent, Failure> {
+    unique("agent", agents, name, |it| &it.id, |it| is_suffix(&it.id, name) || it.hostname == name)
+}
+
+/// Fetches the registry, and returns the entry of one agent.
+pub(crate) async fn entry(client: &mut Client, name: &str) -> Result<Agent, Failure> {
+    find_entry(&client.list(routes::list_agents()).await?, name).cloned()
 }
 
 /// Resolves `name` to an agent id. An unknown full id passes, since the agent may be gone.
 pub(crate) async fn resolve(client: &mut Client, name: &str) -> Result<String, Failure> {
     match find(&all(client).await?, name) {
-        Ok(agent) => Ok(id(agent)?.to_owned()),
+        Ok(agent) => Ok(agent.id.clone()),
         Err(Failure::Refused(_)) if abbreviate::short(name).is_some() => Ok(name.to_owned()),
         Err(failure) => Err(failure),
     }
 }
 
-/// The id of an agent.
-pub(crate) fn id(agent: &Value) -> Result<&str, Failure> {
-    agent["id"]
-        .as_str()
-        .ok_or_else(|| Failure::Refused("the master lists an agent without an id".to_owned()))
+pub(crate) fn address(agent: &Slave) -> &str {
+    agent.pid.rsplit_once('@').map_or("", |(_, address)| address)
 }

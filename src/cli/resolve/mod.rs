@@ -4,8 +4,6 @@
 pub(super) mod agent;
 pub(super) mod volume;
 
-use serde_json::Value;
-
 use super::output::abbreviate::RESERVATION;
 use crate::exit::Failure;
 
@@ -22,19 +20,18 @@ pub(super) fn is_reservation(id: &str, name: &str) -> bool {
     name.len() >= RESERVATION_PREFIX_MIN && id.starts_with(name)
 }
 
-/// Returns the entry whose `key` equals `name`, or else the only entry that the predicate accepts.
-pub(super) fn unique<'a>(
+/// Returns the entry with the id `name`, or else the only entry that `matches` accepts.
+pub(super) fn unique<'a, T>(
     noun: &str,
-    entries: &'a [Value],
-    key: &str,
+    entries: &'a [T],
     name: &str,
-    matches: impl Fn(&str, &Value) -> bool,
-) -> Result<&'a Value, Failure> {
-    let id = |entry: &'a Value| entry[key].as_str().unwrap_or_default();
+    id: fn(&T) -> &str,
+    matches: impl Fn(&T) -> bool,
+) -> Result<&'a T, Failure> {
     if let Some(entry) = entries.iter().find(|entry| id(entry) == name) {
         return Ok(entry);
     }
-    let matching: Vec<&Value> = entries.iter().filter(|entry| matches(id(entry), entry)).collect();
+    let matching: Vec<&T> = entries.iter().filter(|entry| matches(entry)).collect();
     match matching.as_slice() {
         [entry] => Ok(entry),
         [] => {
@@ -49,8 +46,6 @@ pub(super) fn unique<'a>(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
     use crate::cli::output::abbreviate::short;
 
@@ -76,13 +71,10 @@ mod tests {
 
     #[test]
     fn exact_id_wins_over_suffix_match() {
-        let entries = [json!({"id": "a-1"}), json!({"id": "b-a-1"}), json!({"id": "c-2"})];
-        let found = |name: &str| {
-            let matches = |id: &str, _: &Value| is_suffix(id, name);
-            unique("thing", &entries, "id", name, matches).map(|entry| entry["id"].clone())
-        };
-        assert_eq!(found("a-1"), Ok(json!("a-1")));
-        assert_eq!(found("2"), Ok(json!("c-2")));
+        let entries = ["a-1", "b-a-1", "c-2"];
+        let found = |name| unique("thing", &entries, name, |id| id, |id| is_suffix(id, name));
+        assert_eq!(found("a-1"), Ok(&"a-1"));
+        assert_eq!(found("2"), Ok(&"c-2"));
         assert!(matches!(found("1"), Err(Failure::Usage(_))));
         let unknown = "no thing matches '3'; see: holdfast thing list";
         assert_eq!(found("3"), Err(Failure::Refused(unknown.to_owned())));

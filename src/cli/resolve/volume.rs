@@ -1,17 +1,14 @@
 //! Finds a volume by its id alone where that is unique, or else with its agent and role.
 
 use clap::Args;
-use serde_json::Value;
+use schema::mesos::Raw;
+use schema::{Volume, routes};
 
 use super::agent;
 use crate::cli::client::Client;
-use crate::cli::client::call::query;
-use crate::cli::output::{abbreviate, text};
-use crate::cli::resource::{self, ReservedResource};
+use crate::cli::output::abbreviate::shorten;
 use crate::exit::Failure;
 
-/// The endpoint that lists volumes.
-pub(crate) const PATH: &str = "/api/v1/volumes";
 /// Maximum number of volumes named in the error about an ambiguous id.
 const NAMED_MAX: usize = 5;
 
@@ -32,21 +29,9 @@ pub(crate) struct VolumeSelector {
     role: Option<String>,
 }
 
-/// A volume as the leader lists it.
-#[derive(Debug, Clone)]
-pub(in crate::cli) struct Volume {
-    pub(in crate::cli) agent_id: String,
-    pub(in crate::cli) role: String,
-    pub(in crate::cli) id: String,
-    /// The resource, which can be posted back.
-    pub(in crate::cli) reserved: ReservedResource,
-    /// Its entry in `/api/v1/volumes`.
-    pub(in crate::cli) entry: Value,
-}
-
 impl VolumeSelector {
     /// Returns the one volume that the arguments match.
-    pub(in crate::cli) async fn find(&self, client: &mut Client) -> Result<Volume, Failure> {
+    pub(in crate::cli) async fn find(&self, client: &mut Client) -> Result<Raw<Volume>, Failure> {
         find(client, self.name(), self.agent.as_deref(), self.role.as_deref()).await
     }
 
@@ -54,7 +39,7 @@ impl VolumeSelector {
     pub(in crate::cli) async fn find_trashed(
         &self,
         client: &mut Client,
-    ) -> Result<Volume, Failure> {
+    ) -> Result<Raw<Volume>, Failure> {
         let (agent, role) = (self.agent.as_deref(), self.role.as_deref());
         find_preferring(client, self.name(), agent, role, is_trashed).await
     }
@@ -71,15 +56,13 @@ pub(in crate::cli) async fn find(
     name: &str,
     agent: Option<&str>,
     role: Option<&str>,
-) -> Result<Volume, Failure> {
-    let is_copy = |entry: &Value| {
-        entry["incoming"] == true || !entry["move_id"].is_null() && is_trashed(entry)
-    };
+) -> Result<Raw<Volume>, Failure> {
+    let is_copy = |entry: &Volume| entry.incoming || entry.move_id.is_some() && is_trashed(entry);
     find_preferring(client, name, agent, role, |entry| !is_copy(entry)).await
 }
 
-fn is_trashed(entry: &Value) -> bool {
-    entry["restorable_for"].is_number()
+fn is_trashed(entry: &Volume) -> bool {
+    entry.restorable_for.is_some()
 }
 
 async fn find_preferring(
@@ -87,8 +70,8 @@ async fn find_preferring(
     name: &str,
     agent: Option<&str>,
     role: Option<&str>,
-    is_preferred: impl Fn(&Value) -> bool,
-) -> Result<Volume, Failure> {
+    is_preferred: impl Fn(&Volume) -> bool,
+) -> Result<Raw<Volume>, Failure> {
     let (agent, role, id) = split(name, agent, role)?;
     let agent = match agent {
         Some(name) => Some(agent::resolve(client, name).await?),
@@ -96,18 +79,14 @@ async fn find_preferring(
     };
     let filters = [("id", Some(id)), ("agent_id", agent.as_deref()), ("role", role)];
     let filters = filters.into_iter().filter_map(|(name, value)| Some((name, value?)));
-    let mut matching = client.list(&query(PATH, filters)).await?;
-    if matching.iter().any(&is_preferred) {
-        matching.retain(is_preferred);
+    let entries = client.list(routes::list_volumes().query(filters)).await?.entries();
+    let mut matching: Vec<_> =
+        entries.into_iter().map(|(value, json)| Raw { value, json }).collect();
+    if matching.iter().any(|it| is_preferred(it)) {
+        matching.retain(|it| is_preferred(it));
     }
     match matching.as_slice() {
-        [entry] => Ok(Volume {
-            agent_id: text(&entry["agent_id"]),
-            role: text(&entry["role"]),
-            id: id.to_owned(),
-            reserved: resource::parse_reserved(&entry["resource"])?,
-            entry: entry.clone(),
-        }),
+        [entry] => Ok(entry.clone()),
         [] => {
             let role = role.map(|role| format!(" of role '{role}'")).unwrap_or_default();
             let missing = match agent {
@@ -140,11 +119,8 @@ fn split<'a>(
     }
 }
 
-fn ambiguous(id: &str, entries: &[Value]) -> Failure {
-    let name = |entry: &Value| {
-        let agent = text(&entry["agent_id"]);
-        format!("{}/{}/{id}", abbreviate::short(&agent).unwrap_or(&agent), text(&entry["role"]))
-    };
+fn ambiguous(id: &str, entries: &[Raw<Volume>]) -> Failure {
+    let name = |it: &Raw<Volume>| format!("{}/{}/{id}", shorten(&it.agent_id), it.role);
     let names: Vec<String> = entries.iter().take(NAMED_MAX).map(name).collect();
     let more = if entries.len() > NAMED_MAX { ", …" } else { "" };
     Failure::Usage(format!(

@@ -3,32 +3,62 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-use crate::resource::{DurationInfo, Id, Label, Resource, Scalar};
+use crate::{DurationInfo, Id, Label, Resource, Scalar};
 
 /// Amounts by resource name: a number, or a text such as `[31000-32000]`.
 pub type Amounts = serde_json::Map<String, Value>;
 
+/// An object with the JSON that it was read from. It serializes as that JSON, so that keys and
+/// states that this build does not know are kept.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(transparent)]
+pub struct Raw<T> {
+    /// The known fields.
+    #[serde(skip)]
+    pub value: T,
+    /// The object as it was sent.
+    pub json: Value,
+}
+
+impl<'de, T: DeserializeOwned> Deserialize<'de> for Raw<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let json = Value::deserialize(deserializer)?;
+        Ok(Self { value: T::deserialize(&json).map_err(D::Error::custom)?, json })
+    }
+}
+
+impl<T> std::ops::Deref for Raw<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.value
+    }
+}
+
 views! {
     /// The response of `/slaves`.
-    Slaves at "/slaves" { slaves: Vec<Slave>, unreachable_slaves: Vec<Slave> }
+    Slaves at "/slaves" { slaves: Vec<Raw<Slave>>, unreachable_slaves: Vec<Raw<Slave>> }
     /// An agent.
     Slave {
-        id: String, hostname: String, pid: String, active: bool, deactivated: bool,
+        id: String, hostname: String, pid: String, active: bool,
         resource_version: Option<u64>, resources: Amounts, unreserved_resources: Amounts,
         reserved_resources_full: BTreeMap<String, Vec<Resource>>,
-        unreserved_resources_full: Vec<Resource>, used_resources_full: Vec<Resource>,
+        unreserved_resources_full: Vec<Resource>,
     }
 
     /// The response of `/frameworks`.
-    Frameworks at "/frameworks" { frameworks: Vec<Framework>, completed_frameworks: Vec<Framework> }
+    Frameworks at "/frameworks" {
+        frameworks: Vec<Raw<Framework>>, completed_frameworks: Vec<Raw<Framework>>,
+    }
     /// A framework. It has `roles` with the capability `MULTI_ROLE`, and otherwise `role`.
     Framework {
         id: String, name: String, active: bool, user: String, principal: String, hostname: String,
         role: Option<String>, roles: Vec<String>, capabilities: Vec<String>,
-        registered_time: f64, failover_timeout: f64,
+        registered_time: Option<f64>, failover_timeout: f64,
         used_resources: Amounts, offered_resources: Amounts,
         tasks: Vec<Task>, executors: Vec<Executor>, offers: Vec<Offer>,
     }
@@ -38,7 +68,7 @@ views! {
     Offer { id: String, resources: Amounts }
 
     /// The response of `/tasks`.
-    Tasks at "/tasks" { tasks: Vec<Task> }
+    Tasks at "/tasks" { tasks: Vec<Raw<Task>> }
     /// A task. `executor_id` is empty for a command task, and `statuses` holds the latest status.
     Task {
         id: String, name: String, state: String, role: String, user: String,
@@ -53,7 +83,7 @@ views! {
     ContainerId { value: String, parent: Option<Box<ContainerId>> }
 
     /// The response of `/roles`.
-    Roles at "/roles" { roles: Vec<Role> }
+    Roles at "/roles" { roles: Vec<Raw<Role>> }
     /// A role. Its amounts include those of its descendants.
     Role {
         name: String, weight: f64, guarded: bool, frameworks: Vec<String>, quota: RoleQuota,
@@ -62,7 +92,7 @@ views! {
     /// The quota of a role and its consumption.
     RoleQuota { guarantee: Amounts, limit: Amounts, consumed: Amounts }
     /// The response of `/quota`. Mesos before 1.9 sends only `infos`.
-    Quotas at "/quota" { configs: Option<Vec<QuotaConfig>>, infos: Vec<QuotaInfo> }
+    Quotas at "/quota" { configs: Option<Vec<Raw<QuotaConfig>>>, infos: Vec<QuotaInfo> }
     /// A quota.
     QuotaConfig {
         role: String, guarantees: BTreeMap<String, Scalar>, limits: BTreeMap<String, Scalar>,
@@ -73,22 +103,24 @@ views! {
     Weight at "/weights" { role: String, weight: f64 }
 
     /// The response of `/maintenance/schedule`.
-    Schedule at "/maintenance/schedule" { windows: Vec<Window> }
+    Schedule at "/maintenance/schedule" { windows: Vec<Raw<Window>> }
     /// A maintenance window.
-    Window { machine_ids: Vec<MachineId>, unavailability: Unavailability }
+    Window { machine_ids: Vec<Raw<MachineId>>, unavailability: Unavailability }
     /// An interval, which has no end without `duration`.
     Unavailability { start: Option<DurationInfo>, duration: Option<DurationInfo> }
     /// A machine.
     MachineId { hostname: Option<String>, ip: Option<String> }
     /// The response of `/maintenance/status`.
     MaintenanceStatus at "/maintenance/status" {
-        draining_machines: Vec<DrainingMachine>, down_machines: Vec<MachineId>,
+        draining_machines: Vec<DrainingMachine>, down_machines: Vec<Raw<MachineId>>,
     }
     /// A machine that is scheduled for maintenance.
     DrainingMachine { id: MachineId, statuses: Vec<InverseOfferStatus> }
     /// A framework's response to an inverse offer.
     InverseOfferStatus { framework_id: Option<Id>, status: String }
 
+    /// The response of an agent's `/state`.
+    AgentState at "/state" { id: Option<String>, applied_seq: Option<u64> }
     /// An element of the response of an agent's `/files/browse`.
     File at "/files/browse" { path: String, size: f64, mode: String, uid: String, mtime: f64 }
     /// The response of an agent's `/files/read`. Without a requested offset, `offset` is the size.

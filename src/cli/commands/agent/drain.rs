@@ -1,24 +1,21 @@
 //! `holdfast agent drain`: starts, follows and cancels a drain, which the masters run.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
-use reqwest::Method;
-use serde_json::{Value, json};
-use tokio::time::Instant;
+use proto::mesos::v1::master::call::drain_agent;
+use schema::{Agent, AgentActivation, DrainState, MoveState, StartDrain, routes};
 
-use super::id;
-use super::lifecycle::{Change, agent_id_body, describe_loss, find_agent, show};
+use super::lifecycle::{Change, describe_loss, show};
 use crate::cli::client::Client;
-use crate::cli::client::call::MutatingCall;
-use crate::cli::commands::volume::moves::{CopyFlags, poll, route};
-use crate::cli::mutation::{confirm, duration};
-use crate::cli::output::{Output, human, print_line, text};
+use crate::cli::client::call::{agent_id, mesos_call};
+use crate::cli::commands::volume::moves::{CopyFlags, route};
+use crate::cli::mutation::{duration, millis};
+use crate::cli::output::{Output, cell, human, print_line};
+use crate::cli::resolve::agent;
 use crate::exit::Failure;
 use crate::progress::Progress;
-
-const PATH: &str = "/api/v1/drains";
 
 /// Flags of `agent drain`.
 #[derive(Debug, Args)]
@@ -63,25 +60,25 @@ pub(crate) struct Drain {
 
 impl Drain {
     pub(super) async fn run(self, client: &mut Client, output: Output) -> Result<(), Failure> {
-        if self.copy.is_given() && !self.move_volumes {
+        if (self.copy.rate_limit.is_some() || self.copy.keep_source.is_some()) && !self.move_volumes
+        {
             let text = "--rate-limit and --keep-source apply only with --move-volumes";
             return Err(Failure::Usage(text.to_owned()));
         }
         let (agent, mutation) =
-            (find_agent(client, &self.change.agent).await?, &self.change.mutation);
-        let (id, is_dry_run) = (id(&agent)?, mutation.is_dry_run());
+            (agent::entry(client, &self.change.agent).await?, &self.change.mutation);
+        let (id, is_dry_run) = (agent.id.as_str(), mutation.is_dry_run());
         if self.cancel {
             return self.cancel(client, output, id).await;
         }
-        if !(self.yes || is_dry_run) {
-            confirm(&if self.mark_gone {
-                format!("Drain agent {id} and permanently remove it, {}?", describe_loss(&agent)?)
-            } else if self.move_volumes {
-                format!("Move the services off agent {id}, then drain it and kill its other tasks?")
-            } else {
-                format!("Drain agent {id} and kill its {} tasks?", agent["tasks"])
-            })?;
-        }
+        let question = if self.mark_gone {
+            format!("Drain agent {id} and permanently remove it, {}?", describe_loss(&agent))
+        } else if self.move_volumes {
+            format!("Move the services off agent {id}, then drain it and kill its other tasks?")
+        } else {
+            format!("Drain agent {id} and kill its {} tasks?", agent.tasks)
+        };
+        mutation.confirm(self.yes, &question)?;
         let deadline = Instant::now() + mutation.timeout();
         // Mesos' call has neither option, but it also works while the masters are being upgraded.
         let has_options = self.move_volumes || self.force;
@@ -89,17 +86,17 @@ impl Drain {
             self.start_job(client, output, id).await?;
         }
         if !has_options || is_dry_run {
-            let mut body = agent_id_body(&agent);
-            body["mark_gone"] = json!(self.mark_gone);
-            if let Some(grace) = self.max_grace_period {
-                let (seconds, nanos) = (grace.as_secs(), grace.subsec_nanos());
-                body["max_grace_period"] = json!({"seconds": seconds, "nanos": nanos});
+            let max_grace_period = self.max_grace_period.map(|grace| drain_agent::Duration {
+                seconds: Some(grace.as_secs().try_into().unwrap_or(i64::MAX)),
+                nanos: grace.subsec_nanos().try_into().ok(),
+            });
+            let (agent_id, mark_gone) = (agent_id(id), Some(self.mark_gone));
+            let call =
+                mesos_call!(drain_agent, DrainAgent { agent_id, max_grace_period, mark_gone });
+            if is_dry_run {
+                return self.change.execute(client, output, call, id, "draining").await;
             }
-            let shown = is_dry_run.then_some(output);
-            self.change.execute(client, shown, &agent, "DRAIN_AGENT", body, "draining").await?;
-        }
-        if is_dry_run {
-            return Ok(());
+            mutation.submit(client, call).await?;
         }
         if self.move_volumes && !self.detach {
             follow_moves(client, output, id, deadline).await?;
@@ -116,33 +113,32 @@ impl Drain {
         output: Output,
         id: &str,
     ) -> Result<(), Failure> {
-        let body = self.copy.add_to(json!({
-            "agent_id": id,
-            "move_volumes": self.move_volumes,
-            "max_grace_period": self.max_grace_period.map(|it| format!("{}ms", it.as_millis())),
-            "mark_gone": self.mark_gone,
-            "force": self.force,
-        }));
-        let call = MutatingCall { wait: Duration::ZERO, ..self.change.mutation.call(PATH, &body) };
-        let answer = client.execute(&call).await?.body.unwrap_or_default();
-        let targets = answer["targets"].as_object().filter(|_| !output.is_data());
-        targets.into_iter().flatten().try_for_each(|(name, to)| {
-            print_line(&format!("would move {name} {}", route(&json!({"from": id, "to": to}))))
-        })
+        let start = routes::start_drain(&StartDrain {
+            agent_id: id.to_owned(),
+            move_volumes: Some(self.move_volumes),
+            bytes_per_second: self.copy.rate_limit,
+            grace: self.copy.keep_source.map(millis),
+            max_grace_period: self.max_grace_period.map(millis),
+            mark_gone: self.mark_gone,
+            force: self.force,
+        });
+        if !self.change.mutation.is_dry_run() {
+            return self.change.mutation.submit(client, start).await.map(drop);
+        }
+        let plan = client.preview(start).await?;
+        let mut moves = plan.targets.iter().filter(|_| !output.is_data());
+        moves.try_for_each(|(name, to)| print_line(&format!("would move {name} {}", route(id, to))))
     }
 
     async fn cancel(&self, client: &mut Client, output: Output, id: &str) -> Result<(), Failure> {
-        let (mutation, body) = (&self.change.mutation, json!({}));
-        let call =
-            MutatingCall { wait: Duration::ZERO, ..mutation.call(&format!("{PATH}/{id}"), &body) };
-        let job = client.execute_as(Method::DELETE, &call).await?.body.unwrap_or_default();
-        if job["state"] == "FINISHED" {
+        let job = self.change.mutation.execute(client, routes::cancel_drain(id)).await?;
+        if job.state == DrainState::Finished {
             let text =
                 format!("agent {id} is drained already; use: holdfast agent reactivate {id}");
             return Err(Failure::Conflict(text));
         }
-        let agent = client.get(&format!("{}/{id}", super::PATH)).await?;
-        show(output, id, &text(&agent["activation"]).to_lowercase())
+        let agent = client.get(routes::get_agent(id)).await?;
+        show(output, id, &agent.activation.as_str().to_lowercase())
     }
 }
 
@@ -156,28 +152,28 @@ async fn follow_moves(
     let progress = Progress::start(format!("agent {id} is draining"));
     let mut ended = BTreeSet::new();
     // A drain that has marked its agent gone has no record.
-    while let Some(job) = poll(client, &format!("{PATH}/{id}"), deadline).await? {
-        for number in job["moves"].as_array().into_iter().flatten().filter_map(Value::as_u64) {
+    while let Some(job) = client.poll(routes::get_drain(id), deadline).await? {
+        for &number in &job.moves {
             if output.is_data() || ended.contains(&number) {
                 continue;
             }
-            let found = poll(client, &format!("/api/v1/moves/{number}"), deadline).await?;
-            if found.as_ref().is_none_or(|it| !it["ended_at"].is_null()) {
+            let found = client.poll(routes::get_move(number), deadline).await?;
+            if found.as_ref().is_none_or(|it| it.ended_at.is_some()) {
                 ended.insert(number);
             }
-            if let Some(it) = found.filter(|it| it["state"] == "FINISHED") {
-                let name = it["instance"].as_str().or(it["volumes"][0].as_str());
-                print_line(&format!("moved {} {}", name.unwrap_or_default(), route(&it)))?;
+            if let Some(it) = found.filter(|it| it.state == MoveState::Finished) {
+                let name = it.instance.as_ref().or(it.volumes.first());
+                print_line(&format!("moved {} {}", cell(&name), route(&it.from, &it.to)))?;
             }
         }
-        let reason = human::translate(&text(&job["reason"]));
-        match job["state"].as_str() {
-            Some("MOVING") => report(&progress, id, &reason, deadline)?,
-            Some("CANCELLED") => return Err(cancelled(id)),
-            Some("FAILED") => {
+        let reason = human::list(&job.reason);
+        match job.state {
+            DrainState::Moving => report(&progress, id, &reason, deadline)?,
+            DrainState::Cancelled => return Err(cancelled(id)),
+            DrainState::Failed => {
                 return Err(Failure::Refused(format!("the drain of agent {id} failed: {reason}")));
             }
-            _ => break,
+            DrainState::Stopping | DrainState::Finished => break,
         }
     }
     Ok(())
@@ -190,22 +186,17 @@ async fn wait_until_drained(
     deadline: Instant,
 ) -> Result<&'static str, Failure> {
     let progress = Progress::start(format!("agent {id} is draining"));
-    while let Some(agent) = poll(client, &format!("{}/{id}", super::PATH), deadline).await? {
-        match agent["activation"].as_str() {
-            Some("DRAINING") => {}
-            Some("DRAINED") => return Ok("drained"),
+    while let Some(agent) = client.poll(routes::get_agent(id), deadline).await? {
+        match agent.activation {
+            AgentActivation::Draining => {}
+            AgentActivation::Drained => return Ok("drained"),
             _ => return Err(cancelled(id)),
         }
+        let Agent { tasks, pending, presence, .. } = agent.value;
         // Earlier masters keep no record of a drain.
-        let job = client.find(&format!("{PATH}/{id}")).await.ok().flatten().unwrap_or_default();
-        let reason = if job["blocked"] == true {
-            text(&job["reason"])
-        } else {
-            let (tasks, pending) = (&agent["tasks"], &agent["pending"]);
-            format!(
-                "{tasks} tasks and {pending} operations are left, and it is {}",
-                text(&agent["presence"])
-            )
+        let reason = match client.find(routes::get_drain(id)).await {
+            Ok(Some(job)) if job.blocked => cell(&job.reason),
+            _ => format!("{tasks} tasks and {pending} operations are left, and it is {presence}"),
         };
         report(&progress, id, &reason, deadline)?;
     }

@@ -11,17 +11,21 @@ mod reconcile;
 use std::collections::BTreeMap;
 
 use clap::Subcommand;
+use schema::mesos::{Raw, Slave};
+use schema::routes::{self, Endpoint};
+use schema::{Agent, AgentActivation, AgentPresence, GoneAgent};
 use serde_json::{Value, json};
 
 use crate::cli::client::Client;
+use crate::cli::client::call::{agent_id, mesos_call};
 use crate::cli::listing::{ListFlags, Listing};
-use crate::cli::output::{Output, Screen, print_data, table, text, time};
+use crate::cli::output::{Output, Screen, cell, print, print_data, row, table, time};
+use crate::cli::resolve::agent::{address, all, entry, find};
 use crate::cli::resource;
-use crate::cli::selection::Fields;
+use crate::cli::selection::{Fields, Labels};
 use crate::exit::Failure;
 
 use self::reconcile::Reconcile;
-pub(crate) use crate::cli::resolve::agent::{PATH, all, find, id};
 
 /// Subcommands that make `holdfast agent` an operator command rather than the agent process.
 pub(crate) const SUBCOMMANDS: [&str; 8] =
@@ -74,193 +78,147 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     match command {
         Command::List { gone: true, fields, view } => {
-            let path = fields.path(client, "/api/v1/agents?gone=true").await?;
-            let fetch = async |client: &mut Client| Ok(list_gone(client.list(&path).await?));
-            view.show(client, output, fetch).await
+            let gone = routes::list_agents().flag(schema::filters::GONE, true).returning();
+            let gone = fields.filter(client, gone, &Labels::default()).await?;
+            let cells = |it: &GoneAgent| {
+                let since = time::date(it.absent_since);
+                row![it.id, it.hostname, it.address, since, it.held.len(), it.checkpoint_id]
+            };
+            let columns = "ID, HOST, ADDRESS, SINCE, HELD | CHECKPOINT";
+            view.show_list(client, output, gone, columns, cells).await
         }
         Command::List { gone: false, fields, view } => {
-            let path = fields.path(client, PATH).await?;
-            let fetch = async |client: &mut Client| list(&list_detailed(client, &path).await?);
-            view.show(client, output, fetch).await
+            let agents = fields.filter(client, routes::list_agents(), &Labels::default()).await?;
+            view.show(client, output, async |client| list(client, agents.clone()).await).await
         }
-        Command::Inspect { agent } => {
-            let agents = all_detailed(client).await?;
-            inspect(client, find(&agents, &agent)?, output).await
-        }
+        Command::Inspect { agent } => inspect(client, &agent, output).await,
         Command::Reconcile(reconcile) => {
             let slaves = all(client).await?;
-            let agent = id(find(&slaves, reconcile.agent())?)?;
-            reconcile.run(client, output, agent).await
+            reconcile.run(client, output, &find(&slaves, &reconcile.agent)?.id).await
         }
         Command::SetPrincipal(command) => lifecycle::set_principal(client, output, command).await,
         Command::Drain(drain) => drain.run(client, output).await,
-        Command::Deactivate(change) => lifecycle::deactivate(client, output, change).await,
-        Command::Reactivate(change) => lifecycle::reactivate(client, output, change).await,
-        Command::Gone(gone) => lifecycle::gone(client, output, gone).await,
-    }
-}
-
-/// Returns the registry entries of all agents, connected or not.
-async fn registry_entries(client: &mut Client) -> Result<Vec<Value>, Failure> {
-    client.list(PATH).await
-}
-
-/// Returns all agents in the registry, with their resources.
-pub(super) async fn all_detailed(client: &mut Client) -> Result<Vec<Value>, Failure> {
-    list_detailed(client, PATH).await
-}
-
-/// Returns the agents listed at `path`, each merged with its `/slaves` entry.
-async fn list_detailed(client: &mut Client, path: &str) -> Result<Vec<Value>, Failure> {
-    let known = all(client).await?.into_iter().map(|agent| (text(&agent["id"]), agent));
-    let mut known: BTreeMap<String, Value> = known.collect();
-    let mut agents = Vec::new();
-    for entry in client.list(path).await? {
-        let mut agent = known.remove(&text(&entry["id"])).unwrap_or_else(|| {
-            let pid = format!("slave(1)@{}", text(&entry["address"]));
-            json!({"id": entry["id"], "hostname": entry["hostname"], "pid": pid})
-        });
-        for key in REGISTRY_FIELDS {
-            agent[key] = entry[key].clone();
+        Command::Deactivate(change) => {
+            let id = entry(client, &change.agent).await?.id;
+            let call = mesos_call!(deactivate_agent, DeactivateAgent { agent_id: agent_id(&id) });
+            change.execute(client, output, call, &id, "deactivated").await
         }
-        agent["state"] = json!(state(&entry));
-        agents.push(agent);
+        Command::Reactivate(change) => {
+            let id = entry(client, &change.agent).await?.id;
+            let call = mesos_call!(reactivate_agent, ReactivateAgent { agent_id: agent_id(&id) });
+            change.execute(client, output, call, &id, "active").await
+        }
+        Command::Gone(gone) => gone.run(client, output).await,
     }
-    Ok(agents)
 }
 
-/// Registry fields that are copied into an agent's `/slaves` entry.
-const REGISTRY_FIELDS: [&str; 6] =
-    ["presence", "unreachable_in", "absent_since", "activation", "drain", "status"];
+/// Returns the listed entries of the registry, each with its entry in `/slaves`.
+pub(super) async fn with_resources(
+    client: &mut Client,
+    list: Endpoint<Vec<Agent>>,
+) -> Result<(Vec<Agent>, Vec<Raw<Slave>>), Failure> {
+    let slaves = all(client).await?.into_iter();
+    let mut slaves: BTreeMap<_, _> = slaves.map(|it| (it.id.clone(), it)).collect();
+    let merge = |(entry, json): (Agent, Value)| {
+        // `/slaves` lacks the agents that have unregistered.
+        let mut slave = slaves.remove(&entry.id).unwrap_or_else(|| {
+            let (id, hostname) = (entry.id.clone(), entry.hostname.clone());
+            let pid = format!("slave(1)@{}", entry.address);
+            let json = json!({"id": id, "hostname": hostname, "pid": pid});
+            Raw { value: Slave { id, hostname, pid, ..Slave::default() }, json }
+        });
+        for key in ["presence", "unreachable_in", "absent_since", "activation", "drain", "status"] {
+            slave.json[key] = json[key].clone();
+        }
+        slave.json["state"] = json!(state(&entry));
+        (entry, slave)
+    };
+    Ok(client.list(list).await?.entries().into_iter().map(merge).unzip())
+}
 
 /// Summarizes an agent's sync status, activation and presence.
-fn state(entry: &Value) -> String {
-    let presence = match entry["presence"].as_str() {
-        Some("UNREACHABLE") => Some("unreachable"),
-        Some("UNREGISTERED") => Some("unregistered"),
-        Some("HERE") if entry["connected"] == true => None,
+fn state(entry: &Agent) -> String {
+    let presence = match entry.presence {
+        AgentPresence::Unreachable => Some("unreachable"),
+        AgentPresence::Unregistered => Some("unregistered"),
+        AgentPresence::Here if entry.connected => None,
         _ => Some("away"),
     };
-    let activation = match entry["activation"].as_str() {
-        Some(activation) if activation != "ACTIVE" => Some(activation.to_lowercase()),
-        _ => None,
-    };
-    let status = text(&entry["status"]).to_lowercase();
+    let is_active = entry.activation == AgentActivation::Active;
+    let activation = (!is_active).then(|| entry.activation.as_str().to_lowercase());
+    let status = entry.status.to_lowercase();
     let sync_status = ["diverged", "regressed"].into_iter().find(|word| status.starts_with(word));
     let words: Vec<&str> =
         [sync_status, activation.as_deref(), presence].into_iter().flatten().collect();
     if words.is_empty() { "active".to_owned() } else { words.join(", ") }
 }
 
-/// Returns the agent's address.
-pub(crate) fn address(agent: &Value) -> &str {
-    agent["pid"].as_str().and_then(|pid| pid.rsplit_once('@')).map_or("", |(_, address)| address)
+async fn list(client: &mut Client, agents: Endpoint<Vec<Agent>>) -> Result<Listing, Failure> {
+    let (entries, slaves) = with_resources(client, agents).await?;
+    let rows = entries.iter().zip(&slaves).map(|(entry, it)| {
+        let volumes = resource::count_volumes(it.reserved_resources_full.values().flatten());
+        let [total, unreserved] = [&it.resources, &it.unreserved_resources].map(resource::summary);
+        let version = cell(&it.resource_version);
+        row![it.id, state(entry), address(it), total, volumes, unreserved, version, it.hostname]
+    });
+    let columns = "ID, STATE, ADDRESS, RESOURCES, VOLUMES | UNRESERVED, VERSION, HOST";
+    Ok(Listing::new(columns, rows, json!(slaves)))
 }
 
-fn list(agents: &[Value]) -> Result<Listing, Failure> {
-    let mut rows = Vec::new();
-    for agent in agents {
-        let version = agent["resource_version"].as_u64();
-        let reserved = resource::reserved(agent)?;
-        let volumes = reserved.iter().filter(|held| held.volume_id.is_some()).count();
-        rows.push(vec![
-            id(agent)?.to_owned(),
-            agent["state"].as_str().unwrap_or_default().to_owned(),
-            address(agent).to_owned(),
-            resource::summary(&agent["resources"]),
-            volumes.to_string(),
-            resource::summary(&agent["unreserved_resources"]),
-            version.map(|version| version.to_string()).unwrap_or_default(),
-            agent["hostname"].as_str().unwrap_or_default().to_owned(),
-        ]);
-    }
-    let headers =
-        ["ID", "STATE", "ADDRESS", "RESOURCES", "VOLUMES", "UNRESERVED", "VERSION", "HOST"];
-    Ok(Listing { headers: headers.to_vec(), default_columns: 5, rows, json: json!(agents) })
-}
-
-async fn inspect(client: &mut Client, agent: &Value, output: Output) -> Result<(), Failure> {
-    let id = id(agent)?;
-    let entry = client.get(&format!("/api/v1/agents/{id}")).await?;
+async fn inspect(client: &mut Client, name: &str, output: Output) -> Result<(), Failure> {
+    let (_, slaves) = with_resources(client, routes::list_agents()).await?;
+    let agent = find(&slaves, name)?;
+    let entry = client.get(routes::get_agent(&agent.id)).await?;
     if output.is_data() {
-        let mut agent = agent.clone();
+        let (mut data, mut entry) = (agent.json.clone(), entry.json());
         for key in ["status", "discrepancy", "unavailable", "principal"] {
-            agent[key] = entry[key].clone();
+            data[key] = entry[key].take();
         }
-        return print_data(output, &agent);
+        return print_data(output, &data);
     }
-    let mut fields = vec![
-        ["id".to_owned(), id.to_owned()],
-        ["state".to_owned(), agent["state"].as_str().unwrap_or_default().to_owned()],
+    let drain = entry.drain.as_ref().map(|drain| {
+        let grace = drain.max_grace_secs.map_or("per task policy".into(), |it| format!("{it} s"));
+        format!("grace {grace}{}", if drain.mark_gone { ", then gone" } else { "" })
+    });
+    let fields = [
+        ("id", Some(agent.id.clone())),
+        ("state", Some(state(&entry))),
+        ("principal", entry.principal.clone()),
+        ("unreachable", entry.unreachable_in.map(|s| format!("in {s:.0} s, unless it comes back"))),
+        ("absent since", entry.absent_since.map(time::date)),
+        ("drain", drain),
+        ("address", Some(address(agent).to_owned())),
+        ("host", Some(agent.hostname.clone())),
+        ("total", Some(resource::summary(&agent.resources))),
+        ("unreserved", Some(resource::summary(&agent.unreserved_resources))),
     ];
-    fields.extend(entry["principal"].as_str().map(|it| ["principal".to_owned(), it.to_owned()]));
-    fields.extend(absence(agent));
-    fields.extend([
-        ["address".to_owned(), address(agent).to_owned()],
-        ["host".to_owned(), agent["hostname"].as_str().unwrap_or_default().to_owned()],
-        ["total".to_owned(), resource::summary(&agent["resources"])],
-        ["unreserved".to_owned(), resource::summary(&agent["unreserved_resources"])],
-    ]);
-    for reserved in resource::reserved(agent)? {
-        fields.push([format!("reserved for {}", reserved.role), reserved.text]);
+    let mut fields: Vec<_> =
+        fields.into_iter().filter_map(|(name, value)| Some([name.to_owned(), value?])).collect();
+    for held in resource::reserved(agent)? {
+        let name = format!("reserved for {}", cell(&held.reservation_role()));
+        fields.push([name, held.to_unreserved().human().to_string()]);
     }
-    for json in entry["unavailable"].as_array().into_iter().flatten() {
-        let text = format!("{}; see the agent's own /state for why", resource::read(json)?.human());
+    for volume in entry.unavailable.iter().map(resource::describe) {
+        let text = format!("{volume}; see the agent's own /state for why");
         fields.push(["unavailable".to_owned(), text]);
     }
-    let fields = table::render_fields(&fields, Screen::of_output());
-    match &entry["discrepancy"] {
-        Value::Null => crate::cli::print(&fields),
-        discrepancy => crate::cli::print(&format!("{fields}{}", reconcile::text(discrepancy)?)),
-    }
-}
-
-/// Returns the `inspect` rows for the unreachable timeout, absence and drain settings.
-fn absence(agent: &Value) -> Vec<[String; 2]> {
-    let mut fields = Vec::new();
-    if let Some(seconds) = agent["unreachable_in"].as_f64() {
-        fields.push(["unreachable".to_owned(), format!("in {seconds:.0} s, unless it comes back")]);
-    }
-    if agent["absent_since"].is_number() {
-        fields.push(["absent since".to_owned(), time::date(&agent["absent_since"])]);
-    }
-    let drain = &agent["drain"];
-    if drain.is_object() {
-        let grace = drain["max_grace_secs"].as_f64();
-        let grace = grace.map_or("per task policy".to_owned(), |secs| format!("{secs} s"));
-        let then = if drain["mark_gone"] == true { ", then gone" } else { "" };
-        fields.push(["drain".to_owned(), format!("grace {grace}{then}")]);
-    }
-    fields
-}
-
-fn list_gone(gone: Vec<Value>) -> Listing {
-    let rows = gone.iter().map(|agent| {
-        let reserved = agent["held"].as_array().map_or(0, Vec::len);
-        vec![
-            text(&agent["id"]),
-            text(&agent["hostname"]),
-            text(&agent["address"]),
-            time::date(&agent["absent_since"]),
-            reserved.to_string(),
-            text(&agent["checkpoint_id"]),
-        ]
-    });
-    let headers = ["ID", "HOST", "ADDRESS", "SINCE", "HELD", "CHECKPOINT"];
-    let rows = rows.collect();
-    Listing { headers: headers.to_vec(), default_columns: 5, rows, json: Value::Array(gone) }
+    print(&table::render_fields(&fields, Screen::of_output()))?;
+    entry.discrepancy.iter().try_for_each(|it| print(&reconcile::text(it, &[])))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::tests::parsed;
 
     #[test]
     fn state_summaries() {
         let summary = |presence: &str, connected: bool, activation: &str| {
-            let connected = json!(connected);
-            state(&json!({
-                "presence": presence, "connected": connected, "activation": activation}))
+            state(&parsed(json!({
+                "presence": presence, "connected": connected, "activation": activation,
+                "id": "", "checkpoint_id": "", "hostname": "", "address": "", "version": "",
+                "status": "", "tasks": 0, "resource_version": 0, "confirmed_seq": 0,
+                "last_seq": 0, "pending": 0, "unavailable": [], "total": []})))
         };
         assert_eq!(summary("HERE", true, "ACTIVE"), "active");
         assert_eq!(summary("HERE", false, "ACTIVE"), "away");
@@ -276,9 +234,9 @@ mod tests {
             json!({"id": "c1-S1", "hostname": "a"}),
             json!({"id": "c1-S11", "hostname": "b"}),
             json!({"id": "c1-S2", "hostname": "b"}),
-        ];
-        let found =
-            |name| find(&agents, name).map(|agent| agent["id"].as_str().unwrap().to_owned());
+        ]
+        .map(parsed);
+        let found = |name| find(&agents, name).map(|agent| agent.id.clone());
         assert_eq!(found("c1-S1").unwrap(), "c1-S1");
         assert_eq!(found("S1").unwrap(), "c1-S1");
         assert_eq!(found("a").unwrap(), "c1-S1");

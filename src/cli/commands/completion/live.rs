@@ -7,11 +7,14 @@ use std::time::Duration;
 
 use clap::{Args as _, Command};
 use clap_complete::engine::{ArgValueCompleter, CompletionCandidate};
-use serde_json::Value;
+use client::query;
+use schema::mesos::{Frameworks, Roles};
+use schema::routes;
 
 use crate::cli::client::target::Target;
 use crate::cli::client::{Client, context};
-use crate::cli::output::{abbreviate, escape, text};
+use crate::cli::output::abbreviate::shorten;
+use crate::cli::output::{cell, escape, row};
 use crate::cli::parse_invocation;
 use crate::exit::Failure;
 
@@ -19,7 +22,7 @@ use crate::exit::Failure;
 const DEADLINE: Duration = Duration::from_millis(500);
 
 /// A stale read, which any master can serve, with a bounded result.
-const QUERY: &str = "?consistency=stale&limit=1000";
+const QUERY: [(&str, &str); 2] = [("consistency", "stale"), ("limit", "1000")];
 
 /// The kind of object that an argument names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -139,52 +142,46 @@ fn entries(noun: Noun, args: &[String]) -> Result<Vec<Entry>, Failure> {
 }
 
 async fn fetch(noun: Noun, client: &mut Client) -> Result<Vec<Entry>, Failure> {
-    let (path, list) = match noun {
-        Noun::Agent => ("/api/v1/agents", None),
-        Noun::Framework => ("/frameworks", Some("frameworks")),
-        Noun::Operation => ("/api/v1/operations", None),
-        Noun::Reservation => ("/api/v1/reservations", None),
-        Noun::Role => ("/roles", Some("roles")),
-        Noun::Server => ("/api/v1/servers", None),
-        Noun::Instance | Noun::Service => ("/api/v1/services", Some("services")),
-        Noun::Volume => ("/api/v1/volumes", None),
-        Noun::Context => return Ok(Vec::new()),
-    };
-    let response = client.get(&format!("{path}{QUERY}")).await?;
-    let list = list.map_or(&response, |key| &response[key]);
-    let mut list: Vec<&Value> = list.as_array().into_iter().flatten().collect();
-    if noun == Noun::Instance {
-        list = list.iter().filter_map(|it| it["instances"].as_array()).flatten().collect();
+    fn each<T>(list: &[T], describe: impl Fn(&T) -> Entry) -> Vec<Entry> {
+        list.iter().map(describe).collect()
     }
-    Ok(list.into_iter().map(|entry| describe(noun, entry)).collect())
-}
-
-fn describe(noun: Noun, entry: &Value) -> Entry {
-    let [id, name, role] = ["id", "name", "role"].map(|key| text(&entry[key]));
-    let short = |id: &str| abbreviate::short(id).unwrap_or_default().to_owned();
-    match noun {
-        Noun::Agent => {
-            let (host, presence) = (text(&entry["hostname"]), text(&entry["presence"]));
-            let description = format!("{host}, {}", presence.to_lowercase());
-            (vec![short(&id), host, id], description)
+    Ok(match noun {
+        Noun::Agent => each(&client.get(routes::list_agents().query(QUERY)).await?, |it| {
+            let description = format!("{}, {}", it.hostname, it.presence.as_str().to_lowercase());
+            (row![shorten(&it.id), it.hostname, it.id], description)
+        }),
+        Noun::Framework => {
+            let all: Frameworks = client.get_path(&query(Frameworks::PATH, QUERY)).await?;
+            each(&all.frameworks, |it| (row![shorten(&it.id), it.name, it.id], it.name.clone()))
         }
-        Noun::Framework => (vec![short(&id), name.clone(), id], name),
-        Noun::Operation => {
-            let description = format!("{} {}", text(&entry["type"]), text(&entry["state"]));
-            (vec![text(&entry["operation_id"])], description)
-        }
+        Noun::Operation => each(&client.get(routes::list_operations().query(QUERY)).await?, |it| {
+            (row![it.operation_id], format!("{} {}", it.kind, it.state))
+        }),
         Noun::Reservation => {
-            let id = text(&entry["reservation_id"]);
-            (vec![short(&id), id], location(&role, entry))
+            each(&client.get(routes::list_reservations().query(QUERY)).await?, |it| {
+                let id = &it.reservation_id;
+                (row![shorten(id), id], format!("{} on {}", it.role, shorten(&it.agent_id)))
+            })
         }
-        Noun::Role | Noun::Context => (vec![name], String::new()),
-        Noun::Server => (vec![id], format!("{role} {}", text(&entry["advertise"]))),
-        Noun::Instance | Noun::Service => (vec![name], text(&entry["state"])),
-        Noun::Volume => (vec![id], location(&role, entry)),
-    }
-}
-
-fn location(role: &str, entry: &Value) -> String {
-    let agent = text(&entry["agent_id"]);
-    format!("{role} on {}", abbreviate::short(&agent).unwrap_or(&agent))
+        Noun::Role => {
+            let all: Roles = client.get_path(&query(Roles::PATH, QUERY)).await?;
+            each(&all.roles, |it| (row![it.name], String::new()))
+        }
+        Noun::Server => each(&client.get(routes::list_servers().query(QUERY)).await?, |it| {
+            (row![it.id], format!("{} {}", it.role, cell(&it.advertise)))
+        }),
+        Noun::Service => {
+            let all = client.get(routes::list_services().query(QUERY)).await?;
+            each(&all.services, |it| (row![it.name], it.state.to_string()))
+        }
+        Noun::Instance => {
+            let all = client.get(routes::list_services().query(QUERY)).await?;
+            let instances = all.services.iter().flat_map(|it| &it.instances);
+            instances.map(|it| (row![it.name], it.state.to_string())).collect()
+        }
+        Noun::Volume => each(&client.get(routes::list_volumes().query(QUERY)).await?, |it| {
+            (row![it.id], format!("{} on {}", it.role, shorten(&it.agent_id)))
+        }),
+        Noun::Context => Vec::new(),
+    })
 }

@@ -9,16 +9,19 @@ use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
+use client::query;
 use edge::files::READ_BYTES_MAX;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use schema::mesos::{AgentState, FilePart, Quotas, Roles, Schedule};
+use schema::routes;
 use serde_json::{Value, json};
 
 use super::secrets::Redactor;
 use crate::cli::client::Client;
-use crate::cli::client::call::query;
-use crate::cli::commands::{agent, doctor};
+use crate::cli::commands::doctor;
 use crate::cli::output::{Output, print_data, print_line};
+use crate::cli::resolve::agent;
 use crate::exit::{DETAIL_INDENT, Failure};
 use crate::progress::Progress;
 
@@ -27,20 +30,6 @@ const LOG_BYTES_MAX: u64 = 4 << 20;
 
 /// The folder in the archive.
 const FOLDER: &str = "holdfast-bundle";
-
-/// Leader endpoints and their file names in the archive.
-const CLUSTER_FILES: [(&str, &str); 10] = [
-    ("/api/v1/servers", "members.json"),
-    ("/api/v1/agents", "agents.json"),
-    ("/api/v1/operations", "operations.json"),
-    ("/api/v1/reservations", "reservations.json"),
-    ("/api/v1/volumes", "volumes.json"),
-    ("/api/v1/audit?limit=1000", "audit.json"),
-    ("/roles", "roles.json"),
-    ("/quota", "quota.json"),
-    ("/maintenance/schedule", "maintenance.json"),
-    ("/state-summary", "summary.json"),
-];
 
 /// Endpoints fetched from each master and agent, with their file names.
 const PROCESS_FILES: [(&str, &str); 4] = [
@@ -79,13 +68,13 @@ pub(super) async fn run(
     let masters = collector.cluster(client).await;
     for address in &masters {
         let folder = format!("masters/{}", address.replace(':', "-"));
-        let endpoint = ("/api/v1/server", "server.json");
+        let endpoint = (&*routes::get_server().path, "server.json");
         collector.process(client, address, &folder, endpoint, "/master/log").await;
     }
     for name in &bundle.agent {
         match locate_agent(client, name).await {
             Ok((id, address)) => {
-                let (folder, endpoint) = (format!("agents/{id}"), ("/state", "state.json"));
+                let (folder, endpoint) = (format!("agents/{id}"), (AgentState::PATH, "state.json"));
                 collector.process(client, &address, &folder, endpoint, "/slave/log").await;
             }
             Err(failure) => {
@@ -109,7 +98,7 @@ pub(super) async fn run(
 async fn locate_agent(client: &mut Client, name: &str) -> Result<(String, String), Failure> {
     let agents = agent::all(client).await?;
     let agent = agent::find(&agents, name)?;
-    Ok((agent::id(agent)?.to_owned(), agent::address(agent).to_owned()))
+    Ok((agent.id.clone(), agent::address(agent).to_owned()))
 }
 
 /// Unix time.
@@ -161,7 +150,18 @@ impl Collector {
         };
         self.add("doctor.json".to_owned(), report);
         let mut no_leader: Option<String> = None;
-        for (path, name) in CLUSTER_FILES {
+        for (path, name) in [
+            (&*routes::list_servers().path, "members.json"),
+            (&*routes::list_agents().path, "agents.json"),
+            (&*routes::list_operations().path, "operations.json"),
+            (&*routes::list_reservations().path, "reservations.json"),
+            (&*routes::list_volumes().path, "volumes.json"),
+            (&*routes::list_audit_records().query([("limit", "1000")]).path, "audit.json"),
+            (Roles::PATH, "roles.json"),
+            (Quotas::PATH, "quota.json"),
+            (Schedule::PATH, "maintenance.json"),
+            ("/state-summary", "summary.json"),
+        ] {
             let name = format!("cluster/{name}");
             if let Some(reason) = &no_leader {
                 // Do not wait for a leader again.
@@ -211,16 +211,16 @@ impl Collector {
 /// Fetches the tail of a master's or agent's log.
 async fn log_tail(client: &Client, address: &str, log: &str) -> Result<Vec<u8>, String> {
     // Without an offset, the response gives the file size in `offset`.
-    let size = client.get_at(address, &query("/files/read", [("path", log)])).await;
+    let size = client.get_at::<FilePart>(address, &query(FilePart::PATH, [("path", log)])).await;
     let size = size.map_err(|error| format!("cannot read its --external-log-file: {error}"))?;
-    let size = size["offset"].as_u64().unwrap_or_default();
+    let size = size.offset;
     let begin = size.saturating_sub(LOG_BYTES_MAX);
     let (mut text, mut offset) = (String::new(), begin);
     while offset < size {
         let (at, length) = (offset.to_string(), READ_BYTES_MAX.min(size - offset).to_string());
         let params = [("path", log), ("offset", at.as_str()), ("length", length.as_str())];
-        let part = client.get_at(address, &query("/files/read", params)).await?;
-        text.push_str(part["data"].as_str().unwrap_or_default());
+        let part = client.get_at::<FilePart>(address, &query(FilePart::PATH, params)).await?;
+        text.push_str(&part.data);
         offset += READ_BYTES_MAX;
     }
     // Drop the partial first line.

@@ -2,92 +2,101 @@
 
 use std::time::Duration;
 
-use serde_json::Value;
+use proto::mesos::v1::master::{Event, event::Type};
+use proto::mesos::v1::{FrameworkInfo, Resource};
+use serde::Deserialize;
+use serde_json::{Map, Value};
 
-use crate::cli::output::{human, text, time};
-use crate::cli::resource;
+use crate::cli::output::{cell, human, join, time};
 
-/// Formats an event, without a trailing newline.
-pub(super) fn format(event: &Value) -> String {
-    let kind = event["type"].as_str().unwrap_or("UNKNOWN");
-    let (object, details) = describe(kind, &event[kind.to_lowercase()]);
-    let cursor = text(&event["place"]);
-    let nanos = event["time"]["nanoseconds"].as_u64().unwrap_or_default();
-    let time = time::clock(nanos / 1_000_000_000);
-    format!("{cursor:<10} {time} {kind:<20} {object}  {details}").trim_end().to_owned()
+/// The fields of every event, including one of a type that this build does not know.
+#[derive(Deserialize)]
+pub(super) struct Envelope {
+    #[serde(rename = "type")]
+    pub(super) kind: String,
+    pub(super) place: Option<String>,
+    time: Option<schema::DurationInfo>,
+    #[serde(flatten)]
+    bodies: Map<String, Value>,
+}
+
+/// Formats the event in `record`, without a trailing newline. An unknown one shows as JSON.
+pub(super) fn format(Envelope { kind, place, time, bodies }: &Envelope, record: &[u8]) -> String {
+    let known = proto::json::decode(record).ok().and_then(describe);
+    let (object, details) =
+        known.unwrap_or_else(|| (String::new(), cell(&bodies.get(&kind.to_lowercase()))));
+    let time =
+        time::clock(time.as_ref().map_or(0, |it| it.nanoseconds.unsigned_abs()) / 1_000_000_000);
+    format!("{:<10} {time} {kind:<20} {object}  {details}", cell(place)).trim_end().to_owned()
 }
 
 /// Returns the event's object and details.
-fn describe(kind: &str, body: &Value) -> (String, String) {
-    match kind {
-        "TASK_ADDED" => {
-            let task = &body["task"];
-            let agent = text(&task["agent_id"]["value"]);
-            let framework = text(&task["framework_id"]["value"]);
-            (text(&task["task_id"]["value"]), format!("of {framework} on {agent}"))
+fn describe(event: Event) -> Option<(String, String)> {
+    Some(match event.r#type() {
+        Type::TaskAdded => {
+            let it = event.task_added?.task;
+            (it.task_id.value, format!("of {} on {}", it.framework_id.value, it.agent_id.value))
         }
-        "TASK_UPDATED" => {
-            let status = &body["status"];
-            let message = human::translate(&text(&status["message"]));
-            let details = format!("{} {message}", text(&body["state"]));
-            (text(&status["task_id"]["value"]), details)
+        Type::TaskUpdated => {
+            let it = event.task_updated?;
+            let (state, message) = (it.state().as_str_name(), human::list(&it.status.message));
+            (it.status.task_id.value, format!("{state} {message}"))
         }
-        "AGENT_ADDED" | "AGENT_UPDATED" => {
-            let agent = &body["agent"];
-            let state = match (agent["active"].as_bool(), agent["deactivated"].as_bool()) {
-                (Some(true), _) => "active",
-                (_, Some(true)) => "deactivated",
-                _ => "away",
-            };
-            let hostname = text(&agent["agent_info"]["hostname"]);
-            (text(&agent["agent_info"]["id"]["value"]), format!("{state} {hostname}"))
+        Type::AgentAdded | Type::AgentUpdated => {
+            let it = event
+                .agent_added
+                .map(|it| it.agent)
+                .or_else(|| Some(event.agent_updated?.agent))?;
+            let inactive = if it.deactivated() { "deactivated" } else { "away" };
+            let state = if it.active { "active" } else { inactive };
+            (it.agent_info.id?.value, format!("{state} {}", it.agent_info.hostname))
         }
-        "AGENT_REMOVED" => (text(&body["agent_id"]["value"]), String::new()),
-        "FRAMEWORK_ADDED" | "FRAMEWORK_UPDATED" => {
-            let framework = &body["framework"];
-            let is_connected = framework["connected"] == true;
-            let state = if is_connected { "connected" } else { "disconnected" };
-            let name = text(&framework["framework_info"]["name"]);
-            (text(&framework["framework_info"]["id"]["value"]), format!("{state} {name}"))
+        Type::AgentRemoved => (event.agent_removed?.agent_id.value, String::new()),
+        Type::FrameworkAdded | Type::FrameworkUpdated => {
+            let added = event.framework_added.map(|it| it.framework);
+            let it = added.or_else(|| Some(event.framework_updated?.framework))?;
+            let state = if it.connected { "connected" } else { "disconnected" };
+            (it.framework_info.id?.value, format!("{state} {}", it.framework_info.name))
         }
-        "FRAMEWORK_REMOVED" => {
-            let info = &body["framework_info"];
-            (text(&info["id"]["value"]), text(&info["name"]))
+        Type::FrameworkRemoved => {
+            let FrameworkInfo { id, name, .. } = event.framework_removed?.framework_info;
+            (id?.value, name)
         }
-        "OPERATION_UPDATED" => {
-            let operation = &body["operation"];
-            let (info, status) = (&operation["info"], &operation["latest_status"]);
-            let agent = text(&operation["agent_id"]["value"]);
-            let state = text(&status["state"]);
-            let state = state.trim_start_matches("OPERATION_");
-            let details = format!("{} {state} on {agent}", text(&info["type"]));
-            (text(&status["operation_id"]["value"]), details)
+        Type::OperationUpdated => {
+            let it = event.operation_updated?.operation;
+            let state = it.latest_status.state().as_str_name().trim_start_matches("OPERATION_");
+            let (kind, agent) = (it.info.r#type().as_str_name(), it.agent_id.unwrap_or_default());
+            let id = it.latest_status.operation_id.unwrap_or_default();
+            (id.value, format!("{kind} {state} on {}", agent.value))
         }
-        "RESERVATION_UPDATED" | "VOLUME_UPDATED" => {
-            let parts = signed("-", &body["removed"]).chain(signed("+", &body["added"]));
-            (text(&body["agent_id"]["value"]), parts.collect::<Vec<_>>().join(" "))
+        Type::ReservationUpdated | Type::VolumeUpdated => {
+            let it = event.reservation_updated.or(event.volume_updated)?;
+            (
+                it.agent_id.value,
+                [signed("-", it.removed)?, signed("+", it.added)?].concat().join(" "),
+            )
         }
-        "VOLUMES_SAFEGUARDED" => {
-            let volumes: String = signed(" ", &body["volumes"]).collect();
-            (text(&body["agent_id"]["value"]), text(&body["change"]) + &volumes)
+        Type::VolumesSafeguarded => {
+            let it = event.volumes_safeguarded?;
+            let change = it.change().as_str_name();
+            (it.agent_id.value, format!("{change} {}", join(signed("", it.volumes)?, " ")))
         }
-        "RESERVATION_EXPIRING" => {
-            let remaining = body["expires_in"]["nanoseconds"].as_u64().unwrap_or_default();
-            let (remaining, agent) =
-                (Duration::from_nanos(remaining), text(&body["agent_id"]["value"]));
-            (text(&body["reservation_id"]), format!("in {remaining:?} on {agent}"))
+        Type::ReservationExpiring => {
+            let it = event.reservation_expiring?;
+            let remaining = Duration::from_nanos(it.expires_in.nanoseconds.try_into().ok()?);
+            (it.reservation_id, format!("in {remaining:?} on {}", it.agent_id.value))
         }
-        "QUOTA_UPDATED" => {
-            let quota = if body["config"].is_object() { "set" } else { "removed" };
-            (text(&body["role"]), quota.to_owned())
+        Type::QuotaUpdated => {
+            let it = event.quota_updated?;
+            (it.role, if it.config.is_some() { "set" } else { "removed" }.to_owned())
         }
-        _ => (String::new(), body.to_string()),
-    }
+        Type::Unknown | Type::Subscribed | Type::Heartbeat => return None,
+    })
 }
 
-fn signed<'a>(sign: &'a str, resources: &'a Value) -> impl Iterator<Item = String> + 'a {
-    let resources = resources.as_array().into_iter().flatten();
-    resources.map(move |json| format!("{sign}{}", resource::describe(json)))
+fn signed(sign: &str, resources: Vec<Resource>) -> Option<Vec<String>> {
+    let resources = resources.into_iter().map(proto::convert::resource::from_wire);
+    resources.map(|it| Some(format!("{sign}{}", it.ok()?.human()))).collect()
 }
 
 #[cfg(test)]
@@ -95,6 +104,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::cli::tests::parsed;
 
     #[test]
     fn lines() {
@@ -103,8 +113,9 @@ mod tests {
             "role": role})
         };
         let time = json!({"nanoseconds": 61_000_000_000_u64});
-        let status = json!({"task_id": {"value": "t"}});
-        let updated = json!({"state": "TASK_RUNNING", "status": status});
+        let status = json!({"task_id": {"value": "t"}, "state": "TASK_RUNNING"});
+        let updated =
+            json!({"state": "TASK_RUNNING", "status": status, "framework_id": {"value": "f"}});
         let removed = json!({"agent_id": {"value": "S0"}, "removed": [cpus(json!("*"))]});
         for (event, expected) in [
             (
@@ -122,7 +133,7 @@ mod tests {
                 "           00:00:00 NEW                    {\"a\":1}",
             ),
         ] {
-            assert_eq!(format(&event), expected);
+            assert_eq!(format(&parsed(event.clone()), event.to_string().as_bytes()), expected);
         }
     }
 }

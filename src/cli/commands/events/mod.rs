@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use proto::recordio::Decoder;
 use reqwest::Response;
-use serde_json::{Value, json};
+use schema::mesos::Raw;
+use serde_json::json;
 
 use crate::cli::client::Client;
 use crate::cli::output::{Output, Pipe, escape, print_checked};
@@ -68,18 +69,18 @@ async fn follow(mut stream: Response, output: Output, after: &mut String) -> Res
     };
     while let Ok(Ok(Some(bytes))) = tokio::time::timeout(IDLE_TIMEOUT, stream.chunk()).await {
         for record in decoder.push(&bytes).map_err(|error| unreadable(&error))? {
-            let event: Value =
+            let event: Raw<line::Envelope> =
                 serde_json::from_slice(&record).map_err(|error| unreadable(&error))?;
-            let is_event = !matches!(event["type"].as_str(), Some("SUBSCRIBED" | "HEARTBEAT"));
+            let is_event = !matches!(event.kind.as_str(), "SUBSCRIBED" | "HEARTBEAT");
             let text = match output {
-                Output::Json => format!("{event}\n"),
-                Output::Yaml => output.data(&event)?,
-                Output::Table | Output::Wide => format!("{}\n", escape::line(line::format(&event))),
+                Output::Json => format!("{}\n", event.json),
+                Output::Yaml => output.data(&event.json)?,
+                Output::Table | Output::Wide => escape::line(line::format(&event, &record)) + "\n",
             };
             if is_event && print_checked(&text)? == Pipe::Closed {
                 return Ok(Pipe::Closed);
             }
-            if let Some(cursor) = event["place"].as_str() {
+            if let Some(cursor) = &event.place {
                 cursor.clone_into(after);
             }
         }

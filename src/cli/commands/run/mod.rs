@@ -17,7 +17,7 @@ use proto::mesos::v1::offer::{Operation, operation};
 use proto::mesos::v1::scheduler::{Call, Event};
 use proto::mesos::v1::{self, FrameworkInfo, Offer, Resource, TaskInfo, TaskState, TaskStatus};
 use resources::types::role::Role;
-use serde_json::{Value, json};
+use schema::{Explain, mesos, routes};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
@@ -25,8 +25,7 @@ use self::offer::Needs;
 use self::scheduler::{FAILOVER_TIMEOUT, Subscription};
 use super::task::logs::{LogQuery, Stream};
 use crate::cli::client::Client;
-use crate::cli::client::error::detail;
-use crate::cli::output::{Pipe, escape};
+use crate::cli::output::{Pipe, escape, human};
 use crate::cli::{mutation, resolve};
 use crate::exit::{self, Failure};
 use crate::signals::Interrupts;
@@ -103,7 +102,7 @@ impl Run {
         let mut needs = Needs { cpus: self.cpus, mem: self.mem, agent_id: None, volume: None };
         let (agent, role) = (self.agent.as_deref(), self.role.as_ref().map(|role| role.as_str()));
         if let Some(name) = &self.volume {
-            let volume = resolve::volume::find(client, name, agent, role).await?;
+            let volume = resolve::volume::find(client, name, agent, role).await?.value;
             needs.agent_id = Some(volume.agent_id);
             needs.volume = Some((volume.id, volume.role.clone()));
             return Ok((needs, volume.role));
@@ -177,8 +176,8 @@ pub(crate) async fn run(
     let (needs, role) = flags.needs(client).await?;
     let mut info = flags.framework_info(&role, principal)?;
     // Only the other masters can take over from a failed leader.
-    let server = client.get("/api/v1/server").await?;
-    client.add_members(&server["members"]);
+    let server = client.get(routes::get_server()).await?;
+    client.add_members(&server.members);
     client.set_quiet();
     let subscription = Subscription::open(client, &info, LEADER_TIMEOUT).await?;
     let interrupts = Interrupts::new().map_err(|error| Failure::Refused(error.to_string()))?;
@@ -391,11 +390,12 @@ impl Framework<'_> {
 
     async fn start_printers(&mut self, status: &TaskStatus) -> Result<Printers, Failure> {
         let agent = self.client.agent(&status.agent_id.clone().unwrap_or_default().value).await?;
-        let task = json!({
-            "id": status.task_id.value,
-            "framework_id": self.subscription.framework_id.value,
-            "statuses": [serde_json::from_slice::<Value>(&proto::json::encode(status)).ok()],
-        });
+        let task = mesos::Task {
+            id: status.task_id.value.clone(),
+            framework_id: self.subscription.framework_id.value.clone(),
+            statuses: serde_json::from_slice(&proto::json::encode(status)).into_iter().collect(),
+            ..mesos::Task::default()
+        };
         let mut printers = JoinSet::new();
         for stream in [Stream::Stdout, Stream::Stderr] {
             let (agent, task) = (agent.clone(), task.clone());
@@ -410,15 +410,13 @@ impl Framework<'_> {
         if let Some(shortage) = self.shortage.clone() {
             return Ok(shortage);
         }
-        let mut request = json!({"framework_id": {"value": self.subscription.framework_id.value}});
-        if let Some(id) = &self.needs.agent_id {
-            request["agent_id"] = json!({"value": id});
-        }
-        let call = json!({"type": "EXPLAIN", "explain": request});
-        Ok(match self.client.read_call(&call).await {
+        let framework_id = Some(self.subscription.framework_id.value.as_str().into());
+        let agent_id = self.needs.agent_id.as_deref().map(Into::into);
+        let request = Explain { framework_id, agent_id, ..Explain::default() };
+        Ok(match super::explain::ask(self.client, request).await {
             Ok(response) => {
-                let findings = response["explain"]["findings"].as_array().into_iter().flatten();
-                let reason = findings.filter_map(|finding| detail(&finding["message"])).next();
+                let mut findings = response.explain.findings.iter();
+                let reason = findings.find_map(|it| it.message.as_deref().map(human::translate));
                 reason.unwrap_or_else(|| "no agent has been offered yet".to_owned())
             }
             Err(failure) => format!("no offers, and no explanation: {}", failure.text()),

@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use clap::Args;
-use reqwest::Method;
-use serde_json::Value;
+use client::Request;
+use schema::ServiceResponse;
+use schema::routes::Endpoint;
 
-use super::{entries, show, wait};
-use crate::cli::client::Client;
-use crate::cli::client::call::{self, Key, MutatingCall};
+use super::{show, wait};
+use crate::cli::client::{Client, decode};
 use crate::cli::mutation;
-use crate::cli::output::{Output, print, print_data, print_line, text};
+use crate::cli::output::{Output, print, print_data, print_line};
 use crate::exit::{DETAIL_INDENT, Failure};
 
 /// Flags of every subcommand that changes a service.
@@ -33,64 +33,39 @@ pub(crate) struct Change {
     key: Option<String>,
 }
 
-/// A call that changes a service.
-pub(super) struct Request {
-    pub(super) method: Method,
-    pub(super) path: String,
-    pub(super) body: Value,
-}
-
-impl Request {
-    pub(super) fn post(path: String, body: Value) -> Self {
-        Self { method: Method::POST, path, body }
-    }
-
-    /// Adds `name=true` to the query if the flag is set.
-    pub(super) fn flag(self, name: &str, is_set: bool) -> Self {
-        Self { path: call::query(&self.path, is_set.then_some((name, "true"))), ..self }
-    }
-}
-
 impl Change {
     /// Sends the request, prints what it changed, and waits if `--wait` was given.
     pub(super) async fn send(
         self,
         client: &mut Client,
         output: Output,
-        request: Request,
+        endpoint: Endpoint<ServiceResponse, ServiceResponse>,
     ) -> Result<(), Failure> {
-        let Request { method, path, body } = request.flag("dry_run", self.dry_run);
-        let key = match self.key {
-            Some(key) => Key::Given(key),
-            None if self.dry_run => Key::None,
-            None => Key::Generated(format!("cli-{:032x}", rand::random::<u128>())),
-        };
-        let call = MutatingCall { path, body: &body, wait: Duration::ZERO, key, if_version: None };
-        let mut result = client.execute_as(method, &call).await?.body.ok_or_else(|| {
-            let text = "the call was accepted, but its result was lost; see: holdfast service list";
-            Failure::Unknown(text.to_owned())
-        })?;
+        let request = Request::from(endpoint.flag("dry_run", self.dry_run));
+        let request = mutation::with_key(request, self.key.as_deref(), self.dry_run);
+        let result =
+            decode::<ServiceResponse>(client.execute(request.may_take(Duration::ZERO)).await?)?;
+        let mut data = result.json();
         if !output.is_data() {
             print_result(&result, self.dry_run)?;
         }
         if self.wait && !self.dry_run {
             let service = wait::until_done(client, &result, self.timeout).await?;
             match service {
-                Some(service) if output.is_data() => result["service"] = service,
+                Some(service) if output.is_data() => data["service"] = service.json(),
                 Some(service) => print(&show::instances(&service, output)?)?,
                 None => {}
             }
         }
-        if output.is_data() { print_data(output, &result) } else { Ok(()) }
+        if output.is_data() { print_data(output, &data) } else { Ok(()) }
     }
 }
 
-fn print_result(result: &Value, is_dry_run: bool) -> Result<(), Failure> {
-    let (name, change) = (text(&result["name"]), text(&result["change"]));
+fn print_result(result: &ServiceResponse, is_dry_run: bool) -> Result<(), Failure> {
     let verb = if is_dry_run { "would be " } else { "" };
-    print_line(&format!("service {name} {verb}{change}"))?;
-    for difference in entries(&result["differences"]) {
-        print_line(&format!("{DETAIL_INDENT}{}", text(difference)))?;
+    print_line(&format!("service {} {verb}{}", result.name, result.change))?;
+    for difference in &result.differences {
+        print_line(&format!("{DETAIL_INDENT}{difference}"))?;
     }
     if is_dry_run { print("dry run: nothing was changed\n") } else { Ok(()) }
 }

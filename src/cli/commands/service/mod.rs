@@ -13,17 +13,15 @@ mod wait;
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use reqwest::Method;
-use serde_json::{Value, json};
+use schema::{ReplaceInstance, RestartService, ScaleService, ServiceDefinition, routes};
 
-use self::change::{Change, Request};
+use self::change::Change;
+pub(super) use self::wait::CRASH_LOOP_FAILURES;
 use crate::cli::client::Client;
 use crate::cli::listing::ListFlags;
 use crate::cli::output::Output;
 use crate::cli::watch::Watch;
 use crate::exit::Failure;
-
-const PATH: &str = "/api/v1/services";
 
 const APPLY_HELP: &str = "\
 The file, in YAML or JSON (docs/services.md describes all keys):
@@ -131,32 +129,29 @@ pub(crate) async fn run(
     command: Command,
 ) -> Result<(), Failure> {
     let (change, request) = match command {
-        Command::List(view) => {
-            let fetch = async |client: &mut Client| Ok(show::list(&client.get(PATH).await?));
-            return view.show(client, output, fetch).await;
-        }
+        Command::List(view) => return view.show(client, output, show::list).await,
         Command::Move(command) => return command.run(client, output).await,
         Command::Inspect { service, watch } => {
             let fetch = async |client: &mut Client| show::inspect(client, output, &service).await;
             return watch.show(client, fetch).await;
         }
         Command::Apply { file, allow_data_loss, force, change } => {
-            let request = Request::post(PATH.to_owned(), Value::String(file::read(&file)?));
+            let request =
+                routes::apply_service(&ServiceDefinition::default()).text(file::read(&file)?);
             (change, request.flag("allow_data_loss", allow_data_loss).flag("force", force))
         }
         Command::Scale { service, instances, change } => {
-            let body = json!({"instances": instances});
-            (change, Request::post(format!("{PATH}/{service}/scale"), body))
+            (change, routes::scale_service(&service, &ScaleService { instances }))
         }
         Command::Restart { service: name, force, cancel, change } => {
             // A service may itself have a name like `cache-1`, and then takes precedence.
-            let (service, body) = match service_of(&name) {
-                Some(service) if client.find(&format!("{PATH}/{name}")).await?.is_none() => {
-                    (service, json!({"instance": name}))
+            let (service, instance) = match service_of(&name) {
+                Some(service) if client.find(routes::get_service(&name)).await?.is_none() => {
+                    (service, Some(name.clone()))
                 }
-                Some(_) | None => (name.as_str(), json!({})),
+                Some(_) | None => (name.as_str(), None),
             };
-            let request = Request::post(format!("{PATH}/{service}/restart"), body);
+            let request = routes::restart_service(service, &RestartService { instance });
             (change, request.flag("force", force).flag("cancel", cancel))
         }
         Command::Replace { instance, force, change } => {
@@ -165,13 +160,11 @@ pub(crate) async fn run(
                     "'{instance}' is not an instance; did you mean {instance}-0?"
                 ))
             })?;
-            let body = json!({"instance": instance});
-            (change, Request::post(format!("{PATH}/{service}/replace"), body).flag("force", force))
+            let body = ReplaceInstance { instance: instance.clone() };
+            (change, routes::replace_instance(service, &body).flag("force", force))
         }
         Command::Delete { service, delete_volumes, change } => {
-            let path = format!("{PATH}/{service}");
-            let request = Request { method: Method::DELETE, path, body: json!({}) };
-            (change, request.flag("delete_volumes", delete_volumes))
+            (change, routes::delete_service(&service).flag("delete_volumes", delete_volumes))
         }
     };
     change.send(client, output, request).await
@@ -187,19 +180,33 @@ fn name(text: &str) -> Result<String, String> {
 }
 
 /// Returns `cache` for the instance `cache-1`.
-fn service_of(instance: &str) -> Option<&str> {
+pub(super) fn service_of(instance: &str) -> Option<&str> {
     let (service, index) = instance.rsplit_once('-')?;
     (!service.is_empty() && index.parse::<u32>().is_ok()).then_some(service)
 }
 
-/// Returns the entries of a JSON list.
-fn entries(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
-}
-
 #[cfg(test)]
 mod tests {
+    use schema::ServiceStatus;
+    use serde_json::{Value, json};
+
     use super::*;
+    use crate::cli::tests::parsed;
+
+    /// Returns a service whose instances have the given fields, and are otherwise in backoff.
+    pub(super) fn service(state: &str, revision: u64, mut instances: Value) -> ServiceStatus {
+        for (index, given) in instances.as_array_mut().unwrap().iter_mut().enumerate() {
+            let mut all = json!({"name": format!("s-{index}"), "index": index, "state": "backoff",
+                "healthy": false, "up_to_date": true, "ports": {}, "volumes": [],
+                "last_exit": {"task_id": format!("s-{index}.{}", given["failures"]),
+                    "agent_id": "S0", "state": "TASK_FAILED", "message": "status 3"}});
+            all.as_object_mut().unwrap().append(given.as_object_mut().unwrap());
+            *given = all;
+        }
+        parsed(json!({"name": "s", "role": "r", "revision": revision, "framework_id": "f",
+            "state": state, "desired": 1, "running": 0, "ready": 0, "kept_volumes": [],
+            "definition": ServiceDefinition::default(), "instances": instances}))
+    }
 
     #[test]
     fn instance_names_end_with_their_index() {

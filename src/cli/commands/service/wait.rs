@@ -4,11 +4,12 @@
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
+use client::Reply;
+use schema::{InstanceStatus, ServiceChange, ServiceResponse, ServiceState, ServiceStatus, routes};
 
-use super::{PATH, entries, show};
+use super::show;
 use crate::cli::client::Client;
-use crate::cli::output::{escape, text};
+use crate::cli::output::{escape, human};
 use crate::exit::{DETAIL_INDENT, Failure};
 use crate::progress::{Progress, StderrWriter};
 
@@ -17,34 +18,34 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time for which a state must last to get a line when standard error is not a terminal.
 const REPORT_DELAY: Duration = Duration::from_secs(1);
 /// Consecutive failures of an instance that count as a crash loop.
-const CRASH_LOOP_FAILURES: u64 = 3;
+pub(crate) const CRASH_LOOP_FAILURES: u32 = 3;
 
 /// Waits until the change that `result` describes is complete. Returns the service, or `None` if it
 /// was deleted.
 pub(super) async fn until_done(
     client: &mut Client,
-    result: &Value,
+    result: &ServiceResponse,
     timeout: Duration,
-) -> Result<Option<Value>, Failure> {
-    let (name, is_deletion) = (text(&result["name"]), result["change"] == "deleted");
+) -> Result<Option<Reply<ServiceStatus>>, Failure> {
+    let (name, is_deletion) = (&result.name, result.change == ServiceChange::Deleted);
     let begin = Instant::now();
-    let mut reporter = Reporter::start(&name);
-    let mut watcher = Watcher { revision: result["revision"].as_u64(), earlier_exits: None };
+    let mut reporter = Reporter::start(name);
+    let mut watcher = Watcher { revision: result.revision, earlier_exits: None };
     loop {
         let polled_at = Instant::now();
         let is_late = begin.elapsed() >= timeout;
-        match client.find(&format!("{PATH}/{name}")).await {
+        match client.find(routes::get_service(name)).await {
             Ok(None) if is_deletion => return Ok(None),
             Ok(None) => return Err(Failure::Conflict(format!("service {name} has been deleted"))),
             Ok(Some(service)) => match watcher.judge(&service, is_deletion) {
                 Verdict::Done => return Ok(Some(service)),
                 Verdict::Failed(cause) => {
-                    return Err(Failure::Refused(explain(client, service, &cause).await));
+                    return Err(Failure::Refused(explain(client, &service, &cause).await));
                 }
                 Verdict::InProgress if is_late => {
-                    let state = text(&service["state"]);
+                    let state = service.state;
                     let cause = format!("is still {state} after {timeout:?}; the change continues");
-                    return Err(Failure::Unknown(explain(client, service, &cause).await));
+                    return Err(Failure::Unknown(explain(client, &service, &cause).await));
                 }
                 Verdict::InProgress => reporter.report(progress(&service)),
             },
@@ -69,31 +70,29 @@ enum Verdict {
 /// Decides from successive views of a service whether to keep waiting.
 struct Watcher {
     /// The revision that the change created.
-    revision: Option<u64>,
+    revision: u64,
     /// The tasks that had failed before the wait. The change may be the fix for them.
-    earlier_exits: Option<Vec<Value>>,
+    earlier_exits: Option<Vec<String>>,
 }
 
 impl Watcher {
-    fn judge(&mut self, service: &Value, is_deletion: bool) -> Verdict {
-        let instances = entries(&service["instances"]);
-        let exit = |instance: &Value| instance["last_exit"]["task_id"].clone();
-        let earlier = self
-            .earlier_exits
-            .get_or_insert_with(|| instances.iter().map(exit).filter(Value::is_string).collect());
-        let is_crashing = |instance: &&Value| {
-            instance["failures"].as_u64() >= Some(CRASH_LOOP_FAILURES)
-                && instance["healthy"] != true
-                && !earlier.contains(&exit(instance))
+    fn judge(&mut self, service: &ServiceStatus, is_deletion: bool) -> Verdict {
+        let instances = &service.instances;
+        let exit = |it: &InstanceStatus| Some(it.last_exit.as_ref()?.task_id.clone());
+        let earlier =
+            self.earlier_exits.get_or_insert_with(|| instances.iter().filter_map(exit).collect());
+        let is_crashing = |it: &&InstanceStatus| {
+            let is_new = exit(it).is_none_or(|task| !earlier.contains(&task));
+            it.failures >= CRASH_LOOP_FAILURES && !it.healthy && is_new
         };
-        match service["state"].as_str().unwrap_or_default() {
-            "deleting" if is_deletion => Verdict::InProgress,
+        match service.state {
+            ServiceState::Deleting if is_deletion => Verdict::InProgress,
             _ if is_deletion => Verdict::Failed("has been applied again".to_owned()),
-            _ if service["revision"].as_u64() < self.revision => Verdict::InProgress,
-            "ready" => Verdict::Done,
-            "halted" => Verdict::Failed("has halted its update".to_owned()),
+            _ if service.revision < self.revision => Verdict::InProgress,
+            ServiceState::Ready => Verdict::Done,
+            ServiceState::Halted => Verdict::Failed("has halted its update".to_owned()),
             _ => instances.iter().find(is_crashing).map_or(Verdict::InProgress, |instance| {
-                let (name, failures) = (text(&instance["name"]), &instance["failures"]);
+                let InstanceStatus { name, failures, .. } = instance;
                 Verdict::Failed(format!(
                     "is not ready: {name} has failed {failures} times in a row"
                 ))
@@ -103,32 +102,24 @@ impl Watcher {
 }
 
 /// Builds a failure's text, with the instances' problems as its details.
-async fn explain(client: &mut Client, mut service: Value, cause: &str) -> String {
-    show::add_logs(client, &mut service).await;
-    let first = escape::line(format!("service {} {cause}", text(&service["name"])));
-    let mut problems = show::problems(&service);
+async fn explain(client: &mut Client, service: &ServiceStatus, cause: &str) -> String {
+    let first = escape::line(format!("service {} {cause}", service.name));
+    let mut problems = show::problems(service, &show::logs(client, service).await);
     if problems.is_empty() {
-        problems.push(escape::line(show::reason(&service)));
+        problems.push(escape::line(human::list(&service.reason)));
     }
     let details = problems.into_iter().map(|line| format!("{DETAIL_INDENT}{line}"));
     std::iter::once(first).chain(details).collect::<Vec<_>>().join("\n")
 }
 
 /// Summarizes a service, with the first instance that is not healthy.
-fn progress(service: &Value) -> String {
-    let (name, state) = (text(&service["name"]), text(&service["state"]));
-    let summary = format!("{name}: {state}, {} ready", show::ready_count(service));
-    let Some(instance) = entries(&service["instances"]).iter().find(|it| it["healthy"] != true)
-    else {
-        return summary;
-    };
-    let reason = show::reason(instance);
+fn progress(service: &ServiceStatus) -> String {
+    let ready = show::ready_count(service);
+    let summary = format!("{}: {}, {ready} ready", service.name, service.state);
+    let Some(instance) = service.instances.iter().find(|it| !it.healthy) else { return summary };
+    let reason = human::list(&instance.reason);
     let separator = if reason.is_empty() { "" } else { ": " };
-    format!(
-        "{summary}; {} {}{separator}{reason}",
-        text(&instance["name"]),
-        text(&instance["state"])
-    )
+    format!("{summary}; {} {}{separator}{reason}", instance.name, instance.state)
 }
 
 /// Shows the progress.
@@ -164,26 +155,24 @@ mod tests {
 
     use super::*;
 
-    fn service(state: &str, revision: u64, failures: u64) -> Value {
-        let exit = json!({"task_id": format!("s-0.{failures}")});
-        let instance =
-            json!({"name": "s-0", "healthy": false, "failures": failures, "last_exit": exit});
-        json!({"state": state, "revision": revision, "instances": [instance]})
+    fn service(state: &str, revision: u64, failures: u64) -> ServiceStatus {
+        super::super::tests::service(state, revision, json!([{"failures": failures}]))
     }
 
     #[test]
     fn only_failures_during_the_wait_end_it() {
-        let mut watcher = Watcher { revision: Some(2), earlier_exits: None };
+        let mut watcher = Watcher { revision: 2, earlier_exits: None };
         let failed = |cause: &str| Verdict::Failed(cause.to_owned());
         for (view, verdict) in [
             (service("ready", 1, 5), Verdict::InProgress),
             (service("updating", 2, 5), Verdict::InProgress),
             (service("updating", 2, 1), Verdict::InProgress),
             (service("updating", 2, 6), failed("is not ready: s-0 has failed 6 times in a row")),
+            (service("a-future-state", 2, 1), Verdict::InProgress),
             (service("halted", 2, 1), failed("has halted its update")),
             (service("ready", 3, 0), Verdict::Done),
         ] {
-            assert_eq!(watcher.judge(&view, false), verdict, "{view}");
+            assert_eq!(watcher.judge(&view, false), verdict, "{view:?}");
         }
         assert_eq!(watcher.judge(&service("deleting", 3, 7), true), Verdict::InProgress);
     }

@@ -1,6 +1,7 @@
 //! `holdfast task exec`: runs a command in a nested container session of the task's agent.
 
 use std::io::{self, IsTerminal as _, Read as _};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Args;
@@ -12,7 +13,8 @@ use proto::mesos::v1::{self, ContainerId, TtyInfo};
 use proto::recordio;
 use reqwest::header::{ACCEPT, CONNECTION, CONTENT_TYPE};
 use reqwest::{Method, RequestBuilder};
-use serde_json::{Value, json};
+use schema::mesos::{self, Task};
+use schema::routes;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
@@ -21,11 +23,14 @@ use super::logs::Stream;
 use super::{explain_old_agent, state};
 use crate::cli::client::Client;
 use crate::cli::client::agent::{AgentClient, streamed_body};
-use crate::cli::output::{Pipe, Screen, text};
+use crate::cli::commands::service::{CRASH_LOOP_FAILURES, service_of};
+use crate::cli::mutation::duration;
+use crate::cli::output::{Pipe, Screen};
 use crate::exit::{self, Failure};
+use crate::progress::Progress;
 use crate::signals::Interrupts;
 
-const PROTOBUF: &str = "application/x-protobuf";
+pub(super) const PROTOBUF: &str = "application/x-protobuf";
 const RECORDIO: &str = "application/recordio";
 /// Maximum size of an output record.
 const RECORD_BYTES_MAX: usize = 1 << 20;
@@ -48,6 +53,9 @@ pub(crate) struct Exec {
     /// Run the command as this user [default: the task's user]
     #[arg(short, long)]
     user: Option<String>,
+    /// Maximum time to wait for an instance of a service that is restarting
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
+    timeout: Duration,
     /// The program and its arguments
     #[arg(trailing_var_arg = true, required = true, value_name = "COMMAND")]
     command: Vec<String>,
@@ -55,18 +63,15 @@ pub(crate) struct Exec {
 
 /// Runs `task exec` and exits with the command's exit code.
 pub(super) async fn run(client: &mut Client, exec: Exec) -> Result<(), Failure> {
-    let task = exec.task.find(client).await?;
-    if !matches!(state(&task), "RUNNING" | "KILLING") {
-        let (id, state) = (text(&task["id"]), state(&task));
-        return Err(Failure::Conflict(format!("task {id} is {state}, not RUNNING")));
-    }
-    let agent = client.agent(&text(&task["slave_id"])).await?;
-    let id = ContainerId {
-        value: format!("exec-{:016x}", rand::random::<u64>()),
-        parent: Some(Box::new(container_of(&agent, &task).await?)),
+    let begin = Instant::now();
+    let (session, output) = loop {
+        match start(client, &exec).await? {
+            Start::Launched(launched) => break *launched,
+            Start::NoTask(failure) => {
+                wait_for_restart(client, &exec, begin).await.ok_or(failure)?
+            }
+        }
     };
-    let session = Session { agent, id };
-    let output = session.launch(&exec).await?;
     let mut interrupts = Interrupts::new().map_err(local_failure)?;
     let is_raw = exec.tty && exec.interactive && io::stdin().is_terminal();
     let raw_mode = is_raw.then(RawMode::enter).transpose()?;
@@ -83,21 +88,81 @@ pub(super) async fn run(client: &mut Client, exec: Exec) -> Result<(), Failure> 
     exit::with_code(session.wait().await?)
 }
 
-/// Returns a task's container. A custom executor need not report one; its own is used then.
-async fn container_of(agent: &AgentClient, task: &Value) -> Result<ContainerId, Failure> {
-    let mut id = task["statuses"][0]["container_status"]["container_id"].clone();
-    if id.is_null() {
-        let call = json!({"type": "GET_CONTAINERS"});
-        let response = agent.send(agent.request(Method::POST, "/api/v1").json(&call)).await?;
-        let response: Value = response.json().await.map_err(unreadable)?;
-        let mut all = response["get_containers"]["containers"].as_array().into_iter().flatten();
-        let is_executor = |container: &&Value| {
-            ["framework_id", "executor_id"].iter().all(|key| container[key]["value"] == task[key])
-        };
-        id = all.find(is_executor).map(|found| found["container_id"].clone()).unwrap_or_default();
+enum Start {
+    /// The session and its output.
+    Launched(Box<(Session, reqwest::Response)>),
+    /// The task does not run. The command has not started, so it is safe to try again.
+    NoTask(Failure),
+}
+
+async fn start(client: &mut Client, exec: &Exec) -> Result<Start, Failure> {
+    let task = match exec.task.find(client).await {
+        Err(unknown @ Failure::Refused(_)) => return Ok(Start::NoTask(unknown)),
+        found => found?,
+    };
+    let (id, state) = (&task.id, state(&task));
+    if !matches!(state, "RUNNING" | "KILLING") {
+        return Ok(Start::NoTask(Failure::Conflict(format!("task {id} is {state}, not RUNNING"))));
     }
-    proto::json::decode(id.to_string().as_bytes())
-        .map_err(|_| Failure::Refused(format!("task {} has no container", text(&task["id"]))))
+    let agent = client.agent(&task.slave_id).await?;
+    let Some(parent) = container_of(&agent, &task).await? else {
+        return Ok(Start::NoTask(Failure::Refused(format!("task {id} has no container"))));
+    };
+    let value = format!("exec-{:016x}", rand::random::<u64>());
+    let session = Session { agent, id: ContainerId { value, parent: Some(Box::new(parent)) } };
+    let response = session.launch(exec).send().await.map_err(|it| session.agent.failure(&it))?;
+    // The masters learn late that a task has ended, or that its agent is recovering.
+    let is_absent = matches!(response.status().as_u16(), 404 | 503);
+    match session.agent.check(response).await.map_err(explain_old_agent) {
+        Err(failure) if is_absent => Ok(Start::NoTask(failure)),
+        output => Ok(Start::Launched(Box::new((session, output?)))),
+    }
+}
+
+/// Waits until the named instance is healthy, or the timeout ends. Returns `None` if another
+/// attempt is useless: the name is no instance, it keeps crashing, or the timeout had ended before.
+async fn wait_for_restart(client: &mut Client, exec: &Exec, begin: Instant) -> Option<()> {
+    let Selector { task: name, framework: None } = &exec.task else { return None };
+    let deadline = begin.checked_add(exec.timeout).filter(|at| Instant::now() < *at)?;
+    let _progress = Progress::start(format!("waiting for {name}"));
+    loop {
+        let service =
+            client.poll(routes::get_service(service_of(name)?), deadline).await.ok()??;
+        let instance = service.instances.iter().find(|it| it.name == *name)?;
+        if instance.healthy || Instant::now() >= deadline {
+            return Some(());
+        }
+        if instance.failures >= CRASH_LOOP_FAILURES {
+            return None;
+        }
+    }
+}
+
+/// Returns a task's container. A custom executor need not report one; its own is used then.
+async fn container_of(agent: &AgentClient, task: &Task) -> Result<Option<ContainerId>, Failure> {
+    fn convert(id: &mesos::ContainerId) -> ContainerId {
+        let parent = id.parent.as_deref().map(convert).map(Box::new);
+        ContainerId { value: id.value.clone(), parent }
+    }
+    if let Some(id) = task.container_id() {
+        return Ok(Some(convert(id)));
+    }
+    let all = ask(agent, &call_of(Type::GetContainers)).await?.get_containers.unwrap_or_default();
+    let executor = all.containers.into_iter().find(|it| {
+        it.framework_id.as_ref().is_some_and(|id| id.value == task.framework_id)
+            && it.executor_id.as_ref().is_some_and(|id| id.value == task.executor_id)
+    });
+    Ok(executor.map(|it| it.container_id))
+}
+
+fn request(agent: &AgentClient, call: &Call) -> RequestBuilder {
+    let request = agent.request(Method::POST, "/api/v1").header(ACCEPT, PROTOBUF);
+    request.header(CONTENT_TYPE, PROTOBUF).body(call.encode_to_vec())
+}
+
+async fn ask(agent: &AgentClient, call: &Call) -> Result<Response, Failure> {
+    let body = agent.send(request(agent, call)).await?.bytes().await;
+    Response::decode(body.map_err(|error| agent.failure(&error))?).map_err(unreadable)
 }
 
 /// One command in a nested container.
@@ -107,12 +172,7 @@ struct Session {
 }
 
 impl Session {
-    fn request(&self, call: &Call) -> RequestBuilder {
-        let request = self.agent.request(Method::POST, "/api/v1");
-        request.header(CONTENT_TYPE, PROTOBUF).body(call.encode_to_vec())
-    }
-
-    async fn launch(&self, exec: &Exec) -> Result<reqwest::Response, Failure> {
+    fn launch(&self, exec: &Exec) -> RequestBuilder {
         let term = std::env::var("TERM").unwrap_or_else(|_| "xterm".to_owned());
         let term = v1::environment::Variable {
             name: "TERM".to_owned(),
@@ -141,8 +201,7 @@ impl Session {
             launch_nested_container_session: Some(launch),
             ..call_of(Type::LaunchNestedContainerSession)
         };
-        let request = self.request(&call).header(ACCEPT, PROTOBUF);
-        self.agent.send(request).await.map_err(explain_old_agent)
+        request(&self.agent, &call)
     }
 
     /// Prints the command's output until it ends.
@@ -211,9 +270,7 @@ impl Session {
     async fn wait(&self) -> Result<u8, Failure> {
         let container = Some(call::NestedContainer { container_id: self.id.clone() });
         let call = Call { wait_container: container, ..call_of(Type::WaitContainer) };
-        let response = self.agent.send(self.request(&call).header(ACCEPT, PROTOBUF)).await?;
-        let body = response.bytes().await.map_err(|error| self.agent.failure(&error))?;
-        let exit = Response::decode(body).map_err(unreadable)?.wait_container.unwrap_or_default();
+        let exit = ask(&self.agent, &call).await?.wait_container.unwrap_or_default();
         if let Some(message) = &exit.message {
             eprintln!("holdfast: {}", crate::cli::output::escape::line(message));
         }

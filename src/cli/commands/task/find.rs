@@ -1,12 +1,11 @@
 //! Finds a task by id or name.
 
 use clap::Args;
-use serde_json::Value;
+use schema::mesos::{Raw, Task, Tasks};
 
 use super::has_ended;
 use crate::cli::client::Client;
 use crate::cli::commands::framework;
-use crate::cli::output::text;
 use crate::exit::Failure;
 
 /// Maximum number of tasks that an error lists.
@@ -16,58 +15,64 @@ const LISTED_MAX: usize = 5;
 #[derive(Debug, Args)]
 pub(crate) struct Selector {
     /// Task id or name, such as a service instance; a name means its live task, else its latest
-    task: String,
+    pub(super) task: String,
     /// Look only in this framework (id, id suffix or name)
     #[arg(long)]
-    framework: Option<String>,
+    pub(super) framework: Option<String>,
 }
 
 impl Selector {
     /// Returns the task's entry in `/tasks`.
-    pub(super) async fn find(&self, client: &mut Client) -> Result<Value, Failure> {
+    pub(super) async fn find(&self, client: &mut Client) -> Result<Raw<Task>, Failure> {
         choose(&all(client, self.framework.as_deref()).await?, &self.task).cloned()
     }
 
     /// Like `find`, but considers only tasks that have ended.
-    pub(super) async fn find_ended(&self, client: &mut Client) -> Result<Value, Failure> {
+    pub(super) async fn find_ended(&self, client: &mut Client) -> Result<Raw<Task>, Failure> {
         let mut tasks = all(client, self.framework.as_deref()).await?;
         choose(&tasks, &self.task).map(drop).or_else(|failure| match failure {
             Failure::Usage(_) => Ok(()),
             unknown => Err(unknown),
         })?;
-        tasks.retain(has_ended);
+        tasks.retain(|task| has_ended(task));
         let none = |_| Failure::Refused(format!("no task '{}' has ended recently", self.task));
         choose(&tasks, &self.task).cloned().map_err(none)
     }
 }
 
 /// Returns the live and recently completed tasks of one framework or of all, oldest first.
-pub(super) async fn all(client: &mut Client, owner: Option<&str>) -> Result<Vec<Value>, Failure> {
-    let mut path = "/tasks?limit=-1&order=asc".to_owned();
-    if let Some(name) = owner {
-        let frameworks = framework::all(client).await?;
-        let id = text(&framework::find(&frameworks, name)?["id"]);
-        path = crate::cli::client::call::query(&path, [("framework_id", id.as_str())]);
-    }
-    let mut response = client.get(&path).await?;
-    Ok(response["tasks"].as_array_mut().map(std::mem::take).unwrap_or_default())
+pub(super) async fn all(
+    client: &mut Client,
+    owner: Option<&str>,
+) -> Result<Vec<Raw<Task>>, Failure> {
+    let owner = match owner {
+        Some(name) => Some(framework::id(client, name).await?),
+        None => None,
+    };
+    let owner = owner.as_deref().map(|id| ("framework_id", id));
+    fetch(client, &[&[("limit", "-1"), ("order", "asc")][..], owner.as_slice()].concat()).await
+}
+
+pub(super) async fn fetch(
+    client: &mut Client,
+    query: &[(&str, &str)],
+) -> Result<Vec<Raw<Task>>, Failure> {
+    Ok(client.get_path::<Tasks>(&client::query(Tasks::PATH, query.iter().copied())).await?.tasks)
 }
 
 /// Chooses among tasks that are sorted oldest first. An id takes precedence over a name.
-fn choose<'a>(tasks: &'a [Value], name: &str) -> Result<&'a Value, Failure> {
-    let key = if tasks.iter().any(|task| task["id"] == name) { "id" } else { "name" };
-    let matching = || tasks.iter().filter(|task| task[key] == name);
-    let is_running = |task: &&Value| !has_ended(task) && task["state"] != "TASK_UNREACHABLE";
-    let running: Vec<&Value> = matching().filter(is_running).collect();
+fn choose<'a>(tasks: &'a [Raw<Task>], name: &str) -> Result<&'a Raw<Task>, Failure> {
+    let is_id = tasks.iter().any(|task| task.id == name);
+    let matching = || tasks.iter().filter(|task| name == if is_id { &task.id } else { &task.name });
+    let running: Vec<_> =
+        matching().filter(|it| !has_ended(it) && it.state != "TASK_UNREACHABLE").collect();
     match running.as_slice() {
         [task] => Ok(task),
         [] => matching().next_back().ok_or_else(|| {
             Failure::Refused(format!("no task matches '{name}'; see: holdfast task list --all"))
         }),
         several => {
-            let describe = |task: &&Value| {
-                format!("{} of framework {}", text(&task["id"]), text(&task["framework_id"]))
-            };
+            let describe = |it: &&Raw<Task>| format!("{} of framework {}", it.id, it.framework_id);
             let listed: Vec<String> = several.iter().take(LISTED_MAX).map(describe).collect();
             Err(Failure::Usage(format!(
                 "'{name}' matches {} live tasks, such as {}; give an id or --framework",
@@ -83,6 +88,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::cli::tests::parsed;
 
     #[test]
     fn a_name_means_the_live_task_or_else_the_latest() {
@@ -96,8 +102,8 @@ mod tests {
             ("c.2", "c", "TASK_STAGING"),
             ("d.1", "b.1", "TASK_RUNNING"),
         ]
-        .map(|(id, name, state)| json!({"id": id, "name": name, "state": state}));
-        let found = |name| choose(&tasks, name).map(|task| text(&task["id"]));
+        .map(|(id, name, state)| parsed(json!({"id": id, "name": name, "state": state})));
+        let found = |name| choose(&tasks, name).map(|task| task.id.clone());
         for (name, id) in [("a", "a.2"), ("a.3", "a.3"), ("b", "b.2"), ("b.1", "b.1")] {
             assert_eq!(found(name).unwrap(), id, "{name}");
         }

@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Args;
+use client::query;
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
-use serde_json::Value;
+use schema::mesos::Task;
 
-use super::find::Selector;
+use super::find::{Selector, fetch};
 use crate::cli::client::Client;
 use crate::cli::client::agent::AgentClient;
-use crate::cli::client::call::query;
-use crate::cli::output::{Pipe, text};
+use crate::cli::output::{Pipe, cell};
 use crate::exit::Failure;
 
 /// Time for an agent to come back while its log is being read.
@@ -74,32 +74,20 @@ pub(crate) struct LogQuery {
 }
 
 impl LogQuery {
-    /// Builds the request for a task, which is given as an entry of `/tasks`.
-    fn request(self, agent: &AgentClient, task: &Value, from: Option<Position>) -> RequestBuilder {
-        let mut container = &task["statuses"][0]["container_status"]["container_id"];
-        while container["parent"].is_object() {
-            container = &container["parent"];
-        }
+    fn request(self, agent: &AgentClient, task: &Task, from: Option<Position>) -> RequestBuilder {
         let stream = if self.stream == Stream::Stderr { "stderr" } else { "stdout" };
-        let start = match (from, self.tail) {
+        let (from, start) = match (from, self.tail) {
             (Some((file, offset)), _) => ("position", format!("{file}:{offset}")),
-            (None, lines) => ("tail", lines.map(|lines| lines.to_string()).unwrap_or_default()),
+            (None, lines) => ("tail", cell(&lines)),
         };
-        let pairs = [
-            ("framework_id", text(&task["framework_id"])),
-            ("task_id", text(&task["id"])),
-            ("executor_id", text(&task["executor_id"])),
-            ("container_id", text(&container["value"])),
-            ("stream", stream.to_owned()),
-            ("follow", self.follow.to_string()),
-            start,
-        ];
-        let pairs = pairs.iter().filter(|(_, value)| !value.is_empty());
-        let path = query("/files/log", pairs.map(|(name, value)| (*name, value.as_str())));
+        let follow = self.follow.to_string();
+        let options = [("stream", stream), ("follow", &follow), (from, &start)];
+        let pairs = task.log_query().into_iter().chain(options);
+        let path = query(Task::LOG_PATH, pairs.filter(|(_, value)| !value.is_empty()));
         agent.request(Method::GET, &path)
     }
 
-    async fn open(self, agent: &AgentClient, task: &Value) -> Result<Response, Failure> {
+    async fn open(self, agent: &AgentClient, task: &Task) -> Result<Response, Failure> {
         agent.send(self.request(agent, task, None)).await.map_err(super::explain_old_agent)
     }
 
@@ -107,7 +95,7 @@ impl LogQuery {
     pub(crate) async fn print(
         self,
         agent: &AgentClient,
-        task: &Value,
+        task: &Task,
         to: Stream,
     ) -> Result<Pipe, Failure> {
         let mut response = self.open(agent, task).await?;
@@ -161,7 +149,7 @@ fn position(response: &Response) -> Option<Position> {
 pub(super) async fn run(client: &mut Client, logs: Logs) -> Result<(), Failure> {
     let Logs { task, follow, stderr, tail, previous } = logs;
     let task = if previous { task.find_ended(client).await? } else { task.find(client).await? };
-    let agent = client.agent(&text(&task["slave_id"])).await?;
+    let agent = client.agent(&task.slave_id).await?;
     let stream = if stderr { Stream::Stderr } else { Stream::Stdout };
     LogQuery { stream, follow, tail }.print(&agent, &task, Stream::Stdout).await.map(drop)
 }
@@ -173,11 +161,10 @@ pub(crate) async fn last_lines(
     stream: Stream,
     lines: u64,
 ) -> Result<Vec<String>, Failure> {
-    let task = client.get(&query("/tasks", [("task_id", task_id)])).await?["tasks"][0].take();
-    if task.is_null() {
+    let Some(task) = fetch(client, &[("task_id", task_id)]).await?.into_iter().next() else {
         return Err(Failure::Refused(format!("the masters no longer know task {task_id}")));
-    }
-    let agent = client.agent(&text(&task["slave_id"])).await?;
+    };
+    let agent = client.agent(&task.slave_id).await?;
     let read = async {
         let request = LogQuery { stream, follow: false, tail: Some(lines) };
         let mut response = request.open(&agent, &task).await?;

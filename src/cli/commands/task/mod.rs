@@ -11,14 +11,19 @@ pub(super) mod logs;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use prost::Message as _;
+use proto::mesos::v1;
+use proto::mesos::v1::master::{Call, Response, call::Type};
+use schema::mesos::{Raw, Task};
+use schema::{KillTask, routes};
+use serde_json::json;
 
 use self::find::Selector;
 use crate::cli::client::Client;
-use crate::cli::client::call::query;
+use crate::cli::client::call;
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{self, Mutation};
-use crate::cli::output::{Output, Screen, print, print_data, print_line, table, text, time};
+use crate::cli::output::{Output, Screen, cell, print, print_data, print_result, row, table, time};
 use crate::cli::resource;
 use crate::exit::Failure;
 
@@ -100,9 +105,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Returns whether a task or a status has a terminal state.
-pub(crate) fn has_ended(task: &Value) -> bool {
-    TERMINAL_STATES.contains(&task["state"].as_str().unwrap_or_default())
+fn has_ended(task: &Task) -> bool {
+    TERMINAL_STATES.contains(&task.state.as_str())
 }
 
 /// Replaces the answers that an agent of the previous release gives to logs and exec.
@@ -115,38 +119,29 @@ fn explain_old_agent(failure: Failure) -> Failure {
 
 async fn kill(client: &mut Client, output: Output, flags: &Kill) -> Result<(), Failure> {
     let task = flags.task.find(client).await?;
-    let (id, framework_id) = (text(&task["id"]), text(&task["framework_id"]));
+    let Task { id, framework_id, .. } = &task.value;
     if has_ended(&task) {
         return Err(Failure::Conflict(format!("task {id} is already {}", state(&task))));
     }
-    let grace = flags.grace.map(|grace| format!("{}ms", grace.as_millis()));
-    let body = json!({"framework_id": framework_id, "task_id": id, "grace": grace});
-    client.execute(&flags.mutation.call("/api/v1/tasks/kill", &body)).await?;
+    let grace = flags.grace.map(mutation::millis);
+    let body = KillTask { framework_id: framework_id.clone(), task_id: id.clone(), grace };
+    flags.mutation.submit(client, routes::kill_task(&body)).await?;
     let state = match flags.mutation.wait_timeout() {
         _ if flags.mutation.is_dry_run() => "would be killed",
         None => "is being killed",
         Some(timeout) => {
-            wait_for_end(client, &framework_id, &id, timeout).await?;
+            wait_for_end(client, &task, timeout).await?;
             "has ended"
         }
     };
-    if output.is_data() {
-        print_data(output, &json!({"framework_id": framework_id, "task_id": id, "state": state}))
-    } else {
-        print_line(&format!("task {id} {state}"))
-    }
+    let data = json!({"framework_id": framework_id, "task_id": id, "state": state});
+    print_result(output, &data, &format!("task {id} {state}"))
 }
 
-async fn wait_for_end(
-    client: &mut Client,
-    framework_id: &str,
-    id: &str,
-    timeout: Duration,
-) -> Result<(), Failure> {
-    let path = query("/tasks", [("framework_id", framework_id), ("task_id", id)]);
-    let start = Instant::now();
-    while client.get(&path).await?["tasks"].as_array().is_some_and(|all| !all.iter().all(has_ended))
-    {
+async fn wait_for_end(client: &mut Client, task: &Task, timeout: Duration) -> Result<(), Failure> {
+    let (id, start) = (task.id.as_str(), Instant::now());
+    let query = [("task_id", id), ("framework_id", &task.framework_id)];
+    while !find::fetch(client, &query).await?.iter().all(|it| has_ended(it)) {
         if start.elapsed() >= timeout {
             return Err(Failure::Unknown(format!(
                 "task {id} has not ended within {timeout:?}; the kill is repeated until it does"
@@ -157,101 +152,82 @@ async fn wait_for_end(
     Ok(())
 }
 
-async fn inspect(client: &mut Client, output: Output, task: &Selector) -> Result<(), Failure> {
-    let mut task = task.find(client).await?;
-    // Only the v1 API has the reason and message of a status.
-    let response = client.read_call(&json!({"type": "GET_TASKS"})).await?;
-    let lists = response["get_tasks"].as_object().into_iter().flat_map(|lists| lists.values());
-    let found = lists.filter_map(Value::as_array).flatten().rfind(|other| {
-        other["task_id"]["value"] == task["id"]
-            && other["framework_id"]["value"] == task["framework_id"]
-            && other["state"] == task["state"]
-    });
-    let found = found.unwrap_or(&Value::Null);
-    for key in ["reason", "message"] {
-        task[key] = found["statuses"][0][key].clone();
-    }
-    let resources = found["resources"].as_array().into_iter().flatten();
-    let volumes = resources.filter(|resource| resource["disk"]["persistence"].is_object());
-    task["volumes"] = volumes
-        .map(|volume| {
-            let disk = &volume["disk"];
-            json!({"id": disk["persistence"]["id"], "path": disk["volume"]["container_path"]})
-        })
-        .collect();
-    if output.is_data() {
-        return print_data(output, &task);
-    }
-    print(&table::render_fields(&fields(&task), Screen::of_output()))
+/// Returns a task as the v1 API has it, with its volumes and the reason and message of its status.
+async fn details(client: &mut Client, task: &Task) -> Result<v1::Task, Failure> {
+    let call = call::encode(Type::GetTasks, Call::default());
+    let request = client::Request::from(call).read_only().header("accept", exec::PROTOBUF);
+    let response = Response::decode(client.execute(request).await?.body)
+        .map_err(|error| Failure::Refused(format!("cannot decode the tasks: {error}")))?;
+    let all = response.get_tasks.unwrap_or_default();
+    let found =
+        [all.completed_tasks, all.tasks, all.unreachable_tasks].into_iter().flatten().rfind(|it| {
+            it.task_id.value == task.id
+                && it.framework_id.value == task.framework_id
+                && it.state().as_str_name() == task.state
+        });
+    Ok(found.unwrap_or_default())
 }
 
-/// Returns the fields of `task inspect` that have a value.
-fn fields(task: &Value) -> Vec<[String; 2]> {
-    let (status, container) = (&task["statuses"][0], &task["container"]);
-    let names = HEADERS.iter().map(|header| header.to_lowercase());
-    let mut fields: Vec<[String; 2]> = names.zip(cells(task)).map(Into::into).collect();
-    let others = [
-        ("healthy", &status["healthy"]),
-        ("reason", &task["reason"]),
-        ("message", &task["message"]),
-        ("container", &status["container_status"]["container_id"]["value"]),
-        ("image", &container["docker"]["image"]),
-        ("image", &container["mesos"]["image"]["docker"]["name"]),
+async fn inspect(client: &mut Client, output: Output, task: &Selector) -> Result<(), Failure> {
+    let mut task = task.find(client).await?;
+    let v1::Task { statuses, resources, container, .. } = details(client, &task).await?;
+    let status = statuses.into_iter().next().unwrap_or_default();
+    let reason = status
+        .reason
+        .and_then(|it| Some(v1::task_status::Reason::try_from(it).ok()?.as_str_name()));
+    let disks = resources.into_iter().filter_map(|it| it.disk);
+    let volumes = disks.filter_map(|it| Some((it.persistence?.id, it.volume?.container_path)));
+    if output.is_data() {
+        (task.json["reason"], task.json["message"]) = (json!(reason), json!(status.message));
+        task.json["volumes"] = volumes.map(|(id, path)| json!({"id": id, "path": path})).collect();
+        return print_data(output, &task.json);
+    }
+    let v1::ContainerInfo { docker, mesos, .. } = container.unwrap_or_default();
+    let image = docker.map(|it| it.image).or_else(|| Some(mesos?.image?.docker?.name));
+    let mut more = vec![
+        ("healthy", cell(&task.statuses.first().and_then(|it| it.healthy))),
+        ("reason", cell(&reason)),
+        ("message", cell(&status.message)),
+        ("container", cell(&task.container_id().map(|it| &it.value))),
+        ("image", cell(&image)),
+        ("limits", resource::summary(&task.limits)),
     ];
-    fields.extend(others.map(|(name, value)| [name.to_owned(), text(value)]));
-    fields.push(["limits".to_owned(), resource::summary(&task["limits"])]);
-    for volume in task["volumes"].as_array().into_iter().flatten() {
-        let place = format!("{} at {}", text(&volume["id"]), text(&volume["path"]));
-        fields.push(["volume".to_owned(), place]);
-    }
-    for label in task["labels"].as_array().into_iter().flatten() {
-        let pair = format!("{}={}", text(&label["key"]), text(&label["value"]));
-        fields.push(["label".to_owned(), pair]);
-    }
+    more.extend(volumes.map(|(id, path)| ("volume", format!("{id} at {path}"))));
+    more.extend(task.labels.iter().map(|it| ("label", format!("{}={}", it.key, cell(&it.value)))));
+    let mut fields = list(&[task]).fields();
+    fields.extend(more.into_iter().map(|(name, value)| [name.to_owned(), value]));
     fields.retain(|[_, value]| !value.is_empty());
-    fields
+    print(&table::render_fields(&fields, Screen::of_output()))
 }
 
 /// `TASK_RUNNING` as `RUNNING`.
-fn state(task: &Value) -> &str {
-    let state = task["state"].as_str().unwrap_or_default();
-    state.strip_prefix("TASK_").unwrap_or(state)
+fn state(task: &Task) -> &str {
+    task.state.trim_start_matches("TASK_")
 }
 
-const HEADERS: [&str; 10] =
-    ["ID", "STATE", "FRAMEWORK", "AGENT", "RESOURCES", "NAME", "ROLE", "EXECUTOR", "USER", "SINCE"];
-
-fn cells(task: &Value) -> Vec<String> {
-    vec![
-        text(&task["id"]),
-        state(task).to_owned(),
-        text(&task["framework_id"]),
-        text(&task["slave_id"]),
-        resource::summary(&task["resources"]),
-        text(&task["name"]),
-        text(&task["role"]),
-        text(&task["executor_id"]),
-        text(&task["user"]),
-        time::date(&task["statuses"][0]["timestamp"]),
-    ]
-}
-
-fn list(tasks: &[Value]) -> Listing {
-    let rows = tasks.iter().map(cells).collect();
-    Listing { headers: HEADERS.to_vec(), default_columns: 5, rows, json: json!(tasks) }
+fn list(tasks: &[Raw<Task>]) -> Listing {
+    let rows = tasks.iter().map(|it| {
+        let Task { id, framework_id, slave_id, name, role, executor_id, user, .. } = &it.value;
+        let resources = resource::summary(&it.resources);
+        let since = time::date(it.statuses.first().map(|status| status.timestamp));
+        row![id, state(it), framework_id, slave_id, resources, name, role, executor_id, user, since]
+    });
+    let columns = "ID, STATE, FRAMEWORK, AGENT, RESOURCES | NAME, ROLE, EXECUTOR, USER, SINCE";
+    Listing::new(columns, rows, json!(tasks))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::tests::parsed;
 
     #[test]
     fn a_row() {
         let task = json!({"id": "t1", "state": "TASK_RUNNING", "framework_id": "c-0001",
             "slave_id": "c-S0", "resources": {"cpus": 1.0, "disk": 0.0}, "statuses": []});
-        let listing = list(&[task]);
+        let listing = list(&[parsed(task)]);
         assert_eq!(listing.rows[0][..5], ["t1", "RUNNING", "c-0001", "c-S0", "cpus 1"]);
-        assert_eq!(listing.rows[0].len(), HEADERS.len());
+        assert_eq!(listing.rows[0].len(), listing.headers.len());
         assert_eq!(listing.rows[0][9], "");
     }
 }

@@ -11,7 +11,7 @@ use clap::Args;
 use crossterm::event::{Event, EventStream, KeyCode, KeyEvent, KeyModifiers};
 use ratatui::DefaultTerminal;
 use ratatui::widgets::Paragraph;
-use serde_json::Value;
+use schema::{Overview, routes};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio_stream::StreamExt as _;
 
@@ -20,12 +20,11 @@ use crate::cli::client::Client;
 use crate::cli::watch::interval;
 use crate::exit::Failure;
 
-const PATH: &str = "/api/v1/overview";
 /// Delay after which the screen is marked as stale.
 const STALE_AFTER: Duration = Duration::from_secs(2);
 
 /// A response and its arrival time.
-type Update = (Instant, Result<Value, Failure>);
+type Update = (Instant, Result<Overview, Failure>);
 
 /// Flags of `top`.
 #[derive(Debug, Args)]
@@ -62,7 +61,7 @@ async fn poll(client: &mut Client, interval: Duration, sender: Sender<Update>) {
     loop {
         let result = fetch(client, &sender).await;
         if let Ok(overview) = &result {
-            client.add_members(&overview["members"]);
+            client.add_members(&overview.members);
         }
         if sender.send((Instant::now(), result)).await.is_err() {
             return;
@@ -72,8 +71,8 @@ async fn poll(client: &mut Client, interval: Duration, sender: Sender<Update>) {
 }
 
 /// Fetches the overview, marking the screen as stale if the response is late.
-async fn fetch(client: &mut Client, sender: &Sender<Update>) -> Result<Value, Failure> {
-    let mut request = pin!(client.get(PATH));
+async fn fetch(client: &mut Client, sender: &Sender<Update>) -> Result<Overview, Failure> {
+    let mut request = pin!(async { Ok(client.get(routes::get_overview()).await?.value) });
     if let Ok(result) = tokio::time::timeout(STALE_AFTER, &mut request).await {
         return result;
     }

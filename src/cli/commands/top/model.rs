@@ -5,11 +5,13 @@ use std::time::Instant;
 use anstream::adapter::strip_str;
 use ratatui::style::Stylize as _;
 use ratatui::text::{Line, Text};
+use schema::{AgentCounts, Member, Overview};
 use serde_json::Value;
 
 use crate::cli::commands::{server, volume};
 use crate::cli::listing::Listing;
-use crate::cli::output::{Output, Screen, abbreviate, escape, human, text, time};
+use crate::cli::output::abbreviate::shorten;
+use crate::cli::output::{Output, Screen, cell, escape, human, join, row, time};
 use crate::cli::resource;
 use crate::exit::Failure;
 
@@ -21,8 +23,7 @@ const VOLUMES_MAX: usize = 5;
 /// The latest overview, and the rate derived from the last two.
 #[derive(Debug, Default)]
 pub(super) struct Model {
-    overview: Value,
-    updated_at: Option<Instant>,
+    latest: Option<(Instant, Overview)>,
     operations_per_second: Option<f64>,
     /// The error of the last refresh, if it failed.
     error: Option<String>,
@@ -30,7 +31,7 @@ pub(super) struct Model {
 
 impl Model {
     /// Records a response. On an error the previous data is kept.
-    pub(super) fn update(&mut self, at: Instant, result: Result<Value, Failure>) {
+    pub(super) fn update(&mut self, at: Instant, result: Result<Overview, Failure>) {
         let overview = match result {
             Ok(overview) => overview,
             Err(failure) => {
@@ -39,20 +40,15 @@ impl Model {
             }
         };
         self.operations_per_second = self.rate(at, &overview);
-        (self.overview, self.updated_at, self.error) = (overview, Some(at), None);
+        (self.latest, self.error) = (Some((at, overview)), None);
     }
 
     /// Returns completed operations per second, if the leader has not changed.
-    fn rate(&self, at: Instant, overview: &Value) -> Option<f64> {
-        if leader(&self.overview)?["id"] != leader(overview)?["id"] {
-            return None;
-        }
-        let ended = |overview: &Value| overview["operations_ended"].as_f64();
-        let (seconds, count) = (
-            at.duration_since(self.updated_at?).as_secs_f64(),
-            ended(overview)? - ended(&self.overview)?,
-        );
-        (seconds > 0.0 && count >= 0.0).then(|| count / seconds)
+    fn rate(&self, at: Instant, overview: &Overview) -> Option<f64> {
+        let (before, earlier) = self.latest.as_ref()?;
+        let seconds = at.duration_since(*before).as_secs_f64();
+        let count = overview.operations_ended.checked_sub(earlier.operations_ended)? as f64;
+        (leader(earlier)?.id == leader(overview)?.id && seconds > 0.0).then(|| count / seconds)
     }
 
     /// Renders the screen. The terminal cuts off lines that do not fit.
@@ -61,13 +57,13 @@ impl Model {
         if let Some(error) = &self.error {
             lines.push(Line::from(escape::line(error.replace('\n', " "))).red());
         }
-        if self.updated_at.is_none() {
+        let Some((_, overview)) = &self.latest else {
             lines.push(Line::from("looking for the leader (q: quit)"));
             return lines.into();
-        }
-        lines.extend(self.summary().map(escape::line).map(Line::from));
-        let listings = [server::list(&self.overview["members"]), self.roles()];
-        for listing in listings.into_iter().chain(self.volumes()).chain([self.events()]) {
+        };
+        lines.extend(self.summary(overview).map(escape::line).map(Line::from));
+        let listings = [server::list(&overview.members, Value::Null), roles(overview)];
+        for listing in listings.into_iter().chain(volumes(overview)).chain([events(overview)]) {
             lines.push(Line::default());
             let screen = Screen { columns, ..Screen::SMALLEST };
             let table = listing.text(Output::Table, Some(screen)).unwrap_or_default();
@@ -80,89 +76,55 @@ impl Model {
         lines.into()
     }
 
-    fn summary(&self) -> [String; 3] {
-        let overview = &self.overview;
-        let number = |key: &str| text(&overview[key]);
-        let leader = match leader(overview) {
-            Some(leader) => format!("{} at {}", leader["id"], text(&leader["advertise"])),
-            None => "unknown".to_owned(),
-        };
-        let rate = self.operations_per_second.map(|rate| format!("{rate:.1}"));
-        let agents = ["active", "deactivated", "away", "unreachable"]
-            .map(|state| format!("{} {state}", overview["agents"][state]));
+    fn summary(&self, overview: &Overview) -> [String; 3] {
+        let leader = leader(overview)
+            .map_or("unknown".to_owned(), |it| format!("{} at {}", it.id, cell(&it.advertise)));
+        let rate = self.operations_per_second.map_or("-".to_owned(), |rate| format!("{rate:.1}"));
+        let AgentCounts { active, deactivated, away, unreachable } = overview.agents;
         [
             format!(
                 "leader {leader}, term {}, entry {} (q: quit)",
-                number("term"),
-                number("applied")
+                overview.term, overview.applied
             ),
+            format!("operations: {rate} per second, {} pending", overview.orders_pending),
             format!(
-                "operations: {} per second, {} pending",
-                rate.as_deref().unwrap_or("-"),
-                number("orders_pending")
+                "agents: {active} active, {deactivated} deactivated, {away} away, \
+                 {unreachable} unreachable"
             ),
-            format!("agents: {}", agents.join(", ")),
         ]
-    }
-
-    fn roles(&self) -> Listing {
-        let roles = self.overview["roles"].as_array().map_or(&[][..], Vec::as_slice);
-        let shown = roles.iter().take(ROLES_MAX);
-        let mut rows: Vec<Vec<String>> = shown
-            .map(|role| vec![text(&role["role"]), resource::summary(&role["reserved"])])
-            .collect();
-        let all = self.overview["roles_all"].as_u64().unwrap_or_default();
-        let others = all.saturating_sub(rows.len() as u64);
-        if others > 0 {
-            rows.push(vec![format!("({others} more)"), String::new()]);
-        }
-        Listing { headers: vec!["ROLE", "RESERVED"], default_columns: 2, rows, json: Value::Null }
-    }
-
-    /// Lists the fullest volumes, if any have been measured.
-    fn volumes(&self) -> Option<Listing> {
-        let volumes = self.overview["volumes"].as_array().filter(|it| !it.is_empty())?;
-        let cells = |entry: &Value| {
-            let [id, role, agent] = ["id", "role", "agent_id"].map(|key| text(&entry[key]));
-            let agent = abbreviate::short(&agent).unwrap_or(&agent).to_owned();
-            let size = text(&entry["size"]).trim_end_matches(".0").to_owned();
-            let [used, percent] = volume::usage_cells(entry);
-            vec![id, role, agent, size, used, percent, text(&entry["used_inodes"])]
-        };
-        Some(Listing {
-            headers: vec!["VOLUME", "ROLE", "AGENT", "MB", "USED", "USE%", "INODES"],
-            default_columns: 7,
-            rows: volumes.iter().take(VOLUMES_MAX).map(cells).collect(),
-            json: Value::Null,
-        })
-    }
-
-    /// Lists events newest first, so that the oldest are cut off.
-    fn events(&self) -> Listing {
-        let events = self.overview["events"].as_array().into_iter().flatten().rev();
-        let cells = |event: &Value| {
-            let detail = human::translate(&text(&event["detail"]));
-            let detail = detail.split(' ').map(|word| abbreviate::short(word).unwrap_or(word));
-            vec![
-                time::clock(event["time"].as_u64().unwrap_or_default()),
-                text(&event["type"]),
-                text(&event["about"]),
-                detail.collect::<Vec<_>>().join(" "),
-            ]
-        };
-        let headers = vec!["TIME", "EVENT", "ABOUT", "DETAIL"];
-        Listing {
-            headers,
-            default_columns: 4,
-            rows: events.map(cells).collect(),
-            json: Value::Null,
-        }
     }
 }
 
-/// The member that leads.
-fn leader(overview: &Value) -> Option<&Value> {
-    overview["members"].as_array()?.iter().find(|member| member["leader"] == true)
+fn roles(overview: &Overview) -> Listing {
+    let shown = overview.roles.iter().take(ROLES_MAX);
+    let others = overview.roles_all.saturating_sub(shown.len());
+    let rows = shown.map(|it| row![it.role, resource::summary(&it.reserved)]);
+    let more = (others > 0).then(|| row![format!("({others} more)"), ""]);
+    Listing::new("ROLE, RESERVED", rows.chain(more), Value::Null)
+}
+
+/// Lists the fullest volumes, if any have been measured.
+fn volumes(overview: &Overview) -> Option<Listing> {
+    let rows = overview.volumes.iter().take(VOLUMES_MAX).map(|it| {
+        let ([used, percent], inodes) = (volume::usage_cells(&it.usage), it.usage.used_inodes);
+        row![it.id, it.role, shorten(&it.agent_id), it.size, used, percent, cell(&inodes)]
+    });
+    let columns = "VOLUME, ROLE, AGENT, MB, USED, USE%, INODES";
+    (!overview.volumes.is_empty()).then(|| Listing::new(columns, rows, Value::Null))
+}
+
+/// Lists events newest first, so that the oldest are cut off.
+fn events(overview: &Overview) -> Listing {
+    let rows = overview.events.iter().rev().map(|it| {
+        let detail = human::translate(&it.detail);
+        let detail = join(detail.split(' ').map(|word| shorten(word).to_owned()), " ");
+        row![time::clock(it.time), it.kind, it.about, detail]
+    });
+    Listing::new("TIME, EVENT, ABOUT, DETAIL", rows, Value::Null)
+}
+
+fn leader(overview: &Overview) -> Option<&Member> {
+    overview.members.iter().find(|member| member.leader)
 }
 
 #[cfg(test)]
@@ -175,6 +137,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::cli::tests::parsed;
 
     const COLUMNS: u16 = 80;
 
@@ -188,14 +151,14 @@ mod tests {
         lines.map(|line| line.trim_end().to_owned()).collect()
     }
 
-    fn overview(leader: u64, ended: u64) -> Value {
+    fn overview(leader: u64, ended: u64) -> Overview {
         let member = |id: u64| {
             json!({"id": id, "role": "voter", "leader": id == leader, "answering": true,
                 "peer": format!("10.0.0.{id}:6050"), "advertise": format!("10.0.0.{id}:5050"),
                 "matched": 1042, "lag": if id == leader { 0 } else { 3 }})
         };
         let agent = "4ex4si26u2saqzhkral-S0";
-        json!({"term": 7, "applied": 1042, "members": [member(1), member(2)],
+        parsed(json!({"term": 7, "applied": 1042, "members": [member(1), member(2)],
             "agents": {"active": 2, "deactivated": 0, "away": 1, "unreachable": 0},
             "operations_ended": ended, "orders_pending": 4, "roles_all": 3,
             "roles": [{"role": "ads", "reserved": {"cpus": 1.0, "disk": 2048.0}},
@@ -206,7 +169,7 @@ mod tests {
                 {"place": "9-1", "time": 3600, "type": "AGENT_ADDED", "about": agent,
                     "detail": "host1"},
                 {"place": "10-1", "time": 3661, "type": "OPERATION_UPDATED", "about": "9-2",
-                    "detail": format!("RESERVE OPERATION_FINISHED on {agent}")}]})
+                    "detail": format!("RESERVE OPERATION_FINISHED on {agent}")}]}))
     }
 
     #[test]

@@ -11,18 +11,20 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Args;
-use indicatif::HumanBytes;
+use client::query;
+use edge::input::size;
 use reqwest::{Method, RequestBuilder, Response};
-use serde_json::{Value, json};
+use schema::mesos::Raw;
+use schema::{ImportSummary, Volume, VolumeAccess, routes};
+use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use super::compression::Filter;
 use crate::cli::client::Client;
 use crate::cli::client::agent::{AgentClient, streamed_body};
-use crate::cli::client::call::{Key, MutatingCall, query};
-use crate::cli::output::{Output, print_data, print_line, text};
-use crate::cli::resolve::volume::{Volume, VolumeSelector};
+use crate::cli::output::{Output, print_data, print_line, print_result};
+use crate::cli::resolve::volume::VolumeSelector;
 use crate::exit::Failure;
 use crate::progress::Progress;
 
@@ -85,14 +87,11 @@ impl Export {
         }
         destination.commit().map_err(|error| self.write_failure(&error))?;
         if is_standard_stream(&self.file) {
-            Ok(())
-        } else if output.is_data() {
-            let file = self.file.to_string_lossy();
-            print_data(output, &json!({"id": volume.id, "file": file, "bytes": bytes}))
-        } else {
-            let (size, file) = (HumanBytes(bytes), self.file.display());
-            print_line(&format!("exported volume {} to {file} ({size})", volume.id))
+            return Ok(());
         }
+        let (size, file) = (size::format(bytes), self.file.to_string_lossy());
+        let line = format!("exported volume {} to {file} ({size})", volume.id);
+        print_result(output, &json!({"id": volume.id, "file": file, "bytes": bytes}), &line)
     }
 
     async fn download(
@@ -102,7 +101,8 @@ impl Export {
         file: &mut (dyn Write + Send),
     ) -> Result<u64, Failure> {
         let (agent, request) =
-            begin(client, volume, "export", ("freeze", self.freeze), self.force).await?;
+            begin(client, volume, VolumeAccess::Export, ("freeze", self.freeze), self.force)
+                .await?;
         let mut meter = Meter::start(format!("exporting {}", volume.id), None);
         let response = request.send().await.map_err(|error| agent.failure(&error))?;
         let mut response = check(&agent, response).await?;
@@ -135,7 +135,7 @@ impl Import {
         let size = size_of_file(&file).filter(|_| filter.is_none());
         let volume = self.which.find(client).await?;
         let option = ("allow_external_links", self.allow_external_links);
-        let (agent, request) = begin(client, &volume, "import", option, false).await?;
+        let (agent, request) = begin(client, &volume, VolumeAccess::Import, option, false).await?;
         let ((chunks, body), sent) = (streamed_body(), Arc::<AtomicU64>::default());
         // A blocking task of the runtime would delay the exit while standard input is idle.
         let counter = Arc::clone(&sent);
@@ -184,26 +184,18 @@ impl Import {
 async fn begin(
     client: &mut Client,
     volume: &Volume,
-    access: &str,
+    access: VolumeAccess,
     (option, is_set): (&str, bool),
     force: bool,
 ) -> Result<(AgentClient, RequestBuilder), Failure> {
     let agent = client.agent(&volume.agent_id).await?;
     let name = [("role", volume.role.as_str()), ("id", volume.id.as_str())];
-    let target = [("agent_id", volume.agent_id.as_str()), ("access", access)];
-    let target = target.into_iter().chain(force.then_some(("force", "true")));
-    let call = MutatingCall {
-        path: query("/api/v1/volume-tickets", name.into_iter().chain(target)),
-        body: &json!({}),
-        wait: Duration::ZERO,
-        // A key lets the client repeat the call, which at worst leaves a ticket unused.
-        key: Key::Generated(format!("{:032x}", rand::random::<u128>())),
-        if_version: None,
-    };
-    let issued = client.execute(&call).await?.body.unwrap_or_default();
+    let target = [("agent_id", volume.agent_id.as_str()), ("access", access.as_str())];
+    let issue = routes::issue_volume_ticket().query(name).query(target).flag("force", force);
+    let issued = client.get(issue).await?;
     let path = query(&format!("/api/v1/volumes/{access}?{option}={is_set}"), name);
     let request = agent.request(Method::POST, &path);
-    Ok((agent, request.header("holdfast-ticket", text(&issued["ticket"]))))
+    Ok((agent, request.header("holdfast-ticket", &issued.ticket)))
 }
 
 /// Maps an error status to a failure. Its outcome is always known: nothing has changed.
@@ -248,14 +240,17 @@ fn upload(
     }
 }
 
-fn print_summary(output: Output, volume: &Volume, mut summary: Value) -> Result<(), Failure> {
+fn print_summary(
+    output: Output,
+    volume: &Volume,
+    mut summary: Raw<ImportSummary>,
+) -> Result<(), Failure> {
     if output.is_data() {
-        summary["id"] = json!(volume.id);
-        return print_data(output, &summary);
+        summary.json["id"] = json!(volume.id);
+        return print_data(output, &summary.json);
     }
-    let [entries, bytes, unowned, skipped] = ["entries", "bytes", "unowned", "skipped_attributes"]
-        .map(|key| summary[key].as_u64().unwrap_or_default());
-    let size = HumanBytes(bytes);
+    let ImportSummary { entries, bytes, unowned, skipped_attributes: skipped } = summary.value;
+    let size = size::format(bytes);
     print_line(&format!("imported {entries} entries ({size}) into volume {}", volume.id))?;
     if skipped > 0 {
         print_line(&format!("left out {skipped} attributes of macOS or BSD that Linux lacks"))?;
@@ -354,13 +349,13 @@ impl Meter {
 
 fn bar(bytes: u64, total: Option<u64>, elapsed: Duration) -> String {
     let millis = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX).max(1);
-    let (done, rate) = (HumanBytes(bytes), HumanBytes(bytes.saturating_mul(1000) / millis));
+    let (done, rate) = (size::format(bytes), size::format(bytes.saturating_mul(1000) / millis));
     let Some(total) = total.map(|total| total.max(bytes).max(1)) else {
         return format!("{done}, {rate}/s");
     };
     let filled = bytes.saturating_mul(BAR_WIDTH) / total;
     let cells: String = (0..BAR_WIDTH).map(|cell| if cell < filled { '#' } else { '-' }).collect();
-    format!("[{cells}] {done} of {}, {rate}/s", HumanBytes(total))
+    format!("[{cells}] {done} of {}, {rate}/s", size::format(total))
 }
 
 #[cfg(test)]
@@ -370,8 +365,8 @@ mod tests {
     #[test]
     fn the_bar_shows_the_share_and_never_overflows() {
         let bar = |total| bar(2 << 20, total, Duration::from_secs(2));
-        assert_eq!(bar(Some(8 << 20)), "[#####---------------] 2.00 MiB of 8.00 MiB, 1.00 MiB/s");
-        assert_eq!(bar(Some(0)), "[####################] 2.00 MiB of 2.00 MiB, 1.00 MiB/s");
-        assert_eq!(bar(None), "2.00 MiB, 1.00 MiB/s");
+        assert_eq!(bar(Some(8 << 20)), "[#####---------------] 2 MB of 8 MB, 1 MB/s");
+        assert_eq!(bar(Some(0)), "[####################] 2 MB of 2 MB, 1 MB/s");
+        assert_eq!(bar(None), "2 MB, 1 MB/s");
     }
 }

@@ -11,14 +11,16 @@ use resources::resource::{
 };
 use resources::types::id::{AgentId, Principal, VolumeId};
 use resources::types::role::Role;
-use serde_json::{Value, json};
+use schema::mesos::{Raw, Slave};
+use schema::{Operation, TransactionRequest, routes};
 
 use super::megabytes;
 use crate::cli::client::Client;
-use crate::cli::commands::{agent, quota};
+use crate::cli::client::call::{agent_id, mesos_call};
+use crate::cli::commands::quota;
 use crate::cli::mutation::{IfVersion, Mutation};
 use crate::cli::output::{Output, abbreviate};
-use crate::cli::resource::ReservedResource;
+use crate::cli::resolve::agent;
 use crate::cli::{resolve, resource};
 use crate::exit::Failure;
 
@@ -79,11 +81,11 @@ pub(crate) struct VolumeSpec {
 struct FreeDisk {
     agent_id: String,
     reservation_id: String,
-    reserved: ReservedResource,
+    reserved: Resource,
 }
 
 /// A volume to create on an agent.
-struct Plan {
+pub(crate) struct Plan {
     agent_id: String,
     /// The disk to reserve first, if any.
     reservation: Option<Resource>,
@@ -107,17 +109,15 @@ impl Create {
             None => all.as_slice(),
         };
         let plan = self.wanted.plan(agents, principal)?;
-        let Some(role) = plan.reservation.as_ref().and_then(Resource::reservation_role) else {
-            let volumes = resource::to_json(std::slice::from_ref(&plan.volume))?;
-            let body = resource::body(&plan.agent_id, "volumes", &volumes);
-            let kind = "CREATE_VOLUMES";
-            return self.mutation.execute(client, output, &self.version, kind, body).await;
-        };
-        let mut operations = plan.operations()?;
-        operations.iter_mut().for_each(|operation| operation["agent_id"] = json!(plan.agent_id));
-        let body = json!({"operations": operations});
         let version = self.version.if_version;
-        self.mutation.send(client, output, "/api/v1/transaction", &body, version).await?;
+        let Some(role) = plan.reservation.as_ref().and_then(Resource::reservation_role) else {
+            let (agent_id, volumes) =
+                (agent_id(&plan.agent_id), vec![resource::to_wire(&plan.volume)]);
+            let call = mesos_call!(create_volumes, CreateVolumes { agent_id, volumes });
+            return self.mutation.send(client, output, call, version).await;
+        };
+        let body = TransactionRequest::default().on(&plan.agent_id, plan.operations());
+        self.mutation.send(client, output, routes::apply_transaction(&body), version).await?;
         if !self.mutation.is_dry_run() {
             quota::warn_above_limits(client, &[role.as_str()]).await;
         }
@@ -126,29 +126,20 @@ impl Create {
 }
 
 impl Plan {
-    fn operations(&self) -> Result<Vec<Value>, Failure> {
-        let mut operations = Vec::new();
-        if let Some(disk) = &self.reservation {
-            let resources = resource::to_json(std::slice::from_ref(disk))?;
-            operations.push(json!({"type": "RESERVE", "reserve": {"resources": resources}}));
-        }
-        let volumes = resource::to_json(std::slice::from_ref(&self.volume))?;
-        operations.push(json!({"type": "CREATE", "create": {"volumes": volumes}}));
-        Ok(operations)
+    /// Returns the operations that create the volume, without an agent id.
+    pub(crate) fn operations(&self) -> Vec<Operation> {
+        let disk = self.reservation.iter().map(|it| Operation::reserve([resource::to_schema(it)]));
+        disk.chain([Operation::create([resource::to_schema(&self.volume)])]).collect()
     }
 }
 
 impl VolumeSpec {
-    /// Returns the operations that create the volume on one of `agents`, without an agent id.
-    pub(crate) fn operations(
+    /// Chooses the disk for the volume on one of `agents`.
+    pub(crate) fn plan(
         &self,
-        agents: &[Value],
+        agents: &[Raw<Slave>],
         principal: Option<&str>,
-    ) -> Result<Vec<Value>, Failure> {
-        self.plan(agents, principal)?.operations()
-    }
-
-    fn plan(&self, agents: &[Value], principal: Option<&str>) -> Result<Plan, Failure> {
+    ) -> Result<Plan, Failure> {
         let size = megabytes("--size", &self.size)?;
         let (agent_id, mut disk) = match &self.role {
             Some(role) if self.reserve => {
@@ -163,7 +154,7 @@ impl VolumeSpec {
             }
             Some(_) | None => {
                 let free = self.reserved_disk(agents, principal)?;
-                (free.agent_id, free.reserved.resource)
+                (free.agent_id, free.reserved)
             }
         };
         disk.value = size;
@@ -186,17 +177,17 @@ impl VolumeSpec {
 
     /// Returns the disk to reserve. The master reports a shortage, so only the source of a PATH or
     /// MOUNT disk has to be looked up.
-    fn unreserved_disk(&self, agents: &[Value]) -> Result<(String, Resource), Failure> {
+    fn unreserved_disk(&self, agents: &[Raw<Slave>]) -> Result<(String, Resource), Failure> {
         for agent in agents {
             let disks = match &self.root {
                 None => resource::parse("--size", &format!("disk:{}", self.size))?,
                 Some(_) => {
-                    let listed = agent["unreserved_resources_full"].as_array();
-                    listed.into_iter().flatten().map(resource::read).collect::<Result<_, _>>()?
+                    let listed = agent.unreserved_resources_full.iter();
+                    listed.map(resource::read).collect::<Result<_, _>>()?
                 }
             };
             if let Some(disk) = disks.into_iter().find(|disk| self.is_on_wanted_disk(disk)) {
-                return Ok((agent::id(agent)?.to_owned(), disk));
+                return Ok((agent.id.clone(), disk));
             }
         }
         let root = self.root.as_ref().map(|root| format!(" at {root}")).unwrap_or_default();
@@ -209,28 +200,31 @@ impl VolumeSpec {
     /// exactly the given labels, then the caller's own, then those that are large enough.
     fn reserved_disk(
         &self,
-        agents: &[Value],
+        agents: &[Raw<Slave>],
         principal: Option<&str>,
     ) -> Result<FreeDisk, Failure> {
         let (size, labels) = (megabytes("--size", &self.size)?, resource::labels(&self.label));
         let mut matching = free_disks(agents)?;
         matching.retain(|free| self.selects(free));
-        let mut prefer = |is_preferred: &dyn Fn(&ReservedResource) -> bool| {
+        let mut prefer = |is_preferred: &dyn Fn(&Resource) -> bool| {
             if matching.iter().any(|free| is_preferred(&free.reserved)) {
                 matching.retain(|free| is_preferred(&free.reserved));
             }
         };
         if self.reservation.is_none() {
-            prefer(&|it| !self.label.is_empty() && it.top().is_some_and(|it| it.labels == labels));
-            prefer(&|it| Some(it.principal()) == principal);
-            prefer(&|it| it.resource.value.contains(&size));
+            prefer(&|it| {
+                !self.label.is_empty()
+                    && it.reservations.last().is_some_and(|it| it.labels == labels)
+            });
+            prefer(&|it| principal.is_some() && resource::principal(it) == principal);
+            prefer(&|it| it.value.contains(&size));
         }
         // The same reservation stack on several agents is one choice for `explain`.
         let choices: BTreeMap<_, _> = matching
             .iter()
             .map(|free| {
                 let id = self.reservation.as_ref().map(|_| &free.reservation_id);
-                ((&free.reserved.resource.reservations, id), free)
+                ((&free.reserved.reservations, id), free)
             })
             .collect();
         if choices.len() > 1 {
@@ -242,11 +236,12 @@ impl VolumeSpec {
 
     fn selects(&self, free: &FreeDisk) -> bool {
         let reserved = &free.reserved;
-        let has_label =
-            |label: &Label| reserved.top().is_some_and(|top| top.labels.as_slice().contains(label));
+        let has_label = |label: &Label| {
+            reserved.reservations.last().is_some_and(|top| top.labels.as_slice().contains(label))
+        };
         let is_named = |name: &String| resolve::is_reservation(&free.reservation_id, name);
-        self.is_on_wanted_disk(&reserved.resource)
-            && self.role.as_ref().is_none_or(|role| reserved.role == role.as_str())
+        self.is_on_wanted_disk(reserved)
+            && self.role.as_ref().is_none_or(|role| reserved.reservation_role() == Some(role))
             && self.reservation.as_ref().is_none_or(is_named)
             && self.label.iter().all(has_label)
     }
@@ -266,15 +261,15 @@ impl VolumeSpec {
     }
 }
 
-fn free_disks(agents: &[Value]) -> Result<Vec<FreeDisk>, Failure> {
+fn free_disks(agents: &[Raw<Slave>]) -> Result<Vec<FreeDisk>, Failure> {
     let mut disks = Vec::new();
     for agent in agents {
-        let agent_id = AgentId::parse(agent::id(agent)?)
+        let agent_id = AgentId::parse(&agent.id)
             .map_err(|error| Failure::Refused(format!("the master lists an agent: {error}")))?;
-        let free = resource::reserved(agent)?.into_iter().filter(|it| it.volume_id.is_none());
+        let free = resource::reserved(agent)?.into_iter().filter(|it| it.volume_id().is_none());
         disks.extend(free.map(|reserved| FreeDisk {
             agent_id: agent_id.to_string(),
-            reservation_id: reservation_id(&agent_id, &reserved.resource.reservations).to_string(),
+            reservation_id: reservation_id(&agent_id, &reserved.reservations).to_string(),
             reserved,
         }));
     }
@@ -283,8 +278,8 @@ fn free_disks(agents: &[Value]) -> Result<Vec<FreeDisk>, Failure> {
 
 fn ambiguous(choices: &[&FreeDisk]) -> Failure {
     let describe = |free: &&FreeDisk| {
-        let id = abbreviate::short(&free.reservation_id).unwrap_or(&free.reservation_id);
-        format!("{id} ({})", free.reserved.resource.human())
+        let id = abbreviate::shorten(&free.reservation_id);
+        format!("{id} ({})", free.reserved.human())
     };
     let names: Vec<String> = choices.iter().take(NAMED_MAX).map(describe).collect();
     let more = if choices.len() > NAMED_MAX { ", …" } else { "" };

@@ -15,14 +15,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use proto::mesos::v1::value::Scalar;
+use resources::resource::Resource;
 use resources::resource::value::Value as Amount;
-use serde_json::{Value, json};
+use schema::{SafeguardChange, Volume, VolumeUsage, routes};
 
 use crate::cli::client::Client;
+use crate::cli::client::call::{agent_id, mesos_call};
 use crate::cli::listing::{ListFlags, Listing};
-use crate::cli::mutation::{IfVersion, Mutation, confirm, duration};
-use crate::cli::output::{Output, print, print_data, table, text};
-use crate::cli::resolve::volume::{PATH, Volume, VolumeSelector};
+use crate::cli::mutation::{IfVersion, Mutation, duration};
+use crate::cli::output::{Output, cell, row};
+use crate::cli::resolve::volume::VolumeSelector;
 use crate::cli::resource;
 use crate::cli::selection::{Fields, Labels};
 use crate::exit::{DETAIL_INDENT, Failure};
@@ -134,84 +137,78 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     match command {
         Command::List { fields, labels, view } => {
-            let path = fields.path_with(client, PATH, &labels).await?;
-            let fetch = async |client: &mut Client| Ok(list(client.list(&path).await?));
-            view.show(client, output, fetch).await
+            let list = fields.filter(client, routes::list_volumes(), &labels).await?;
+            view.show_list(client, output, list, COLUMNS, cells).await
         }
-        Command::Inspect(which) => inspect(output, &which.find(client).await?),
+        Command::Inspect(which) => {
+            let volume = which.find(client).await?;
+            Listing::new(COLUMNS, [cells(&volume)], volume.json).print_fields(output, &[])
+        }
         Command::Create(create) => create.run(client, output, principal).await,
         Command::Export(export) => export.run(client, output).await,
         Command::Import(import) => import.run(client, output).await,
-        Command::Restore(care) => care.send(client, output, "RESTORE").await,
+        Command::Restore(care) => care.send(client, output, SafeguardChange::Restore).await,
         Command::Move(command) => command.run(client, output).await,
-        Command::Protect(care) => care.send(client, output, "PROTECT").await,
-        Command::Unprotect(care) => care.send(client, output, "UNPROTECT").await,
-        Command::Destroy(Destroy {
-            which, grace: Some(grace), force, version, mutation, ..
-        }) => {
-            let mutation = mutation.forced(force);
-            safeguard::trash(client, output, &SafeguardArgs { which, version, mutation }, grace)
-                .await
+        Command::Protect(care) => care.send(client, output, SafeguardChange::Protect).await,
+        Command::Unprotect(care) => care.send(client, output, SafeguardChange::Unprotect).await,
+        Command::Destroy(Destroy { which, yes, grace, force, version, mutation }) => {
+            let volume = which.find(client).await?;
+            let call = if grace.is_some() {
+                safeguard::call(&volume, SafeguardChange::Trash, grace)
+            } else {
+                let (agent, disk) = (&volume.agent_id, resource::read(&volume.resource)?);
+                let name = disk.to_unreserved().human().to_string();
+                mutation
+                    .confirm(yes, &format!("Destroy {name} on agent {agent} with its data?"))?;
+                let volumes = vec![resource::to_wire(&disk)];
+                mesos_call!(destroy_volumes, DestroyVolumes { agent_id: agent_id(agent), volumes })
+            };
+            mutation.send(client, output, call.flag("force", force), version.if_version).await
         }
-        Command::Destroy(destroy) => {
-            let Volume { agent_id: agent, reserved: volume, .. } =
-                destroy.which.find(client).await?;
-            if !(destroy.yes || destroy.mutation.is_dry_run()) {
-                confirm(&format!("Destroy {} on agent {agent} with its data?", volume.text))?;
-            }
-            let body = resource::body(&agent, "volumes", &[volume.json]);
-            let (version, kind) = (&destroy.version, "DESTROY_VOLUMES");
-            let mutation = destroy.mutation.forced(destroy.force);
-            mutation.execute(client, output, version, kind, body).await
+        Command::Grow(Resize { which, by, version, mutation }) => {
+            let entry = which.find(client).await?;
+            let (agent_id, disk) =
+                (Some(agent_id(&entry.agent_id)), resource::read(&entry.resource)?);
+            let [volume, addition] = [&disk, &addition(&disk, &by)?].map(resource::to_wire);
+            let call = mesos_call!(grow_volume, GrowVolume { agent_id, volume, addition });
+            let sent = mutation.send(client, output, call, version.if_version).await;
+            sent.map_err(|failure| name_service(failure, &entry))
         }
-        Command::Grow(grow) => {
-            let Volume { agent_id: agent, reserved: volume, entry, .. } =
-                grow.which.find(client).await?;
-            let addition = addition(&volume, &grow.by)?;
-            let body = json!({
-                "agent_id": {"value": agent}, "volume": volume.json, "addition": addition,
-            });
-            let sent = grow.mutation.execute(client, output, &grow.version, "GROW_VOLUME", body);
-            sent.await.map_err(|failure| name_service(failure, &entry))
-        }
-        Command::Shrink(Shrink { resize: shrink, force }) => {
-            let volume = shrink.which.find(client).await?;
-            let subtract = resource::scalar(&megabytes("--by", &shrink.by)?);
+        Command::Shrink(Shrink { resize: Resize { which, by, version, mutation }, force }) => {
+            let entry = which.find(client).await?;
+            let value = megabytes("--by", &by)?.as_scalar().map_or(0.0, |it| it.to_f64());
             if !force {
-                check_fits(&volume, subtract["value"].as_f64().unwrap_or_default())?;
+                check_fits(&entry, value)?;
             }
-            let body = json!({
-                "agent_id": {"value": volume.agent_id}, "volume": volume.reserved.json,
-                "subtract": subtract,
-            });
-            let sent =
-                shrink.mutation.execute(client, output, &shrink.version, "SHRINK_VOLUME", body);
-            sent.await.map_err(|failure| name_service(failure, &volume.entry))
+            let (agent_id, subtract) = (Some(agent_id(&entry.agent_id)), Scalar { value });
+            let volume = resource::to_wire(&resource::read(&entry.resource)?);
+            let call = mesos_call!(shrink_volume, ShrinkVolume { agent_id, volume, subtract });
+            let sent = mutation.send(client, output, call, version.if_version).await;
+            sent.map_err(|failure| name_service(failure, &entry))
         }
     }
 }
 
 /// Returns the plain disk that makes a volume larger by `by` MB.
-fn addition(volume: &resource::ReservedResource, by: &str) -> Result<Value, Failure> {
-    let mut addition = volume.resource.clone();
+fn addition(volume: &Resource, by: &str) -> Result<Resource, Failure> {
+    let mut addition = volume.clone();
     addition.value = megabytes("--by", by)?;
     addition.shared = false;
     if let Some(disk) = addition.disk.as_mut().map(Arc::make_mut) {
         (disk.persistence, disk.volume) = (None, None);
     }
     addition.disk = addition.disk.filter(|disk| disk.source.is_some());
-    Ok(resource::to_json(&[addition])?[0].clone())
+    Ok(addition)
 }
 
 /// Replaces the hint of a refused resize if the volume belongs to a service.
-fn name_service(failure: Failure, volume: &Value) -> Failure {
-    let mut labels = volume["labels"].as_array().into_iter().flatten();
-    match (failure, labels.find(|label| label["key"] == "holdfast.service")) {
+fn name_service(failure: Failure, volume: &Volume) -> Failure {
+    match (failure, volume.labels.iter().find(|label| label.key == "holdfast.service")) {
         (Failure::Conflict(message), Some(label)) => Failure::Conflict(format!(
-            "{}\n{DETAIL_INDENT}next: The volume belongs to service {}; change its size in the \
+            "{}\n{DETAIL_INDENT}next: The volume belongs to service {:?}; change its size in the \
              service file and run: holdfast service apply",
             message.lines().next().unwrap_or_default(),
-            label["value"]
+            cell(&label.value)
         )),
         (failure, _) => failure,
     }
@@ -229,8 +226,8 @@ fn megabytes(flag: &str, text: &str) -> Result<Amount, Failure> {
 /// Fails if the volume would be smaller than its last measured usage. The master rejects a shrink
 /// by the whole size.
 fn check_fits(volume: &Volume, subtract: f64) -> Result<(), Failure> {
-    let left = volume.entry["size"].as_f64().unwrap_or_default() - subtract;
-    match volume.entry["used_mb"].as_f64() {
+    let left = volume.size - subtract;
+    match volume.usage.used_mb {
         Some(used) if left > 0.0 && left < used => Err(Failure::Conflict(format!(
             "volume '{}' of role '{}' holds {used} MB, and would have {} MB; delete some of its \
              data, shrink it by less, or add --force",
@@ -242,79 +239,54 @@ fn check_fits(volume: &Volume, subtract: f64) -> Result<(), Failure> {
     }
 }
 
-const HEADERS: [&str; 13] = [
-    "ID",
-    "ROLE",
-    "AGENT",
-    "MB",
-    "USED",
-    "USE%",
-    "PATH",
-    "STATE",
-    "INODES",
-    "ENFORCEMENT",
-    "CREATOR",
-    "DISK",
-    "LABELS",
-];
+const COLUMNS: &str =
+    "ID, ROLE, AGENT, MB, USED, USE%, PATH, STATE | INODES, ENFORCEMENT, CREATOR, DISK, LABELS";
 
 /// Formats the used MB and the percentage of a listed volume. Both are empty if unknown, and a
 /// lower bound ends in `+`.
-pub(super) fn usage_cells(volume: &Value) -> [String; 2] {
-    let more = if volume["usage_partial"] == true { "+" } else { "" };
-    let used = volume["used_mb"].as_f64().map(|used| format!("{}{more}", used.ceil()));
-    let percent = volume["used_percent"].as_u64().map(|percent| format!("{percent}%{more}"));
+pub(super) fn usage_cells(usage: &VolumeUsage) -> [String; 2] {
+    let more = if usage.usage_partial == Some(true) { "+" } else { "" };
+    let used = usage.used_mb.map(|used| format!("{}{more}", used.ceil()));
+    let percent = usage.used_percent.map(|percent| format!("{percent}%{more}"));
     [used, percent].map(Option::unwrap_or_default)
 }
 
-fn cells(volume: &Value) -> Vec<String> {
-    let source = &volume["resource"]["disk"]["source"];
-    let root = [&source["path"]["root"], &source["mount"]["root"]];
-    let root = root.into_iter().find_map(Value::as_str).unwrap_or_default();
-    let [used, percent] = usage_cells(volume);
-    vec![
-        text(&volume["id"]),
-        text(&volume["role"]),
-        text(&volume["agent_id"]),
-        text(&volume["size"]).trim_end_matches(".0").to_owned(),
+fn cells(volume: &Volume) -> Vec<String> {
+    let source = volume.resource.disk.as_ref().and_then(|disk| disk.source.as_ref());
+    let root = source.and_then(|it| it.path.as_ref().or(it.mount.as_ref())?.root.as_ref());
+    let [used, percent] = usage_cells(&volume.usage);
+    let state = match volume {
+        Volume { unavailable: true, .. } => "unavailable",
+        Volume { restorable_for: Some(_), .. } => "trash",
+        Volume { incoming: true, .. } => "incoming",
+        Volume { move_id: Some(_), .. } => "moving",
+        Volume { confirmed: false, .. } => "pending",
+        Volume { protected: true, .. } => "protected",
+        _ => "ready",
+    };
+    row![
+        volume.id,
+        volume.role,
+        volume.agent_id,
+        volume.size,
         used,
         percent,
-        text(&volume["container_path"]),
-        match (&volume["unavailable"], &volume["confirmed"]) {
-            (Value::Bool(true), _) => "unavailable",
-            _ if volume["restorable_for"].is_number() => "trash",
-            _ if volume["incoming"] == true => "incoming",
-            _ if !volume["move_id"].is_null() => "moving",
-            (_, Value::Bool(false)) => "pending",
-            _ if volume["protected"] == true => "protected",
-            _ => "ready",
-        }
-        .to_owned(),
-        text(&volume["used_inodes"]),
-        text(&volume["enforcement"]),
-        text(&volume["creator"]),
-        format!("{} {root}", text(&volume["disk_type"])).trim_end().to_owned(),
-        resource::listed_labels(&volume["labels"]),
+        cell(&volume.container_path),
+        state,
+        cell(&volume.usage.used_inodes),
+        cell(&volume.usage.enforcement),
+        cell(&volume.creator),
+        format!("{} {}", volume.disk_type, cell(&root)).trim_end(),
+        resource::listed_labels(&volume.labels)
     ]
-}
-
-fn list(volumes: Vec<Value>) -> Listing {
-    let rows = volumes.iter().map(cells).collect();
-    Listing { headers: HEADERS.to_vec(), default_columns: 8, rows, json: Value::Array(volumes) }
-}
-
-fn inspect(output: Output, Volume { entry: volume, .. }: &Volume) -> Result<(), Failure> {
-    if output.is_data() {
-        return print_data(output, volume);
-    }
-    let fields: Vec<[String; 2]> =
-        HEADERS.iter().map(|h| h.to_lowercase()).zip(cells(volume)).map(Into::into).collect();
-    print(&table::render(&["FIELD", "VALUE"], &fields))
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::cli::tests::parsed;
 
     #[test]
     fn a_row() {
@@ -322,22 +294,10 @@ mod tests {
             "used_mb": 99.2, "used_percent": 19, "used_inodes": 7, "enforcement": "none",
             "container_path": "data", "creator": null, "disk_type": "PATH", "unavailable": false,
             "confirmed": false, "labels": [{"key": "env", "value": "prod"}, {"key": "team"}],
-            "resource": {"disk": {"source": {"type": "PATH", "path": {"root": "/ssd"}}}}});
-        let expected = [
-            "v1",
-            "ads",
-            "c-S0",
-            "512",
-            "100",
-            "19%",
-            "data",
-            "pending",
-            "7",
-            "none",
-            "",
-            "PATH /ssd",
-            "env=prod team",
-        ];
-        assert_eq!(cells(&volume), expected);
+            "volume": "", "hostname": "", "agent_state": "registered", "reservation_id": "",
+            "shared": false, "protected": false, "resource": {"name": "disk", "type": "SCALAR",
+                "disk": {"source": {"type": "PATH", "path": {"root": "/ssd"}}}}});
+        let expected = "v1|ads|c-S0|512|100|19%|data|pending|7|none||PATH /ssd|env=prod team";
+        assert_eq!(cells(&parsed(volume)).join("|"), expected);
     }
 }

@@ -1,25 +1,24 @@
 //! `holdfast volume move`, `holdfast service move` and `holdfast move list|inspect|cancel`.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use indicatif::HumanBytes;
-use serde_json::{Value, json};
-use tokio::time::Instant;
+use client::Reply;
+use edge::input::size;
+use schema::{MoveState, MoveStatus, StartMove, VolumeName, routes};
 
 use crate::cli::client::Client;
-use crate::cli::client::call::{MutatingCall, query};
+use crate::cli::commands::service::{CRASH_LOOP_FAILURES, service_of};
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{self, Mutation};
-use crate::cli::output::{Output, abbreviate, print_data, print_line, text, time};
+use crate::cli::output::abbreviate::shorten;
+use crate::cli::output::{Output, cell, print_result, row, time};
 use crate::cli::resolve::agent;
 use crate::cli::resolve::volume::VolumeSelector;
 use crate::exit::Failure;
 use crate::progress::Progress;
 
-const PATH: &str = "/api/v1/moves";
-/// Polling interval while waiting for a move.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const COLUMNS: &str = "MOVE, OF, FROM, TO, STATE, COPIED, NOTE | ROLE, PRINCIPAL, STARTED";
 
 /// The subcommands of `holdfast move`.
 #[derive(Debug, Subcommand)]
@@ -89,29 +88,15 @@ struct Start {
 pub(crate) struct CopyFlags {
     /// Copy at most this many bytes per second, such as 50MiB
     #[arg(long, value_name = "SIZE", value_parser = rate)]
-    rate_limit: Option<u64>,
+    pub(crate) rate_limit: Option<u64>,
     /// How long the source's copy stays in the trash [default: 24h]
     #[arg(long, value_name = "DURATION", value_parser = mutation::duration)]
-    keep_source: Option<Duration>,
-}
-
-impl CopyFlags {
-    /// Returns whether any flag is given.
-    pub(in crate::cli) const fn is_given(&self) -> bool {
-        self.rate_limit.is_some() || self.keep_source.is_some()
-    }
-
-    /// Adds the flags to the body of a request.
-    pub(in crate::cli) fn add_to(&self, mut body: Value) -> Value {
-        body["bytes_per_second"] = json!(self.rate_limit);
-        body["grace"] = json!(self.keep_source.map(|grace| format!("{}ms", grace.as_millis())));
-        body
-    }
+    pub(crate) keep_source: Option<Duration>,
 }
 
 /// Parses bytes per second. As in Mesos, MB and MiB are the same.
 fn rate(given: &str) -> Result<u64, String> {
-    let bytes = edge::input::size::bytes(given.strip_suffix("/s").unwrap_or(given));
+    let bytes = size::bytes(given.strip_suffix("/s").unwrap_or(given));
     bytes.ok_or_else(|| "expected a number and KiB, MiB or GiB, such as 50MiB".to_owned())
 }
 
@@ -123,18 +108,13 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     match command {
         Command::List(view) => {
-            let fetch = async |client: &mut Client| Ok(list(client.get(PATH).await?));
-            view.show(client, output, fetch).await
+            view.show_list(client, output, routes::list_moves(), COLUMNS, cells).await
         }
-        Command::Inspect { number } => {
-            show(&client.get(&format!("{PATH}/{number}")).await?, output)
-        }
+        Command::Inspect { number } => show(&client.get(routes::get_move(number)).await?, output),
         Command::Cancel { number, mutation } => {
-            let path = format!("{PATH}/{number}/cancel");
-            let response = client.execute(&mutation.call(&path, &json!({}))).await?;
-            let job = response.body.unwrap_or_default();
+            let job = mutation.execute(client, routes::cancel_move(number)).await?;
             show(&job, output)?;
-            if job["state"] == "FINISHED" {
+            if job.state == MoveState::Finished {
                 let text = format!("move {number} has finished already; move it back instead");
                 return Err(Failure::Conflict(text));
             }
@@ -144,24 +124,17 @@ pub(crate) async fn run(
 }
 
 impl MoveVolume {
-    pub(in crate::cli) async fn run(
-        &self,
-        client: &mut Client,
-        output: Output,
-    ) -> Result<(), Failure> {
-        let found = self.which.find(client).await?;
-        let volume = json!({"agent_id": found.agent_id, "role": found.role, "id": found.id});
-        self.start.run(client, output, json!({"volume": volume}), false).await
+    pub(crate) async fn run(&self, client: &mut Client, output: Output) -> Result<(), Failure> {
+        let schema::Volume { agent_id, role, id, .. } = self.which.find(client).await?.value;
+        let volume = Some(VolumeName { agent_id, role, id });
+        self.start.run(client, output, StartMove { volume, ..StartMove::default() }, false).await
     }
 }
 
 impl MoveInstance {
-    pub(in crate::cli) async fn run(
-        &self,
-        client: &mut Client,
-        output: Output,
-    ) -> Result<(), Failure> {
-        self.start.run(client, output, json!({"instance": self.instance}), self.force).await
+    pub(crate) async fn run(&self, client: &mut Client, output: Output) -> Result<(), Failure> {
+        let body = StartMove { instance: Some(self.instance.clone()), ..StartMove::default() };
+        self.start.run(client, output, body, self.force).await
     }
 }
 
@@ -170,48 +143,30 @@ impl Start {
         &self,
         client: &mut Client,
         output: Output,
-        body: Value,
+        mut body: StartMove,
         force: bool,
     ) -> Result<(), Failure> {
-        let mut body = self.copy.add_to(body);
+        body.bytes_per_second = self.copy.rate_limit;
+        body.grace = self.copy.keep_source.map(mutation::millis);
         if let Some(name) = &self.to {
-            body["to"] = json!(agent::resolve(client, name).await?);
+            body.to = Some(agent::resolve(client, name).await?);
         }
-        let mut call = MutatingCall { wait: Duration::ZERO, ..self.mutation.call(PATH, &body) };
-        call.path = query(&call.path, force.then_some(("force", "true")));
-        let job = client.execute(&call).await?.body.unwrap_or_default();
+        let start = routes::start_move(&body).flag("force", force);
         if self.mutation.is_dry_run() {
-            if output.is_data() {
-                return print_data(output, &job);
-            }
-            return print_line(&format!(
-                "dry run: would move {}; nothing was changed",
-                route(&job)
-            ));
+            let plan = client.preview(start).await?;
+            let route = route(&plan.from, &plan.to);
+            let line = format!("dry run: would move {route}; nothing was changed");
+            return print_result(output, &plan.json(), &line);
         }
+        let job = self.mutation.execute(client, start).await?;
         let Some(timeout) = self.mutation.wait_timeout() else { return show(&job, output) };
         let deadline = Instant::now() + timeout;
         let job = follow(client, job, deadline).await?;
         show(&job, output)?;
         check_finished(&job)?;
-        match job["instance"].as_str() {
+        match &job.instance {
             Some(name) => wait_until_healthy(client, name, deadline).await,
             None => Ok(()),
-        }
-    }
-}
-
-/// Reads a path after a pause. Waits for a leader until the deadline, because jobs outlast one.
-pub(in crate::cli) async fn poll(
-    client: &mut Client,
-    path: &str,
-    deadline: Instant,
-) -> Result<Option<Value>, Failure> {
-    loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        match client.find(path).await {
-            Err(Failure::NoLeader(_) | Failure::Unknown(_)) if Instant::now() < deadline => {}
-            result => return result,
         }
     }
 }
@@ -222,21 +177,18 @@ async fn wait_until_healthy(
     name: &str,
     deadline: Instant,
 ) -> Result<(), Failure> {
-    /// Failures on the target that end the wait.
-    const FAILURES_MAX: u64 = 3;
-    let path = format!("/api/v1/services/{}", name.rsplit_once('-').unwrap_or_default().0);
+    let endpoint = routes::get_service(service_of(name).unwrap_or(name));
     let _progress = Progress::start(format!("waiting for {name} to become healthy"));
     loop {
-        let service = poll(client, &path, deadline).await?.unwrap_or_default();
-        let mut instances = service["instances"].as_array().into_iter().flatten();
-        let Some(instance) = instances.find(|it| it["name"] == name && it["healthy"] != true)
-        else {
+        let service = client.poll(endpoint.clone(), deadline).await?;
+        let mut instances = service.iter().flat_map(|it| &it.instances);
+        let Some(instance) = instances.find(|it| it.name == name && !it.healthy) else {
             return Ok(());
         };
-        let reason = instance["reason"].as_str().or(instance["state"].as_str()).unwrap_or_default();
+        let reason = instance.reason.as_deref().unwrap_or(instance.state.as_str());
         let text = format!("{name} was moved, but is not healthy: {reason}");
-        let has_failed_here = instance["last_exit"]["agent_id"] == instance["agent_id"];
-        if has_failed_here && instance["failures"].as_u64() >= Some(FAILURES_MAX) {
+        let failed_on = instance.last_exit.as_ref().map(|exit| &exit.agent_id);
+        if failed_on == instance.agent_id.as_ref() && instance.failures >= CRASH_LOOP_FAILURES {
             return Err(Failure::Refused(text));
         }
         if Instant::now() >= deadline {
@@ -245,75 +197,58 @@ async fn wait_until_healthy(
     }
 }
 
-fn is_running(job: &Value) -> bool {
-    job["ended_at"].is_null()
-}
-
 /// Polls a move until it ends or the deadline passes, and returns its last status.
-async fn follow(client: &mut Client, mut job: Value, deadline: Instant) -> Result<Value, Failure> {
-    let number = text(&job["move_id"]);
+async fn follow(
+    client: &mut Client,
+    mut job: Reply<MoveStatus>,
+    deadline: Instant,
+) -> Result<Reply<MoveStatus>, Failure> {
+    let number = job.move_id;
     let progress = Progress::start(format!("move {number}"));
-    while is_running(&job) && Instant::now() < deadline {
-        let found = poll(client, &format!("{PATH}/{number}"), deadline).await?;
+    while job.ended_at.is_none() && Instant::now() < deadline {
+        let found = client.poll(routes::get_move(number), deadline).await?;
         job = found.ok_or_else(|| Failure::Unknown(format!("move {number} is no longer known")))?;
         progress.set_text(|| {
-            let (state, reason) = (text(&job["state"]).to_lowercase(), text(&job["reason"]));
-            format!("move {number}: {state}, {} copied {reason}", copied(&job)).trim().to_owned()
+            let (state, copied) =
+                (job.state.as_str().to_lowercase(), size::format(job.copied_bytes));
+            format!("move {number}: {state}, {copied} copied {}", cell(&job.reason))
+                .trim()
+                .to_owned()
         });
     }
     Ok(job)
 }
 
-fn check_finished(job: &Value) -> Result<(), Failure> {
-    let number = &job["move_id"];
-    match job["state"].as_str() {
-        Some("FINISHED") => Ok(()),
-        Some("CANCELLED") => Err(Failure::Refused(format!("move {number} was cancelled"))),
-        Some("FAILED") => {
-            Err(Failure::Refused(format!("move {number} failed: {}", text(&job["reason"]))))
-        }
+fn check_finished(job: &MoveStatus) -> Result<(), Failure> {
+    let (number, reason) = (job.move_id, cell(&job.reason));
+    match job.state {
+        MoveState::Finished => Ok(()),
+        MoveState::Cancelled => Err(Failure::Refused(format!("move {number} was cancelled"))),
+        MoveState::Failed => Err(Failure::Refused(format!("move {number} failed: {reason}"))),
         _ => Err(Failure::Unknown(format!(
             "move {number} is still {}; see: holdfast move inspect {number}",
-            job["reason"].as_str().unwrap_or("running")
+            job.reason.as_deref().unwrap_or("running")
         ))),
     }
 }
 
-fn short(agent_id: &Value) -> String {
-    let id = text(agent_id);
-    abbreviate::short(&id).unwrap_or(&id).to_owned()
-}
-
 /// Describes the agents of a move.
-pub(in crate::cli) fn route(job: &Value) -> String {
-    format!("from {} to {}", short(&job["from"]), short(&job["to"]))
+pub(crate) fn route(from: &str, to: &str) -> String {
+    format!("from {} to {}", shorten(from), shorten(to))
 }
 
-fn copied(job: &Value) -> String {
-    HumanBytes(job["copied_bytes"].as_u64().unwrap_or_default()).to_string()
+fn show(job: &Reply<MoveStatus>, output: Output) -> Result<(), Failure> {
+    Listing::new(COLUMNS, [cells(job)], job.json()).print(output)
 }
 
-fn show(job: &Value, output: Output) -> Result<(), Failure> {
-    if output.is_data() { print_data(output, job) } else { list(json!([job])).print(output) }
-}
-
-fn list(moves: Value) -> Listing {
-    let cells = |job: &Value| {
-        let subject = match job["instance"].as_str() {
-            Some(name) => format!("instance {name}"),
-            None => format!("volume {}", text(&job["volumes"][0])),
-        };
-        let mut cells = vec![text(&job["move_id"]), subject];
-        cells.extend(["from", "to", "state"].map(|key| text(&job[key])));
-        cells.push(copied(job));
-        cells.extend(["reason", "role", "principal"].map(|key| text(&job[key])));
-        cells.push(time::date(&job["started_at"]));
-        cells
+fn cells(job: &MoveStatus) -> Vec<String> {
+    let MoveStatus { move_id, from, to, state, reason, role, principal, .. } = job;
+    let subject = match &job.instance {
+        Some(name) => format!("instance {name}"),
+        None => format!("volume {}", cell(&job.volumes.first())),
     };
-    let rows = moves.as_array().into_iter().flatten().map(cells).collect();
-    let headers =
-        vec!["MOVE", "OF", "FROM", "TO", "STATE", "COPIED", "NOTE", "ROLE", "PRINCIPAL", "STARTED"];
-    Listing { headers, default_columns: 7, rows, json: moves }
+    let (copied, started) = (size::format(job.copied_bytes), time::date(job.started_at));
+    row![move_id, subject, from, to, state, copied, cell(reason), role, cell(principal), started]
 }
 
 #[cfg(test)]

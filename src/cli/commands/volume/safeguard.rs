@@ -4,25 +4,24 @@
 use std::time::Duration;
 
 use clap::Args;
-use serde_json::json;
+use schema::routes::{self, Endpoint};
+use schema::{DurationInfo, Empty, OperatorCall, SafeguardChange, SafeguardVolumes, Volume};
 
 use crate::cli::client::Client;
 use crate::cli::mutation::{IfVersion, Mutation};
 use crate::cli::output::Output;
-use crate::cli::resolve::volume::{Volume, VolumeSelector};
+use crate::cli::resolve::volume::VolumeSelector;
 use crate::exit::Failure;
-
-const CALL: &str = "SAFEGUARD_VOLUMES";
 
 /// Flags of commands that change the safeguard of a volume.
 #[derive(Debug, Args)]
 pub(crate) struct SafeguardArgs {
     #[command(flatten)]
-    pub(super) which: VolumeSelector,
+    which: VolumeSelector,
     #[command(flatten)]
-    pub(super) version: IfVersion,
+    version: IfVersion,
     #[command(flatten)]
-    pub(super) mutation: Mutation,
+    mutation: Mutation,
 }
 
 impl SafeguardArgs {
@@ -30,30 +29,27 @@ impl SafeguardArgs {
         &self,
         client: &mut Client,
         output: Output,
-        change: &str,
+        change: SafeguardChange,
     ) -> Result<(), Failure> {
-        let Volume { agent_id: agent, reserved: volume, .. } = match change {
-            "RESTORE" => self.which.find_trashed(client).await?,
+        let volume = match change {
+            SafeguardChange::Restore => self.which.find_trashed(client).await?,
             _ => self.which.find(client).await?,
         };
-        let body =
-            json!({"agent_id": {"value": agent}, "volumes": [volume.json], "change": change});
-        self.mutation.execute(client, output, &self.version, CALL, body).await
+        self.mutation
+            .send(client, output, call(&volume, change, None), self.version.if_version)
+            .await
     }
 }
 
-/// Moves a volume to the trash, to be destroyed after `grace`.
-pub(super) async fn trash(
-    client: &mut Client,
-    output: Output,
-    args: &SafeguardArgs,
-    grace: Duration,
-) -> Result<(), Failure> {
-    let Volume { agent_id: agent, reserved: volume, .. } = args.which.find(client).await?;
-    let nanoseconds = u64::try_from(grace.as_nanos()).unwrap_or(u64::MAX).min(i64::MAX as u64);
-    let body = json!({
-        "agent_id": {"value": agent}, "volumes": [volume.json], "change": "TRASH",
-        "grace_period": {"nanoseconds": nanoseconds},
-    });
-    args.mutation.execute(client, output, &args.version, CALL, body).await
+/// Builds the call. `grace` is the time for which a volume stays in the trash.
+pub(super) fn call(
+    volume: &Volume,
+    change: SafeguardChange,
+    grace: Option<Duration>,
+) -> Endpoint<Empty> {
+    let nanoseconds = grace.map(|grace| grace.as_nanos().try_into().unwrap_or(i64::MAX));
+    let grace_period = nanoseconds.map(|nanoseconds| DurationInfo { nanoseconds });
+    let (agent_id, volumes) = (volume.agent_id.as_str().into(), vec![volume.resource.clone()]);
+    let safeguard_volumes = SafeguardVolumes { agent_id, volumes, change, grace_period };
+    routes::operator_call(&OperatorCall::SafeguardVolumes { safeguard_volumes })
 }
