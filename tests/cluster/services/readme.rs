@@ -1,11 +1,10 @@
 //! Replays the README's example in a shell: a service's data survives `kill -9` of the leader, the
 //! agents and the task.
 
-use chaos::client::wait;
 use tempfile::TempDir;
 
 use crate::cli::tour::{Shell, normalize};
-use crate::support::harness::{DEADLINE, free_port, holdfast};
+use crate::support::harness::{free_port, holdfast};
 
 /// The directory that stands for the clone. Dropping it stops a cluster that a failure has left.
 struct Checkout(TempDir);
@@ -16,8 +15,8 @@ impl Drop for Checkout {
     }
 }
 
-#[tokio::test]
-async fn example_survives_the_loss_of_leader_agent_and_task() {
+#[test]
+fn example_survives_the_loss_of_leader_agent_and_task() {
     let page = include_str!("../../../README.md");
     let (_, section) = page.split_once("\n## Run a service\n").unwrap();
     let block = |fence| section.split(fence).nth(1).unwrap().split("```").next().unwrap();
@@ -25,17 +24,6 @@ async fn example_survives_the_loss_of_leader_agent_and_task() {
     assert!(commands.contains("\nkill -9"), "{commands}");
     let (checkout, port) = (Checkout(tempfile::tempdir().unwrap()), free_port());
     let mut shell = Shell::start(checkout.0.path(), port);
-    let mut output = Vec::new();
-    for command in commands.lines() {
-        let command = command.replace("dev --detach", &format!("dev --detach --port {port}"));
-        if command.ends_with("data/history") {
-            let has_restarted = async || {
-                let history = normalize(&shell.run(&command));
-                if history.contains("at COUNT") { Ok(()) } else { Err(history) }
-            };
-            wait::until(&command, DEADLINE, has_restarted).await.unwrap();
-        }
-        output.extend(normalize(&shell.run(&command)).lines().map(str::to_owned));
-    }
-    assert_eq!(output.join("\n"), normalize(expected));
+    let commands = commands.replace("dev --detach", &format!("dev --detach --port {port}"));
+    assert_eq!(normalize(&shell.run(commands.trim_end())), normalize(expected));
 }
