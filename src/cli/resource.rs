@@ -3,7 +3,7 @@
 
 use proto::mesos::v1;
 use resources::format::parse;
-use resources::format::wire::{Format, ResourceForm};
+use resources::format::wire::Format;
 use resources::resource::{Label, Labels, Resource};
 use resources::types::role::Role;
 use schema::mesos::Slave;
@@ -29,12 +29,9 @@ pub(super) fn count_volumes<'a>(all: impl IntoIterator<Item = &'a schema::Resour
 
 /// Parses a resource that the master has sent.
 pub(super) fn read(resource: &schema::Resource) -> Result<Resource, Failure> {
-    let unreadable = |error: &dyn std::fmt::Display| {
+    Resource::try_from(resource.clone()).map_err(|error| {
         Failure::Refused(format!("cannot parse a resource from the master: {error}"))
-    };
-    let form: ResourceForm =
-        serde_json::from_value(json!(resource)).map_err(|error| unreadable(&error))?;
-    Resource::try_from(form).map_err(|error| unreadable(&error))
+    })
 }
 
 /// Formats a resource that the master has sent, as JSON if it does not parse.
@@ -94,8 +91,7 @@ pub(super) fn to_wire(resource: &Resource) -> v1::Resource {
 
 /// Converts a resource for one of Holdfast's own calls.
 pub(super) fn to_schema(resource: &Resource) -> schema::Resource {
-    let json = proto::json::encode(&to_wire(resource));
-    serde_json::from_slice(&json).expect("both types have Mesos' JSON")
+    resource.to_form(Format::Post).expect("this format can express every reservation")
 }
 
 /// Formats named amounts as `cpus 1, ports 80-90`, omitting zeros.
