@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::instance::{Context, Instance, Phase};
+use super::layout::Tenant;
 use crate::state::Task;
 use crate::state::command::service::Disruption;
 use crate::state::services::budget::Budget;
@@ -17,8 +18,21 @@ impl<'a> Context<'a> {
         Budget::new(self.state, self.service, self.holdings, self.now, &is_confirmed)
     }
 
+    /// Returns why a running instance would not start again in place after a stop.
+    fn restart_obstacle(&self, instance: &Instance<'_>) -> Option<String> {
+        let Tenant { definition, index, .. } = instance.tenant;
+        let agent = self.state.agent(&instance.task?.agent_id)?;
+        let name = definition.instance_name(index);
+        // Without volumes, it starts on another agent.
+        let can_start = agent.activation.is_active()
+            || definition.volumes.is_empty()
+            || self.state.restarts_in_place(agent, &self.service.framework_id, &name);
+        let obstacle = self.obstacle(agent).filter(|_| !can_start)?;
+        Some(format!("agent {} {obstacle}, so it would not start again", agent.id))
+    }
+
     /// Returns the operations that wait for an instance to stop and could use that now.
-    fn disruptions(&self, instance: &Instance<'_>) -> Vec<Disruption> {
+    fn disruptions(&self, instance: &mut Instance<'_>) -> Vec<Disruption> {
         let (state, index) = (self.state, instance.tenant.index);
         let has_target = || {
             let job = state.move_of_instance(&self.service.definition.instance_name(index));
@@ -30,12 +44,22 @@ impl<'a> Context<'a> {
             state.needs_stop(self.service, index, instance.task, *cause)
                 && (*cause != Disruption::Move || has_target())
         });
-        causes.chain(instance.disruption).filter(|_| !instance.is_held).collect()
+        let mut causes: Vec<_> =
+            causes.chain(instance.disruption).filter(|_| !instance.is_held).collect();
+        let restarts =
+            |cause: &Disruption| matches!(cause, Disruption::Restart | Disruption::Update);
+        if let Some(cause) = causes.iter().copied().find(restarts)
+            && let Some(obstacle) = self.restart_obstacle(instance)
+        {
+            instance.reason = Some(format!("its {cause} waits: {obstacle}"));
+            causes.retain(|cause| !restarts(cause));
+        }
+        causes
     }
 
     /// Marks the instances that may stop now, and tells the others what they wait for.
     pub(super) fn schedule_stops(&self, instances: &mut [Instance<'a>]) {
-        let wanted: Vec<_> = instances.iter().map(|it| self.disruptions(it)).collect();
+        let wanted: Vec<_> = instances.iter_mut().map(|it| self.disruptions(it)).collect();
         if wanted.iter().all(Vec::is_empty) && self.service.rollout.is_none() {
             return;
         }

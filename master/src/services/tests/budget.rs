@@ -105,3 +105,25 @@ fn growth_that_does_not_fit_keeps_nothing_down_and_is_undone_without_a_loss() {
     world.settle();
     assert_eq!((world.each("task_id"), &world.status()["state"]), (tasks, &json!("ready")));
 }
+
+#[test]
+fn restarts_and_updates_wait_for_a_deactivated_agent() {
+    let changes: [fn(&mut World); 3] = [
+        |it| it.restart(0),
+        |it| it.request(ServiceAction::Restart { instance: None }).unwrap(),
+        |it| it.deploy(&json!({"instances": 3, "command": "newer"})),
+    ];
+    for change in changes {
+        let mut world = three_members(&json!({}));
+        let task = world.task_of(0);
+        world.apply(CommandKind::Deactivate { agent_id: agent(0) });
+        change(&mut world);
+        world.settle();
+        assert_eq!(world.task_of(0), task);
+        assert!(world.reason(0).contains("c-S0 is deactivated"), "{}", world.reason(0));
+        world.apply(CommandKind::Reactivate { agent_id: agent(0) });
+        world.settle();
+        assert_ne!(world.task_of(0), task);
+        assert_eq!(world.status()["state"], "ready");
+    }
+}
