@@ -1,5 +1,6 @@
 # A three-member etcd cluster from the Debian or Ubuntu package `etcd-server`, without
-# authentication. The members find each other in HOLDFAST_PEERS_PEER.
+# authentication. The members find each other in HOLDFAST_PEERS_PEER. etcd stores those
+# addresses, so after a move, give it the new one with `etcdctl member update`.
 #
 #   holdfast service apply -f examples/etcd.yaml --wait
 #   holdfast task exec etcd-0 -- sh -c 'curl -s 127.0.0.1:$PORT_CLIENT/v3/cluster/member/list -d {}'

@@ -49,6 +49,10 @@ pub enum Kind {
     CrashLoop,
     /// A service's principal may no longer start its instances.
     ServiceUnauthorized,
+    /// A service has reservations but no definition.
+    ServiceUndefined,
+    /// An instance has two usable copies of a volume.
+    VolumeAmbiguous,
     /// A drain waits or has failed.
     DrainBlocked,
     /// A move waits.

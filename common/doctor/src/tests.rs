@@ -104,6 +104,18 @@ fn services() {
     let after_failover = service(&json!({"state": "deploying", "ready": 0}), &instance);
     check(after_failover, Warning, Kind::Unchecked, "db cannot be checked yet");
     check(service(&json!({}), &json!({"failures": 3})), Problem, Kind::CrashLoop, "db-0");
+    check(
+        diagnostics(&json!({"undefined_services": ["db"]})),
+        Problem,
+        Kind::ServiceUndefined,
+        "db",
+    );
+    check(
+        diagnostics(&json!({"ambiguous_instances": ["db-0"]})),
+        Warning,
+        Kind::VolumeAmbiguous,
+        "db-0",
+    );
     check(diagnostics(&json!({"restore_open": true})), Warning, Kind::RestoreUnfinished, "restore");
     check(diagnostics(&json!({"crashing_instances": ["db-0"]})), Problem, Kind::CrashLoop, "db-0");
 }

@@ -31,6 +31,10 @@ pub struct Diagnostics {
     pub unauthorized_services: Vec<UnauthorizedService>,
     /// Instances that keep exiting, even if they are healthy in between.
     pub crashing_instances: Vec<String>,
+    /// Services that have reservations but no definition, as after a restore.
+    pub undefined_services: Vec<String>,
+    /// Instances with two copies of a volume outside the trash.
+    pub ambiguous_instances: Vec<String>,
     /// Volumes whose latest resize failed within the last hour.
     pub failed_resizes: Vec<FailedResize>,
     /// Whether a restore or recovery of the masters has yet to be finished.

@@ -95,6 +95,13 @@ fn show(output: Output, status: &Reply<RestoreStatus>) -> Result<(), Failure> {
         return print_data(output, &status.json());
     }
     let mut lines = Vec::new();
+    let is_awaited = status.agents.iter().any(|it| it.state == HeldAgentState::Awaited);
+    if is_awaited && status.agents.iter().any(|it| !it.stops.is_empty()) {
+        lines.push(
+            "reconcile only once all agents are back: no stopped instance restarts before"
+                .to_owned(),
+        );
+    }
     for agent in &status.agents {
         let id = &agent.agent_id;
         lines.push(if agent.state == HeldAgentState::Awaited {

@@ -23,6 +23,19 @@ pub(super) fn all(survey: &Survey) -> Vec<Finding> {
         let advice = "see all: holdfast service list";
         Finding::new(worst.severity, worst.kind, Subject::Services, message, advice)
     }));
+    findings.extend(listed(found.undefined_services.iter()).map(|names| {
+        let message = format!("services that have reservations but no definition: {names}");
+        let advice =
+            "they may be newer than a restored backup; apply their files: holdfast service apply";
+        Finding::new(Severity::Problem, Kind::ServiceUndefined, Subject::Services, message, advice)
+    }));
+    // During a restore, `restore status` lists the copies.
+    let ambiguous = listed(found.ambiguous_instances.iter()).filter(|_| !found.restore_open);
+    findings.extend(ambiguous.map(|names| {
+        let message = format!("instances with two copies of a volume: {names}");
+        let advice = "put the outdated copy in the trash: holdfast volume destroy --grace 24h";
+        Finding::new(Severity::Warning, Kind::VolumeAmbiguous, Subject::Volumes, message, advice)
+    }));
     findings.extend(hidden(survey));
     findings
 }

@@ -87,7 +87,11 @@ pub(crate) fn diagnostics(
 ) -> Result<Response, ApiError> {
     let (view, viewer) = (context.view, context.viewer);
     let services_down = app.services.counts.lock().down;
+    let (undefined_services, ambiguous_instances) =
+        diagnostics::stray_reservations(&view.state, |it| viewer.can_view(it));
     let found = Diagnostics {
+        undefined_services,
+        ambiguous_instances,
         services_down,
         failed_resizes: diagnostics::failed_resizes(&view.state, &viewer),
         ..diagnostics::collect(view, &app.config.authorizer, Some(&viewer))

@@ -174,6 +174,53 @@ fn moved_instance_waits_for_the_choice_of_its_copy_in_any_order() {
 }
 
 #[test]
+fn wrong_choice_can_be_corrected_once_the_instance_has_stopped() {
+    let mut world = deployed();
+    let backup = world.state.clone();
+    world.relocate(1);
+    let lost = world.restore(backup);
+    (0..2).for_each(|number| world.rejoin(&lost, number));
+    world.keep(0).unwrap();
+    world.deploy(&json!({"instances": 0}));
+    world.keep(1).unwrap();
+    world.finish(false).unwrap();
+    world.deploy(&json!({"instances": 1}));
+    assert_eq!(world.runs_on(), [agent(1)]);
+    assert_eq!(world.reserved(0), "data/db-0-data:64!");
+}
+
+#[test]
+fn only_the_later_of_two_copies_on_an_agent_is_marked() {
+    let mut world = World::new(&[""]);
+    world.deploy(&json!({"instances": 1}));
+    let backup = world.state.clone();
+    world.replace("db-0", false).unwrap();
+    world.settle();
+    let lost = world.restore(backup);
+    world.rejoin(&lost, 0);
+    let copies = world.state.restore_conflicts().remove(0);
+    let marks: Vec<_> = copies.iter().map(|it| (it.name.1.as_str(), it.has_instance)).collect();
+    assert_eq!(marks, [("db-0-data.2", true), ("db-0-data", false)]);
+}
+
+#[test]
+fn lost_service_and_second_copy_are_diagnosed() {
+    let diagnose = |world: &World| crate::diagnostics::stray_reservations(&world.state, |_| true);
+    let mut world = World::new(&["", ""]);
+    let backup = world.state.clone();
+    world.deploy(&json!({"instances": 1}));
+    let lost = world.restore(backup);
+    (0..2).for_each(|number| world.rejoin(&lost, number));
+    world.finish(false).unwrap();
+    assert_eq!(diagnose(&world), (vec!["db".to_owned()], vec![]));
+    world.deploy(&json!({"instances": 1}));
+    world.relocate(1);
+    assert_eq!(diagnose(&world), (vec![], vec![]));
+    world.safeguard(0, SafeguardAction::Restore);
+    assert_eq!(diagnose(&world), (vec![], vec!["db-0".to_owned()]));
+}
+
+#[test]
 fn move_continues_if_its_agents_have_not_acted() {
     let mut world = deployed();
     world.begin_move(1);

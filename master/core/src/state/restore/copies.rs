@@ -9,7 +9,7 @@ use resources::types::role::Role;
 
 use crate::state::reservations::safeguards::{SafeguardKind, VolumeName, volume_name};
 use crate::state::services::Discarded;
-use crate::state::services::holdings::{Owner, Part, owner};
+use crate::state::services::holdings::{Owner, Part, owner, split_serial};
 use crate::state::{Agent, State};
 
 /// The key that the copies of one volume share. Those of an instance may differ in their ids.
@@ -28,7 +28,7 @@ pub struct VolumeCopy {
     pub name: VolumeName,
     /// Whether the masters have it in the trash or on its way there.
     pub is_given_up: bool,
-    /// Whether its agent has the CPUs and memory of its instance.
+    /// Whether its agent has the CPUs and memory of its instance, and no later copy.
     pub has_instance: bool,
     pub(super) volume: Resource,
     is_changed: bool,
@@ -36,11 +36,20 @@ pub struct VolumeCopy {
 
 /// Reduces the copies of one volume to those that an operator must choose from, if any.
 fn conflict(mut copies: Vec<VolumeCopy>) -> Option<Vec<VolumeCopy>> {
+    copies.retain(|it| it.is_changed || !it.is_given_up);
     // An instance that had returned to an old copy would have its CPUs and memory there.
     if copies.iter().any(|it| it.has_instance && !it.is_given_up) {
         copies.retain(|it| it.has_instance || !it.is_given_up);
     }
     let is_in_doubt = copies.len() > 1 || copies.iter().any(|it| it.has_instance && it.is_given_up);
+    // Of two copies on one agent, the one with the higher serial number was created later.
+    let serial = |it: &VolumeCopy| split_serial(&it.volume).map(|(_, serial)| serial);
+    let all = copies.clone();
+    for copy in &mut copies {
+        let is_later = |it: &VolumeCopy| it.agent_id == copy.agent_id && serial(it) > serial(copy);
+        copy.has_instance &= !all.iter().any(is_later);
+    }
+    copies.sort_by_key(|it| !it.has_instance);
     (is_in_doubt && copies.iter().any(|it| it.is_changed)).then_some(copies)
 }
 
@@ -48,13 +57,18 @@ impl State {
     /// Returns the candidates of each volume whose current copy is in doubt. Visits every volume.
     #[must_use]
     pub fn restore_conflicts(&self) -> Vec<Vec<VolumeCopy>> {
+        self.copies().filter_map(conflict).collect()
+    }
+
+    /// Returns all copies of each volume, during a restore.
+    pub(super) fn copies(&self) -> impl Iterator<Item = Vec<VolumeCopy>> {
         let mut copies: BTreeMap<Identity, Vec<VolumeCopy>> = BTreeMap::new();
         for agent in self.agents().take_while(|_| self.is_restore_open()) {
             for (identity, copy) in self.candidates_on(agent) {
                 copies.entry(identity).or_default().push(copy);
             }
         }
-        copies.into_values().filter_map(conflict).collect()
+        copies.into_values()
     }
 
     pub(super) fn conflicts_by_agent(&self) -> BTreeMap<AgentId, Vec<VolumeName>> {
@@ -89,13 +103,14 @@ impl State {
             };
             let (agent_id, volume) = (agent.id.clone(), volume.clone());
             let copy = VolumeCopy { agent_id, name, is_given_up, has_instance, volume, is_changed };
-            (is_changed || !is_given_up).then_some((identity, copy))
+            Some((identity, copy))
         });
         candidates.collect()
     }
 
     /// Returns whether a volume is in the trash, on its way there, or the unused copy of a move.
-    pub(super) fn is_given_up(&self, agent: &Agent, volume: &Resource) -> bool {
+    #[must_use]
+    pub fn is_given_up(&self, agent: &Agent, volume: &Resource) -> bool {
         let service = owner(volume).and_then(|it| self.service(it.service));
         let is_discarded =
             service.zip(volume_name(volume)).is_some_and(|(it, (role, volume_id))| {

@@ -86,6 +86,10 @@ impl State {
     ) -> Result<Vec<Effect>, Rejection> {
         let is_kept = |copy: &VolumeCopy| copy.agent_id == *agent_id && copy.name == *name;
         let copies = self.restore_conflicts().into_iter().find(|it| it.iter().any(is_kept));
+        // Keeping an instance's copy that is in the trash corrects an earlier choice.
+        let corrects =
+            |it: &VolumeCopy| is_kept(it) && it.is_given_up && owner(&it.volume).is_some();
+        let copies = copies.or_else(|| self.copies().find(|it| it.iter().any(corrects)));
         let copies = copies.ok_or_else(|| {
             refusal(agent_id, Code::NoCopyInDoubt(name.0.clone(), name.1.clone()))
         })?;
