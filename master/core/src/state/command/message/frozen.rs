@@ -1,8 +1,8 @@
-//! The sentences that masters replicate below `level::MESSAGE_CODES`. Never edit one: override it in
-//! `wording.rs`.
+//! The sentences that masters replicate below `level::MESSAGE_CODES`. Never edit one: override it
+//! in `wording.rs`.
 //!
-//! Some quote the `Display` text of a value or an error. To reword that text, first copy the old one
-//! here, as in `invalid_operation`. `testscripts/compat/messages.txt` pins the results.
+//! Some quote the `Display` text of a value or an error. To reword that text, first copy the old
+//! one here, as in `invalid_operation`. `testscripts/compat/messages.txt` pins the results.
 #![expect(clippy::wildcard_enum_match_arm, reason = "later variants have no frozen sentence")]
 
 use std::collections::BTreeSet;
@@ -179,8 +179,8 @@ fn invalid_operation(error: &InvalidOperation) -> String {
     }
 }
 
-/// Returns the lines that stand for `Code::Redefined`. Later keys need a higher level, so they never
-/// belong here.
+/// Returns the lines that stand for `Code::Redefined`. Later keys need a higher level, so they
+/// never belong here.
 pub(super) fn differences(old: &Definition, new: &Definition) -> Vec<String> {
     let mut lines = Vec::new();
     let mut compare = |what: &str, value: &dyn Fn(&Definition) -> Option<String>| {
