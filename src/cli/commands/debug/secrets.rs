@@ -4,7 +4,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use regex::Regex;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cli::client::Credential;
 
@@ -23,7 +23,7 @@ const PATTERNS: [(&str, &str); 5] = [
     (r#"(?i)(authorization\W+(?:basic|bearer)\s+)[^\s"',\\]+"#, "${1}"),
     // `secret: x`, `"secret":"x"`, `secret=Some("x")`, and the like inside of a text.
     (
-        r#"(?ix)((?:secret|password|passwd|token|private_key) ["'\\]* \s* [:=] \s* (?:\w+\()*)
+        r#"(?ix)((?:secret|password|passwd|pwd|token|private_key) ["'\\]* \s* [:=] \s* (?:\w+\()*)
            (?: \\? "[^"]*" | '[^']*' | [^\s"',;)}&]+ )"#,
         "${1}",
     ),
@@ -86,6 +86,12 @@ impl Redactor {
                         Value::String(text) if is_named && !text.is_empty() => {
                             REMOVED.clone_into(text);
                         }
+                        // The name of an environment variable does not tell whether it is secret.
+                        Value::Array(variables) if name == "variables" => {
+                            for variable in variables {
+                                *variable = json!({"name": variable["name"], "value": REMOVED});
+                            }
+                        }
                         value => self.redact_json(value),
                     }
                 }
@@ -102,8 +108,6 @@ fn is_secret(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     fn secrets() -> Redactor {
