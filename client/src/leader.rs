@@ -15,6 +15,9 @@ use crate::transport::{Credential, SendError, Transport};
 
 /// The masters keep a key for at least 5 minutes. A later repeat could execute the call again.
 const KEY_RETRY_MAX: Duration = Duration::from_secs(270);
+/// The redirects in a row that are followed. Unless a write was lost, the deadline does not
+/// apply to them.
+const REDIRECTS_MAX: usize = 3;
 
 /// A client of one cluster. Clones share connections and the leader's address.
 #[derive(Debug, Clone)]
@@ -76,7 +79,8 @@ impl Client {
         })
     }
 
-    /// Replaces the time after which a call starts no further attempt, which is 30 s.
+    /// Replaces the time after which a call only follows redirects, which is 30 s. With zero, a
+    /// call is not retried.
     #[must_use]
     pub fn with_deadline(self, deadline: Duration) -> Self {
         Self { deadline, ..self }
@@ -167,7 +171,7 @@ impl Client {
     ) -> Result<Response, Error> {
         let begin = Instant::now();
         let unknown = |cause| Error::Unknown { key: request.key.clone(), cause };
-        let (mut next, mut turn, mut is_redirected) = (self.leader(), 0, false);
+        let (mut next, mut turn, mut redirects) = (self.leader(), 0, 0);
         // The last attempt of a write that may have been executed.
         let mut lost: Option<Cause> = None;
         // The last 503 explains an outage better than a failed connection to another master.
@@ -178,7 +182,7 @@ impl Client {
                 turn += 1;
                 self.masters[(turn - 1) % self.masters.len()].clone()
             });
-            match self.attempt(&address, request, is_redirected, progress).await {
+            match self.attempt(&address, request, redirects > 0, progress).await {
                 Attempt::Decided(mut response) => {
                     *self.leader.lock() = Some(address);
                     response.follows_lost_attempt = lost.is_some();
@@ -190,6 +194,8 @@ impl Client {
                         _ => Err(unknown(Cause::Status(Box::new(response)))),
                     };
                 }
+                // Only this master's certificate may be at fault.
+                Attempt::Invalid(_) if turn < self.masters.len() => {}
                 Attempt::Invalid(reason) => {
                     return Err(lost.map_or(Error::Invalid(reason), unknown));
                 }
@@ -207,6 +213,13 @@ impl Client {
                     }
                     lost = Some(cause).filter(|_| !request.is_read);
                 }
+                Attempt::NotExecuted(Cause::Status(it))
+                    if redirects < REDIRECTS_MAX
+                        && (lost.is_none() || begin.elapsed() < deadline)
+                        && redirect_target(&it.headers).is_some() =>
+                {
+                    next = redirect_target(&it.headers);
+                }
                 Attempt::NotExecuted(cause) if begin.elapsed() >= deadline => {
                     let better = unavailable.filter(|_| matches!(cause, Cause::Connection(_)));
                     return Err(lost.map_or(Error::Unavailable(better.unwrap_or(cause)), unknown));
@@ -214,14 +227,13 @@ impl Client {
                 Attempt::NotExecuted(Cause::Status(it)) if it.status.is_server_error() => {
                     unavailable = Some(Cause::Status(it));
                 }
-                Attempt::NotExecuted(Cause::Status(it)) => next = redirect_target(&it.headers),
-                Attempt::NotExecuted(Cause::Connection(_)) => {}
+                Attempt::NotExecuted(_) => {}
             }
             // During an election, masters may redirect to each other.
-            if next.is_none() || is_redirected {
+            if next.is_none() || redirects > 0 {
                 tokio::time::sleep(self.retry_delay).await;
             }
-            is_redirected = next.is_some();
+            redirects = if next.is_some() { redirects + 1 } else { 0 };
         }
     }
 
@@ -233,15 +245,25 @@ impl Client {
         progress: &(dyn Fn(usize) + Sync),
     ) -> Attempt {
         let total = self.transport.timeout_of(request);
-        // A master that was not named as the leader may be frozen while another one leads.
-        let can_fail_over = !is_redirected
-            && request.is_repeatable()
-            && self.masters.iter().any(|it| it != address);
+        // This master may be frozen or cut off while another one leads. A quick, repeatable request
+        // finds that out by giving up early, unless the master was named as the leader.
+        let has_others = self.masters.len() > 1 || !is_redirected && self.masters[0] != address;
+        let is_quick = request.is_read || request.wait.is_none_or(|wait| wait.is_zero());
+        let can_fail_over = has_others && !is_redirected && is_quick && request.is_repeatable();
         let head = if can_fail_over { self.transport.probe_timeout(request) } else { total };
         let located = |reason: &str| format!("{address}: {reason}");
         let connection = |reason: &str| Cause::Connection(located(reason));
+        // Any other request would use up the deadline there, or end with an unknown outcome. It is
+        // sent only once the master has answered a read, with whatever status.
+        if has_others
+            && !can_fail_over
+            && let Err(SendError::NotConnected(it) | SendError::NoResponse(it)) =
+                self.transport.probe(address, &Request::get("/health")).await
+        {
+            return Attempt::NotExecuted(connection(&it));
+        }
         let response = match self.transport.start(address, request, head, Some(total)).await {
-            Ok(head) => Response::read(head, progress).await,
+            Ok(head) => Response::read(head, self.transport.body_bytes_max, progress).await,
             Err(SendError::NotConnected(it)) => return Attempt::NotExecuted(connection(&it)),
             Err(SendError::NoResponse(it)) => return Attempt::Lost(connection(&it)),
             Err(SendError::Invalid(it)) => return Attempt::Invalid(located(&it)),
@@ -271,7 +293,7 @@ impl Client {
                 cause = match self.transport.start(&address, request, timeout, None).await {
                     Ok(stream) if stream.status() == StatusCode::OK => return Ok(stream),
                     Ok(head) => {
-                        let response = Box::new(Response::read(head, &|_| {}).await);
+                        let response = Box::new(self.transport.read(head).await);
                         if !matches!(response.status.as_u16(), 307 | 503) {
                             return Err(Error::Refused(response));
                         }

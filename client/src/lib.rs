@@ -35,4 +35,4 @@ pub use crate::leader::Client;
 pub use crate::reads::Filters;
 pub use crate::request::Request;
 pub use crate::response::{Response, redirect_target};
-pub use crate::transport::{Credential, SendError, Transport, root_cause};
+pub use crate::transport::{Credential, InProcess, SendError, Transport, root_cause};

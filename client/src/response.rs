@@ -29,11 +29,15 @@ impl Response {
     /// Reads the body, and reports the number of bytes so far to `progress`.
     pub(crate) async fn read(
         mut head: reqwest::Response,
+        bytes_max: usize,
         progress: &(dyn Fn(usize) + Sync),
     ) -> Self {
         let mut body = Vec::new();
         let interruption = loop {
             match head.chunk().await {
+                Ok(Some(chunk)) if body.len() + chunk.len() > bytes_max => {
+                    break Some(format!("the response is longer than {bytes_max} bytes"));
+                }
                 Ok(Some(chunk)) => body.extend_from_slice(&chunk),
                 Ok(None) => break None,
                 Err(error) => break Some(root_cause(&error)),

@@ -46,10 +46,10 @@ impl Master {
         Client::new([&self.address], None, None).unwrap()
     }
 
-    /// Returns `k` for each request with the key `k`, and `-` for each other.
+    /// Returns `k` for each request with the key `k`, and `-` for each other but the probes.
     fn keys(&self) -> String {
         let mark = |head: &String| if head.contains("idempotency-key: k\r") { 'k' } else { '-' };
-        self.requests.lock().iter().map(mark).collect()
+        self.requests.lock().iter().filter(|it| !it.starts_with("GET /health")).map(mark).collect()
     }
 }
 
@@ -115,6 +115,40 @@ async fn the_leader_is_found_and_remembered() {
     assert!(leader.requests.lock()[0].contains("authorization: Basic eDpoaWRkZW4="));
     assert_eq!(client.leader(), Some(leader.address));
     assert!(!format!("{client:?}").contains("hidden"));
+}
+
+#[tokio::test]
+async fn no_request_is_lost_on_a_silent_master() {
+    // The kernel accepts connections, and nothing answers them.
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let silent = listener.local_addr().unwrap().to_string();
+    let outdated = Master::start(&[&format!("307 \r\nlocation: //{silent}/x|")]).await;
+    let check = async |first: &String, request: Request| {
+        let leader = Master::start(&["200|"]).await;
+        let transport = Transport::new(None, None).unwrap().with_timeout(Duration::from_secs(3));
+        let client = Client::with_transport(&[first.clone(), leader.address.clone()], transport);
+        assert!(!client.unwrap().send(request).await.unwrap().follows_lost_attempt);
+        assert_eq!(leader.keys().len(), 1);
+    };
+    tokio::join!(
+        check(&silent, write()),
+        check(&silent, write().key("k").may_take(Duration::from_secs(5))),
+        check(&outdated.address, write()),
+        check(&outdated.address, write().key("k")),
+    );
+}
+
+#[tokio::test]
+async fn redirects_are_followed_after_the_deadline_and_bodies_are_bounded() {
+    let leader = Master::start(&["200|1234", "200|12345", "503|"]).await;
+    let follower = Master::start(&[&format!("307 \r\nlocation: //{}/x|", leader.address)]).await;
+    let transport = Transport::bounded(None, Duration::from_secs(10), 4).unwrap();
+    let client = Client::with_transport(&[follower.address], transport).unwrap();
+    let client = client.with_deadline(Duration::ZERO);
+    assert_eq!(client.get::<u32>("/x").await.unwrap(), 1234);
+    assert!(client.get::<u32>("/x").await.unwrap_err().to_string().contains("longer than 4 bytes"));
+    assert!(matches!(client.get::<u32>("/x").await, Err(Error::Unavailable(_))));
+    assert_eq!(leader.keys(), "---");
 }
 
 #[tokio::test]

@@ -1,8 +1,11 @@
 //! Sends one request to one address, without redirects or retries.
 
 use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use reqwest::{Method, RequestBuilder};
 use tls::Tls;
 
@@ -13,12 +16,20 @@ use crate::response::Response;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An HTTP Basic credential.
-#[derive(Clone, PartialEq, Eq, serde::Deserialize)]
+#[derive(Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Credential {
     /// The user name.
     pub principal: String,
     /// The password.
     pub secret: String,
+}
+
+impl Credential {
+    /// Returns the value for an `authorization` header.
+    #[must_use]
+    pub fn header(&self) -> String {
+        format!("Basic {}", BASE64_STANDARD.encode(format!("{}:{}", self.principal, self.secret)))
+    }
 }
 
 impl fmt::Debug for Credential {
@@ -41,28 +52,65 @@ pub enum SendError {
     Invalid(String),
 }
 
+/// Answers requests in place of a master on the network.
+pub type InProcess = Arc<
+    dyn Fn(reqwest::Request) -> Pin<Box<dyn Future<Output = reqwest::Response> + Send>>
+        + Send
+        + Sync,
+>;
+
 /// Connections to masters or agents. Clones share them.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Transport {
     http: reqwest::Client,
     scheme: &'static str,
     credential: Option<Credential>,
-    pub(crate) timeout: Duration,
+    timeout: Duration,
+    pub(crate) body_bytes_max: usize,
+    in_process: Option<InProcess>,
+}
+
+impl fmt::Debug for Transport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Transport").field("credential", &self.credential).finish_non_exhaustive()
+    }
 }
 
 impl Transport {
+    /// The address of the handler given to [`Self::with_in_process`].
+    pub const IN_PROCESS: &str = "in-process.invalid:1";
+
     /// Creates a transport, which uses HTTPS if `tls` is given.
     ///
     /// # Errors
     /// Fails if the HTTP library cannot be initialized.
     pub fn new(credential: Option<Credential>, tls: Option<&Tls>) -> reqwest::Result<Self> {
+        Ok(Self { credential, ..Self::bounded(tls, TIMEOUT, usize::MAX)? })
+    }
+
+    /// Creates a transport that limits the time to connect and the size of a response.
+    ///
+    /// # Errors
+    /// Fails if the HTTP library cannot be initialized.
+    pub fn bounded(
+        tls: Option<&Tls>,
+        connect: Duration,
+        body_bytes_max: usize,
+    ) -> reqwest::Result<Self> {
         let http = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none());
-        let http = http.no_proxy().connect_timeout(TIMEOUT);
+        let http = http.no_proxy().connect_timeout(connect);
         let (http, scheme) = match tls {
             Some(tls) => (http.use_preconfigured_tls(tls.client_config()), "https"),
             None => (http, "http"),
         };
-        Ok(Self { http: http.build()?, scheme, credential, timeout: TIMEOUT })
+        let (http, timeout) = (http.build()?, TIMEOUT);
+        Ok(Self { http, scheme, credential: None, timeout, body_bytes_max, in_process: None })
+    }
+
+    /// Passes the requests for [`Self::IN_PROCESS`] to `handler`.
+    #[must_use]
+    pub fn with_in_process(self, handler: InProcess) -> Self {
+        Self { in_process: Some(handler), ..self }
     }
 
     /// Replaces the timeout of one attempt, which is 10 s.
@@ -105,7 +153,7 @@ impl Transport {
     pub async fn send(&self, address: &str, request: &Request) -> Result<Response, SendError> {
         let timeout = self.timeout_of(request);
         let head = self.start(address, request, timeout, Some(timeout)).await?;
-        Ok(Response::read(head, &|_| {}).await)
+        Ok(self.read(head).await)
     }
 
     /// Like [`Self::send`], but gives up early on a process that seems frozen.
@@ -115,7 +163,24 @@ impl Transport {
     pub async fn probe(&self, address: &str, request: &Request) -> Result<Response, SendError> {
         let timeout = Some(self.timeout_of(request));
         let head = self.start(address, request, self.probe_timeout(request), timeout).await?;
-        Ok(Response::read(head, &|_| {}).await)
+        Ok(self.read(head).await)
+    }
+
+    /// Like [`Self::send`], but returns before the body, which has no timeout.
+    ///
+    /// # Errors
+    /// Fails if no status arrives.
+    pub async fn open(
+        &self,
+        address: &str,
+        request: &Request,
+    ) -> Result<reqwest::Response, SendError> {
+        self.start(address, request, self.timeout_of(request), None).await
+    }
+
+    /// Reads the body of an opened response.
+    pub async fn read(&self, head: reqwest::Response) -> Response {
+        Response::read(head, self.body_bytes_max, &|_| {}).await
     }
 
     pub(crate) fn timeout_of(&self, request: &Request) -> Duration {
@@ -155,7 +220,13 @@ impl Transport {
         if let Some(timeout) = total_timeout {
             builder = builder.timeout(timeout);
         }
-        let Ok(sent) = tokio::time::timeout(head_timeout, builder.send()).await else {
+        let sending = async {
+            match self.in_process.as_ref().filter(|_| address == Self::IN_PROCESS) {
+                Some(handler) => Ok(handler(builder.build()?).await),
+                None => builder.send().await,
+            }
+        };
+        let Ok(sent) = tokio::time::timeout(head_timeout, sending).await else {
             let seconds = head_timeout.as_secs_f64();
             return Err(SendError::NoResponse(format!("no answer within {seconds} s")));
         };
@@ -171,7 +242,7 @@ impl Transport {
 
 /// Returns the TLS error or the innermost cause; the outer errors only repeat the address.
 #[must_use]
-pub fn root_cause(error: &reqwest::Error) -> String {
+pub fn root_cause(error: &(impl std::error::Error + 'static)) -> String {
     let mut cause: &dyn std::error::Error = error;
     while let Some(inner) = cause.source() {
         cause = inner;
