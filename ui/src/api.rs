@@ -6,14 +6,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use axum::body::{Body, to_bytes};
-use axum::extract::Request;
-use axum::response::Response;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use client::{Cause, Client, Request, Response, Transport};
 use futures::future::BoxFuture;
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, LOCATION, WWW_AUTHENTICATE};
-use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use http::header::WWW_AUTHENTICATE;
+use http::{HeaderValue, StatusCode};
 use parking_lot::Mutex;
-use serde_json::Value;
+use schema::routes::{self, Endpoint};
+use schema::{ErrorBody, Server};
+use serde::de::DeserializeOwned;
 
 use crate::url;
 
@@ -22,10 +23,12 @@ pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The age at which the HTTP client is replaced, so that it picks up renewed certificates.
 const CLIENT_AGE_MAX: Duration = Duration::from_secs(30);
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
-const REDIRECTS_MAX: usize = 3;
+/// Makes this master answer a read from its own state.
+pub(crate) const STALE: (&str, &str) = ("consistency", "stale");
 
 /// The public HTTP API of the master that serves the UI.
-pub type LocalApi = Arc<dyn Fn(Request) -> BoxFuture<'static, Response> + Send + Sync>;
+pub type LocalApi =
+    Arc<dyn Fn(http::Request<Body>) -> BoxFuture<'static, http::Response<Body>> + Send + Sync>;
 
 /// A failure, in words for the viewer.
 #[derive(Debug)]
@@ -58,83 +61,75 @@ impl Error {
         Self { field, ..self }
     }
 
-    /// Reads the API's JSON form of an error.
-    pub(crate) fn from_json(status: StatusCode, body: &Value) -> Self {
-        let mut error = Self::new(status, body["message"].as_str().unwrap_or_default());
-        let lists = [("Wanted", "wanted"), ("Available", "available"), ("Held by", "blocked_by")];
-        for (label, key) in lists {
-            let items = body[key].as_array().into_iter().flatten().filter_map(Value::as_str);
-            let text = items.collect::<Vec<_>>().join(", ");
-            error.details.extend((!text.is_empty()).then(|| format!("{label}: {text}")));
-        }
-        error.details.extend(body["hint"].as_str().map(str::to_owned));
-        error
+    pub(crate) fn of_body(status: StatusCode, body: ErrorBody) -> Self {
+        let lists =
+            [("Wanted", body.wanted), ("Available", body.available), ("Held by", body.blocked_by)];
+        let lines = lists.into_iter().filter_map(|(label, items)| {
+            Some(format!("{label}: {}", items.filter(|it| !it.is_empty())?.join(", ")))
+        });
+        Self { details: lines.chain([body.hint]).collect(), ..Self::new(status, body.message) }
     }
 
-    fn unreachable(address: &str, error: &(dyn std::error::Error + 'static)) -> Self {
-        let cause = std::iter::successors(Some(error), |error| error.source()).last();
-        let text = format!("Cannot reach {address}: {}", cause.unwrap_or(error));
-        Self::new(StatusCode::BAD_GATEWAY, text)
+    fn of_response(response: &Response) -> Self {
+        let error = match response.error() {
+            Some(body) => Self::of_body(response.status, body),
+            None if response.body.is_empty() => Self::new(response.status, response.status),
+            None => Self::new(response.status, response.message()),
+        };
+        Self { challenge: response.headers.get(WWW_AUTHENTICATE).cloned(), ..error }
+    }
+
+    fn unreachable(cause: impl std::fmt::Display) -> Self {
+        Self::new(StatusCode::BAD_GATEWAY, format!("Cannot reach {cause}"))
+    }
+}
+
+impl From<client::Error> for Error {
+    fn from(error: client::Error) -> Self {
+        match error {
+            client::Error::Refused(response) => Self::of_response(&response),
+            client::Error::Unavailable(cause) | client::Error::Unknown { cause, .. } => match cause
+            {
+                Cause::Status(response) => Self::of_response(&response),
+                Cause::Connection(cause) => Self::unreachable(cause),
+            },
+            client::Error::Invalid(cause) => match cause.strip_prefix(Transport::IN_PROCESS) {
+                Some(reason) => Self::invalid(format!("Cannot make the call{reason}")),
+                None => Self::unreachable(cause),
+            },
+            client::Error::Decode(error) => unreadable(error),
+        }
     }
 }
 
 /// The connections to other masters and to agents.
 pub(crate) struct Network {
-    tls: Option<tls::Tls>,
-    client: Mutex<Option<(Instant, reqwest::Client)>>,
+    pub(crate) tls: Option<tls::Tls>,
+    pub(crate) cached: Mutex<Option<(Instant, Transport)>>,
 }
 
 impl Network {
-    pub(crate) fn new(tls: Option<tls::Tls>) -> Self {
-        Self { tls, client: Mutex::default() }
+    fn transport(&self) -> Result<Transport, Error> {
+        let mut cached = self.cached.lock();
+        Ok(match cached.as_ref().filter(|it| it.0.elapsed() < CLIENT_AGE_MAX) {
+            Some((_, transport)) => transport.clone(),
+            None => cached.insert((Instant::now(), transport(self.tls.as_ref())?)).1.clone(),
+        })
     }
-
-    fn client(&self) -> reqwest::Result<reqwest::Client> {
-        let mut cached = self.client.lock();
-        if let Some((_, client)) = cached.as_ref().filter(|it| it.0.elapsed() < CLIENT_AGE_MAX) {
-            return Ok(client.clone());
-        }
-        let mut builder = reqwest::Client::builder()
-            .redirect(reqwest::redirect::Policy::none())
-            .no_proxy()
-            .connect_timeout(CONNECT_TIMEOUT);
-        if let Some(tls) = &self.tls {
-            builder = builder.use_preconfigured_tls(tls.client_config());
-        }
-        Ok(cached.insert((Instant::now(), builder.build()?)).1.clone())
-    }
-}
-
-/// A GET, with a body a POST, or a DELETE.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Call<'a> {
-    pub(crate) path: &'a str,
-    pub(crate) body: Option<&'a str>,
-    /// The idempotency key.
-    pub(crate) key: Option<&'a str>,
-    pub(crate) is_delete: bool,
 }
 
 /// The API as one viewer sees it during one request.
 pub(crate) struct Api {
-    local: LocalApi,
-    network: Arc<Network>,
-    authorization: Option<HeaderValue>,
-    is_stale: AtomicBool,
+    pub(crate) local: LocalApi,
+    pub(crate) network: Arc<Network>,
+    pub(crate) authorization: Option<String>,
+    pub(crate) is_stale: AtomicBool,
 }
 
 impl Api {
-    pub(crate) fn new(
-        local: LocalApi,
-        network: Arc<Network>,
-        authorization: Option<HeaderValue>,
-    ) -> Self {
-        Self { local, network, authorization, is_stale: AtomicBool::new(false) }
-    }
-
     /// Returns the name in the viewer's credentials. The API verifies them in each call.
     pub(crate) fn principal(&self) -> Option<String> {
-        let (_, encoded) = self.authorization.as_ref()?.to_str().ok()?.split_once(' ')?;
+        let (_, encoded) = self.authorization.as_ref()?.split_once(' ')?;
         let text = String::from_utf8(BASE64_STANDARD.decode(encoded).ok()?).ok()?;
         Some(text.split_once(':')?.0.to_owned())
     }
@@ -147,77 +142,72 @@ impl Api {
         if self.network.tls.is_some() { "https" } else { "http" }
     }
 
-    /// Returns this master's `/api/v1/server`.
-    pub(crate) async fn status(&self) -> Result<Value, Error> {
-        let server = self.get("/api/v1/server").await?;
-        self.is_stale.store(server["leader"].is_null(), Ordering::Relaxed);
+    pub(crate) async fn status(&self) -> Result<Server, Error> {
+        let server = self.get(routes::get_server()).await?;
+        self.is_stale.store(server.leader.is_none(), Ordering::Relaxed);
         Ok(server)
     }
 
-    pub(crate) async fn get(&self, path: &str) -> Result<Value, Error> {
+    pub(crate) async fn get<T: DeserializeOwned>(&self, route: Endpoint<T>) -> Result<T, Error> {
+        self.read(route.into()).await
+    }
+
+    pub(crate) async fn read<T: DeserializeOwned>(&self, request: Request) -> Result<T, Error> {
         if !self.is_stale() {
-            match self.send(Call { path, ..Call::default() }).await {
+            match self.json(request.clone()).await {
                 // A leader of the previous release answers 405 on routes that it lacks.
                 Err(error) if matches!(error.status.as_u16(), 307 | 405 | 502..=504) => {
                     self.is_stale.store(true, Ordering::Relaxed);
                 }
-                answer => return Ok(answer?.1),
+                answer => return answer,
             }
         }
-        self.get_stale(path).await
+        self.optional(request).await
     }
 
-    /// Like `get`, for a part that the page can do without: a failure does not make it stale.
-    pub(crate) async fn get_optional(&self, path: &str) -> Result<Value, Error> {
-        if self.is_stale() {
-            return self.get_stale(path).await;
-        }
-        Ok(self.send(Call { path, ..Call::default() }).await?.1)
+    /// Like `read`, for a part that the page can do without: a failure does not make it stale.
+    pub(crate) async fn optional<T: DeserializeOwned>(&self, request: Request) -> Result<T, Error> {
+        self.json(request.query(self.is_stale().then_some(STALE))).await
     }
 
-    /// Reads this master's own state.
-    pub(crate) async fn get_stale(&self, path: &str) -> Result<Value, Error> {
-        let path = format!("{path}{}consistency=stale", if path.contains('?') { '&' } else { '?' });
-        Ok(self.send(Call { path: &path, ..Call::default() }).await?.1)
+    pub(crate) async fn json<T: DeserializeOwned>(&self, request: Request) -> Result<T, Error> {
+        serde_json::from_slice(&self.send(request).await?.body).map_err(unreadable)
     }
 
-    pub(crate) async fn send(&self, call: Call<'_>) -> Result<(HeaderMap, Value), Error> {
-        let exchange = Box::pin(async {
-            let request = self.request("", call)?.map(Body::from);
-            let mut response = (self.local)(request).await;
-            for _ in 0..REDIRECTS_MAX {
-                let Some(leader) = redirect_target(&response) else { break };
-                response = self.remote(self.scheme(), &leader, call).await?;
-            }
-            json(check(response).await?).await
-        });
-        within(CALL_TIMEOUT, exchange).await
+    pub(crate) async fn send(&self, request: Request) -> Result<Response, Error> {
+        let local = Arc::clone(&self.local);
+        let transport = self.network.transport()?;
+        let transport = transport.with_in_process(Arc::new(move |it| in_process(&local, &it)));
+        // A client that is kept would send the next call to the leader, even one for this master.
+        let client = Client::with_transport(&[Transport::IN_PROCESS.to_owned()], transport);
+        let client = client.map_err(Error::invalid)?.with_deadline(Duration::ZERO);
+        let request = self.authorized(request);
+        within(CALL_TIMEOUT, Box::pin(async { Ok(client.send(request).await?) })).await
     }
 
-    /// Reads a route that the master at `address` serves itself.
-    pub(crate) async fn get_at(&self, address: &str, path: &str) -> Result<Value, Error> {
-        let exchange = Box::pin(async {
-            let call = Call { path, ..Call::default() };
-            json(check(self.remote(self.scheme(), address, call).await?).await?).await
-        });
-        Ok(within(CONNECT_TIMEOUT, exchange).await?.1)
+    /// Reads a route that the master at an address serves itself.
+    pub(crate) async fn at<T: DeserializeOwned>(&self, at: &str, path: &str) -> Result<T, Error> {
+        let (transport, request) = (self.network.transport()?, self.authorized(Request::get(path)));
+        let exchange = Box::pin(async { json(open(&transport, at, &request).await??).await });
+        within(CONNECT_TIMEOUT, exchange).await
+    }
+
+    fn authorized(&self, request: Request) -> Request {
+        let request = request.header("accept", "application/json");
+        self.authorization.iter().fold(request, |it, value| it.header("authorization", value))
     }
 
     /// Starts to read from an agent.
-    pub(crate) async fn agent(&self, address: &str, path: &str) -> Result<Response, Error> {
+    pub(crate) async fn agent(&self, address: &str, request: Request) -> Result<Body, Error> {
+        let (usual, authorized) = (self.network.transport()?, self.authorized(request.clone()));
         let exchange = Box::pin(async {
-            let call = Call { path, ..Call::default() };
-            let error = match self.remote(self.scheme(), address, call).await {
-                Ok(response) => return check(response).await,
-                Err(error) if self.network.tls.is_none() => return Err(error),
-                Err(error) => error,
+            let error = match open(&usual, address, &authorized).await {
+                Err(error) if self.network.tls.is_some() => error,
+                answer => return answer?,
             };
             // An agent without a certificate serves plain HTTP. It never gets the credentials.
-            let anonymous = Self::new(Arc::clone(&self.local), Arc::clone(&self.network), None);
-            match anonymous.remote("http", address, call).await {
-                Ok(response) if response.status() != StatusCode::BAD_REQUEST => {
-                    check(response).await
-                }
+            match open(&transport(None)?, address, &request).await {
+                Ok(answer) if !answer.as_ref().is_err_and(|it| it.status == 400) => answer,
                 _ => Err(error),
             }
         });
@@ -230,43 +220,41 @@ impl Api {
             Error::new(StatusCode::FORBIDDEN, text)
         })
     }
-
-    async fn remote(&self, scheme: &str, address: &str, call: Call<'_>) -> Result<Response, Error> {
-        if !url::is_address(address) {
-            return Err(Error::new(StatusCode::BAD_GATEWAY, format!("Bad address '{address}'")));
-        }
-        let failed = |error: reqwest::Error| Error::unreachable(address, &error);
-        let request = self.request(&format!("{scheme}://{address}"), call)?;
-        let request = reqwest::Request::try_from(request).map_err(failed)?;
-        let response = self.network.client().map_err(failed)?.execute(request).await;
-        Ok(http::Response::<reqwest::Body>::from(response.map_err(failed)?).map(Body::new))
-    }
-
-    fn request(&self, origin: &str, call: Call<'_>) -> Result<http::Request<String>, Error> {
-        let method = match call.body {
-            _ if call.is_delete => Method::DELETE,
-            Some(_) => Method::POST,
-            None => Method::GET,
-        };
-        let mut request = http::Request::builder()
-            .method(method)
-            .uri(format!("{origin}{}", call.path))
-            .header(CONTENT_TYPE, "application/json")
-            .header(ACCEPT, "application/json")
-            .header("holdfast-errors", "json");
-        if let Some(authorization) = &self.authorization {
-            request = request.header(AUTHORIZATION, authorization);
-        }
-        if let Some(key) = call.key {
-            request = request.header("idempotency-key", key);
-        }
-        request.body(call.body.unwrap_or_default().to_owned()).map_err(Error::invalid)
-    }
 }
 
-fn redirect_target(response: &Response) -> Option<String> {
-    let location = response.headers().get(LOCATION).filter(|_| response.status() == 307)?;
-    location.to_str().ok()?.split('/').nth(2).map(str::to_owned)
+fn transport(tls: Option<&tls::Tls>) -> Result<Transport, Error> {
+    Transport::bounded(tls, CONNECT_TIMEOUT, RESPONSE_BYTES_MAX).map_err(unreadable)
+}
+
+fn in_process(local: &LocalApi, sent: &reqwest::Request) -> BoxFuture<'static, reqwest::Response> {
+    let body = sent.body().and_then(reqwest::Body::as_bytes).unwrap_or_default();
+    let mut request = http::Request::new(Body::from(body.to_vec()));
+    let (_, path) = sent.url().as_str().split_once(Transport::IN_PROCESS).unwrap_or_default();
+    // A path that is too long for a URI becomes `/`, which the API does not serve.
+    *request.uri_mut() = path.parse().unwrap_or_default();
+    request.method_mut().clone_from(sent.method());
+    request.headers_mut().clone_from(sent.headers());
+    let response = local(request);
+    Box::pin(async {
+        let (mut head, body) = response.await.into_parts();
+        let body = to_bytes(body, RESPONSE_BYTES_MAX).await.unwrap_or_else(|error| {
+            head.status = StatusCode::BAD_GATEWAY;
+            unreadable(error).message.into()
+        });
+        http::Response::from_parts(head, body).into()
+    })
+}
+
+/// Sends a request to one process. The outer error means no response, and the inner one a refusal.
+async fn open(via: &Transport, at: &str, request: &Request) -> Result<Result<Body, Error>, Error> {
+    if !url::is_address(at) {
+        return Err(Error::new(StatusCode::BAD_GATEWAY, format!("Bad address '{at}'")));
+    }
+    match via.open(at, request).await {
+        Ok(head) if head.status().is_success() => Ok(Ok(Body::new(reqwest::Body::from(head)))),
+        Ok(head) => Ok(Err(Error::of_response(&via.read(head).await))),
+        Err(error) => Err(Error::unreachable(format!("{at}: {error}"))),
+    }
 }
 
 pub(crate) async fn within<T>(
@@ -277,27 +265,9 @@ pub(crate) async fn within<T>(
     tokio::time::timeout(limit, exchange).await.map_err(late)?
 }
 
-/// Turns an unsuccessful response into an error.
-async fn check(response: Response) -> Result<Response, Error> {
-    if response.status().is_success() {
-        return Ok(response);
-    }
-    let (mut head, body) = response.into_parts();
-    let bytes = to_bytes(body, RESPONSE_BYTES_MAX).await.unwrap_or_default();
-    let error = match serde_json::from_slice(&bytes) {
-        Ok(body) => Error::from_json(head.status, &body),
-        Err(_) if bytes.is_empty() => Error::new(head.status, head.status),
-        Err(_) => Error::new(head.status, String::from_utf8_lossy(&bytes)),
-    };
-    Err(Error { challenge: head.headers.remove(WWW_AUTHENTICATE), ..error })
-}
-
-/// Parses a response. An empty body is null.
-pub(crate) async fn json(response: Response) -> Result<(HeaderMap, Value), Error> {
-    let (head, body) = response.into_parts();
+pub(crate) async fn json<T: DeserializeOwned>(body: Body) -> Result<T, Error> {
     let bytes = to_bytes(body, RESPONSE_BYTES_MAX).await.map_err(unreadable)?;
-    let value = if bytes.is_empty() { Ok(Value::Null) } else { serde_json::from_slice(&bytes) };
-    Ok((head.headers, value.map_err(unreadable)?))
+    serde_json::from_slice(&bytes).map_err(unreadable)
 }
 
 pub(crate) fn unreadable(error: impl std::fmt::Display) -> Error {

@@ -1,12 +1,13 @@
 //! One request for a page, with the reads that many pages share.
 
+use client::Filters;
 use http::Uri;
-use serde_json::Value;
+use schema::routes::{self, Endpoint};
+use schema::{Found, Reservation, Row, Server, Volume};
 
 use crate::Shared;
 use crate::api::{Api, Error};
-use crate::url::{self, Params};
-use crate::view::format::Json as _;
+use crate::url::Params;
 
 /// Parameters that select a notice and are not part of a page's address.
 const NOTICE_PARAMS: [&str; 5] = ["done", "operation", "transaction", "since_term", "lost_master"];
@@ -17,15 +18,15 @@ pub(crate) struct Context {
     pub(crate) path: String,
     pub(crate) params: Params,
     pub(crate) notices: Params,
-    /// This master's `/api/v1/server`.
-    pub(crate) server: Value,
+    /// This master's status, unless reading it failed.
+    pub(crate) server: Option<Server>,
 }
 
 impl Context {
     pub(crate) fn new(api: Api, shared: Shared, uri: &Uri) -> Self {
         let mut params = Params::parse(uri.query().unwrap_or_default().as_bytes());
         let notices = Params(NOTICE_PARAMS.map(|name| (name.to_owned(), params.take(name))).into());
-        Self { api, shared, path: uri.path().to_owned(), params, notices, server: Value::Null }
+        Self { api, shared, path: uri.path().to_owned(), params, notices, server: None }
     }
 
     /// Returns the URL of this page with some parameters changed.
@@ -34,42 +35,37 @@ impl Context {
     }
 
     /// Rewrites the resources that audit entries or findings quote in Mesos' notation.
-    pub(crate) fn translate(&self, entries: &mut Value) {
-        const KEYS: [&str; 6] = ["before", "after", "detail", "available", "blocked_by", "items"];
-        match entries {
-            Value::String(text) => *text = (self.shared.translate)(text),
-            Value::Array(list) => list.iter_mut().for_each(|it| self.translate(it)),
-            Value::Object(fields) => {
-                let quoting = fields.iter_mut().filter(|(key, _)| KEYS.contains(&key.as_str()));
-                quoting.for_each(|(_, it)| self.translate(it));
-            }
-            _ => {}
-        }
+    pub(crate) fn translate<'a>(&self, texts: impl Iterator<Item = &'a mut String>) {
+        texts.for_each(|text| *text = (self.shared.translate)(text));
     }
 
-    pub(crate) async fn search(&self, kind: &str, pairs: &[(&str, &str)]) -> Result<Value, Error> {
-        self.api.get(&url::query(&format!("/api/v1/search/{kind}"), pairs)).await
+    pub(crate) async fn search<T: Row>(&self, pairs: Filters<'_>) -> Result<Found<T>, Error> {
+        self.api.get(filtered(routes::search(T::KIND), pairs).returning()).await
     }
 
     /// Returns the first match of a search. The first pair names it in the error.
-    pub(crate) async fn find(&self, kind: &str, pairs: &[(&str, &str)]) -> Result<Value, Error> {
-        first(self.search(kind, pairs).await?.list("items"), kind, pairs)
+    pub(crate) async fn find<T: Row>(&self, pairs: Filters<'_>) -> Result<T, Error> {
+        first(self.search(pairs).await?.items, T::KIND.as_str().trim_end_matches('s'), pairs)
     }
 
-    /// Like `find`, but returns the full entry of `/api/v1/{kind}`.
-    pub(crate) async fn entry(&self, kind: &str, pairs: &[(&str, &str)]) -> Result<Value, Error> {
-        let path = Params::default().with(pairs).url(&format!("/api/v1/{kind}"), &[("limit", "1")]);
-        first(self.api.get(&path).await?.elements(), kind, pairs)
+    pub(crate) async fn volume(&self, key: Filters<'_>) -> Result<Volume, Error> {
+        let route = filtered(routes::list_volumes(), key).query([("limit", "1")]);
+        first(self.api.get(route).await?, "volume", key)
     }
 
-    /// Returns `/api/v1/{kind}/{id}`.
-    pub(crate) async fn get(&self, kind: &str, id: &str) -> Result<Value, Error> {
-        self.api.get(&url::join("/api/v1", &[kind, id])).await
+    pub(crate) async fn reservation(&self, agent: &str, id: &str) -> Result<Reservation, Error> {
+        let key = [("reservation_id", id), ("agent_id", agent), ("limit", "1")];
+        first(self.api.get(filtered(routes::list_reservations(), &key)).await?, "reservation", &key)
     }
 }
 
-fn first(found: &[Value], kind: &str, pairs: &[(&str, &str)]) -> Result<Value, Error> {
+/// Adds the parameters that have a value.
+pub(crate) fn filtered<T>(route: Endpoint<T>, pairs: Filters<'_>) -> Endpoint<T> {
+    route.query(pairs.iter().copied().filter(|(_, value)| !value.is_empty()))
+}
+
+fn first<T>(found: Vec<T>, kind: &str, pairs: Filters<'_>) -> Result<T, Error> {
     // An empty value is left out of the query, which would then match too much.
-    let found = found.first().filter(|_| pairs.iter().all(|(_, value)| !value.is_empty()));
-    found.cloned().ok_or_else(|| Error::missing(kind.trim_end_matches('s'), pairs[0].1))
+    let found = found.into_iter().next().filter(|_| pairs.iter().all(|it| !it.1.is_empty()));
+    found.ok_or_else(|| Error::missing(kind, pairs[0].1))
 }

@@ -4,10 +4,11 @@ use askama::Template;
 use axum::response::{Html, IntoResponse as _, Response};
 use http::header::{self, CONTENT_SECURITY_POLICY};
 use http::{HeaderValue, StatusCode};
+use schema::routes;
 
 use crate::api::Error;
 use crate::context::Context;
-use crate::view::format::{self, Json as _};
+use crate::view::format::{self, Text as _};
 use crate::view::{Body, Link, Notice, Page, Reply};
 use crate::{actions, url};
 
@@ -61,9 +62,9 @@ pub(crate) async fn respond(context: &Context, reply: Result<Reply, Error>) -> R
     };
     let mut notices = Vec::from_iter(leadership(context).await);
     notices.extend(actions::outcome(context).await);
-    let server = &context.server;
-    let others = server.list("members").iter().filter(|member| member["id"] != server["id"]);
-    let others = others.map(|member| member.str("advertise")).filter(|it| url::is_address(it));
+    let server = context.server.as_ref();
+    let others = server.iter().flat_map(|own| own.members.iter().filter(|it| it.id != own.id));
+    let others = others.filter_map(|it| it.advertise.as_ref()).filter(|it| url::is_address(it));
     let peers: Vec<_> = others.map(|it| format!("{}://{it}", context.api.scheme())).collect();
     let policy = peers.iter().fold(POLICY.to_owned(), |all, peer| format!("{all} {peer}/health"));
     let layout = Layout {
@@ -72,9 +73,9 @@ pub(crate) async fn respond(context: &Context, reply: Result<Reply, Error>) -> R
         notices,
         principal: context.api.principal().filter(|_| challenge.is_none()).unwrap_or_default(),
         is_stale: context.api.is_stale(),
-        master: server.text("id"),
-        leader: server["leader"].text("id"),
-        term: server.text("term"),
+        master: server.map(|it| it.id).text(),
+        leader: server.and_then(|it| it.leader.as_ref()).map(|it| it.id).text(),
+        term: server.map(|it| it.term).text(),
         peers: peers.join(" "),
     };
     let challenge = challenge.map(|value| [(header::WWW_AUTHENTICATE, value)]);
@@ -107,24 +108,24 @@ fn navigation(path: &str) -> Vec<(&'static str, Vec<Link>)> {
 
 /// Describes a missing quorum, or what has changed since the viewer opened the page.
 async fn leadership(context: &Context) -> Option<Notice> {
-    let server = &context.server;
-    let (master, leader) = (&server["id"], &server["leader"]["id"]);
+    let server = context.server.as_ref()?;
+    let (master, term) = (server.id, server.term);
+    let leader = server.leader.as_ref().map(|it| it.id).text();
     if context.api.is_stale() {
-        let title = if leader.is_null() { "No quorum" } else { "The leader is unavailable" };
+        let title = if leader.is_empty() { "No quorum" } else { "The leader is unavailable" };
         return Some(Notice::new("warn", title).line(format!(
             "This data is stale: it is the state of master {master} at log entry {}. Actions are \
              disabled until a leader with a majority of the masters answers.",
-            server["applied"]
+            server.applied
         )));
     }
-    let term = server["term"].as_u64()?;
     let moved = context.notices.get("lost_master").parse::<u64>().ok().map(|lost| {
         format!("Master {lost} stopped answering, so this page now comes from master {master}.")
     });
     let mut notice = Notice::new("info", "Reconnected");
     if context.notices.get("since_term").parse().is_ok_and(|since: u64| since < term) {
-        let elections = context.api.get("/api/v1/elections").await.unwrap_or_default();
-        let gap = elections[0]["gap_seconds"].as_f64().map(format::duration);
+        let elections = context.api.get(routes::list_elections()).await.unwrap_or_default();
+        let gap = elections.first().and_then(|it| it.gap_seconds).map(format::duration);
         let gap = gap.map(|gap| format!(", after {gap} without a leader")).unwrap_or_default();
         notice = Notice::new("info", "The leader changed")
             .line(format!("Master {leader} was elected in term {term}{gap}."));

@@ -55,10 +55,12 @@ pub struct Shared {
 /// Builds the UI. With `tls`, it reaches other masters and agents over HTTPS.
 #[must_use]
 pub fn handler(tls: Option<tls::Tls>, shared: Shared) -> Handler {
-    let network = Arc::new(Network::new(tls));
+    let network = Arc::new(Network { tls, cached: None.into() });
     Arc::new(move |request, local| {
-        let authorization = request.headers().get(AUTHORIZATION).cloned();
-        let api = Api::new(local, Arc::clone(&network), authorization);
+        let authorization = request.headers().get(AUTHORIZATION).map(http::HeaderValue::as_bytes);
+        let authorization = authorization.map(|it| String::from_utf8_lossy(it).into_owned());
+        let network = Arc::clone(&network);
+        let api = Api { local, network, authorization, is_stale: false.into() };
         Box::pin(async move { layout::secure(serve(api, shared, request).await) })
     })
 }
@@ -94,7 +96,7 @@ fn fixed(path: &str) -> Option<Response> {
 }
 
 async fn route(context: &mut Context, form: Option<Body>) -> Result<Reply, Error> {
-    context.server = context.api.status().await?;
+    context.server = Some(context.api.status().await?);
     let is_post = form.is_some();
     if let Some(form) = form {
         let read = tokio::time::timeout(FORM_TIMEOUT, to_bytes(form, FORM_BYTES_MAX)).await;

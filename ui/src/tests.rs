@@ -12,11 +12,19 @@ async fn request(path: &str, form: &str, drain: (u16, Value)) -> (String, Vec<St
     let seen = Arc::clone(&writes);
     let local: LocalApi = Arc::new(move |request| {
         let (seen, (head, body)) = (Arc::clone(&seen), request.into_parts());
-        let agent = json!({"id": "c-S0", "hostname": "a1", "activation": "ACTIVE"});
+        let agent = json!({"id": "c-S0", "hostname": "a1", "activation": "ACTIVE", "address": "",
+            "checkpoint_id": "", "version": "", "status": "", "connected": true, "presence": "HERE",
+            "tasks": 0, "resource_version": 0, "confirmed_seq": 0, "last_seq": 0, "pending": 0,
+            "unavailable": [], "total": []});
         let job = json!({"move_id": 7, "instance": "db-0", "volumes": ["db-0-data"],
-            "state": "COPYING", "to": "c-S1", "copied_bytes": 2048});
+            "state": "COPYING", "to": "c-S1", "copied_bytes": 2048, "role": "ads", "from": "c-S0",
+            "started_at": 0});
+        let server = json!({"id": 1, "role": "leader", "term": 1, "members": [], "advertise": "",
+            "leader": {"id": 1, "advertise": ""}, "last_log": 0, "committed": 0, "applied": 0,
+            "digest": {"index": 0, "sha256": ""}, "disk_full": false, "time": 0, "divergences": 0,
+            "version": "", "level": 1, "level_known": 1});
         let (status, answer) = match head.uri.path().trim_start_matches("/api/v1/") {
-            "server" => (200, json!({"id": 1, "term": 1, "leader": {"id": 1}})),
+            "server" => (200, server),
             "search/agents" => (200, json!({"total": 1, "items": [agent]})),
             "agents/c-S0" => (200, agent),
             "moves" => (200, json!([job])),

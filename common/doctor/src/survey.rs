@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use schema::mesos::Raw;
+use schema::routes::{self, Endpoint};
 use schema::{
-    Certificate, Diagnostics, DrainList, DrainStatus, MoveStatus, ServiceList, ServiceStatus,
+    AgentPresence, AgentRow, Certificate, Diagnostics, DrainStatus, Found, Leader, Member,
+    MoveStatus, Row, Server, ServiceStatus, VolumeRow,
 };
-use serde::Deserialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::finding::Subject;
@@ -51,39 +53,12 @@ impl ReadError {
 pub struct Master {
     /// Its public address.
     pub address: String,
-    /// Its response as it was sent, or the error.
-    pub response: Result<Value, String>,
+    /// Its status, or the error.
+    pub response: Result<Raw<Server>, String>,
     /// The duration of a request.
     pub round_trip: Option<Duration>,
     /// Seconds by which its clock is ahead of this machine's.
     pub clock_ahead: Option<f64>,
-}
-
-/// An entry of `/api/v1/search/agents`.
-#[derive(Debug, Deserialize)]
-pub(crate) struct AgentRow {
-    pub(crate) id: String,
-    pub(crate) state: String,
-    pub(crate) connected: bool,
-    pub(crate) unavailable_volumes: usize,
-}
-
-/// An entry of `/api/v1/search/volumes`.
-#[derive(Debug, Deserialize)]
-pub(crate) struct VolumeRow {
-    pub(crate) agent_id: String,
-    pub(crate) role: String,
-    pub(crate) id: String,
-    pub(crate) state: String,
-    pub(crate) size: f64,
-    pub(crate) used_percent: Option<u64>,
-    pub(crate) labels: Vec<String>,
-}
-
-#[derive(Deserialize)]
-struct Page<T> {
-    total: usize,
-    items: Vec<T>,
 }
 
 /// The data gathered from a cluster.
@@ -92,7 +67,7 @@ pub struct Survey {
     /// Each master's `/api/v1/server`.
     pub masters: Vec<Master>,
     /// The entries of `/api/v1/servers`.
-    pub members: Vec<Value>,
+    pub members: Vec<Member>,
     /// The number of agents.
     pub agent_count: usize,
     /// The unhealthy agents.
@@ -115,15 +90,14 @@ pub struct Survey {
 
 impl Survey {
     /// The answers of the masters that gave one.
-    pub(crate) fn servers(&self) -> impl Iterator<Item = &Value> {
-        self.masters.iter().filter_map(|master| master.response.as_ref().ok())
+    pub(crate) fn servers(&self) -> impl Iterator<Item = &Server> {
+        self.masters.iter().filter_map(|master| master.response.as_deref().ok())
     }
 
     /// Returns the leader reported with the highest term.
     #[must_use]
-    pub fn leader(&self) -> Option<&Value> {
-        let with_leader = self.servers().filter(|server| server["leader"].is_object());
-        with_leader.max_by_key(|server| server["term"].as_u64()).map(|server| &server["leader"])
+    pub fn leader(&self) -> Option<&Leader> {
+        self.servers().filter(|it| it.leader.is_some()).max_by_key(|it| it.term)?.leader.as_ref()
     }
 
     /// Reads everything but `masters` and `members`, which the caller has filled in.
@@ -143,12 +117,11 @@ impl Survey {
             .map(|it| it.address.clone())
             .collect();
         let reads: Vec<_> =
-            addresses.iter().map(|it| source.read(Some(it), "/api/v1/certificates")).collect();
+            addresses.iter().map(|it| get(source, Some(it), routes::list_certificates())).collect();
         let answers = join_all(reads).await;
         for (address, answer) in addresses.iter().zip(answers) {
             let what = format!("the certificates of {address}");
-            let found: Option<Vec<Certificate>> =
-                self.take(Subject::Masters, &what, decode(answer));
+            let found = self.take(Subject::Masters, &what, answer);
             self.certificates.extend(found.into_iter().flatten().map(|it| (address.clone(), it)));
         }
     }
@@ -156,14 +129,14 @@ impl Survey {
     async fn read_cluster(&mut self, source: &impl Source) {
         let (agents, volumes, diagnostics, services, moves, drains) = futures::join!(
             agents(source),
-            get::<Page<VolumeRow>>(source, "/api/v1/search/volumes?sort=-used_percent&limit=100"),
-            get(source, "/api/v1/diagnostics"),
-            get::<ServiceList>(source, "/api/v1/services"),
-            get(source, "/api/v1/moves"),
-            get::<DrainList>(source, "/api/v1/drains"),
+            search(source, &[("sort", "-used_percent"), ("limit", "100")]),
+            get(source, None, routes::get_diagnostics()),
+            get(source, None, routes::list_services()),
+            get(source, None, routes::list_moves()),
+            get(source, None, routes::list_drains()),
         );
         if let Some((count, page)) = self.take(Subject::Agents, "the agents", agents) {
-            self.agents_omitted = page.total.saturating_sub(page.items.len());
+            self.agents_omitted = page.total.unwrap_or_default().saturating_sub(page.items.len());
             (self.agent_count, self.agents) = (count, page.items);
         }
         let volumes = self.take(Subject::Volumes, "the usage of volumes", volumes);
@@ -177,8 +150,8 @@ impl Survey {
         self.drains = self.take(Subject::Agents, "the drains", drains).unwrap_or_default();
         if self.agents.iter().any(|agent| agent.unavailable_volumes > 0) {
             // This only adds names to the agents' finding, so a failure hides nothing.
-            let found = get(source, "/api/v1/search/volumes?state=unavailable").await;
-            self.unavailable_volumes = found.map(|page: Page<_>| page.items).unwrap_or_default();
+            let found = search(source, &[("state", "unavailable")]).await;
+            self.unavailable_volumes = found.map(|page| page.items).unwrap_or_default();
         }
     }
 
@@ -196,38 +169,40 @@ fn or_none<T>(read: Result<Vec<T>, ReadError>) -> Result<Vec<T>, ReadError> {
     }
 }
 
-fn decode<T: DeserializeOwned>(answer: Result<Value, ReadError>) -> Result<T, ReadError> {
-    serde_json::from_value(answer?)
+async fn get<T: DeserializeOwned>(
+    source: &impl Source,
+    address: Option<&str>,
+    endpoint: Endpoint<T>,
+) -> Result<T, ReadError> {
+    serde_json::from_value(source.read(address, &endpoint.path).await?)
         .map_err(|error| ReadError::Failed(format!("cannot decode the response: {error}")))
 }
 
-async fn get<T: DeserializeOwned>(source: &impl Source, path: &str) -> Result<T, ReadError> {
-    decode(source.read(None, path).await)
+async fn search<T: Row>(from: &impl Source, pairs: &[(&str, &str)]) -> Result<Found<T>, ReadError> {
+    get(from, None, routes::search(T::KIND).query(pairs.to_vec()).returning()).await
 }
 
 /// Returns the number of agents, and the unhealthy ones. A leader without search lists them all.
-async fn agents(source: &impl Source) -> Result<(usize, Page<AgentRow>), ReadError> {
+async fn agents(source: &impl Source) -> Result<(usize, Found<AgentRow>), ReadError> {
     let searched = futures::try_join!(
-        get::<Page<IgnoredAny>>(source, "/api/v1/search/agents?limit=0"),
-        get(source, "/api/v1/search/agents?healthy=false&limit=1000"),
+        search::<AgentRow>(source, &[("limit", "0")]),
+        search(source, &[("healthy", "false"), ("limit", "1000")]),
     );
     // An unknown route is authenticated like a write, so it may also be denied.
     if !matches!(searched, Err(ReadError::Unsupported | ReadError::Denied)) {
-        return searched.map(|(all, unhealthy)| (all.total, unhealthy));
+        return searched.map(|(all, unhealthy)| (all.total.unwrap_or_default(), unhealthy));
     }
-    let all: Vec<Value> = get(source, "/api/v1/agents").await?;
-    let rows = all.iter().map(|agent| {
-        let state = match agent["presence"].as_str() {
-            Some("UNREGISTERED") => "unregistered",
-            _ if agent["discrepancy"].is_object() => "inconsistent",
-            _ => "",
-        };
-        AgentRow {
-            id: agent["id"].as_str().unwrap_or_default().to_owned(),
-            state: state.to_owned(),
-            connected: agent["presence"] == "HERE" && agent["connected"] == true,
-            unavailable_volumes: agent["unavailable"].as_array().map_or(0, Vec::len),
-        }
+    let all = get(source, None, routes::list_agents()).await?;
+    let rows = all.iter().map(|agent| AgentRow {
+        id: agent.id.clone(),
+        state: match agent.presence {
+            AgentPresence::Unregistered => "unregistered".to_owned(),
+            _ if agent.discrepancy.is_some() => "inconsistent".to_owned(),
+            _ => String::new(),
+        },
+        connected: agent.presence == AgentPresence::Here && agent.connected,
+        unavailable_volumes: agent.unavailable.len(),
+        ..AgentRow::default()
     });
-    Ok((all.len(), Page { total: all.len(), items: rows.collect() }))
+    Ok((all.len(), Found { items: rows.collect(), ..Found::default() }))
 }

@@ -22,6 +22,15 @@ impl Source for Responses {
     }
 }
 
+pub(crate) fn server(id: u64) -> schema::mesos::Raw<schema::Server> {
+    let server = json!({"id": id, "role": "follower", "term": 2, "members": [], "advertise": "",
+        "leader": {"id": 1, "advertise": "a:1"}, "last_log": 0, "committed": 0, "applied": 0,
+        "digest": {"index": 0, "sha256": ""}, "disk_full": false, "fsync_p99_seconds": 0.002,
+        "election_timeout_seconds": 0.3, "time": 0, "divergences": 0, "version": "0.1.0",
+        "level": 3, "level_known": 3});
+    serde_json::from_value(server).unwrap()
+}
+
 type Change = (&'static str, Value);
 
 fn with(mut base: Value, changes: &Value) -> Value {
@@ -68,7 +77,7 @@ fn findings(changes: &[Change]) -> Vec<Finding> {
         ("drains", json!({"drains": []})),
     ]);
     all.extend(changes.iter().cloned());
-    let (address, response) = ("m:5050".to_owned(), Ok(json!({"id": 1, "leader": {"id": 1}})));
+    let (address, response) = ("m:5050".to_owned(), Ok(server(1)));
     let masters = vec![Master { address, response, round_trip: None, clock_ahead: None }];
     let mut survey = Survey { masters, ..Survey::default() };
     block_on(survey.complete(&Responses(all)));
@@ -211,7 +220,10 @@ fn what_cannot_be_read_is_a_finding() {
 fn earlier_masters_are_checked_as_far_as_possible() {
     assert_eq!(findings(&["services", "moves", "drains"].map(|route| (route, json!(405)))), []);
     check(("diagnostics", json!(405)), Warning, Kind::Unchecked, "earlier release");
-    let away = json!([{"id": "c-S0", "presence": "AWAY", "connected": false}]);
+    let away = json!([{"id": "c-S0", "presence": "AWAY", "connected": false, "checkpoint_id": "",
+        "hostname": "", "address": "", "version": "", "status": "", "activation": "ACTIVE",
+        "tasks": 0, "resource_version": 0, "confirmed_seq": 0, "last_seq": 0, "pending": 0,
+        "unavailable": [], "total": []}]);
     let found = findings(&[("search/agents", json!(405)), ("agents", away)]).remove(0).json();
     assert_eq!(found["what"], "agents that are not connected: S0");
     assert_eq!((&found["weight"], &found["kind"]), (&json!("wrong"), &json!("agent_absent")));

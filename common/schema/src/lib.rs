@@ -13,9 +13,9 @@
 extern crate forms;
 
 /// Defines structs with public fields for responses that the master writes without a struct. A
-/// missing key reads as the default. `at` gives the struct a `PATH`.
+/// missing key reads as the default. `at` gives the struct a `PATH`, and `in` makes it a [`Row`].
 macro_rules! views {
-    ($($(#[$meta:meta])+ $name:ident $(at $path:literal)? {
+    ($($(#[$meta:meta])+ $name:ident $(at $path:literal)? $(in $kind:ident)? {
         $($(#[$attribute:meta])* $field:ident: $type:ty),+ $(,)?
     })+) => {$(
         $(#[$meta])+
@@ -28,6 +28,7 @@ macro_rules! views {
             /// The path of the endpoint.
             pub const PATH: &str = $path;
         })?
+        $(impl Row for $name { const KIND: SearchKind = SearchKind::$kind; })?
     )+};
 }
 

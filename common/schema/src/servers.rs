@@ -35,6 +35,8 @@ pub struct Server {
     /// The 99th percentile latency of recent log writes, each with one fsync.
     pub fsync_p99_seconds: Option<f64>,
     /// The current minimum election timeout. A slow disk may have raised it.
+    #[serde(default)]
+    #[schema(required = true)]
     pub election_timeout_seconds: f64,
     /// This master's clock, in Unix seconds.
     pub time: f64,

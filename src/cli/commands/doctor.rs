@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use doctor::{Finding, Master, Severity, Survey};
+use schema::routes;
 use serde_json::{Value, json};
 
 use crate::cli::client::Client;
@@ -70,29 +71,20 @@ async fn gather(client: &mut Client) -> Result<Survey, Failure> {
     if let Some(refusal) = errors.find(is_refusal) {
         return Err(Failure::Refused(refusal.to_owned()));
     }
-    let leader = cluster.leader().and_then(|leader| leader["advertise"].as_str());
-    let leader = leader.map(str::to_owned);
+    let leader = cluster.leader().map(|leader| leader.advertise.clone());
     probe_all(client, &mut cluster, leader.into_iter().collect()).await;
     if cluster.leader().is_some() {
         let has_failure = cluster.masters.iter().any(|master| master.response.is_err());
-        cluster.members = match client.get_path("/api/v1/servers").await {
+        cluster.members = match client.get(routes::list_servers()).await {
             // A rejected certificate ends the call, and the findings name its master.
             Err(Failure::Refused(_)) if has_failure => Vec::new(),
-            members => list(members?),
+            members => members?.value,
         };
     }
-    let others = cluster.members.iter().filter_map(|member| member["advertise"].as_str());
-    let others = others.map(str::to_owned).collect();
+    let others = cluster.members.iter().filter_map(|member| member.advertise.clone()).collect();
     probe_all(client, &mut cluster, others).await;
     cluster.complete(client).await;
     Ok(cluster)
-}
-
-fn list(response: Value) -> Vec<Value> {
-    match response {
-        Value::Array(list) => list,
-        _ => Vec::new(),
-    }
 }
 
 /// Queries those of `addresses` that have not been queried yet.
@@ -101,7 +93,7 @@ async fn probe_all(client: &Client, cluster: &mut Survey, addresses: Vec<String>
         // A master may be configured under a name other than its advertised address.
         let is_known = |master: &Master| {
             let advertises =
-                master.response.as_ref().is_ok_and(|response| response["advertise"] == *address);
+                master.response.as_ref().is_ok_and(|response| response.advertise == address);
             advertises || master.address == address
         };
         if !cluster.masters.iter().any(is_known) {
@@ -118,12 +110,12 @@ async fn probe(client: &Client, address: String) -> Master {
     let mut clock_ahead = None;
     for _ in 0..ROUNDS {
         let (begin, begin_wall) = (Instant::now(), now());
-        response = client.get_at::<Value>(&address, "/api/v1/server").await;
+        response = client.probe(&address, routes::get_server()).await;
         let rtt = begin.elapsed();
         let Ok(server) = &response else { break };
         if round_trips.iter().all(|other| rtt < *other) {
             let midpoint = begin_wall + rtt.as_secs_f64() / 2.0;
-            clock_ahead = server["time"].as_f64().map(|time| time - midpoint);
+            clock_ahead = Some(server.time - midpoint);
         }
         round_trips.push(rtt);
     }
@@ -157,18 +149,17 @@ fn cells(master: &Master) -> Vec<String> {
         cells.resize(8, String::new());
         return cells;
     };
-    let text = |key: &str| crate::cli::output::text(&server[key]);
     // Adding zero turns -0 into 0.
     let clock = |ahead: f64| format!("{:+}", (ahead * 1000.0).round() + 0.0);
     vec![
-        text("id"),
-        text("role"),
+        server.id.to_string(),
+        server.role.to_string(),
         master.address.clone(),
-        text("term"),
+        server.term.to_string(),
         master.round_trip.as_ref().map(Duration::as_secs_f64).map(milliseconds).unwrap_or_default(),
-        server["fsync_p99_seconds"].as_f64().map(milliseconds).unwrap_or_default(),
+        server.fsync_p99_seconds.map(milliseconds).unwrap_or_default(),
         master.clock_ahead.map(clock).unwrap_or_default(),
-        text("version"),
+        server.version.clone(),
     ]
 }
 
@@ -226,10 +217,12 @@ mod tests {
     #[test]
     fn the_table_fits_a_terminal() {
         let server = json!({"id": 3, "role": "follower", "term": 1042, "version": "0.1.0",
-            "fsync_p99_seconds": 0.0123});
+            "fsync_p99_seconds": 0.0123, "members": [], "advertise": "", "last_log": 0,
+            "committed": 0, "applied": 0, "digest": {"index": 0, "sha256": ""}, "disk_full": false,
+            "time": 0, "divergences": 0, "level": 1, "level_known": 1});
         let answering = Master {
             address: "192.168.100.101:5050".to_owned(),
-            response: Ok(server),
+            response: Ok(serde_json::from_value(server).unwrap()),
             round_trip: Some(Duration::from_micros(12_345)),
             clock_ahead: Some(-0.0123),
         };

@@ -33,6 +33,13 @@ async fn typed_calls_work_and_execute_once_across_a_killed_leader() {
     .unwrap();
     let agent = dev.agent_id(0).await;
     let volume = Box::pin(transactions(&api, &agent)).await;
+    has_fields::<AgentRow>(&api).await;
+    has_fields::<RoleRow>(&api).await;
+    has_fields::<ReservationRow>(&api).await;
+    has_fields::<VolumeRow>(&api).await;
+    has_fields::<OperationRow>(&api).await;
+    has_fields::<FrameworkRow>(&api).await;
+    has_fields::<TaskRow>(&api).await;
     Box::pin(operator_calls(&api, &volume)).await;
     Box::pin(jobs(&api, &volume)).await;
     Box::pin(services(&api)).await;
@@ -54,6 +61,13 @@ async fn typed_calls_work_and_execute_once_across_a_killed_leader() {
     });
     futures::future::join_all(writers).await;
     assert_eq!(api.reservations(&[("role", "once")]).await.unwrap()[0].quantities["mem"], 80.0);
+}
+
+/// A row reads a missing key as its default, but the master refuses to sort by an unknown field.
+async fn has_fields<T: Row + Default + serde::Serialize>(api: &Client) {
+    for field in json!(T::default()).as_object().unwrap().keys() {
+        api.search(T::KIND, &[("sort", field)]).await.unwrap();
+    }
 }
 
 async fn transactions(api: &Client, agent: &str) -> Volume {

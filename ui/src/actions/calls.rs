@@ -1,39 +1,48 @@
 //! Turns a form into a call. Only values that cannot be expressed in a call are refused here; the
 //! API judges everything else.
 
+use client::Request;
 use resources::format::parse;
 use resources::format::wire::Format;
 use resources::types::role::Role;
-use schema::StartDrain;
+use schema::*;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::catalog::Action;
 use crate::api::Error;
-use crate::context::Context;
-use crate::url::{self, Params};
+use crate::context::{Context, filtered};
+use crate::url::Params;
 use crate::view::cell;
-use crate::view::format::Json as _;
 
-pub(super) fn path(action: Action, params: &Params, body: &Value) -> String {
-    match action {
-        Action::Scale | Action::Restart => {
-            url::join("/api/v1/services", &[params.get("service"), action.spec().name])
-        }
-        Action::Move => "/api/v1/moves".to_owned(),
-        Action::Evacuate => "/api/v1/drains".to_owned(),
-        Action::CancelDrain => url::join("/api/v1/drains", &[params.get("agent")]),
-        _ if body["operations"].is_array() => "/api/v1/transaction".to_owned(),
-        _ => "/api/v1".to_owned(),
-    }
+/// Returns the request that carries a body from [`body`].
+pub(super) fn request(action: Action, params: &Params, body: &Value) -> Result<Request, Error> {
+    Ok(match action {
+        Action::Scale => routes::scale_service(params.get("service"), &decode(body)?).into(),
+        Action::Restart => routes::restart_service(params.get("service"), &decode(body)?).into(),
+        Action::Move => routes::start_move(&decode(body)?).into(),
+        Action::Evacuate => routes::start_drain(&decode(body)?).into(),
+        Action::CancelDrain => routes::cancel_drain(params.get("agent")).into(),
+        _ => match decode(body) {
+            Ok(transaction) => routes::apply_transaction(&transaction).into(),
+            Err(_) => routes::mesos_call::<Empty>(body).into(),
+        },
+    })
+}
+
+pub(super) fn decode<T: DeserializeOwned>(body: &Value) -> Result<T, Error> {
+    T::deserialize(body).map_err(Error::invalid)
 }
 
 /// Fills in the current or usual value of a form's main input.
 pub(super) async fn prefill(cx: &Context, action: Action, form: &mut Params) -> Result<(), Error> {
     let (name, value) = match action {
         Action::Create => ("path", "data".to_owned()),
-        Action::Resize => ("size", volume(cx, form).await?.text("size")),
+        Action::Resize => ("size", volume(cx, form).await?.size.to_string()),
         Action::Scale => {
-            ("instances", cx.get("services", form.get("service")).await?.text("desired"))
+            let service = cx.api.get(routes::get_service(form.get("service"))).await?;
+            ("instances", service.desired.to_string())
         }
         _ => return Ok(()),
     };
@@ -65,22 +74,29 @@ pub(super) async fn body(cx: &Context, action: Action, form: &mut Params) -> Res
         Action::Unreserve => unreserve(cx, form).await?,
         Action::Create => create(cx, form).await?,
         Action::Resize => resize(cx, form).await?,
-        Action::Protect | Action::Unprotect | Action::Restore => {
-            let volume = volume(cx, form).await?;
-            let change = action.spec().name.to_uppercase();
-            let fields = json!({"volumes": [volume["resource"]], "change": change});
-            call(form, "SAFEGUARD_VOLUMES", fields)
+        Action::Protect => safeguard(cx, form, SafeguardChange::Protect, None).await?,
+        Action::Unprotect => safeguard(cx, form, SafeguardChange::Unprotect, None).await?,
+        Action::Restore => safeguard(cx, form, SafeguardChange::Restore, None).await?,
+        Action::Destroy if form.get("grace") == "none" => {
+            let volumes = vec![volume(cx, form).await?.resource];
+            call(form, "DESTROY_VOLUMES", VolumeList { volumes })
         }
-        Action::Destroy => destroy(form, &volume(cx, form).await?["resource"])?,
+        Action::Destroy => {
+            let nanoseconds = grace(form)?.as_nanos().try_into().map_err(Error::invalid)?;
+            safeguard(cx, form, SafeguardChange::Trash, Some(DurationInfo { nanoseconds })).await?
+        }
         Action::Move => {
-            let [agent, role, id] = ["agent", "role", "id"].map(|name| form.get(name));
-            json!({"volume": {"agent_id": agent, "role": role, "id": id}, "to": given(form, "to")})
+            let [agent_id, role, id] = ["agent", "role", "id"].map(|it| form.get(it).to_owned());
+            let (volume, to) = (Some(VolumeName { agent_id, role, id }), given(form, "to"));
+            json!(StartMove { volume, to: to.map(Into::into), ..StartMove::default() })
         }
         Action::Scale => {
             let invalid = |_| Error::invalid("Enter a whole number, 0 or more.").at("instances");
-            json!({"instances": form.get("instances").parse::<u32>().map_err(invalid)?})
+            json!(ScaleService { instances: form.get("instances").parse().map_err(invalid)? })
         }
-        Action::Restart => json!({"instance": given(form, "instance")}),
+        Action::Restart => {
+            json!(RestartService { instance: given(form, "instance").map(Into::into) })
+        }
         Action::Drain if given(form, "grace").is_none() => call(form, "DRAIN_AGENT", json!({})),
         Action::Drain => {
             let grace = grace(form)?;
@@ -107,27 +123,24 @@ fn grace(form: &Params) -> Result<std::time::Duration, Error> {
     parse::duration(form.get("grace")).map_err(|error| Error::invalid(error).at("grace"))
 }
 
-/// Builds an operator call on the form's agent.
-fn call(form: &Params, kind: &str, mut fields: Value) -> Value {
+/// Builds one of Mesos' operator calls on the form's agent.
+fn call(form: &Params, kind: &str, fields: impl Serialize) -> Value {
+    let mut fields = json!(fields);
     fields["agent_id"] = json!({"value": form.get("agent")});
     json!({"type": kind, kind.to_lowercase(): fields})
 }
 
 /// Builds a transaction that reserves `disk` before another operation.
-fn after_reserving(form: &Params, disk: &Value, kind: &str, fields: &Value) -> Value {
-    let agent = form.get("agent");
-    json!({"operations": [
-        {"agent_id": agent, "type": "RESERVE", "reserve": {"resources": [disk]}},
-        {"agent_id": agent, "type": kind, kind.to_lowercase(): fields},
-    ]})
+fn after_reserving(form: &Params, disk: Resource, then: Operation) -> Value {
+    json!(TransactionRequest::default().on(form.get("agent"), [Operation::reserve([disk]), then]))
 }
 
 /// Resolves an id, a host name or an id suffix.
 async fn agent_id(cx: &Context, name: &str) -> Result<String, Error> {
     let suffix = format!("-{name}");
     for filter in [("id", name), ("hostname", name), ("q", &suffix)] {
-        let found = cx.search("agents", &[filter, ("sort", "id")]).await?;
-        let mut ids: Vec<&str> = found.list("items").iter().map(|it| it.str("id")).collect();
+        let found = cx.search::<AgentRow>(&[filter, ("sort", "id")]).await?;
+        let mut ids: Vec<&str> = found.items.iter().map(|it| it.id.as_str()).collect();
         ids.retain(|id| filter.0 != "q" || cell::suffix(id) == name);
         match ids[..] {
             [] => {}
@@ -141,108 +154,99 @@ async fn agent_id(cx: &Context, name: &str) -> Result<String, Error> {
     Err(Error::invalid(format!("No agent matches '{name}'.")))
 }
 
-async fn volume(cx: &Context, form: &Params) -> Result<Value, Error> {
+async fn volume(cx: &Context, form: &Params) -> Result<Volume, Error> {
     let key = [("id", form.get("id")), ("agent_id", form.get("agent")), ("role", form.get("role"))];
-    cx.entry("volumes", &key).await
+    cx.volume(&key).await
 }
 
 /// Returns the resources of a reservation that are not volumes.
-fn spare(reservation: &Value) -> Vec<&Value> {
-    reservation.list("resources").iter().filter(|it| it["disk"]["persistence"].is_null()).collect()
+fn spare(reservation: Reservation) -> impl Iterator<Item = Resource> {
+    reservation.resources.into_iter().filter(|it| it.disk.iter().all(|it| it.persistence.is_none()))
 }
 
-fn scalar(name: &str, amount: f64) -> Value {
-    json!({"name": name, "type": "SCALAR", "scalar": {"value": amount}})
+fn source(resource: &Resource) -> Option<&DiskSource> {
+    resource.disk.as_ref()?.source.as_ref()
 }
 
 /// Returns plain disk with the reservations and the source of `model`.
-fn disk_like(model: &Value, size: f64) -> Value {
-    let mut disk = scalar("disk", size);
-    disk["reservations"] = model["reservations"].clone();
-    if model["disk"]["source"].is_object() {
-        disk["disk"] = json!({"source": model["disk"]["source"]});
-    }
-    disk
+fn disk_like(model: &Resource, size: f64) -> Resource {
+    let disk = source(model).map(|it| DiskInfo { source: Some(it.clone()), ..DiskInfo::default() });
+    Resource { reservations: model.reservations.clone(), disk, ..Resource::scalar("disk", size) }
 }
 
 /// Parses the `resources` input.
-fn listed_resources(form: &Params) -> Result<Vec<Value>, Error> {
+fn listed_resources(form: &Params) -> Result<Vec<Resource>, Error> {
     let Some(text) = given(form, "resources") else { return Ok(Vec::new()) };
     let invalid = |text: String| Error::invalid(text).at("resources");
     let all = parse::resources_text(text, &Role::star()).map_err(|it| invalid(it.to_string()))?;
     if all.is_empty() || all.iter().any(|resource| resource.is_reserved()) {
         return Err(invalid("Enter amounts above 0 without a role, such as cpus:1.".to_owned()));
     }
-    let forms = all.iter().map(|resource| resource.to_form(Format::Post).map(|form| json!(form)));
+    let forms = all.iter().map(|resource| resource.to_form(Format::Post));
     forms.collect::<Result<_, _>>().map_err(|error| invalid(error.to_string()))
 }
 
 /// Returns the stack of a new reservation by the viewer.
-fn new_stack(cx: &Context, form: &Params) -> Value {
-    let mut reservation = json!({"type": "DYNAMIC", "role": form.get("role")});
-    if let Some(principal) = cx.api.principal() {
-        reservation["principal"] = principal.into();
-    }
-    if let Some(text) = given(form, "labels") {
+fn new_stack(cx: &Context, form: &Params) -> Vec<ReservationInfo> {
+    let labels = given(form, "labels").map(|text| {
         let labels = text.split(',').map(str::trim).filter(|label| !label.is_empty());
         let labels = labels.map(|label| match label.split_once('=') {
-            Some((key, value)) => json!({"key": key, "value": value}),
-            None => json!({"key": label}),
+            Some((key, value)) => Label { key: key.into(), value: Some(value.into()) },
+            None => Label { key: label.into(), value: None },
         });
-        reservation["labels"] = json!({"labels": labels.collect::<Vec<_>>()});
-    }
-    json!([reservation])
+        Labels { labels: labels.collect() }
+    });
+    let (kind, role) = (Some(ReservationType::Dynamic), Some(form.get("role").to_owned()));
+    vec![ReservationInfo { kind, role, principal: cx.api.principal(), labels }]
 }
 
 fn reserve(cx: &Context, form: &Params) -> Result<Value, Error> {
     let mut resources = listed_resources(form)?;
     for name in ["cpus", "mem", "disk"] {
         if given(form, name).is_some_and(|amount| amount != "0") {
-            resources.push(scalar(name, number(form, name)?));
+            resources.push(Resource::scalar(name, number(form, name)?));
         }
     }
     if resources.is_empty() {
         return Err(Error::invalid("Enter an amount of at least one resource.").at("cpus"));
     }
-    resources.iter_mut().for_each(|resource| resource["reservations"] = new_stack(cx, form));
-    Ok(call(form, "RESERVE_RESOURCES", json!({"resources": resources})))
+    resources.iter_mut().for_each(|resource| resource.reservations = new_stack(cx, form));
+    Ok(call(form, "RESERVE_RESOURCES", ResourceList { resources }))
 }
 
 async fn unreserve(cx: &Context, form: &Params) -> Result<Value, Error> {
-    let key = [("reservation_id", form.get("reservation")), ("agent_id", form.get("agent"))];
-    let (reservation, mut resources) =
-        (cx.entry("reservations", &key).await?, listed_resources(form)?);
-    for resource in &mut resources {
-        resource["reservations"] = reservation["resources"][0]["reservations"].clone();
+    let reservation = cx.reservation(form.get("agent"), form.get("reservation")).await?;
+    let mut resources = listed_resources(form)?;
+    if let Some(model) = reservation.resources.first() {
+        resources.iter_mut().for_each(|it| it.reservations.clone_from(&model.reservations));
     }
     if resources.is_empty() {
-        resources.extend(spare(&reservation).into_iter().cloned());
+        resources.extend(spare(reservation));
     }
     if resources.is_empty() {
         return Err(Error::invalid("This reservation holds only volumes. Destroy them first."));
     }
-    Ok(call(form, "UNRESERVE_RESOURCES", json!({"resources": resources})))
+    Ok(call(form, "UNRESERVE_RESOURCES", ResourceList { resources }))
 }
 
-fn is_disk_at(resource: &Value, root: &str) -> bool {
-    let source = &resource["disk"]["source"];
-    let own = source["path"]["root"].as_str().unwrap_or(source["mount"].str("root"));
-    resource["name"] == "disk" && own == root
+fn is_disk_at(resource: &Resource, root: &str) -> bool {
+    let own = source(resource).and_then(|it| it.path.as_ref().or(it.mount.as_ref()));
+    resource.name == "disk" && own.and_then(|it| it.root.as_deref()).unwrap_or_default() == root
 }
 
 /// Returns a resource with the reservations and the source that a new volume gets.
-async fn disk_for_volume(cx: &Context, form: &Params) -> Result<Value, Error> {
+async fn disk_for_volume(cx: &Context, form: &Params) -> Result<Resource, Error> {
     let [agent, role, root] = ["agent", "role", "root"].map(|name| form.get(name));
     if form.get("source") == "new" {
-        let agent = cx.get("agents", agent).await?;
-        let disk = agent.list("total").iter().find(|resource| is_disk_at(resource, root));
+        let agent = cx.api.get(routes::get_agent(agent)).await?;
+        let disk = agent.total.into_iter().find(|resource| is_disk_at(resource, root));
         let disk = disk.ok_or_else(|| Error::invalid("The agent has no such disk.").at("root"))?;
-        return Ok(json!({"reservations": new_stack(cx, form), "disk": disk["disk"]}));
+        return Ok(Resource { reservations: new_stack(cx, form), ..disk });
     }
     let key = [("agent_id", agent), ("role", role), ("reservation_id", form.get("reservation"))];
-    let reservations = cx.api.get(&url::query("/api/v1/reservations", &key)).await?;
-    let disks = reservations.elements().iter().flat_map(spare).filter(|it| is_disk_at(it, root));
-    let problem = match disks.collect::<Vec<_>>()[..] {
+    let reservations = cx.api.get(filtered(routes::list_reservations(), &key)).await?;
+    let disks = reservations.into_iter().flat_map(spare).filter(|it| is_disk_at(it, root));
+    let problem = match &disks.collect::<Vec<_>>()[..] {
         [disk] => return Ok(disk.clone()),
         [] => "No such disk is reserved and free for this role on this agent.",
         _ => "Several reservations have free disk. Open one of them and choose Create volume.",
@@ -252,47 +256,40 @@ async fn disk_for_volume(cx: &Context, form: &Params) -> Result<Value, Error> {
 
 async fn create(cx: &Context, form: &Params) -> Result<Value, Error> {
     let disk = disk_like(&disk_for_volume(cx, form).await?, number(form, "size")?);
-    let mut volume = disk.clone();
-    volume["disk"]["persistence"] = json!({"id": form.get("id")});
-    volume["disk"]["volume"] = json!({"container_path": form.get("path"), "mode": "RW"});
-    if let Some(principal) = cx.api.principal() {
-        volume["disk"]["persistence"]["principal"] = principal.into();
-    }
-    if form.get("shared") == "true" {
-        volume["shared"] = json!({});
-    }
-    let fields = json!({"volumes": [volume]});
+    let mut volume = disk.clone().volume(form.get("id"), form.get("path"));
+    // The creator is the viewer, who need not have made the reservation.
+    let persistence = Persistence { id: form.get("id").to_owned(), principal: cx.api.principal() };
+    volume.disk.get_or_insert_default().persistence = Some(persistence);
+    volume.shared = (form.get("shared") == "true").then_some(Empty {});
     Ok(match form.get("source") {
-        "new" => after_reserving(form, &disk, "CREATE", &fields),
-        _ => call(form, "CREATE_VOLUMES", fields),
+        "new" => after_reserving(form, disk, Operation::create([volume])),
+        _ => call(form, "CREATE_VOLUMES", VolumeList { volumes: vec![volume] }),
     })
 }
 
 async fn resize(cx: &Context, form: &Params) -> Result<Value, Error> {
     let (entry, size) = (volume(cx, form).await?, number(form, "size")?);
-    let (volume, growth) = (&entry["resource"], size - entry.number("size"));
+    let (volume, growth) = (entry.resource, size - entry.size);
     if growth == 0.0 {
         return Err(Error::invalid("The volume already has this size.").at("size"));
     }
     if growth < 0.0 {
-        if let Some(used) = entry["used_mb"].as_f64().filter(|used| size > 0.0 && size < *used) {
+        if let Some(used) = entry.usage.used_mb.filter(|used| size > 0.0 && size < *used) {
             let text = format!("The volume holds {used} MB. Delete some of its data first.");
             return Err(Error::invalid(text).at("size"));
         }
-        let fields = json!({"volume": volume, "subtract": {"value": -growth}});
+        let fields = ShrinkVolume { volume, subtract: Scalar { value: -growth } };
         return Ok(call(form, "SHRINK_VOLUME", fields));
     }
-    let key = [("reservation_id", entry.str("reservation_id")), ("agent_id", form.get("agent"))];
-    let reservation = cx.entry("reservations", &key).await?;
-    let mut free = spare(&reservation);
-    free.retain(|it| it["name"] == "disk" && it["disk"]["source"] == volume["disk"]["source"]);
-    let missing = growth - free.first().map_or(0.0, |disk| disk["scalar"].number("value"));
-    let fields = json!({"volume": volume, "addition": disk_like(volume, growth)});
+    let reservation = cx.reservation(&entry.agent_id, &entry.reservation_id).await?;
+    let free = spare(reservation).find(|it| it.name == "disk" && source(it) == source(&volume));
+    let missing = growth - free.and_then(|disk| disk.scalar).map_or(0.0, |it| it.value);
+    let addition = disk_like(&volume, growth);
     // Amounts have three decimals.
     Ok(if missing < 0.0005 {
-        call(form, "GROW_VOLUME", fields)
+        call(form, "GROW_VOLUME", GrowVolume { volume, addition })
     } else {
-        after_reserving(form, &disk_like(volume, missing), "GROW_VOLUME", &fields)
+        after_reserving(form, disk_like(&volume, missing), Operation::grow(volume, addition))
     })
 }
 
@@ -308,11 +305,13 @@ fn evacuate(form: &Params) -> Result<Value, Error> {
     }))
 }
 
-fn destroy(form: &Params, volume: &Value) -> Result<Value, Error> {
-    if form.get("grace") == "none" {
-        return Ok(call(form, "DESTROY_VOLUMES", json!({"volumes": [volume]})));
-    }
-    let period = json!({"nanoseconds": grace(form)?.as_secs() * 1_000_000_000});
-    let fields = json!({"volumes": [volume], "change": "TRASH", "grace_period": period});
-    Ok(call(form, "SAFEGUARD_VOLUMES", fields))
+async fn safeguard(
+    cx: &Context,
+    form: &Params,
+    change: SafeguardChange,
+    grace_period: Option<DurationInfo>,
+) -> Result<Value, Error> {
+    let (agent_id, volumes) = (form.get("agent").into(), vec![volume(cx, form).await?.resource]);
+    let safeguard_volumes = SafeguardVolumes { agent_id, volumes, change, grace_period };
+    Ok(json!(OperatorCall::SafeguardVolumes { safeguard_volumes }))
 }

@@ -10,14 +10,16 @@ mod catalog;
 
 use axum::response::{IntoResponse as _, Redirect};
 use http::StatusCode;
+use schema::*;
 use serde_json::{Value, json};
 
+use self::calls::decode;
 pub(crate) use self::catalog::Action;
 use self::catalog::Field;
-use crate::api::{Call, Error};
-use crate::context::Context;
+use crate::api::{Error, STALE};
+use crate::context::{Context, filtered};
 use crate::url::{self, Params};
-use crate::view::format::{self, Json as _};
+use crate::view::format::{self, Text as _};
 use crate::view::{Body, Button, Form, Input, Link, Notice, Page, Reply, cell};
 
 /// The parameters that name the subject of an action.
@@ -27,13 +29,13 @@ impl Action {
     /// Returns the button that starts this action. `object` is its object in the ACLs.
     pub(crate) async fn button(self, cx: &Context, given: &[(&str, &str)], object: &str) -> Button {
         let spec = self.spec();
-        let check = url::query("/api/v1/acls/may", &[("action", spec.acl), ("object", object)]);
+        let asked = [("action", spec.acl), ("object", object), STALE];
+        let check = cx.api.json(filtered(routes::check_permission(), &asked).into());
         // Without a role there is nothing to check yet. The API decides in any case.
         let is_open = object.is_empty() && matches!(self, Self::Reserve | Self::Create);
         let obstacle = if cx.api.is_stale() {
             "Actions are disabled while there is no leader"
-        } else if !is_open && cx.api.get_stale(&check).await.is_ok_and(|it| it["allowed"] == false)
-        {
+        } else if !is_open && check.await.is_ok_and(|it: Permission| !it.allowed) {
             "You are not authorized to do this"
         } else {
             ""
@@ -84,28 +86,24 @@ pub(crate) async fn serve(cx: &Context, name: &str, is_post: bool) -> Result<Rep
 }
 
 async fn input(cx: &Context, field: &Field, value: &str, error: Option<Error>) -> Input {
-    let (kind, key) = match field.name {
-        "agent" | "to" => ("agents", "id"),
-        "role" => ("roles", "name"),
-        _ => ("", ""),
-    };
-    let known = match kind {
-        "" => Value::Null,
-        kind => cx.search(kind, &[]).await.unwrap_or_default(),
-    };
-    let known = known.list("items");
-    let suggestions = known.iter().map(|item| {
-        let namesakes = known.iter().filter(|other| other["hostname"] == item["hostname"]);
-        let hostname = item["hostname"].as_str().filter(|_| namesakes.count() == 1);
-        hostname.unwrap_or(item.str(key)).to_owned()
-    });
+    let mut suggestions = Vec::new();
+    if field.name == "role" {
+        let roles = cx.search::<RoleRow>(&[]).await.unwrap_or_default().items;
+        suggestions.extend(roles.into_iter().map(|role| role.name));
+    } else if matches!(field.name, "agent" | "to") {
+        let agents = cx.search::<AgentRow>(&[]).await.unwrap_or_default().items;
+        for AgentRow { id, hostname, .. } in &agents {
+            let is_unique = agents.iter().filter(|it| it.hostname == *hostname).count() == 1;
+            suggestions.push(if is_unique { hostname } else { id }.clone());
+        }
+    }
     Input {
         name: field.name,
         label: field.label,
         help: field.help,
         value: value.to_owned(),
         choices: field.choices.iter().map(|it| (it.0, it.1, it.0 == value)).collect(),
-        suggestions: suggestions.collect(),
+        suggestions,
         error: error.as_ref().map(Notice::from),
     }
 }
@@ -116,20 +114,18 @@ async fn preview(cx: &Context, action: Action, params: &mut Params) -> Result<()
     let mut normalized = params.clone();
     let mut body = Box::pin(calls::body(cx, action, &mut normalized)).await?;
     let refused = |error| locate(cx, action, &body, error);
-    let (path, text) = (calls::path(action, params, &body), body.to_string());
-    let dry_run = format!("{path}?dry_run=true");
-    let call = match action {
+    let request = match action {
         // A cancellation only needs the drain to exist.
-        Action::CancelDrain => Call { path: &path, ..Call::default() },
-        _ => Call { path: &dry_run, body: Some(&text), ..Call::default() },
+        Action::CancelDrain => routes::get_drain(params.get("agent")).into(),
+        _ => calls::request(action, params, &body)?.query([("dry_run", "true")]).read_only(),
     };
-    let (_, answer) = cx.api.send(call).await.map_err(refused)?;
-    if let Some(failure) = answer.list("failing").first() {
-        let status = failure.text("status").parse().unwrap_or(StatusCode::CONFLICT);
-        return Err(refused(Error::from_json(status, failure)));
+    let answer: Value = cx.api.json(request).await.map_err(refused)?;
+    if let Some(failure) = decode::<DryRun>(&answer).into_iter().flat_map(|it| it.failing).next() {
+        let status = failure.status.try_into().unwrap_or(StatusCode::CONFLICT);
+        return Err(refused(Error::of_body(status, failure.report)));
     }
     if action == Action::Move {
-        body["to"] = answer["to"].clone();
+        body = json!(StartMove { to: Some(decode::<MovePreview>(&answer)?.to), ..decode(&body)? });
     }
     *params = normalized;
     params.0.extend([
@@ -144,10 +140,9 @@ async fn preview(cx: &Context, action: Action, params: &mut Params) -> Result<()
 fn locate(cx: &Context, action: Action, body: &Value, mut error: Error) -> Error {
     let message = error.message.to_lowercase();
     let index = message.split_once("resources[").and_then(|it| it.1.split(']').next());
+    let reserved = decode(&body["reserve_resources"]).map(|it: ResourceList| it.resources);
     let resource = match index.and_then(|index| index.parse::<usize>().ok()) {
-        Some(index) => {
-            body["reserve_resources"]["resources"][index]["name"].as_str().or(Some("disk"))
-        }
+        Some(index) => Some(reserved.iter().flatten().nth(index).map_or("disk", |it| &it.name)),
         None => error
             .details
             .iter()
@@ -165,34 +160,36 @@ fn locate(cx: &Context, action: Action, body: &Value, mut error: Error) -> Error
         }
         _ => "",
     };
-    for text in error.details.iter_mut().chain([&mut error.message]) {
-        *text = (cx.shared.translate)(text);
-    }
+    cx.translate(error.details.iter_mut().chain([&mut error.message]));
     error
 }
 
 fn confirmation(action: Action, params: &Params) -> Form {
     let answer: Value = serde_json::from_str(params.get("dry_run")).unwrap_or_default();
+    // The answer has one of these types, depending on the action.
+    let dry_run: DryRun = decode(&answer).unwrap_or_default();
+    let service = decode::<ServiceResponse>(&answer).ok();
+    let removed = dry_run.changes.iter().flat_map(|it| &it.removed).map(format::resource);
+    let added = dry_run.changes.iter().flat_map(|it| &it.added).map(format::resource);
     let mut changes = Vec::new();
-    for (class, key) in [("removed", "before"), ("added", "after"), ("note", "differences")] {
-        let resources = answer.list("changes").iter().flat_map(|change| change.list(class));
-        changes.extend(resources.map(|resource| (class, format::resource(resource))));
-        changes.extend(answer.strings(key).into_iter().map(|text| (class, text.to_owned())));
-    }
-    for (name, target) in answer["targets"].as_object().into_iter().flatten() {
-        let target = cell::suffix(target.as_str().unwrap_or_default());
-        changes.push(("note", format!("{name} would move to agent {target}.")));
+    changes.extend(removed.chain(dry_run.before.unwrap_or_default()).map(|it| ("removed", it)));
+    changes.extend(added.chain(dry_run.after.unwrap_or_default()).map(|it| ("added", it)));
+    changes.extend(service.iter().flat_map(|it| &it.differences).map(|it| ("note", it.clone())));
+    for (name, target) in decode::<DrainPreview>(&answer).into_iter().flat_map(|it| it.targets) {
+        changes.push(("note", format!("{name} would move to agent {}.", cell::suffix(&target))));
     }
     let note = match (action, params.get("grace")) {
         (Action::Destroy, "none") => "The data is deleted at once and cannot be restored.".into(),
         (Action::Destroy, grace) => format!("The volume can be restored for {grace}."),
-        (Action::Drain, _) => format!("Tasks that will be stopped: {}", answer["tasks"]),
+        (Action::Drain, _) => format!("Tasks that will be stopped: {}", dry_run.tasks.text()),
         (Action::Evacuate, _) => "Tasks that belong to no service will be stopped.".into(),
-        (Action::Move, _) => {
-            let [from, to] = ["from", "to"].map(|key| cell::suffix(answer.str(key)));
+        (Action::Move, _) => decode(&answer).map_or(String::new(), |it: MovePreview| {
+            let (from, to) = (cell::suffix(&it.from), cell::suffix(&it.to));
             format!("The volume moves from agent {from} to agent {to}.")
+        }),
+        _ if service.is_some_and(|it| it.change == ServiceChange::Unchanged) => {
+            "Nothing changes.".into()
         }
-        _ if answer["change"] == "unchanged" => "Nothing changes.".into(),
         _ if changes.is_empty() => action.spec().about.into(),
         _ => String::new(),
     };
@@ -216,11 +213,8 @@ async fn execute(cx: &Context, action: Action) -> Result<String, Error> {
         let text = format!("Nothing was destroyed. Type the volume's id, {id}, to confirm.");
         return Err(Error::invalid(text).at("confirmation"));
     }
-    let path = calls::path(action, params, &body);
-    let is_delete = action == Action::CancelDrain;
-    let call = Call { path: &path, body: (!is_delete).then_some(call), key: Some(key), is_delete };
-    let (headers, _) = cx.api.send(call).await?;
-    let header = |name| headers.get(name).and_then(|it| it.to_str().ok()).unwrap_or_default();
+    let response = cx.api.send(calls::request(action, params, &body)?.key(key)).await?;
+    let header = |name| response.header(name).unwrap_or_default();
     let mut pairs = vec![
         ("done", action.spec().name),
         ("operation", header("holdfast-operation-id")),
@@ -243,17 +237,17 @@ async fn execute(cx: &Context, action: Action) -> Result<String, Error> {
 pub(crate) async fn outcome(cx: &Context) -> Option<Notice> {
     let spec = Action::named(cx.notices.get("done"))?.spec();
     let operations = match (cx.notices.get("transaction"), cx.notices.get("operation")) {
-        ("", "") => Value::Null,
-        ("", id) => json!([cx.get("operations", id).await.unwrap_or_default()]),
-        (id, _) => cx.get("transactions", id).await.unwrap_or_default()["operations"].take(),
+        ("", "") => Ok(Vec::new()),
+        ("", id) => cx.api.get(routes::get_operation(id)).await.map(|it| vec![it]),
+        (id, _) => cx.api.get(routes::get_transaction(id)).await.map(|it| it.operations),
     };
-    let is_unfinished = |it: &&Value| it.is_object() && it["state"] != "OPERATION_FINISHED";
-    let Some(operation) = operations.elements().iter().find(is_unfinished) else {
+    let unfinished = operations.iter().flatten().find(|it| it.state != OperationState::Finished);
+    let Some(operation) = unfinished else {
         return Some(Notice::new("good", spec.done).link("Dismiss", cx.link(&[])));
     };
-    let notice = match operation.str("state") {
-        "OPERATION_PENDING" => Notice::new("info", "Accepted, and waiting for the agent"),
-        _ => Notice::new("bad", "The operation failed on the agent").line(operation.str("message")),
+    let notice = match operation.state {
+        OperationState::Pending => Notice::new("info", "Accepted, and waiting for the agent"),
+        _ => Notice::new("bad", "The operation failed on the agent").line(operation.message.text()),
     };
-    Some(notice.link("View operation", url::page(&["operations", operation.str("operation_id")])))
+    Some(notice.link("View operation", url::page(&["operations", &operation.operation_id])))
 }

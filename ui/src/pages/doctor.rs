@@ -1,56 +1,63 @@
 //! Gathers the input of the checks of `holdfast doctor`, and shows their findings.
 
+use client::Request;
 use doctor::{Finding, Kind, Master, ReadError, Severity, Source, Subject, Survey};
 use futures::future::join_all;
+use schema::mesos::Raw;
+use schema::routes::{self, Endpoint};
+use schema::{Member, Server};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::api::Error;
 use crate::context::Context;
 use crate::url;
 use crate::view::Notice;
-use crate::view::format::{self, Json as _};
+use crate::view::format;
 
 /// The longest round trip, in seconds, from which a clock's offset is estimated.
 const CLOCK_ROUND_TRIP_MAX: f64 = 0.2;
 
 impl Source for Context {
     async fn read(&self, address: Option<&str>, path: &str) -> Result<Value, ReadError> {
-        let answer = match address.filter(|it| self.server["advertise"] != *it) {
-            Some(address) => self.api.get_at(address, path).await,
-            None => self.api.get_optional(path).await,
+        let answer = match address.filter(|it| self.server.iter().all(|own| own.advertise != *it)) {
+            Some(address) => self.api.at(address, path).await,
+            None => self.api.optional(Request::get(path)).await,
         };
         answer.map_err(|error| ReadError::of_status(error.status.as_u16(), error.message))
     }
 }
 
-/// Reads `path` from each member.
-pub(super) async fn probe_all(cx: &Context, members: &[Value], path: &str) -> Vec<Master> {
-    let probes: Vec<_> = members.iter().map(|member| probe(cx, member, path)).collect();
-    join_all(probes).await
+/// Reads a route that each master serves itself.
+pub(super) async fn ask<T: DeserializeOwned>(
+    cx: &Context,
+    member: &Member,
+    route: Endpoint<T>,
+) -> Result<T, String> {
+    let answer = match &member.advertise {
+        _ if cx.server.iter().any(|own| own.id == member.id) => cx.api.get(route).await,
+        // Waiting for a master that is known to be down would delay every refresh.
+        Some(address) if member.answering != Some(false) => cx.api.at(address, &route.path).await,
+        _ => return Err("no contact".to_owned()),
+    };
+    answer.map_err(|error| error.message)
 }
 
-async fn probe(cx: &Context, member: &Value, path: &str) -> Master {
+async fn probe(cx: &Context, member: &Member) -> Master {
     let begin = format::now();
-    let response = match member["advertise"].as_str() {
-        _ if member["id"] == cx.server["id"] => cx.api.get(path).await.map_err(|it| it.message),
-        // Waiting for a master that is known to be down would delay every refresh.
-        Some(address) if member["answering"] != false => {
-            cx.api.get_at(address, path).await.map_err(|error| error.message)
-        }
-        _ => Err("no contact".to_owned()),
-    };
+    let response = ask(cx, member, routes::get_server().returning::<Raw<Server>>()).await;
     let round_trip = format::now() - begin;
-    let time = response.as_ref().ok().and_then(|server| server["time"].as_f64());
-    let time = time.filter(|_| round_trip < CLOCK_ROUND_TRIP_MAX);
-    let address = member.text(if member["advertise"].is_null() { "peer" } else { "advertise" });
+    let time =
+        response.as_ref().ok().map(|it| it.time).filter(|_| round_trip < CLOCK_ROUND_TRIP_MAX);
+    let address = member.advertise.as_ref().unwrap_or(&member.peer).clone();
     let clock_ahead = time.map(|time| time - begin - round_trip / 2.0);
     Master { address, response, round_trip: None, clock_ahead }
 }
 
 pub(super) async fn findings(cx: &Context) -> Result<Vec<Notice>, Error> {
     let mut survey = Survey::default();
-    survey.members = cx.api.get("/api/v1/servers").await?.elements().to_vec();
-    survey.masters = probe_all(cx, &survey.members, "/api/v1/server").await;
+    survey.members = cx.api.get(routes::list_servers()).await?;
+    survey.masters = join_all(survey.members.iter().map(|member| probe(cx, member))).await;
     survey.complete(cx).await;
     let mut notices: Vec<_> = doctor::examine(&survey, format::now()).iter().map(notice).collect();
     if cx.api.is_stale() {

@@ -1,14 +1,15 @@
 //! Tables with search, sorting and paging. All three are in the URL: `q`, `sort` and `page`. Any
 //! other parameter filters by the field of that name.
 
-use serde_json::{Value, json};
+use schema::{Found, Row};
+use serde_json::Value;
 
 use crate::actions::Action;
 use crate::api::Error;
 use crate::context::Context;
 use crate::url;
 use crate::view::cell::Cell;
-use crate::view::format::{self, Json as _};
+use crate::view::format;
 use crate::view::{Body, Link, Page, Search, Section, Table};
 
 const PAGE_ROWS: usize = 50;
@@ -18,13 +19,13 @@ const RELATED_ROWS: &str = "8";
 const FIRST_PAGE: [(&str, &str); 2] = [("page", ""), ("from", "")];
 
 /// A heading, the `sort` value of a first click on it (or empty), and the cell of an item.
-pub(super) type Column = (&'static str, &'static str, fn(&Value) -> Cell);
+pub(super) type Column<T> = (&'static str, &'static str, fn(&T) -> Cell);
 
-pub(super) struct List {
-    /// In lowercase, also the kind in `/api/v1/search` and the path of the page.
+pub(super) struct List<T: 'static> {
+    /// In lowercase, also the path of the page.
     pub(super) title: &'static str,
     pub(super) about: &'static str,
-    pub(super) columns: &'static [Column],
+    pub(super) columns: &'static [Column<T>],
     pub(super) sort: &'static str,
     /// Shortcuts for filters: label, field and value.
     pub(super) filters: &'static [(&'static str, &'static str, &'static str)],
@@ -32,17 +33,7 @@ pub(super) struct List {
     pub(super) action: Option<Action>,
 }
 
-impl List {
-    pub(super) const BLANK: Self = Self {
-        title: "",
-        about: "",
-        columns: &[],
-        sort: "",
-        filters: &[],
-        empty: ("Nothing here", ""),
-        action: None,
-    };
-
+impl<T: Row> List<T> {
     pub(super) async fn page(&self, cx: &Context) -> Result<Page, Error> {
         let found = self.fetch(cx).await?;
         let mut page = self.heading().section("", self.paged(cx, &found)?);
@@ -53,23 +44,6 @@ impl List {
         Ok(page)
     }
 
-    pub(super) fn heading(&self) -> Page {
-        Page::new(self.title).subtitle(self.about)
-    }
-
-    /// Runs the search in the page's URL.
-    pub(super) async fn fetch(&self, cx: &Context) -> Result<Value, Error> {
-        let api_only = ["jsonp", "consistency", "offset", "limit", "sum"];
-        if let Some(name) = api_only.into_iter().find(|name| cx.params.0.contains_key(*name)) {
-            return Err(Error::invalid(format!("Cannot filter by '{name}'.")));
-        }
-        let (offset, limit) = (offset(cx)?.to_string(), PAGE_ROWS.to_string());
-        let path = format!("/api/v1/search/{}", self.title.to_lowercase());
-        let paging =
-            [("page", ""), ("sort", self.sort(cx)), ("offset", &offset), ("limit", &limit)];
-        cx.api.get(&cx.params.url(&path, &paging)).await
-    }
-
     /// Shows the first matches of a filter within another page, or nothing if there are none.
     pub(super) async fn related(
         &self,
@@ -78,15 +52,51 @@ impl List {
     ) -> Result<Option<Section>, Error> {
         let kind = self.title.to_lowercase();
         let pairs = [&[("sort", self.sort), ("limit", RELATED_ROWS)], filters].concat();
-        let found = cx.search(&kind, &pairs).await?;
-        let mut section = Section::new(self.title, self.plain(found.list("items")));
-        let all = format!("View all ({})", format::number(found.number("total")));
+        let found = cx.search(&pairs).await?;
+        let mut section = Section::new(self.title, self.plain(&found.items));
+        let all = format!("View all ({})", format::number(found.total.unwrap_or(0) as f64));
         section.links.push(Link::new(all, url::query(&url::page(&[&kind]), filters)));
-        Ok((found["total"] != 0).then_some(section))
+        Ok((found.total != Some(0)).then_some(section))
+    }
+}
+
+impl<T> List<T> {
+    pub(super) const BLANK: Self = Self {
+        title: "",
+        about: "",
+        columns: &[],
+        sort: "",
+        filters: &[],
+        empty: ("Nothing here", ""),
+        action: None,
+    };
+
+    pub(super) fn heading(&self) -> Page {
+        Page::new(self.title).subtitle(self.about)
     }
 
-    /// Searches, sorts and pages a list that the API returns as a whole.
-    pub(super) fn local(&self, cx: &Context, items: &[Value]) -> Result<Body, Error> {
+    /// Runs the search in the page's URL.
+    pub(super) async fn fetch<R: Row>(&self, cx: &Context) -> Result<Found<R>, Error> {
+        let api_only = ["jsonp", "consistency", "offset", "limit", "sum"];
+        if let Some(name) = api_only.into_iter().find(|name| cx.params.0.contains_key(*name)) {
+            return Err(Error::invalid(format!("Cannot filter by '{name}'.")));
+        }
+        let (offset, limit) = (offset(cx)?.to_string(), PAGE_ROWS.to_string());
+        let paging =
+            [("page", ""), ("sort", self.sort(cx)), ("offset", &offset), ("limit", &limit)];
+        let all = cx.params.with(&paging).0;
+        let pairs: Vec<_> = all.iter().map(|it| (it.0.as_str(), it.1.as_str())).collect();
+        cx.search(&pairs).await
+    }
+
+    /// Searches, sorts and pages a list that the API returns as a whole. `fields` returns an
+    /// item's values under the names that they have in the URL.
+    pub(super) fn local(
+        &self,
+        cx: &Context,
+        items: Vec<T>,
+        fields: fn(&T) -> Value,
+    ) -> Result<Body, Error> {
         let (text, sort) = (cx.params.get("q").to_lowercase(), self.sort(cx));
         let keys: Vec<_> = self.columns.iter().map(|it| it.1.trim_start_matches('-')).collect();
         let (key, filters) = (sort.trim_start_matches('-'), filters(cx));
@@ -94,30 +104,35 @@ impl List {
         if let Some(name) = named.find(|name| !keys.contains(name)) {
             return Err(Error::invalid(format!("Cannot sort or filter by '{name}'.")));
         }
-        let mut items: Vec<&Value> = items.iter().collect();
-        items.retain(|item| {
-            let has = |word| keys.iter().any(|key| item.str(key).to_lowercase().contains(word));
-            (text.split_whitespace().all(|word| has(word) || item.str("name").contains(word)))
-                && filters.iter().all(|(name, value)| item.text(name) == *value)
+        let mut items: Vec<_> = items.into_iter().map(|item| (fields(&item), item)).collect();
+        items.retain(|(item, _)| {
+            let texts = keys.iter().chain(&["name"]).filter_map(|key| item[key].as_str());
+            let texts = texts.collect::<Vec<_>>().join(" ").to_lowercase();
+            let equals =
+                |own: &Value, it: &str| own == it || it.parse().is_ok_and(|it: f64| own == it);
+            text.split_whitespace().all(|word| texts.contains(word))
+                && filters.iter().all(|(name, value)| equals(&item[name], value))
         });
-        items.sort_by(|a, b| {
-            a.number(key).total_cmp(&b.number(key)).then(a.str(key).cmp(b.str(key)))
+        items.sort_by(|(a, _), (b, _)| {
+            let [one, other] = [a, b].map(|it| it[key].as_f64().unwrap_or_default());
+            one.total_cmp(&other).then(a[key].as_str().cmp(&b[key].as_str()))
         });
         if key != sort {
             items.reverse();
         }
-        let page: Vec<_> = items.iter().skip(offset(cx)?).take(PAGE_ROWS).collect();
-        self.paged(cx, &json!({"total": items.len(), "items": page}))
+        let total = Some(items.len());
+        let items = items.into_iter().skip(offset(cx)?).take(PAGE_ROWS).map(|it| it.1).collect();
+        self.paged(cx, &Found { total, items, sums: None, next: None })
     }
 
     /// Shows items without controls.
-    pub(super) fn plain(&self, items: &[Value]) -> Body {
+    pub(super) fn plain(&self, items: &[T]) -> Body {
         Body::Table(self.table(items))
     }
 
     /// Shows a page of search results with its controls.
-    pub(super) fn paged(&self, cx: &Context, found: &Value) -> Result<Body, Error> {
-        let mut table = self.table(found.list("items"));
+    pub(super) fn paged(&self, cx: &Context, found: &Found<T>) -> Result<Body, Error> {
+        let mut table = self.table(&found.items);
         let (first_page, sort) = (cx.params.with(&FIRST_PAGE), self.sort(cx));
         for ((link, order), (_, key, _)) in table.headings.iter_mut().zip(self.columns) {
             let field = key.trim_start_matches('-');
@@ -130,7 +145,7 @@ impl List {
             };
             link.href = first_page.url(&cx.path, &[("sort", &next)]);
         }
-        let (start, total) = (offset(cx)?, found.number("total"));
+        let (start, total) = (offset(cx)?, found.total.unwrap_or(0) as f64);
         let end = start + table.rows.len();
         if total > 0.0 && end > start {
             let [from, to, total] = [(start + 1) as f64, end as f64, total].map(format::number);
@@ -144,7 +159,7 @@ impl List {
         if (end as f64) < total {
             table.pages.push(Link::new("Next", page(start / PAGE_ROWS + 2)));
         }
-        if let Some(next) = found["next"].as_str() {
+        if let Some(next) = &found.next {
             table.pages.push(Link::new("Next", cx.link(&[("from", next)])));
             table.empty = ("No matches in this part of the log", "Choose Next to search further.");
         } else if !cx.params.with(&[("sort", ""), ("path", "")]).0.is_empty() {
@@ -175,7 +190,7 @@ impl List {
         Some(cx.params.get("sort")).filter(|sort| !sort.is_empty()).unwrap_or(self.sort)
     }
 
-    fn table(&self, items: &[Value]) -> Box<Table> {
+    fn table(&self, items: &[T]) -> Box<Table> {
         let row = |item| self.columns.iter().map(|it| (it.0, it.2(item).abridged())).collect();
         Box::new(Table {
             headings: self.columns.iter().map(|it| (Link::new(it.0, ""), "none")).collect(),

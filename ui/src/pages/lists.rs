@@ -1,21 +1,23 @@
 //! The lists that have a page of their own and also appear on the pages of related entries.
 
+use schema::{AgentRow, FrameworkRow, OperationRow, ReservationRow, TaskRow, VolumeRow};
+
 use super::list::List;
 use crate::actions::Action;
 use crate::url;
 use crate::view::cell::{self, field};
-use crate::view::format::{self, Json as _};
+use crate::view::format;
 
-pub(super) static AGENTS: List = List {
+pub(super) static AGENTS: List<AgentRow> = List {
     title: "Agents",
     about: "The machines that provide resources.",
     columns: &[
-        ("Agent", "hostname", |it| cell::agent_named(it.str("id"), it.str("hostname"))),
-        ("State", "state", |it| cell::state(it.str("state"))),
-        ("CPUs", "-cpus", |it| cell::capacity(it, "cpus")),
-        ("Memory", "-mem", |it| cell::capacity(it, "mem")),
-        ("Disk", "-disk", |it| cell::capacity(it, "disk")),
-        ("Tasks", "-tasks", |it| field(it, "tasks")),
+        ("Agent", "hostname", |it| cell::agent(&it.id, &it.hostname)),
+        ("State", "state", |it| cell::state(&it.state)),
+        ("CPUs", "-cpus", |it| cell::capacity(&it.shares, "cpus", it.cpus)),
+        ("Memory", "-mem", |it| cell::capacity(&it.shares, "mem", it.mem)),
+        ("Disk", "-disk", |it| cell::capacity(&it.shares, "disk", it.disk)),
+        ("Tasks", "-tasks", |it| field(&it.tasks)),
     ],
     sort: "hostname",
     filters: &[("Needs attention", "healthy", "false"), ("Draining", "state", "draining")],
@@ -23,19 +25,19 @@ pub(super) static AGENTS: List = List {
     action: None,
 };
 
-pub(super) static RESERVATIONS: List = List {
+pub(super) static RESERVATIONS: List<ReservationRow> = List {
     title: "Reservations",
     about: "Resources that are set aside for a role on one agent.",
     columns: &[
-        ("Reservation", "", cell::reservation),
-        ("Role", "role", cell::role),
-        ("Agent", "hostname", cell::agent),
-        ("CPUs", "-cpus", |it| cell::amount(it, "cpus")),
-        ("Memory", "-mem", |it| cell::amount(it, "mem")),
-        ("Disk", "-disk", |it| cell::amount(it, "disk")),
-        ("Ports", "-ports", |it| cell::amount(it, "ports")),
-        ("Principal", "principal", |it| field(it, "principal")),
-        ("Labels", "", |it| cell::tags(it.strings("labels"))),
+        ("Reservation", "", |it| cell::reservation(&it.agent_id, &it.reservation_id)),
+        ("Role", "role", |it| cell::role(&it.role)),
+        ("Agent", "hostname", |it| cell::agent(&it.agent_id, &it.hostname)),
+        ("CPUs", "-cpus", |it| cell::amount("cpus", it.cpus)),
+        ("Memory", "-mem", |it| cell::amount("mem", it.mem)),
+        ("Disk", "-disk", |it| cell::amount("disk", it.disk)),
+        ("Ports", "-ports", |it| cell::amount("ports", it.ports)),
+        ("Principal", "principal", |it| field(&it.principal)),
+        ("Labels", "", |it| cell::tags(&it.labels)),
     ],
     sort: "role",
     filters: &[("Dynamic", "type", "DYNAMIC"), ("Static", "type", "STATIC")],
@@ -43,18 +45,16 @@ pub(super) static RESERVATIONS: List = List {
     action: Some(Action::Reserve),
 };
 
-pub(super) static VOLUMES: List = List {
+pub(super) static VOLUMES: List<VolumeRow> = List {
     title: "Volumes",
     about: "Reserved disk whose data outlives tasks.",
     columns: &[
-        ("Volume", "id", |it| {
-            cell::pages(&["volumes", it.str("agent_id"), it.str("role")], &[it.str("id")])
-        }),
-        ("State", "state", |it| cell::state(it.str("state"))),
-        ("Role", "role", cell::role),
-        ("Agent", "hostname", cell::agent),
-        ("Size", "-size", |it| cell::text(format::amount("disk", it.number("size")))),
-        ("Fullness", "-used_percent", cell::fullness),
+        ("Volume", "id", |it| cell::pages(&["volumes", &it.agent_id, &it.role], &[&it.id])),
+        ("State", "state", |it| cell::state(&it.state)),
+        ("Role", "role", |it| cell::role(&it.role)),
+        ("Agent", "hostname", |it| cell::agent(&it.agent_id, &it.hostname)),
+        ("Size", "-size", |it| cell::text(format::amount("disk", it.size))),
+        ("Fullness", "-used_percent", |it| cell::fullness(it.used_percent)),
     ],
     sort: "id",
     filters: &[("Protected", "state", "protected"), ("Trash", "state", "trash")],
@@ -62,19 +62,19 @@ pub(super) static VOLUMES: List = List {
     action: Some(Action::Create),
 };
 
-pub(super) static FRAMEWORKS: List = List {
+pub(super) static FRAMEWORKS: List<FrameworkRow> = List {
     title: "Frameworks",
     about: "The schedulers that receive offers. Each service has one.",
     columns: &[
         ("Framework", "name", |it| {
-            let name = format!("{} ({})", it.str("name"), cell::suffix(it.str("id")));
-            cell::link(name, url::page(&["frameworks", it.str("id")]))
+            let name = format!("{} ({})", it.name, cell::suffix(&it.id));
+            cell::link(name, url::page(&["frameworks", &it.id]))
         }),
-        ("State", "state", |it| cell::state(it.str("state"))),
-        ("Roles", "roles", |it| cell::pages(&["roles"], &it.strings("roles"))),
-        ("Principal", "principal", |it| field(it, "principal")),
-        ("Tasks", "-tasks", |it| field(it, "tasks")),
-        ("Subscribed", "-subscribed_at", |it| cell::age(it, "subscribed_at")),
+        ("State", "state", |it| cell::state(&it.state)),
+        ("Roles", "roles", |it| cell::pages(&["roles"], &it.roles)),
+        ("Principal", "principal", |it| field(&it.principal)),
+        ("Tasks", "-tasks", |it| field(&it.tasks)),
+        ("Subscribed", "-subscribed_at", |it| cell::age(it.subscribed_at)),
     ],
     sort: "name",
     filters: &[("Connected", "state", "connected"), ("Disconnected", "state", "disconnected")],
@@ -82,21 +82,21 @@ pub(super) static FRAMEWORKS: List = List {
     action: None,
 };
 
-pub(super) static TASKS: List = List {
+pub(super) static TASKS: List<TaskRow> = List {
     title: "Tasks",
     about: "Running and recently ended tasks of all frameworks.",
     columns: &[
         ("Task", "name", |it| {
-            let name = it.str(if it["name"] == "" { "id" } else { "name" });
-            cell::link(name, url::page(&["tasks", it.str("framework_id"), it.str("id")]))
+            let name = if it.name.is_empty() { &it.id } else { &it.name };
+            cell::link(name, url::page(&["tasks", &it.framework_id, &it.id]))
         }),
-        ("State", "state", |it| cell::state(it.str("state"))),
-        ("Framework", "framework", cell::framework),
-        ("Role", "role", cell::role),
-        ("Agent", "hostname", cell::agent),
-        ("CPUs", "-cpus", |it| cell::amount(it, "cpus")),
-        ("Memory", "-mem", |it| cell::amount(it, "mem")),
-        ("Launched", "-launched_at", |it| cell::age(it, "launched_at")),
+        ("State", "state", |it| cell::state(&it.state)),
+        ("Framework", "framework", |it| cell::framework(&it.framework_id, &it.framework)),
+        ("Role", "role", |it| cell::role(&it.role)),
+        ("Agent", "hostname", |it| cell::agent(&it.agent_id, &it.hostname)),
+        ("CPUs", "-cpus", |it| cell::amount("cpus", it.cpus)),
+        ("Memory", "-mem", |it| cell::amount("mem", it.mem)),
+        ("Launched", "-launched_at", |it| cell::age(it.launched_at)),
     ],
     sort: "-launched_at",
     filters: &[("Live", "ended", "false"), ("Failed", "state", "TASK_FAILED")],
@@ -104,20 +104,20 @@ pub(super) static TASKS: List = List {
     action: None,
 };
 
-pub(super) static OPERATIONS: List = List {
+pub(super) static OPERATIONS: List<OperationRow> = List {
     title: "Operations",
     about: "Changes to reservations and volumes.",
     columns: &[
         ("Operation", "type", |it| {
-            let name = format::capitalize(&format::words(it.str("type")));
-            cell::link(name, url::page(&["operations", it.str("id")])).class("nowrap")
+            let name = format::capitalize(&format::words(&it.r#type));
+            cell::link(name, url::page(&["operations", &it.id])).class("nowrap")
         }),
-        ("State", "state", |it| cell::state(it.str("state"))),
-        ("Resources", "", |it| field(it, "resources")),
-        ("Role", "role", cell::role),
-        ("Agent", "hostname", cell::agent),
-        ("Principal", "principal", |it| field(it, "principal")),
-        ("Submitted", "-submitted_at", |it| cell::age(it, "submitted_at")),
+        ("State", "state", |it| cell::state(&it.state)),
+        ("Resources", "", |it| field(&it.resources)),
+        ("Role", "role", |it| cell::role(&it.role)),
+        ("Agent", "hostname", |it| cell::agent(&it.agent_id, &it.hostname)),
+        ("Principal", "principal", |it| field(&it.principal)),
+        ("Submitted", "-submitted_at", |it| cell::age(it.submitted_at)),
     ],
     sort: "-submitted_at",
     filters: &[("Pending", "state", "OPERATION_PENDING"), ("Failed", "state", "OPERATION_FAILED")],

@@ -1,6 +1,6 @@
 //! The start page: capacity, findings, the largest roles and recent operations.
 
-use serde_json::Value;
+use schema::{AgentRow, Found, RoleRow, SearchKind, routes};
 
 use super::doctor;
 use super::list::List;
@@ -8,45 +8,42 @@ use super::lists::OPERATIONS;
 use crate::actions::Action;
 use crate::api::Error;
 use crate::context::Context;
-use crate::view::cell::{self, Cell};
-use crate::view::format::{self, Json as _};
+use crate::view::cell;
+use crate::view::format::{self, Text as _};
 use crate::view::{Body, Link, Notice, Page, Section};
 
 const SUMS: &str = "tasks,cpus,mem,disk,gpus,reserved_cpus,reserved_mem,reserved_disk,\
                     reserved_gpus,used_cpus,used_mem,used_disk,used_gpus";
 
-static SHARES: List = List {
+/// Each role with the sums over all agents.
+static SHARES: List<(RoleRow, AgentRow)> = List {
     columns: &[
-        ("Role", "", |it| cell::pages(&["roles"], &[it.str("name")])),
-        ("CPUs", "", |it| share(it, "cpus")),
-        ("Memory", "", |it| share(it, "mem")),
-        ("Disk", "", |it| share(it, "disk")),
+        ("Role", "", |(it, _)| cell::role(&it.name)),
+        ("CPUs", "", |(it, all)| cell::share(&it.shares, "cpus", all.cpus)),
+        ("Memory", "", |(it, all)| cell::share(&it.shares, "mem", all.mem)),
+        ("Disk", "", |(it, all)| cell::share(&it.shares, "disk", all.disk)),
     ],
     empty: ("No roles with resources to show", "Choose Reserve to set some aside."),
     ..List::BLANK
 };
 
-fn share(role: &Value, name: &str) -> Cell {
-    cell::share(role, name, role["capacity"].number(name))
-}
-
 pub(super) async fn page(cx: &Context) -> Result<Page, Error> {
+    let sums = routes::search(SearchKind::Agents).query([("sum", SUMS), ("limit", "0")]);
     let (agents, roles, operations, mut findings) = futures::try_join!(
-        cx.search("agents", &[("sum", SUMS), ("limit", "0")]),
-        cx.search("roles", &[("sort", "-consumed_mem"), ("limit", "8")]),
+        cx.api.get(sums.returning::<Found<AgentRow, AgentRow>>()),
+        cx.search::<RoleRow>(&[("sort", "-consumed_mem"), ("limit", "8")]),
         OPERATIONS.related(cx, &[]),
         doctor::findings(cx),
     )?;
-    let sums = &agents["sums"];
-    let count = cell::link(format::number(agents.number("total")), "/ui/agents");
-    let tasks = format!("Tasks: {}", format::number(sums.number("tasks")));
+    let sums = &agents.sums.unwrap_or_default();
+    let count = cell::link(format::number(agents.total.unwrap_or(0) as f64), "/ui/agents");
+    let tasks = format!("Tasks: {}", format::number(sums.tasks));
     let mut tiles = vec![("Agents", count.note(tasks))];
     tiles.extend(super::agents::capacity(sums));
 
-    let mut shares = roles.list("items").to_vec();
-    shares.iter_mut().for_each(|role| role["capacity"] = sums.clone());
+    let shares: Vec<_> = roles.items.into_iter().map(|role| (role, sums.clone())).collect();
     let mut shares = Section::new("Capacity by role", SHARES.plain(&shares));
-    shares.links.push(Link::new(format!("View all ({})", roles["total"]), "/ui/roles"));
+    shares.links.push(Link::new(format!("View all ({})", roles.total.text()), "/ui/roles"));
 
     let attention = if findings.is_empty() { "" } else { "Needs attention" };
     if findings.is_empty() {

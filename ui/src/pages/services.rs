@@ -1,6 +1,7 @@
 //! The list of services, and the page of a service with its instances.
 
-use serde_json::Value;
+use schema::{InstanceStatus, ServiceState, ServiceStatus, routes};
+use serde_json::json;
 
 use super::list::List;
 use crate::actions::Action;
@@ -8,20 +9,20 @@ use crate::api::Error;
 use crate::context::Context;
 use crate::url;
 use crate::view::cell::{self, Cell, field};
-use crate::view::format::{self, Json as _};
+use crate::view::format::{self, Text as _};
 use crate::view::{Body, Notice, Page};
 
 const DEFINITION_CHARS_MAX: usize = 16 << 10;
 
-static SERVICES: List = List {
+static SERVICES: List<ServiceStatus> = List {
     title: "Services",
     about: "Instances that keep their resources and volumes across restarts.",
     columns: &[
-        ("Service", "name", |it| cell::pages(&["services"], &[it.str("name")])),
-        ("State", "state", |it| cell::state(it.str("state")).note(it.str("reason"))),
+        ("Service", "name", |it| cell::pages(&["services"], &[&it.name])),
+        ("State", "state", |it| cell::state(it.state.as_str()).note(it.reason.text())),
         ("Ready", "-ready", readiness),
-        ("Role", "role", cell::role),
-        ("Revision", "-revision", |it| field(it, "revision")),
+        ("Role", "role", |it| cell::role(&it.role)),
+        ("Revision", "-revision", |it| field(&it.revision)),
     ],
     sort: "name",
     filters: &[("Degraded", "state", "degraded"), ("Deploying", "state", "deploying")],
@@ -32,73 +33,74 @@ static SERVICES: List = List {
     action: None,
 };
 
-static INSTANCES: List = List {
+/// Each instance with the framework and the role of its service.
+static INSTANCES: List<(InstanceStatus, String, String)> = List {
     columns: &[
-        ("Instance", "index", |it| {
-            let task = it["task_id"].as_str().or(it["last_exit"]["task_id"].as_str());
-            let href = task.map(|id| url::page(&["tasks", it.str("framework_id"), id]));
-            cell::link(it.str("name"), href.unwrap_or_default())
+        ("Instance", "index", |(it, framework, _)| {
+            let task = it.task_id.as_ref().or(it.last_exit.as_ref().map(|exit| &exit.task_id));
+            cell::link(&it.name, task.map(|id| url::page(&["tasks", framework, id])).text())
         }),
-        ("State", "state", |it| cell::state(it.str("state")).note(it.str("reason"))),
-        ("Agent", "host", |it| cell::agent_named(it.str("agent_id"), it.str("host"))),
-        ("Ports", "", |it| {
-            let ports = it["ports"].as_object().into_iter().flatten();
-            cell::tags(ports.map(|(name, port)| format!("{name} {port}")))
+        ("State", "state", |(it, ..)| cell::state(it.state.as_str()).note(it.reason.text())),
+        ("Agent", "host", |(it, ..)| cell::agent(&it.agent_id.text(), &it.host)),
+        ("Ports", "", |(it, ..)| {
+            cell::tags(it.ports.iter().map(|it| format!("{} {}", it.0, it.1)))
         }),
-        ("Volumes", "", cell::volumes),
-        ("Failures", "-failures", |it| field(it, "failures")),
+        ("Volumes", "", |(it, _, role)| {
+            cell::pages(&["volumes", &it.agent_id.text(), role], &it.volumes)
+        }),
+        ("Failures", "-failures", |(it, ..)| field(&it.failures)),
     ],
     sort: "index",
     empty: ("No instances", "Choose Scale to start some."),
     ..List::BLANK
 };
 
-fn readiness(service: &Value) -> Cell {
-    let (ready, desired) = (service.number("ready"), service.number("desired"));
+fn readiness(service: &ServiceStatus) -> Cell {
+    let (ready, desired) = (service.ready as f64, f64::from(service.desired));
     cell::text(format!("{ready} of {desired}")).bar("fill", ready, desired)
 }
 
 pub(super) async fn list(cx: &Context) -> Result<Page, Error> {
-    let all = cx.api.get("/api/v1/services").await?;
-    Ok(SERVICES.heading().section("", SERVICES.local(cx, all.list("services"))?))
+    let all = cx.api.get(routes::list_services()).await?;
+    Ok(SERVICES.heading().section("", SERVICES.local(cx, all.services, |it| json!(it))?))
 }
 
 pub(super) async fn detail(cx: &Context, name: &str) -> Result<Page, Error> {
-    let service = cx.get("services", name).await?;
-    let mut page = Page::detail("Services", name, service.str("state"));
+    let service = cx.api.get(routes::get_service(name)).await?;
+    let mut page = Page::detail("Services", name, service.state.as_str());
     for action in [Action::Scale, Action::Restart] {
-        page.buttons.push(action.button(cx, &[("service", name)], service.str("role")).await);
+        page.buttons.push(action.button(cx, &[("service", name)], &service.role).await);
     }
-    let framework = service.str("framework_id");
-    if let Some(reason) = service["reason"].as_str() {
+    let framework = &service.framework_id;
+    if let Some(reason) = &service.reason {
         let offers = url::page(&["frameworks", framework, "offers"]);
-        let (title, notice) = match service.str("state") {
-            "degraded" | "halted" => ("Why is this not ready?", Notice::new("bad", reason)),
+        let (title, notice) = match service.state {
+            ServiceState::Degraded | ServiceState::Halted => {
+                ("Why is this not ready?", Notice::new("bad", reason))
+            }
             _ => {
                 ("Why is this pending?", Notice::new("warn", reason).link("Why no offer?", offers))
             }
         };
         page = page.section(title, Body::Notices(vec![notice]));
     }
-    let mut instances = service.list("instances").to_vec();
-    for instance in &mut instances {
-        instance["framework_id"] = framework.into();
-        instance["role"] = service["role"].clone();
-    }
+    let row = |it: &InstanceStatus| (it.clone(), framework.clone(), service.role.clone());
+    let instances = service.instances.iter().map(row).collect();
     let label = format!("holdfast.service={name}");
     let labelled = |path| cell::link("View all", url::query(path, &[("labels", &label)]));
     let facts = vec![
         ("Ready", readiness(&service)),
-        ("Role", cell::role(&service)),
-        ("Revision", field(&service, "revision")),
-        ("Principal", field(&service, "principal")),
-        ("Framework", cell::framework(&service)),
+        ("Role", cell::role(&service.role)),
+        ("Revision", field(&service.revision)),
+        ("Principal", field(&service.principal)),
+        ("Framework", cell::framework(framework, "")),
         ("Reservations", labelled("/ui/reservations")),
         ("Volumes", labelled("/ui/volumes")),
     ];
-    let definition = format::shorten(&format!("{:#}", service["definition"]), DEFINITION_CHARS_MAX);
+    let definition =
+        format::shorten(&format!("{:#}", json!(service.definition)), DEFINITION_CHARS_MAX);
     Ok(page
         .section("", Body::facts(facts))
-        .section("Instances", INSTANCES.local(cx, &instances)?)
+        .section("Instances", INSTANCES.local(cx, instances, |it| json!(it.0))?)
         .section("Definition", Body::Text(definition)))
 }

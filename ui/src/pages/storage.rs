@@ -1,6 +1,6 @@
 //! The pages of a reservation and of a volume.
 
-use serde_json::Value;
+use schema::{Label, MoveState, ReservationType, Volume, VolumeRow, routes};
 
 use super::agents::why_pending;
 use super::lists::{OPERATIONS, TASKS, VOLUMES};
@@ -8,56 +8,50 @@ use crate::actions::Action;
 use crate::api::Error;
 use crate::context::Context;
 use crate::url;
-use crate::view::cell::{self, Cell, field};
-use crate::view::format::{self, Json as _};
+use crate::view::cell::{self, field};
+use crate::view::format::{self, Text as _};
 use crate::view::{Body, Notice, Page};
 
-fn service_name(entry: &Value) -> Option<&str> {
-    entry.list("labels").iter().find(|label| label["key"] == "holdfast.service")?["value"].as_str()
-}
-
-/// Returns the properties that reservations and volumes share.
-fn ownership(entry: &Value) -> Vec<(&'static str, Cell)> {
-    vec![
-        ("Role", cell::role(entry)),
-        ("Agent", cell::agent(entry)),
-        ("Service", cell::pages(&["services"], &[service_name(entry).unwrap_or_default()])),
-        ("Framework", cell::framework(entry)),
-        ("Labels", cell::labels(entry)),
-    ]
+fn service_name(labels: &[Label]) -> Option<&str> {
+    labels.iter().find(|label| label.key == "holdfast.service")?.value.as_deref()
 }
 
 pub(super) async fn reservation(cx: &Context, agent: &str, id: &str) -> Result<Page, Error> {
     let key = [("reservation_id", id), ("agent_id", agent)];
     let (entry, volumes) =
-        futures::try_join!(cx.entry("reservations", &key), VOLUMES.related(cx, &key))?;
-    let is_pending = entry["confirmed"] == false;
+        futures::try_join!(cx.reservation(agent, id), VOLUMES.related(cx, &key))?;
+    let is_pending = !entry.confirmed;
     let mut page = Page::detail("Reservations", id, if is_pending { "pending" } else { "ready" });
     if is_pending {
-        page.sections.push(why_pending(cx, &entry).await?);
+        page.sections.push(why_pending(cx, &entry.agent_id).await?);
     }
-    let given = [("agent", agent), ("reservation", id), ("role", entry.str("role"))];
-    if entry["quantities"].number("disk") > 0.0 {
+    let given = [("agent", agent), ("reservation", id), ("role", &entry.role)];
+    let amount = |name: &str| entry.quantities.get(name).copied().unwrap_or_default();
+    if amount("disk") > 0.0 {
         let given = [&given[..], &[("source", "reserved")]].concat();
-        page.buttons.push(Action::Create.button(cx, &given, entry.str("role")).await);
+        page.buttons.push(Action::Create.button(cx, &given, &entry.role).await);
     }
-    if entry["type"] == "DYNAMIC" {
-        page.buttons.push(Action::Unreserve.button(cx, &given[..2], entry.str("principal")).await);
+    if entry.kind == ReservationType::Dynamic {
+        page.buttons.push(Action::Unreserve.button(cx, &given[..2], &entry.principal.text()).await);
     }
     let tiles = [("CPUs", "cpus"), ("Memory", "mem"), ("Disk", "disk"), ("Ports", "ports")]
-        .map(|(label, name)| (label, cell::amount(&entry["quantities"], name)));
-    let resources = entry.list("resources").iter().filter_map(format::parse_resource);
+        .map(|(label, name)| (label, cell::amount(name, amount(name))));
+    let resources = entry.resources.iter().filter_map(format::parse_resource);
     let resources = resources.filter(|it| it.volume_id().is_none());
-    let mut facts = ownership(&entry);
-    facts.extend([
-        ("Type", cell::text(format::words(entry.str("type")))),
-        ("Principal", field(&entry, "principal")),
-        ("Lease expires in", cell::duration(&entry, "expires_in")),
+    let facts = vec![
+        ("Role", cell::role(&entry.role)),
+        ("Agent", cell::agent(agent, &entry.hostname)),
+        ("Service", cell::pages(&["services"], service_name(&entry.labels).as_slice())),
+        ("Framework", cell::framework(&entry.framework_id.text(), "")),
+        ("Labels", cell::labels(&entry.labels)),
+        ("Type", cell::text(format::words(entry.kind.as_str()))),
+        ("Principal", field(&entry.principal)),
+        ("Lease expires in", cell::duration(entry.expires_in)),
         (
             "Resources outside volumes",
             cell::tags(resources.map(|it| it.to_unreserved().human().to_string())),
         ),
-    ]);
+    ];
     Ok(page.section("", Body::Tiles(tiles.into())).section("", Body::facts(facts)).with(volumes))
 }
 
@@ -70,87 +64,89 @@ pub(super) async fn volume(
     let key = [("id", id), ("agent_id", agent), ("role", &role)];
     let users = [("volumes", id), key[1], key[2]];
     let (entry, summary, tasks, operations) = futures::try_join!(
-        cx.entry("volumes", &key),
-        cx.find("volumes", &key),
+        cx.volume(&key),
+        cx.find::<VolumeRow>(&key),
         TASKS.related(cx, &users),
         OPERATIONS.related(cx, &users),
     )?;
-    let mut page = Page::detail("Volumes", id, summary.str("state"));
-    if entry["confirmed"] == false {
-        page.sections.push(why_pending(cx, &entry).await?);
+    let mut page = Page::detail("Volumes", id, &summary.state);
+    if !entry.confirmed {
+        page.sections.push(why_pending(cx, &entry.agent_id).await?);
     }
     let notices = notices(cx, &entry).await;
     if !notices.is_empty() {
         page = page.section("", Body::Notices(notices));
     }
-    let actions: &[Action] = match (entry["restorable_for"].is_number(), &entry["protected"]) {
+    let actions: &[Action] = match (entry.restorable_for.is_some(), entry.protected) {
         (true, _) => &[Action::Restore],
-        (_, Value::Bool(true)) => &[Action::Resize, Action::Move, Action::Unprotect],
+        (_, true) => &[Action::Resize, Action::Move, Action::Unprotect],
         _ => &[Action::Resize, Action::Move, Action::Protect, Action::Destroy],
     };
     for action in actions {
         let is_by_role = matches!(action, Action::Resize | Action::Move);
-        let object = entry.str(if is_by_role { "role" } else { "creator" });
+        let object = &if is_by_role { entry.role.text() } else { entry.creator.text() };
         let mut button = action.button(cx, &[("agent", agent), key[2], key[0]], object).await;
         if *action == Action::Resize && is_of_service(cx, &entry).await {
             button.obstacle = "Change the size in the service's file, and apply it";
         }
         page.buttons.push(button);
     }
-    let size = |key: &str| entry[key].as_f64().map(|it| format::amount("disk", it));
     let tiles = vec![
-        ("Size", cell::text(size("size").unwrap_or_default())),
-        ("Data", cell::text(size("used_mb").unwrap_or_default())),
-        ("Fullness", cell::fullness(&entry)),
-        ("Inodes", field(&entry, "used_inodes")),
+        ("Size", cell::text(format::amount("disk", entry.size))),
+        ("Data", field(&entry.usage.used_mb.map(|it| format::amount("disk", it)))),
+        ("Fullness", cell::fullness(entry.usage.used_percent)),
+        ("Inodes", field(&entry.usage.used_inodes)),
     ];
-    let mut facts = ownership(&entry);
-    facts.extend([
-        ("Reservation", cell::reservation(&entry)),
-        ("Path in the sandbox", field(&entry, "container_path").class("mono")),
-        ("Disk type", cell::text(format::words(entry.str("disk_type")))),
-        ("Size enforcement", field(&entry, "enforcement")),
-        ("Shared", field(&entry, "shared")),
-        ("Creator", field(&entry, "creator")),
-    ]);
+    let facts = vec![
+        ("Role", cell::role(&entry.role)),
+        ("Agent", cell::agent(agent, &entry.hostname)),
+        ("Service", cell::pages(&["services"], service_name(&entry.labels).as_slice())),
+        ("Framework", cell::framework(&entry.framework_id.text(), "")),
+        ("Labels", cell::labels(&entry.labels)),
+        ("Reservation", cell::reservation(&entry.agent_id, &entry.reservation_id)),
+        ("Path in the sandbox", field(&entry.container_path).class("mono")),
+        ("Disk type", cell::text(format::words(entry.disk_type.as_str()))),
+        ("Size enforcement", field(&entry.usage.enforcement)),
+        ("Shared", field(&entry.shared)),
+        ("Creator", field(&entry.creator)),
+    ];
     let page = page.section("", Body::Tiles(tiles)).section("", Body::facts(facts));
     Ok(page.with(tasks).with(operations))
 }
 
 /// Returns whether an instance uses the volume. One that a service has only kept can be resized.
-async fn is_of_service(cx: &Context, volume: &Value) -> bool {
-    let Some(name) = service_name(volume) else { return false };
-    let service = cx.get("services", name).await.unwrap_or_default();
-    service.list("instances").iter().any(|it| {
-        it["agent_id"] == volume["agent_id"] && it.list("volumes").contains(&volume["id"])
-    })
+async fn is_of_service(cx: &Context, volume: &Volume) -> bool {
+    let Some(name) = service_name(&volume.labels) else { return false };
+    let service = cx.api.get(routes::get_service(name)).await;
+    let mut all = service.iter().flat_map(|it| &it.instances);
+    all.any(|it| it.agent_id.text() == volume.agent_id && it.volumes.contains(&volume.id))
 }
 
-async fn notices(cx: &Context, volume: &Value) -> Vec<Notice> {
+async fn notices(cx: &Context, volume: &Volume) -> Vec<Notice> {
     let mut notices = Vec::new();
-    if volume["unavailable"] == true {
+    if volume.unavailable {
         let notice = Notice::new("bad", "The volume's directory is missing or was replaced");
         notices.push(notice.line("Mount its disk and restart the agent."));
     }
-    if let Some(left) = volume["restorable_for"].as_f64().map(format::duration) {
+    if let Some(left) = volume.restorable_for.map(format::duration) {
         let notice = Notice::new("warn", "This volume is in the trash");
         notices.push(notice.line(format!("Its data is deleted in {left} unless you restore it.")));
     }
     // The record of a move may be gone, or need credentials that the rest of the page does not.
-    let path = url::query("/api/v1/moves", &[("role", volume.str("role"))]);
-    let moves = cx.api.get(&path).await.unwrap_or_default();
-    let (agent, id) = (volume.str("agent_id"), volume.str("id"));
-    let latest = moves.elements().iter().rfind(|job| {
-        job.strings("volumes").contains(&id) && (job["from"] == agent || job["to"] == agent)
-    });
-    if let Some(job) = latest.filter(|it| it["state"] == "FAILED" || !volume["move_id"].is_null()) {
-        let (to, state) = (job.str("to"), format::words(job.str("state")));
-        let title = format!("Move {} to agent {}: {state}", job["move_id"], cell::suffix(to));
-        let copied = format::bytes(job.number("copied_bytes"));
-        let line = format!("Copied {copied}. {}", format::capitalize(job.str("reason")));
-        let copy = url::page(&["volumes", to, job.str("role"), id]);
-        notices.push(match state.as_str() {
-            "failed" => Notice::new("bad", &title).line(line),
+    let route = routes::list_moves().query([("role", volume.role.as_str())]);
+    let moves = cx.api.get(route).await.unwrap_or_default();
+    let (agent, id) = (&volume.agent_id, &volume.id);
+    let latest =
+        moves.iter().rfind(|job| job.volumes.contains(id) && [&job.from, &job.to].contains(&agent));
+    if let Some(job) = latest.filter(|it| it.state == MoveState::Failed || volume.move_id.is_some())
+    {
+        let (to, state) = (&job.to, format::words(job.state.as_str()));
+        let title = format!("Move {} to agent {}: {state}", job.move_id, cell::suffix(to));
+        let copied = format::bytes(job.copied_bytes as f64);
+        let line = format!("Copied {copied}. {}", format::capitalize(&job.reason.text()));
+        let copy = url::page(&["volumes", to, &job.role, id]);
+        notices.push(match job.state {
+            MoveState::Failed => Notice::new("bad", &title).line(line),
             _ => Notice::new("info", &title).line(line).link("View the new copy", copy),
         });
     }

@@ -1,9 +1,9 @@
 //! One value in a table or a list of properties, and the links between pages.
 
-use serde_json::Value;
+use schema::{Label, Shares};
 
 use super::Link;
-use super::format::{self, Json as _};
+use super::format::{self, Text};
 use crate::url;
 
 #[derive(Default)]
@@ -74,19 +74,18 @@ pub(crate) fn link(text: impl ToString, href: impl ToString) -> Cell {
     Cell::from_iter([Link::new(text, href)])
 }
 
-pub(crate) fn field(item: &Value, key: &str) -> Cell {
-    text(item.text(key))
+pub(crate) fn field(value: &impl Text) -> Cell {
+    text(value.text())
 }
 
 pub(crate) fn tags(texts: impl IntoIterator<Item = impl ToString>) -> Cell {
     texts.into_iter().map(|text| Link::new(text, "")).collect::<Cell>().class("tag")
 }
 
-/// Shows the `labels` of a full entry.
-pub(crate) fn labels(item: &Value) -> Cell {
-    tags(item.list("labels").iter().map(|label| match label["value"].as_str() {
-        Some(value) => format!("{}={value}", label.str("key")),
-        None => label.text("key"),
+pub(crate) fn labels(labels: &[Label]) -> Cell {
+    tags(labels.iter().map(|Label { key, value }| match value {
+        Some(value) => format!("{key}={value}"),
+        None => key.clone(),
     }))
 }
 
@@ -107,42 +106,44 @@ pub(crate) fn state(name: &str) -> Cell {
     text(name).class(class)
 }
 
-pub(crate) fn amount(item: &Value, name: &str) -> Cell {
-    let value = Some(item.number(name)).filter(|value| *value > 0.0);
-    text(value.map(|value| format::amount(name, value)).unwrap_or_default())
+pub(crate) fn amount(name: &str, value: f64) -> Cell {
+    if value > 0.0 { text(format::amount(name, value)) } else { Cell::default() }
 }
 
 /// Shows a Unix time as an age.
-pub(crate) fn age(item: &Value, key: &str) -> Cell {
-    let Some(time) = item[key].as_f64() else { return Cell::default() };
+pub(crate) fn age(time: f64) -> Cell {
     let age = format::duration((format::now() - time).round().max(1.0));
     Cell { tooltip: format::utc(time), ..text(format!("{age} ago")).class("nowrap") }
 }
 
-pub(crate) fn time(item: &Value, key: &str) -> Cell {
-    text(item[key].as_f64().map(format::utc).unwrap_or_default())
+pub(crate) fn time(time: impl Into<Option<f64>>) -> Cell {
+    text(time.into().map(format::utc).unwrap_or_default())
 }
 
-pub(crate) fn duration(item: &Value, key: &str) -> Cell {
-    text(item[key].as_f64().map(format::duration).unwrap_or_default())
+pub(crate) fn duration(seconds: Option<f64>) -> Cell {
+    text(seconds.map(format::duration).unwrap_or_default())
 }
 
-/// Shows `reserved_NAME` and `used_NAME` as parts of a capacity.
-pub(crate) fn share(item: &Value, name: &str, capacity: f64) -> Cell {
-    let [reserved, used] = ["reserved", "used"].map(|it| item.number(&format!("{it}_{name}")));
+/// Shows the reserved and the used amount of a resource as parts of a capacity.
+pub(crate) fn share(shares: &Shares, name: &str, capacity: f64) -> Cell {
+    let (reserved, used) = match name {
+        "cpus" => (shares.reserved_cpus, shares.used_cpus),
+        "mem" => (shares.reserved_mem, shares.used_mem),
+        "disk" => (shares.reserved_disk, shares.used_disk),
+        _ => (shares.reserved_gpus, shares.used_gpus),
+    };
     let cell = Cell::default().bar("reserved", reserved, capacity).bar("used", used, capacity);
     let [reserved, used] = [reserved, used].map(|value| format::amount(name, value));
     Cell { legend: Some((reserved, used)), ..cell }
 }
 
-/// Like `share`, for an item that has the capacity under `name`.
-pub(crate) fn capacity(item: &Value, name: &str) -> Cell {
-    let total = item.number(name);
-    Cell { parts: text(format::amount(name, total)).parts, ..share(item, name, total) }
+/// Like `share`, and also shows the capacity.
+pub(crate) fn capacity(shares: &Shares, name: &str, total: f64) -> Cell {
+    Cell { parts: text(format::amount(name, total)).parts, ..share(shares, name, total) }
 }
 
-pub(crate) fn fullness(volume: &Value) -> Cell {
-    let Some(percent) = volume["used_percent"].as_f64() else {
+pub(crate) fn fullness(percent: Option<u64>) -> Cell {
+    let Some(percent) = percent.map(|it| it as f64) else {
         return Cell::default().note("not measured");
     };
     let class = match percent {
@@ -158,37 +159,26 @@ pub(crate) fn suffix(id: &str) -> &str {
     id.rsplit('-').next().unwrap_or(id)
 }
 
-pub(crate) fn agent_named(id: &str, hostname: &str) -> Cell {
-    let short = suffix(id);
+pub(crate) fn agent(id: &str, hostname: &impl Text) -> Cell {
+    let (short, hostname) = (suffix(id), hostname.text());
     let name = if hostname.is_empty() { short.to_owned() } else { format!("{hostname} ({short})") };
     link(name, url::page(&["agents", id]))
 }
 
-pub(crate) fn agent(item: &Value) -> Cell {
-    agent_named(item.str("agent_id"), item.str("hostname"))
-}
-
 /// Links each name to the page below `parent`.
-pub(crate) fn pages(parent: &[&str], names: &[&str]) -> Cell {
-    names.iter().map(|name| Link::new(name, url::page(&[parent, &[*name]].concat()))).collect()
+pub(crate) fn pages(parent: &[&str], names: &[impl AsRef<str>]) -> Cell {
+    let link = |name: &str| Link::new(name, url::page(&[parent, &[name]].concat()));
+    names.iter().map(|name| link(name.as_ref())).collect()
 }
 
-pub(crate) fn role(item: &Value) -> Cell {
-    pages(&["roles"], &[item.str("role")])
+pub(crate) fn role(role: &impl Text) -> Cell {
+    pages(&["roles"], &[role.text()])
 }
 
-pub(crate) fn framework(item: &Value) -> Cell {
-    let id = item.str("framework_id");
-    let name = item["framework"].as_str().filter(|name| !name.is_empty());
-    link(name.unwrap_or(id), url::page(&["frameworks", id]))
+pub(crate) fn framework(id: &str, name: &str) -> Cell {
+    link(if name.is_empty() { id } else { name }, url::page(&["frameworks", id]))
 }
 
-pub(crate) fn reservation(item: &Value) -> Cell {
-    let id = item.str("reservation_id");
-    let href = url::page(&["reservations", item.str("agent_id"), id]);
-    link(id.get(..12).unwrap_or(id), href).class("mono nowrap")
-}
-
-pub(crate) fn volumes(item: &Value) -> Cell {
-    pages(&["volumes", item.str("agent_id"), item.str("role")], &item.strings("volumes"))
+pub(crate) fn reservation(agent: &str, id: &str) -> Cell {
+    link(id.get(..12).unwrap_or(id), url::page(&["reservations", agent, id])).class("mono nowrap")
 }

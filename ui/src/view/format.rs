@@ -1,52 +1,27 @@
-//! JSON values, amounts and times as text.
+//! Fields, amounts and times as text.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use resources::format::wire::ResourceForm;
 use resources::resource::Resource;
-use serde_json::Value;
+use serde_json::json;
 
-/// Reads the members of a JSON object. A missing one is empty or zero.
-pub(crate) trait Json {
-    fn str(&self, key: &str) -> &str;
-    /// Formats a member of any type.
-    fn text(&self, key: &str) -> String;
-    fn number(&self, key: &str) -> f64;
-    fn list(&self, key: &str) -> &[Value];
-    fn strings(&self, key: &str) -> Vec<&str>;
-    fn elements(&self) -> &[Value];
+/// Formats a field of a response. An absent one is empty.
+pub(crate) trait Text {
+    fn text(&self) -> String;
 }
 
-impl Json for Value {
-    fn str(&self, key: &str) -> &str {
-        self[key].as_str().unwrap_or_default()
-    }
+macro_rules! as_text {
+    ($($type:ty),+ => $format:expr) => {
+        $(impl Text for $type { fn text(&self) -> String { $format(self) } })+
+    };
+}
+as_text!(&str, String, u32, u64, usize, f64 => ToString::to_string);
+as_text!(bool => |flag: &bool| if *flag { "Yes" } else { "No" }.to_owned());
+as_text!(Vec<String> => |list: &[String]| list.join(", "));
 
-    fn text(&self, key: &str) -> String {
-        match &self[key] {
-            Self::Null => String::new(),
-            Self::String(text) => text.clone(),
-            Self::Bool(flag) => if *flag { "Yes" } else { "No" }.to_owned(),
-            Self::Number(_) => self.number(key).to_string(),
-            Self::Array(_) => self.strings(key).join(", "),
-            object @ Self::Object(_) => object.to_string(),
-        }
-    }
-
-    fn number(&self, key: &str) -> f64 {
-        self[key].as_f64().unwrap_or_default()
-    }
-
-    fn list(&self, key: &str) -> &[Value] {
-        self[key].elements()
-    }
-
-    fn strings(&self, key: &str) -> Vec<&str> {
-        self.list(key).iter().filter_map(Self::as_str).collect()
-    }
-
-    fn elements(&self) -> &[Value] {
-        self.as_array().map_or(&[], Vec::as_slice)
+impl<T: Text> Text for Option<T> {
+    fn text(&self) -> String {
+        self.as_ref().map(T::text).unwrap_or_default()
     }
 }
 
@@ -121,13 +96,13 @@ pub(crate) fn utc(seconds: f64) -> String {
     time.map(|time| time.to_string().replace('T', " ").replace('Z', " UTC")).unwrap_or_default()
 }
 
-pub(crate) fn parse_resource(json: &Value) -> Option<Resource> {
-    serde_json::from_value::<ResourceForm>(json.clone()).ok()?.try_into().ok()
+pub(crate) fn parse_resource(sent: &schema::Resource) -> Option<Resource> {
+    sent.clone().try_into().ok()
 }
 
 /// Formats a resource as the command line does.
-pub(crate) fn resource(json: &Value) -> String {
-    parse_resource(json).map_or_else(|| json.to_string(), |it| it.human().to_string())
+pub(crate) fn resource(sent: &schema::Resource) -> String {
+    parse_resource(sent).map_or_else(|| json!(sent).to_string(), |it| it.human().to_string())
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The parts that pages are made of. They hold plain text, which the templates escape.
 //!
-//! - `format.rs`: JSON values, amounts and times as text
+//! - `format.rs`: fields, amounts and times as text
 //! - `cell.rs`: one value in a table or a list of properties
 
 pub(crate) mod cell;

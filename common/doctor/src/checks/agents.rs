@@ -1,10 +1,10 @@
 //! Checks agents, their disks and their drains.
 
-use schema::{Diagnostics, DrainState, DrainStatus};
+use schema::{AgentRow, Diagnostics, DrainState, DrainStatus};
 
 use super::{NAMED_MAX, fullness, listed, short, volumes};
 use crate::finding::{Finding, Kind, Severity, Subject};
-use crate::survey::{AgentRow, Survey};
+use crate::survey::Survey;
 
 pub(super) fn all(survey: &Survey) -> Vec<Finding> {
     let mut findings = states(survey);

@@ -1,9 +1,8 @@
-//! Checks consensus, and the masters' disks, clocks and versions. The responses stay untyped,
-//! because earlier releases lack some of their keys.
+//! Checks consensus, and the masters' disks, clocks and versions.
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use schema::{Member, MemberRole};
 
 use crate::finding::{Finding, Kind, Severity, Subject};
 use crate::survey::{Master, Survey};
@@ -25,10 +24,6 @@ fn note(message: String, advice: impl Into<String>) -> Finding {
     Finding { severity: Severity::Note, ..problem(message, advice) }
 }
 
-fn text(value: &Value) -> String {
-    value.as_str().unwrap_or_default().to_owned()
-}
-
 pub(super) fn all(cluster: &Survey) -> Vec<Finding> {
     let masters = cluster.masters.iter();
     let mut findings: Vec<Finding> =
@@ -42,7 +37,7 @@ pub(super) fn all(cluster: &Survey) -> Vec<Finding> {
     findings
 }
 
-fn check_master(master: &Master, members: &[Value]) -> Vec<Finding> {
+fn check_master(master: &Master, members: &[Member]) -> Vec<Finding> {
     let server = match &master.response {
         Ok(server) => server,
         Err(_) if is_non_member(&master.address, members) => {
@@ -60,23 +55,23 @@ fn check_master(master: &Master, members: &[Value]) -> Vec<Finding> {
             return vec![problem(message, advice)];
         }
     };
-    let name = format!("master {}", server["id"]);
+    let name = format!("master {}", server.id);
     let mut findings = Vec::new();
-    if server["disk_full"] == true {
+    if server.disk_full {
         let message = format!("the disk of {name} is full");
         findings.push(problem(message, "free space on the disk of its --work-dir"));
     }
-    if let Some(seconds) = server["disk_stalled_seconds"].as_f64() {
+    if let Some(seconds) = server.disk_stalled_seconds {
         let message = format!("the disk of {name} has not answered for {seconds:.0} s");
         findings.push(problem(message, "check the kernel log and the storage device"));
     }
-    if let Some(seconds) = server["fsync_p99_seconds"].as_f64().filter(|p99| *p99 > FSYNC_MAX) {
+    if let Some(seconds) = server.fsync_p99_seconds.filter(|p99| *p99 > FSYNC_MAX) {
         let milliseconds = seconds * 1000.0;
         let message = format!("at p99, an fsync on {name} takes {milliseconds:.0} ms");
         let advice = "move its --work-dir to a faster or dedicated disk";
         findings.push(problem(message, advice));
     }
-    if server["quarantine"].is_object() {
+    if server.quarantine.is_some() {
         let message =
             format!("the state of {name} differs from the majority's and is being rebuilt");
         findings.push(problem(message, "test the memory and the disk of its machine"));
@@ -85,9 +80,8 @@ fn check_master(master: &Master, members: &[Value]) -> Vec<Finding> {
 }
 
 /// Returns whether all members' addresses are known and `address` is not one of them.
-fn is_non_member(address: &str, members: &[Value]) -> bool {
-    let is_another =
-        |member: &Value| member["advertise"].as_str().is_some_and(|advertise| advertise != address);
+fn is_non_member(address: &str, members: &[Member]) -> bool {
+    let is_another = |member: &Member| member.advertise.as_ref().is_some_and(|it| it != address);
     !members.is_empty() && members.iter().all(is_another)
 }
 
@@ -100,24 +94,25 @@ fn leadership(cluster: &Survey) -> Option<Finding> {
             ..problem("there is no leader".to_owned(), advice)
         });
     };
-    let other = cluster.servers().find(|server| server["leader"]["id"] != leader["id"])?;
-    let message = format!("master {} does not follow master {}", other["id"], leader["id"]);
+    let other =
+        cluster.servers().find(|it| it.leader.as_ref().is_none_or(|it| it.id != leader.id))?;
+    let message = format!("master {} does not follow master {}", other.id, leader.id);
     let advice = "an election takes under a second: retry, then check the network between them \
          and the master's log";
     Some(problem(message, advice))
 }
 
-fn check_member(member: &Value) -> Option<Finding> {
-    let (id, peer) = (&member["id"], text(&member["peer"]));
-    if member["answering"] == false {
+fn check_member(member: &Member) -> Option<Finding> {
+    let (id, peer) = (&member.id, &member.peer);
+    if member.answering == Some(false) {
         let message = format!("the leader does not reach master {id} at {peer}");
         return Some(problem(message, "start it, or check the firewall for that port"));
     }
-    if let Some(lag) = member["lag"].as_u64().filter(|lag| *lag > LAG_MAX) {
+    if let Some(lag) = member.lag.filter(|lag| *lag > LAG_MAX) {
         let message = format!("master {id} is {lag} entries behind");
         return Some(problem(message, "wait; if the number grows, check its disk"));
     }
-    (member["role"] == "learner").then(|| {
+    (member.role == MemberRole::Learner).then(|| {
         let message = format!("master {id} is a learner and has no vote");
         note(message, format!("make it a voter: holdfast server promote {id}"))
     })
@@ -126,12 +121,11 @@ fn check_member(member: &Value) -> Option<Finding> {
 /// The slowest link that any master has measured. Elections need a round trip within the timeout.
 fn slowest_link(cluster: &Survey) -> Option<Finding> {
     let links = cluster.servers().flat_map(|server| {
-        let members = server["members"].as_array().into_iter().flatten();
-        members.filter_map(move |to| Some((to["round_trip_seconds"].as_f64()?, server, to)))
+        server.members.iter().filter_map(move |to| Some((to.round_trip_seconds?, server, to)))
     });
     let (rtt, from, to) = links.max_by(|one, other| one.0.total_cmp(&other.0))?;
-    let timeout = from["election_timeout_seconds"].as_f64()?;
-    let (from, to, millis) = (&from["id"], &to["id"], rtt * 1000.0);
+    let timeout = from.election_timeout_seconds;
+    let (from, to, millis) = (&from.id, &to.id, rtt * 1000.0);
     let message = format!(
         "network latency: a round trip from master {from} to master {to} takes {millis:.0} ms"
     );
@@ -149,8 +143,8 @@ fn slowest_link(cluster: &Survey) -> Option<Finding> {
     (rtt > ROUND_TRIP_MAX).then(|| note(message, advice))
 }
 
-fn voters(members: &[Value]) -> Option<Finding> {
-    let count = members.iter().filter(|member| member["role"] == "voter").count();
+fn voters(members: &[Member]) -> Option<Finding> {
+    let count = members.iter().filter(|member| member.role == MemberRole::Voter).count();
     let message = match count {
         1 => "there is one voter: the cluster stops if it fails".to_owned(),
         2 | 4 | 6 | 8 => {
@@ -178,14 +172,14 @@ fn clocks(masters: &[Master]) -> Option<Finding> {
 
 fn versions(cluster: &Survey) -> Option<Finding> {
     let versions: BTreeSet<String> =
-        cluster.servers().map(|server| text(&server["version"])).collect();
+        cluster.servers().map(|server| server.version.clone()).collect();
     if versions.len() > 1 {
         let versions: Vec<String> = versions.into_iter().collect();
         let message = format!("the masters run different versions: {}", versions.join(", "));
         return Some(note(message, "finish the upgrade"));
     }
-    let server = cluster.servers().find(|server| server["level"] != server["level_known"])?;
-    let (level, known) = (&server["level"], &server["level_known"]);
+    let server = cluster.servers().find(|server| server.level != server.level_known)?;
+    let (level, known) = (&server.level, &server.level_known);
     let message = format!("feature level {level} is active, but the masters support {known}");
     Some(note(
         message,
@@ -197,29 +191,24 @@ fn versions(cluster: &Survey) -> Option<Finding> {
 mod tests {
     use std::time::Duration;
 
-    use serde_json::json;
+    use serde_json::{Value, from_value, json};
 
     use super::*;
+    use crate::tests::server;
 
-    fn server(id: u64) -> Value {
-        json!({"id": id, "role": "follower", "term": 2, "leader": {"id": 1, "advertise": "a:1"},
-            "disk_full": false, "disk_stalled_seconds": null, "fsync_p99_seconds": 0.002,
-            "election_timeout_seconds": 0.3,
-            "quarantine": null, "version": "0.1.0", "level": 3, "level_known": 3})
-    }
-
-    fn master(server: Value) -> Master {
-        let address = format!("m{}:5050", server["id"]);
+    fn master(server: schema::mesos::Raw<schema::Server>) -> Master {
+        let address = format!("m{}:5050", server.id);
         let round_trip = Some(Duration::from_millis(1));
         Master { address, response: Ok(server), round_trip, clock_ahead: Some(0.01) }
     }
 
+    fn member(id: u64) -> Member {
+        let member = json!({"id": id, "role": "voter", "leader": id == 1, "peer": "m:6050",
+            "advertise": format!("m{id}:5050"), "answering": true, "lag": 0});
+        from_value(member).unwrap()
+    }
+
     fn healthy() -> Survey {
-        let member = |id: u64| {
-            let peer = "m:6050";
-            json!({"id": id, "role": "voter", "peer": peer, "advertise": format!("m{id}:5050"),
-                "answering": true, "lag": 0})
-        };
         Survey {
             masters: [1, 2, 3].map(|id| master(server(id))).into(),
             members: [1, 2, 3].map(member).into(),
@@ -240,7 +229,9 @@ mod tests {
     }
 
     fn with(cluster: &mut Survey, key: &str, value: Value) {
-        cluster.masters[1].response.as_mut().unwrap()[key] = value;
+        let mut changed = json!(server(2));
+        changed[key] = value;
+        cluster.masters[1].response = Ok(from_value(changed).unwrap());
     }
 
     #[test]
@@ -252,7 +243,11 @@ mod tests {
         problem("disk of master 2 is full", "disk_full", json!(true));
         problem("has not answered for 7 s", "disk_stalled_seconds", json!(7.2));
         problem("takes 200 ms", "fsync_p99_seconds", json!(0.2));
-        problem("master 2 differs", "quarantine", json!({"index": 7}));
+        problem(
+            "master 2 differs",
+            "quarantine",
+            json!({"index": 7, "sha256": "a", "majority_sha256": "b"}),
+        );
         problem("master 2 does not follow master 1", "leader", Value::Null);
         check(Severity::Problem, "m2:5050 does not answer: refused", |cluster| {
             cluster.masters[1].response = Err("refused".to_owned());
@@ -278,10 +273,9 @@ mod tests {
     fn slow_links() {
         let slow = |seconds: f64| {
             move |cluster: &mut Survey| {
-                let members = json!([{"id": 1, "round_trip_seconds": 0.001},
-                    {"id": 2, "round_trip_seconds": null},
-                    {"id": 3, "round_trip_seconds": seconds}]);
-                with(cluster, "members", members);
+                let members = [(1, Some(0.001)), (2, None), (3, Some(seconds))]
+                    .map(|(id, round_trip_seconds)| Member { round_trip_seconds, ..member(id) });
+                with(cluster, "members", json!(members));
             }
         };
         check(Severity::Note, "from master 2 to master 3 takes 120 ms", slow(0.12));
@@ -294,10 +288,10 @@ mod tests {
     #[test]
     fn members() {
         check(Severity::Problem, "does not reach master 2 at m:6050", |cluster| {
-            cluster.members[1]["answering"] = json!(false);
+            cluster.members[1].answering = Some(false);
         });
         check(Severity::Problem, "master 2 is 20000 entries behind", |cluster| {
-            cluster.members[1]["lag"] = json!(20_000);
+            cluster.members[1].lag = Some(20_000);
         });
         check(Severity::Note, "2 voters", |cluster| drop(cluster.members.pop()));
     }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use schema::{FailedResize, MoveStatus};
+use schema::{FailedResize, MoveStatus, VolumeRow};
 
 use super::{fullness, listed, short};
 use crate::finding::{Finding, Kind, Severity, Subject};
-use crate::survey::{Survey, VolumeRow};
+use crate::survey::Survey;
 
 pub(super) fn all(survey: &Survey) -> Vec<Finding> {
     let mut findings = full(&survey.volumes);
