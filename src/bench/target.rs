@@ -4,8 +4,6 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use chaos::client::{credential_of_master, trusted_file};
 use chaos::cluster::{Cluster, Member};
 use client::{Client, Credential, Request};
@@ -98,10 +96,7 @@ impl ClusterApi {
             let masters = cluster.members().filter(is_master);
             masters.map(|member| cluster.pid(member)).collect()
         });
-        let authorization = credential.as_ref().map(|credential| {
-            let pair = format!("{}:{}", credential.principal, credential.secret);
-            format!("Basic {}", STANDARD.encode(pair))
-        });
+        let authorization = credential.as_ref().map(Credential::header);
         let client = Client::new(&masters, credential.clone(), None);
         let client = client.map_err(|error| format!("--master {error}"))?;
         let principal = credential.map(|credential| credential.principal);

@@ -30,12 +30,10 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
 use clap::Args;
+use client::Credential;
 use edge::input;
 use edge::verbosity::Verbosity;
-use serde::Deserialize;
 use thiserror::Error;
 
 use resources::cluster::message::{Attribute, Domain};
@@ -179,48 +177,23 @@ pub enum ReconfigurationPolicy {
     Additive,
 }
 
-/// The credential with which an agent or operator authenticates to the masters.
-#[derive(Clone, Deserialize)]
-pub struct Credential {
-    /// The principal's name.
-    pub principal: String,
-    /// The principal's secret.
-    pub secret: String,
-}
-
-impl Credential {
-    /// Reads the file given by `--credential`.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the file is unreadable or invalid. The error never contains the secret.
-    pub fn read(path: &str) -> Result<Self, ConfigError> {
-        const EXPECTED_FORMAT: &str = "JSON with a non-empty 'principal' and a 'secret'";
-        let path = path.strip_prefix("file://").unwrap_or(path);
-        let text = read_file("credential", path)?;
-        // The parser's own message could quote the secret.
-        let credential: Self = serde_json::from_str(&text).map_err(|error| {
-            invalid_flag("credential", format!("{path}: line {}", error.line()), EXPECTED_FORMAT)
-        })?;
-        if credential.principal.is_empty() || credential.principal.contains(':') {
-            return Err(invalid_flag("credential", format!("{path}: principal"), EXPECTED_FORMAT));
-        }
-        Ok(credential)
+/// Reads the file given by `--credential`.
+///
+/// # Errors
+///
+/// Fails if the file is unreadable or invalid. The error never contains the secret.
+pub fn read_credential(path: &str) -> Result<Credential, ConfigError> {
+    const EXPECTED_FORMAT: &str = "JSON with a non-empty 'principal' and a 'secret'";
+    let path = path.strip_prefix("file://").unwrap_or(path);
+    let text = read_file("credential", path)?;
+    // The parser's own message could quote the secret.
+    let credential: Credential = serde_json::from_str(&text).map_err(|error| {
+        invalid_flag("credential", format!("{path}: line {}", error.line()), EXPECTED_FORMAT)
+    })?;
+    if credential.principal.is_empty() || credential.principal.contains(':') {
+        return Err(invalid_flag("credential", format!("{path}: principal"), EXPECTED_FORMAT));
     }
-
-    /// Returns the value for an `authorization` header.
-    #[must_use]
-    pub fn header(&self) -> String {
-        let text = format!("{}:{}", self.principal, self.secret);
-        format!("Basic {}", BASE64_STANDARD.encode(text))
-    }
-}
-
-/// Never shows the secret.
-impl fmt::Debug for Credential {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Credential({})", self.principal)
-    }
+    Ok(credential)
 }
 
 /// The agent's settings.
@@ -396,7 +369,7 @@ impl Flags {
             default_role,
             attributes,
             identity: self.tls.identity()?,
-            credential: credential.map(|path| Credential::read(&path)).transpose()?,
+            credential: credential.map(|path| read_credential(&path)).transpose()?,
             access: self.access.access()?,
             reconfiguration_policy: policy(&self.reconfiguration_policy)?,
             boot_id: self.boot_id,

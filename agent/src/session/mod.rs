@@ -296,14 +296,5 @@ fn loss_reason(status: &Status) -> String {
     }
 }
 
-/// Returns the root cause of an error, such as "connection refused".
-fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut error = error;
-    while let Some(source) = error.source() {
-        error = source;
-    }
-    error.to_string()
-}
-
 #[cfg(test)]
 mod tests;

@@ -20,7 +20,6 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
 use super::leader_finder::{AttemptOutcome, Timeouts};
-use super::root_cause;
 use crate::config::Address;
 
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
@@ -138,7 +137,7 @@ impl ConnectionPool {
         };
         connected.map_err(|error| match tls::reason(&error) {
             Some(reason) => AttemptOutcome::Refused(reason),
-            None => AttemptOutcome::Unreachable(root_cause(&error)),
+            None => AttemptOutcome::Unreachable(client::root_cause(&error)),
         })
     }
 }

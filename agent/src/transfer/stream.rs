@@ -1,7 +1,6 @@
 //! Connects HTTP bodies to the blocking code that reads and writes trees. Every wait ends when the
 //! job is cancelled.
 
-use std::error::Error;
 use std::io::{self, Read, Write};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -83,16 +82,11 @@ impl Read for BodyReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.rest.is_empty() {
             let Some(chunk) = self.job.block_on(self.chunks.next())? else { return Ok(0) };
-            self.rest = chunk.map_err(|error| disconnected(root_cause(&error)))?;
+            self.rest = chunk.map_err(|error| disconnected(client::root_cause(&error)))?;
         }
         let chunk = self.rest.split_to(buffer.len().min(self.rest.len()));
         buffer[..chunk.len()].copy_from_slice(&chunk);
         self.count(chunk.len() as u64)?;
         Ok(chunk.len())
     }
-}
-
-/// Returns the message of the innermost error.
-pub(super) fn root_cause(error: &(dyn Error + 'static)) -> String {
-    error.source().map_or_else(|| error.to_string(), root_cause)
 }

@@ -15,11 +15,12 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{debug, info};
 
+use client::root_cause;
 use resources::cluster::transfer::{Scheme, Source, Transfer, TransferStatus};
 use resources::cluster::usage::size_bytes;
 
 use super::job::{Job, disconnected};
-use super::stream::{self, BodyReader, BodyWriter, root_cause};
+use super::stream::{self, BodyReader, BodyWriter};
 use super::{PATH, Transfers};
 use crate::storage::archive;
 

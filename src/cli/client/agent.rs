@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Client, Credential, basic, error};
+use super::{Client, Credential, error};
 use crate::exit::{DETAIL_INDENT, Failure};
 
 /// Number of chunks that a streamed request body buffers.
@@ -40,7 +40,7 @@ impl Client {
         let address = &self.get(schema::routes::get_agent(agent_id)).await?.value.address;
         let mut transport = self.api.transport().clone();
         if let Some(credential) = &self.agents.credential {
-            transport = transport.with_credential(basic(credential));
+            transport = transport.with_credential(credential.clone());
         }
         let base = if self.agents.is_plaintext {
             format!("http://{address}")

@@ -24,7 +24,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tls::Tls;
 
-pub(crate) use ::agent::config::Credential;
+pub(crate) use ::client::Credential;
 
 use crate::cli::output::escape;
 use crate::exit::Failure;
@@ -49,7 +49,6 @@ pub(crate) fn decode<T: DeserializeOwned>(response: Response) -> Result<Reply<T>
 #[derive(Debug)]
 pub(crate) struct Client {
     api: ::client::Client,
-    credential: Option<Credential>,
     agents: agent::AgentSettings,
     /// The address that answered last, and its name in messages.
     leader: Option<(String, String)>,
@@ -64,11 +63,11 @@ impl Client {
         credential: Option<Credential>,
         tls: Option<&Tls>,
     ) -> Result<Self, Failure> {
-        let api = ::client::Client::new(masters, credential.as_ref().map(basic), tls);
+        let api = ::client::Client::new(masters, credential, tls);
         let api = api.map_err(error::of_config)?.with_deadline(LEADER_TIMEOUT);
         let is_interactive = std::io::stderr().is_terminal();
         let agents = agent::AgentSettings::default();
-        Ok(Self { api, credential, agents, leader: None, is_interactive })
+        Ok(Self { api, agents, leader: None, is_interactive })
     }
 
     /// Returns the configured masters, followed by the discovered ones.
@@ -96,7 +95,7 @@ impl Client {
 
     /// Returns the caller's credential, if any.
     pub(crate) fn credential(&self) -> Option<&Credential> {
-        self.credential.as_ref()
+        self.api.transport().credential()
     }
 
     /// Reads from the leader. The endpoint may be a POST that changes nothing.
@@ -267,9 +266,4 @@ impl doctor::Source for Client {
         }
         serde_json::from_slice(&response.body).map_err(|it| failed(&it))
     }
-}
-
-fn basic(credential: &Credential) -> ::client::Credential {
-    let Credential { principal, secret } = credential.clone();
-    ::client::Credential { principal, secret }
 }

@@ -58,7 +58,8 @@ impl Target {
         let known = credential.as_ref().map(|credential| credential.principal.clone());
         let principal = known.or_else(|| self.principal.clone());
         let mut client = Client::new(self.master.clone(), credential, self.tls()?.as_ref())?;
-        let credential = self.agent_credential.as_deref().map(Credential::read).transpose();
+        let credential =
+            self.agent_credential.as_deref().map(::agent::config::read_credential).transpose();
         client.agents.credential = credential.map_err(|error| Failure::Usage(error.to_string()))?;
         client.agents.is_plaintext = self.agent_plaintext;
         Ok((client, principal))
@@ -73,7 +74,7 @@ impl Target {
         });
         match (file, &self.principal, &self.secret) {
             (Some(file), ..) => {
-                let credential = Credential::read(&file.to_string_lossy());
+                let credential = ::agent::config::read_credential(&file.to_string_lossy());
                 credential.map(Some).map_err(|error| Failure::Usage(error.to_string()))
             }
             (_, Some(principal), Some(secret)) => {

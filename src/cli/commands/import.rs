@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 use tls::{ClientAuth, Files, Tls};
 
 use super::{maintenance, quota};
+use crate::cli::client::Client;
 use crate::cli::client::call::forward;
-use crate::cli::client::{Client, Credential};
 use crate::cli::mutation::show_dry_run;
 use crate::cli::output::{Output, escape, print_data, print_line};
 use crate::exit::Failure;
@@ -84,7 +84,8 @@ fn connect(flags: &Mesos) -> Result<(Client, String), Failure> {
     let usage = |flag: &str, text: String| Failure::Usage(format!("{flag}: {text}"));
     let address = address(&flags.url, flags.mesos_tls_ca.is_some());
     let (address, prefix) = address.map_err(|text| usage("URL", text.to_owned()))?;
-    let credential = flags.mesos_credential.as_deref().map(Credential::read).transpose();
+    let credential =
+        flags.mesos_credential.as_deref().map(::agent::config::read_credential).transpose();
     let credential = credential.map_err(|error| {
         usage("--mesos-credential", error.to_string().replacen("--credential: ", "", 1))
     })?;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use client::Request;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tracing::warn;
@@ -11,7 +11,7 @@ use super::Server;
 use crate::driver::Handle;
 
 /// In a request, the step of the freeze. In a response, that the leader counts it.
-pub(super) const HEADER: HeaderName = HeaderName::from_static("holdfast-freeze");
+pub(super) const HEADER: &str = "holdfast-freeze";
 /// The leader counts a freeze for 30 seconds after each renewal.
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -19,23 +19,18 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct Lease(oneshot::Sender<()>);
 
 impl Lease {
-    /// Starts to renew, with the path and headers that redeemed the export's ticket.
-    pub(super) fn start(
-        server: &Server,
-        driver: Handle,
-        path: String,
-        mut headers: HeaderMap,
-    ) -> Self {
+    /// Starts to renew, with the request that redeemed the export's ticket.
+    pub(super) fn start(server: &Server, driver: Handle, redeem: Request) -> Self {
         let ((lease, mut dropped), masters) = (oneshot::channel(), server.masters.clone());
         tokio::spawn(async move {
             loop {
                 let has_ended = timeout(RENEW_INTERVAL, &mut dropped).await.is_ok();
                 let step = if has_ended { "end" } else { "renew" };
-                headers.insert(HEADER, HeaderValue::from_static(step));
-                let answer = masters.post(&driver.masters(), &path, &headers).await;
+                let answer =
+                    masters.send(&driver.masters(), redeem.clone().header(HEADER, step)).await;
                 let answer =
                     answer.inspect_err(|reason| warn!(reason, step, "cannot report a freeze"));
-                if has_ended || answer.is_ok_and(|it| it.status().is_client_error()) {
+                if has_ended || answer.is_ok_and(|it| it.status.is_client_error()) {
                     return;
                 }
             }

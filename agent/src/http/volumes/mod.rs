@@ -17,8 +17,10 @@ use std::time::Duration;
 use axum::body::{Body, BodyDataStream};
 use axum::http::header::EXPECT;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::Response;
+use client::Request;
+use client::schema::routes;
 use edge::auth::{Action, Viewer};
 use futures::StreamExt as _;
 use resources::types::id::VolumeId;
@@ -32,8 +34,7 @@ use crate::driver::{Handle, VolumeLock};
 pub(super) const EXPORT: &str = "/api/v1/volumes/export";
 pub(super) const IMPORT: &str = "/api/v1/volumes/import";
 /// The leader's endpoint that checks a ticket.
-const REDEEM: &str = "/api/v1/volume-tickets/redeem";
-const TICKET: HeaderName = HeaderName::from_static("holdfast-ticket");
+const TICKET: &str = "holdfast-ticket";
 /// How long the rest of a refused upload is read.
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(10);
 
@@ -136,28 +137,27 @@ async fn redeem(
     call: &Call,
     freezes: bool,
 ) -> Result<Option<freeze::Lease>, Refusal> {
-    let Some(ticket) = headers.get(TICKET) else {
+    let Some(ticket) = headers.get(TICKET).and_then(|it| it.to_str().ok()) else {
         let text = "Missing 'Holdfast-Ticket' header; get a ticket from the masters with POST \
                     /api/v1/volume-tickets";
         return Err(refusal(StatusCode::FORBIDDEN, text));
     };
     let agent_id = driver.view().await.and_then(|view| view.agent_id).ok_or_else(recovering)?;
-    let [agent_id, role, id] = [agent_id.as_str(), key.role.as_str(), key.id.as_str()]
-        .map(|text| text.bytes().map(|byte| format!("%{byte:02X}")).collect::<String>());
-    let path = format!("{REDEEM}?agent_id={agent_id}&role={role}&id={id}&access={}", call.name);
-    let mut headers = HeaderMap::from_iter([(TICKET, ticket.clone())]);
-    if freezes {
-        headers.insert(freeze::HEADER, HeaderValue::from_static("begin"));
-    }
-    match server.masters.post(&driver.masters(), &path, &headers).await {
-        Ok(response) if response.status() == StatusCode::NO_CONTENT => {
-            let is_counted = response.headers().contains_key(freeze::HEADER);
-            Ok(is_counted.then(|| freeze::Lease::start(server, driver.clone(), path, headers)))
+    let redeem = Request::from(routes::redeem_volume_ticket())
+        .query([("agent_id", agent_id.as_str()), ("role", key.role.as_str())])
+        .query([("id", key.id.as_str()), ("access", call.name)])
+        .header(TICKET, ticket);
+    let first = redeem.clone();
+    let first = if freezes { first.header(freeze::HEADER, "begin") } else { first };
+    match server.masters.send(&driver.masters(), first).await {
+        Ok(response) if response.status == StatusCode::NO_CONTENT => {
+            let is_counted = response.headers.contains_key(freeze::HEADER);
+            Ok(is_counted.then(|| freeze::Lease::start(server, driver.clone(), redeem)))
         }
-        Ok(response) if freezes && response.status() == StatusCode::CONFLICT => {
-            Err(refusal(StatusCode::CONFLICT, response.into_body()))
+        Ok(response) if freezes && response.status == StatusCode::CONFLICT => {
+            Err(refusal(StatusCode::CONFLICT, response.message()))
         }
-        Ok(response) => Err(refusal(StatusCode::FORBIDDEN, response.into_body())),
+        Ok(response) => Err(refusal(StatusCode::FORBIDDEN, response.message())),
         Err(reason) => {
             let text = format!("The agent cannot reach the leader to check the ticket: {reason}");
             Err(refusal(StatusCode::SERVICE_UNAVAILABLE, text))

@@ -1,5 +1,6 @@
 //! The principals of a new cluster, their secrets, and ACLs that deny whatever they do not need.
 
+pub(super) use client::Credential;
 use edge::auth::Action;
 use rand::distr::{Alphanumeric, SampleString as _};
 use serde::{Deserialize, Serialize};
@@ -18,27 +19,14 @@ const AGENT_PREFIX: &str = "agent@";
 /// 190 bits.
 const SECRET_LENGTH: usize = 32;
 
-/// The file of `--credential`.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Credential {
-    pub(super) principal: String,
-    pub(super) secret: String,
+pub(super) fn credential(principal: &str) -> Credential {
+    let secret = Alphanumeric.sample_string(&mut rand::rng(), SECRET_LENGTH);
+    Credential { principal: principal.to_owned(), secret }
 }
 
-impl Credential {
-    pub(super) fn generate(principal: &str) -> Self {
-        let secret = Alphanumeric.sample_string(&mut rand::rng(), SECRET_LENGTH);
-        Self { principal: principal.to_owned(), secret }
-    }
-
-    pub(super) fn generate_for_agent(host: &Host) -> Self {
-        // Basic authentication cannot carry the colons of an IPv6 address.
-        Self::generate(&format!("{AGENT_PREFIX}{host}").replace(':', "-"))
-    }
-
-    pub(super) fn hashed(self) -> Self {
-        Self { secret: edge::auth::hash(&self.secret), ..self }
-    }
+pub(super) fn agent_credential(host: &Host) -> Credential {
+    // Basic authentication cannot carry the colons of an IPv6 address.
+    credential(&format!("{AGENT_PREFIX}{host}").replace(':', "-"))
 }
 
 /// The file of `--credentials`.

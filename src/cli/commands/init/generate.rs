@@ -37,7 +37,7 @@ impl Generator {
             Authority::create(dir, CLIENT_CA, "Holdfast client CA")?;
             Authority::create(dir, PEER_CA, "Holdfast peer CA")?;
             for principal in access::clients(Kind::Master) {
-                let credential = Credential::generate(principal);
+                let credential = access::credential(principal);
                 dir.write_once(&client_file(principal), |_| Ok(pretty(&credential)))?;
             }
         }
@@ -56,7 +56,7 @@ impl Generator {
         let mut agents = Vec::new();
         for host in &inventory.agents {
             let file = format!("{}/credential.json", Kind::Agent.folder(host));
-            dir.write_once(&file, |_| Ok(pretty(&Credential::generate_for_agent(host))))?;
+            dir.write_once(&file, |_| Ok(pretty(&access::agent_credential(host))))?;
             agents.push(read_credential(dir, &file)?);
         }
         for (kind, host) in inventory.processes() {
@@ -155,7 +155,8 @@ fn write_config(
 fn hashed_clients(dir: &Directory, kind: Kind) -> Result<String, Failure> {
     let mut credentials = Vec::new();
     for principal in access::clients(kind) {
-        credentials.push(read_credential(dir, &client_file(principal))?.hashed());
+        let plain = read_credential(dir, &client_file(principal))?;
+        credentials.push(Credential { secret: edge::auth::hash(&plain.secret), ..plain });
     }
     Ok(pretty(&Credentials { credentials }))
 }
