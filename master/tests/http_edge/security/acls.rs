@@ -182,9 +182,11 @@ async fn a_backup_needs_credentials_if_either_realm_does() {
     for flag in ["--authenticate-http-readonly", "--authenticate-http-readwrite"] {
         let auth = AuthConfig::new();
         let cluster = Cluster::start(1, 1, &[&auth.flags[0], flag]).await;
-        let url = format!("http://{}/api/v1/snapshot", cluster.leader().await);
+        let url = format!("http://{}/api/v1/snapshot", cluster.addresses[0]);
         assert_eq!(send(client().get(&url)).await.status, 401, "{flag}");
-        assert_eq!(send(client().get(&url).basic_auth("ops", Some("ops"))).await.status, 200);
+        // `Cluster::leader` sends no credentials, so wait for the election here.
+        let save = || send(client().get(&url).basic_auth("ops", Some("ops")));
+        until("a backup is served", async || save().await.status == 200).await;
     }
 }
 
