@@ -60,8 +60,9 @@ impl Tasks {
                     }
                     None => {
                         let id = Some(self.framework_id.as_str());
+                        let (client, masters) = (&self.client, &self.masters);
                         (_, self.stream) =
-                            subscribe(&self.client, &self.masters, ROLE, id, FAILOVER_SECONDS).await?;
+                            subscribe(client, masters, ROLE, id, FAILOVER_SECONDS).await?;
                         progress.on_failover();
                         failovers += 1;
                     }

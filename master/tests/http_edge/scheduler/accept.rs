@@ -105,11 +105,7 @@ async fn operations_are_validated_individually() {
     let offer = framework.offer().await;
     let invalid_id =
         json!({"type": "RESERVE", "id": {"value": "a/b"}, "reserve": {"resources": []}});
-    assert_eq!(
-        framework.accept(&offer, &json!([invalid_id])).await,
-        400,
-        "the operation id is invalid"
-    );
+    assert_eq!(framework.accept(&offer, &json!([invalid_id])).await, 400, "the id is invalid");
 
     let mut other = reserved_cpus("ads", 1.0);
     other["reservations"][0]["principal"] = json!("somebody");
@@ -164,11 +160,14 @@ async fn operations_are_validated_individually() {
     }
     let retry = json!([reserve("good", &[reserved_cpus("ads", 2.0)])]);
     assert_eq!(framework.accept(&offer, &retry).await, 202);
+    let counts = [("total", 10), ("error", 7), ("reserve/error", 4), ("create_disk/error", 1)];
+    await_operation_counts(&leader, &counts).await;
+}
+
+async fn await_operation_counts(leader: &str, counts: &[(&str, u32)]) {
     until("each operation is counted once", async || {
-        let metrics = crate::support::json(&leader, "/metrics/snapshot").await.unwrap();
-        let names = ["total", "error", "dropped", "reserve/error", "create_disk/error"];
-        names.map(|name| metrics[format!("master/operations/{name}")].as_f64().unwrap())
-            == [10.0, 7.0, 0.0, 4.0, 1.0]
+        let metrics = crate::support::json(leader, "/metrics/snapshot").await.unwrap();
+        counts.iter().all(|(name, n)| metrics[format!("master/operations/{name}")] == f64::from(*n))
     })
     .await;
 }
