@@ -148,7 +148,9 @@ impl Progress {
             }
             "UPDATE" => {
                 let status = &event["update"]["status"];
-                if status["message"].as_str().is_some_and(|text| text.contains("duplicate ID")) {
+                // Both answer the relaunch of a task that the old leader had already launched.
+                let message = status["message"].as_str().unwrap_or_default();
+                if message.contains("duplicate ID") || status["state"] == "TASK_STAGING" {
                     return Ok(None);
                 }
                 if status["state"] != "TASK_RUNNING" {
@@ -266,6 +268,7 @@ mod tests {
             progress.handle_event(&duplicate).unwrap().is_none(),
             "the old leader had launched it"
         );
+        assert!(progress.handle_event(&update("b", "TASK_STAGING", "")).unwrap().is_none());
         assert!(progress.handle_event(&update("b", "TASK_ERROR", "too large")).is_err());
     }
 }
