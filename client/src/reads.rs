@@ -1,4 +1,4 @@
-//! Shorthands for reads. Each fails with an [`Error`] if no leader answers or the caller is refused.
+//! Shorthands for reads. Each fails if no leader answers or the caller is refused.
 
 use bytes::Bytes;
 use schema::routes::Endpoint;
