@@ -20,7 +20,7 @@ pub(crate) const CRATES: &[(&str, &[&str])] = &[
     ("client", &["schema", "tls"]),
     ("common/edge", &["resources", "proto", "tls"]),
     ("common/doctor", &["schema"]),
-    ("ui", &["resources", "tls", "schema", "doctor", "client"]),
+    ("ui", &["resources", "tls", "edge", "schema", "doctor", "client"]),
     ("raft", &["resources", "proto", "tls"]),
     ("master/core", &["resources", "proto"]),
     ("master", &["master-core", "resources", "proto", "tls", "edge", "raft", "schema", "client"]),

@@ -57,14 +57,9 @@ pub(crate) fn number(value: f64) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-pub(crate) fn bytes(mut value: f64) -> String {
-    let mut unit = "B";
-    for larger in ["KB", "MB", "GB", "TB", "PB"] {
-        if value >= 1024.0 {
-            (value, unit) = (value / 1024.0, larger);
-        }
-    }
-    format!("{}\u{a0}{unit}", number((value * 10.0).round() / 10.0))
+#[expect(clippy::cast_possible_truncation, reason = "a fraction of a byte is not shown")]
+pub(crate) fn bytes(value: f64) -> String {
+    edge::input::size::format(value as u64).replace(' ', "\u{a0}")
 }
 
 /// Formats an amount of the named resource.
