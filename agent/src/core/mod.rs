@@ -284,6 +284,11 @@ impl Core {
         if is_rejection || self.fence.as_ref() == Some(&fence) {
             return;
         }
+        if self.fence.as_ref().is_some_and(|own| own.incarnation < fence.incarnation) {
+            // These are stored before the fence, so that a crash in between cannot skip them.
+            self.tasks.repeat_last_statuses();
+            self.flush_tasks(actions);
+        }
         actions.push(Action::Checkpoint(vec![Write::Fence(fence.clone())]));
         self.fence = Some(fence);
     }

@@ -133,6 +133,16 @@ impl Tasks {
         }
     }
 
+    /// Queues each task's last status again if it was acknowledged. Restored masters may lack it,
+    /// and a health check that keeps passing sends no further one.
+    pub(in crate::core) fn repeat_last_statuses(&mut self) {
+        let idle = self.tasks.iter().filter(|(_, task)| task.status.queue.is_empty());
+        let last = idle.filter_map(|(name, task)| Some((name.clone(), task.status.last.clone()?)));
+        for (name, status) in last.collect::<Vec<_>>() {
+            self.queue_status(&name, TaskStatus { uuid: None, ..status });
+        }
+    }
+
     /// Marks the first queued status of every task for sending.
     pub(in crate::core) fn resend_all(&mut self) {
         for (name, task) in &mut self.tasks {
