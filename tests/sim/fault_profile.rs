@@ -8,6 +8,8 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng, SeedableRng};
 
+use crate::routine;
+
 /// The longest round trip time between masters that the default flags support.
 const ROUND_TRIP_MAX_MS: u64 = 250;
 
@@ -144,12 +146,17 @@ pub(crate) struct FaultProfile {
     pub(crate) scenario: Option<LivenessScenario>,
     /// Whether some volume creations fail for lack of disk space.
     pub(crate) is_low_on_disk: bool,
+    /// Set in the scenario of routine operations, which lasts until its operator is done.
+    pub(crate) routine: Option<routine::Parameters>,
 }
 
 impl FaultProfile {
     /// Derives the profile from `seed`.
     pub(crate) fn from_seed(seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed ^ 0x000c_11ba_7e00);
+        if seed >= routine::FIRST_SEED {
+            return Self::for_routine(&mut random);
+        }
         let count = random.random_range(3..8);
         let mut faults: Vec<Fault> =
             Fault::ALL.choose_multiple(&mut random, count).copied().collect();
@@ -183,6 +190,7 @@ impl FaultProfile {
             faults,
             trigger,
             scenario: None,
+            routine: None,
             is_low_on_disk: random.random_bool(0.5)
                 || matches!(trigger, Some(FaultTrigger::FailureReport)),
         };
@@ -208,6 +216,49 @@ impl FaultProfile {
             (size.has_services, size.has_moves, size.agents) = (true, true, size.agents.max(2));
         }
         profile
+    }
+
+    /// Returns whether the clients must wait before they start.
+    pub(crate) const fn starts_idle(&self) -> bool {
+        self.routine.is_some()
+            || matches!(
+                self.scenario,
+                Some(
+                    LivenessScenario::SlowLinks { .. } | LivenessScenario::Bridge { is_idle: true }
+                )
+            )
+    }
+
+    /// Most of these seeds have one master, because replication would take most of the CPU time.
+    /// Its restart discards the leader's memory, as a failover does.
+    fn for_routine(random: &mut StdRng) -> Self {
+        let members = random.random_range(2..=3);
+        let max_unavailable = if members == 3 && random.random_ratio(1, 5) { 2 } else { 1 };
+        let has_restore = random.random_ratio(2, 3);
+        Self {
+            size: ClusterSize {
+                masters: if random.random_ratio(1, 16) { 3 } else { 1 },
+                agents: members + random.random_range(1..=2),
+                operators: 0,
+                schedulers: 0,
+                has_services: false,
+                has_moves: false,
+            },
+            duration: Duration::ZERO,
+            fault_interval_ms: 500..7_000,
+            fault_duration_ms: 50..1_000,
+            faults: vec![
+                Fault::MasterKilled,
+                Fault::MasterPowerCut,
+                Fault::AgentKilled,
+                Fault::AgentPowerCut,
+                Fault::AgentIsolated,
+            ],
+            trigger: None,
+            scenario: None,
+            is_low_on_disk: random.random_ratio(1, 5),
+            routine: Some(routine::Parameters { members, max_unavailable, has_restore }),
+        }
     }
 
     /// Gives three seeds in eight a network fault that needs a setup of its own.

@@ -5,13 +5,15 @@
 //! `SIM_SEEDS=1000 cargo test --profile sim --test sim -- --exact storms --nocapture` runs 1,000
 //! seeds. `SIM_JOBS=2` runs two at a time, and `SIM_FIRST=5000` sets the first seed. A failing seed
 //! prints the command that replays it; add that seed to `corpus.txt`. `SIM_SERVICES=1` adds
-//! services to every seed instead of one in three, and `SIM_MOVES=1` adds moves too.
+//! services to every seed instead of one in three, and `SIM_MOVES=1` adds moves too. Seeds from
+//! 1,000,000 on run the scenario of routine operations instead.
 //!
 //! - `fault_profile.rs`: the cluster size and the faults that a seed selects
 //! - `world/`: the simulation loop and fault injection
 //! - `nodes/`: simulated master and agent machines
 //! - `clients/`: operators, schedulers and probes that generate load
 //! - `observations.rs`, `checks/`: the invariants
+//! - `routine/`: the operator and the invariants of routine operations
 //! - `seeds.rs`: runs each seed in its own process
 //! - `planted/`: deliberate bugs that the simulation must detect
 #![allow(
@@ -25,6 +27,7 @@ mod clients;
 mod fault_profile;
 mod nodes;
 mod observations;
+mod routine;
 mod seeds;
 mod world;
 
@@ -40,9 +43,6 @@ use world::World;
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
-/// Number of seeds that `storms` runs unless `SIM_SEEDS` is set.
-const SEEDS: u64 = 6;
-
 fn env_number(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().unwrap())
 }
@@ -53,10 +53,10 @@ fn cpu_time() -> Duration {
     Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap())
 }
 
-/// Runs the seed in `SIM_SEED` (default 1) and prints its trace.
+/// Runs the seed in `SIM_SEED` and prints its trace.
 #[test]
 fn replay() {
-    let seed = env_number(seeds::SEED_VAR, 1);
+    let seed = env_number(seeds::SEED_VAR, routine::FIRST_SEED + 1);
     let profile = FaultProfile::from_seed(seed);
     println!("trace {profile:?}");
     let mut world = World::new(seed, profile);
@@ -70,21 +70,28 @@ fn replay() {
     seeds::print_passed(world.elapsed(), cpu_time());
 }
 
-/// Runs `SIM_SEEDS` seeds, starting at `SIM_FIRST`.
+/// Runs `SIM_SEEDS` seeds, starting at `SIM_FIRST`. By default, runs four that no other test does.
 #[test]
 fn storms() {
-    let first = env_number("SIM_FIRST", 1);
+    let first =
+        env_number("SIM_FIRST", if std::env::var_os("SIM_SEEDS").is_some() { 1 } else { 3 });
     let jobs = usize::try_from(env_number("SIM_JOBS", 1)).unwrap();
-    let result = seeds::run(first..first + env_number("SIM_SEEDS", SEEDS), jobs);
+    let result = seeds::run(first..first + env_number("SIM_SEEDS", 4), jobs);
     seeds::assert_passed(&result);
 }
 
-/// Checks that every seed that once failed still passes.
+/// Checks that every seed that once failed still passes, and that each kind of routine operation
+/// takes effect.
 #[test]
 fn corpus() {
     let lines = include_str!("corpus.txt").lines().filter(|line| !line.starts_with('#'));
     let seeds = lines.map(|line| line.split_whitespace().next().unwrap().parse().unwrap());
-    seeds::assert_passed(&seeds::run(seeds, 2));
+    let runs = seeds::run(seeds, 2);
+    seeds::assert_passed(&runs);
+    for name in routine::coverage::REQUIRED {
+        let mut counts = runs.iter().flat_map(seeds::SeedRun::coverage);
+        assert!(counts.any(|(it, _)| it == name), "the corpus has no {name}; add a seed that has");
+    }
 }
 
 /// Checks that a seed produces the same trace in two processes, so that no real clock, hash order,
@@ -92,7 +99,7 @@ fn corpus() {
 #[test]
 fn same_seed_same_trace() {
     let first = env_number("SIM_FIRST", 1);
-    for seed in first..first + env_number("SIM_SEEDS", 1) {
+    for seed in (first..first + env_number("SIM_SEEDS", 1)).chain([routine::FIRST_SEED]) {
         let result = seeds::run([seed, seed], 2);
         let (one, two) = (result[0].trace(), result[1].trace());
         assert!(one.len() > 10, "seed {seed} left no trace");

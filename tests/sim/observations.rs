@@ -11,6 +11,7 @@ use crate::checks::Violation;
 use crate::checks::moves::MoveObservations;
 use crate::checks::services::ServiceObservations;
 use crate::clients::leadership_probe::DualLeaders;
+use crate::routine::Routine;
 
 /// A volume directory that an agent removed.
 #[derive(Debug, Clone)]
@@ -50,11 +51,28 @@ pub(crate) struct Observations {
     pub(crate) accepted: BTreeSet<OperationId>,
     pub(crate) services: ServiceObservations,
     pub(crate) moves: MoveObservations,
+    /// Set in the scenario of routine operations.
+    pub(crate) routine: Option<Routine>,
+    /// The events of the current step, for the trace.
+    pub(crate) events: Vec<String>,
     /// The first invariant violation.
     pub(crate) violation: Option<Violation>,
 }
 
 impl Observations {
+    /// Traces and checks an event, if this is the scenario of routine operations.
+    pub(crate) fn record_routine(
+        &mut self,
+        event: String,
+        check: impl FnOnce(&mut Routine) -> Result<(), Violation>,
+    ) {
+        let Some(routine) = &mut self.routine else { return };
+        self.events.push(event);
+        if let Err(violation) = check(routine) {
+            self.violation.get_or_insert(violation);
+        }
+    }
+
     /// Records whether an agent is running on an old copy of its disk.
     pub(crate) fn set_restored(&mut self, agent: u64, is_restored: bool) {
         self.agents.entry(agent).or_default().is_restored = is_restored;

@@ -181,7 +181,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
         self.step(Event::Started);
         loop {
             let tick = self.core.next_tick().and_then(|at| self.started_at.checked_add(at));
-            let end = self.runner.as_ref().and_then(|runner| runner.processes.next_end());
+            let end = self.runner.as_ref().and_then(|runner| runner.processes.next_event());
             let tick = tick.into_iter().chain(end.map(|wait| Instant::now() + wait)).min();
             let tick = tick.into_iter().chain(self.transfers.due_at()).min();
             // All arms are cancel-safe: a directory change takes effect only when its arm
@@ -228,7 +228,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
                 self.step(Event::Tasks(events));
                 let storage = self.storage.as_ref();
                 let reports = self.transfers.poll(|transfer| {
-                    storage.map_or(TransferStatus::Done, |storage| storage.copy(transfer))
+                    storage.map_or(TransferStatus::Done, |it| it.directories.copy(transfer))
                 });
                 reports.into_iter().for_each(|report| self.step(Event::Transfer(report)));
             }
@@ -314,7 +314,10 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
                 (self.observer)(EmulatedEvent::Registered);
             }
             Action::Masters(masters) => drop(self.masters.send_replace(masters)),
-            Action::Transfers(transfers) => self.transfers.assign(transfers),
+            Action::Transfers(transfers) => {
+                self.storage.iter().for_each(|it| it.directories.assign(&transfers));
+                self.transfers.assign(transfers);
+            }
             Action::Close { reason, pause } => {
                 self.signal(Signal::Close { reason, pause });
                 self.drop_stream();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use resources::resource::Resource;
-use resources::task::{ExecutorName, TaskInfo, TaskState};
+use resources::task::{ExecutorName, TaskInfo, TaskState, TaskStatus};
 use resources::types::id::TaskId;
 use resources::types::time::Timestamp;
 
@@ -27,8 +27,8 @@ pub trait Processes: Send + Sync + 'static {
     fn destroy(&self, executor: &ExecutorName);
     /// Returns the executor's events so far, or `None` if it was lost in a reboot.
     fn history(&self, executor: &ExecutorName) -> Option<Vec<ProcessEvent>>;
-    /// Time until the next process ends, if any is going to.
-    fn next_end(&self) -> Option<Duration>;
+    /// Time until the next process ends or becomes healthy, if any is going to.
+    fn next_event(&self) -> Option<Duration>;
 }
 
 /// One entry in the history of a simulated executor.
@@ -38,6 +38,8 @@ pub enum ProcessEvent {
     Accepted(Vec<TaskId>),
     /// A task reached this state.
     Task(TaskId, TaskState),
+    /// A running task passed its health check.
+    Healthy(TaskId),
     /// The executor exited. Always the last entry.
     Ended,
 }
@@ -107,6 +109,10 @@ fn event_kind(event: ProcessEvent, now: Timestamp) -> SupervisorEventKind {
         ProcessEvent::Accepted(task_ids) => SupervisorEventKind::Accepted(task_ids),
         ProcessEvent::Task(task_id, state) => {
             SupervisorEventKind::Status(Box::new(status(task_id, state, now)))
+        }
+        ProcessEvent::Healthy(task_id) => {
+            let running = status(task_id, TaskState::Running, now);
+            SupervisorEventKind::Status(Box::new(TaskStatus { healthy: Some(true), ..running }))
         }
         ProcessEvent::Ended => SupervisorEventKind::Ended(0),
     }

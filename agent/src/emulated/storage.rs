@@ -75,6 +75,14 @@ pub trait Directories: Send + Sync + 'static {
     fn is_created_after(&self, volume: &Resource, seq: Seq) -> bool;
     /// Returns the inode number of the volume's directory, if it exists.
     fn find(&self, volume: &Resource) -> Option<u64>;
+    /// Changes the hard limit of a volume.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason for the user.
+    fn resize(&self, bytes: u64) -> Result<(), String>;
+    /// Replaces the transfers that this machine serves or receives.
+    fn assign(&self, transfers: &[Transfer]);
     /// Continues to copy the volumes of a transfer to this machine, and returns its status.
     fn copy(&self, transfer: &Transfer) -> TransferStatus;
 }
@@ -123,16 +131,12 @@ impl CheckpointSummary {
 /// The open checkpoint and the directory changes in progress.
 pub(super) struct EmulatedStorage {
     checkpoint: Checkpoint,
-    directories: Arc<dyn Directories>,
+    pub(super) directories: Arc<dyn Directories>,
     /// Pending changes with their completion times. They run concurrently.
     steps: Vec<(Instant, VolumeStep)>,
 }
 
 impl EmulatedStorage {
-    pub(super) fn copy(&self, transfer: &Transfer) -> TransferStatus {
-        self.directories.copy(transfer)
-    }
-
     /// Recovers a core from the simulated machine.
     pub(super) fn open(
         machine: SimulatedMachine,
@@ -210,7 +214,9 @@ impl EmulatedStorage {
                 }
                 Ok(Event::VolumesRemoved(seq))
             }
-            VolumeStep::Resize { seq, .. } => Ok(Event::VolumeResized(seq, Ok(()))),
+            VolumeStep::Resize { seq, resize } => {
+                Ok(Event::VolumeResized(seq, self.directories.resize(resize.bytes)))
+            }
         }
     }
 }

@@ -24,11 +24,18 @@ pub(crate) struct InvariantChecker {
     clocks: BTreeMap<LogIndex, Timestamp>,
     /// Whether agents may start with old disk copies, which legitimately raises alarms.
     disks_are_restored: bool,
+    /// Whether the masters were restored, after which each agent that differs raises an alarm.
+    masters_are_restored: bool,
 }
 
 impl InvariantChecker {
     pub(crate) fn new(disks_are_restored: bool) -> Self {
         Self { disks_are_restored, ..Self::default() }
+    }
+
+    /// Returns a checker without history, because restored masters reuse terms and log positions.
+    pub(crate) fn after_restore() -> Self {
+        Self { masters_are_restored: true, ..Self::default() }
     }
 
     /// Checks all running masters at simulated time `elapsed`.
@@ -144,11 +151,12 @@ impl InvariantChecker {
         Ok(())
     }
 
-    /// Checks that the state machine has raised no alarm, except those that old disk copies cause.
+    /// Checks that the state machine has raised no alarm, except those that restores cause.
     fn no_alarm_is_raised(&self, state: &State) -> Result<(), Violation> {
         let old_disk_alarms = ["had confirmed", ": foreign "];
         let is_expected = |text: &str| {
-            self.disks_are_restored && old_disk_alarms.iter().any(|part| text.contains(part))
+            self.masters_are_restored
+                || self.disks_are_restored && old_disk_alarms.iter().any(|part| text.contains(part))
         };
         match state.alarms().find(|alarm| !is_expected(&alarm.text.to_string())) {
             Some(alarm) => Err(format!("alarm at {}: {}", alarm.index, alarm.text)),
@@ -201,8 +209,9 @@ fn confirmed_orders_are_stored(
     for agent in state.agents() {
         let machine = agent.info.hostname.trim_start_matches('a').parse().unwrap_or_default();
         let stored = observations.last_completed(machine);
-        if agent.confirmed_seq > stored {
-            let confirmed = agent.confirmed_seq;
+        // A reconciliation fails the orders that the agent has not executed, and skips them.
+        let confirmed = agent.adopted.as_ref().map_or(agent.confirmed_seq, |it| it.applied_seq);
+        if confirmed > stored {
             return Err(format!(
                 "order {confirmed} of a{machine} is confirmed, but only {stored} is stored"
             ));

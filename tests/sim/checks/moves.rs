@@ -11,6 +11,7 @@ use resources::cluster::transfer::{MoveId, Transfer, TransferStatus};
 use resources::types::id::{CheckpointId, LogIndex};
 
 use super::Violation;
+use super::services::ServiceObservations;
 use crate::nodes::agent::volume_name;
 use crate::nodes::master::Masters;
 use crate::observations::Observations;
@@ -19,7 +20,7 @@ use crate::observations::Observations;
 pub(crate) const ROLE: &str = "moved";
 
 /// A volume's directory: the machine, and `role/id`.
-type Directory = (u64, String);
+pub(crate) type Directory = (u64, String);
 
 /// The data in all directories, and the moves that have been seen to end.
 #[derive(Debug, Default)]
@@ -51,14 +52,18 @@ impl MoveObservations {
     }
 }
 
-impl Observations {
+impl ServiceObservations {
     fn is_in_use(&self, (machine, volume): &Directory) -> bool {
-        let mut tables = self.services.machines.iter().filter_map(Weak::upgrade);
+        let mut tables = self.machines.iter().filter_map(Weak::upgrade);
         tables.any(|table| table.has_user(*machine, volume))
     }
+}
 
+impl Observations {
     /// Records that a process starts to write to a volume.
     pub(crate) fn record_launch_on(&mut self, machine: u64, volume: String) {
+        let event = format!("a{machine} writes to {volume}");
+        self.record_routine(event, |it| it.copies.write((machine, volume.clone())));
         if self.moves.left_behind.contains(&(machine, volume.clone())) {
             let violation = format!("a task uses {volume} on a{machine} after it has moved away");
             self.violation.get_or_insert(violation);
@@ -68,6 +73,9 @@ impl Observations {
 
     /// Copies the volumes of a transfer to a machine. A copy of a volume in use is inconsistent.
     pub(crate) fn copy(&mut self, machine: u64, transfer: &Transfer) -> TransferStatus {
+        if let Some(routine) = &mut self.routine {
+            return routine.copies.copy(machine, transfer, |it| self.services.is_in_use(it));
+        }
         let id = transfer.move_id;
         match self.moves.ended.get(&id) {
             // A real agent stops the copy before it destroys the volume.
@@ -77,15 +85,14 @@ impl Observations {
             }
             None => {}
         }
-        let address = &transfer.source.as_ref().unwrap().address;
-        let source = machine_number(address.split(':').next().unwrap());
+        let source = source_machine(transfer);
         for volume in transfer.volumes.iter().map(volume_name) {
             let (from, to) = ((source, volume.clone()), (machine, volume));
-            if self.is_in_use(&to) {
+            if self.services.is_in_use(&to) {
                 self.violation
                     .get_or_insert(format!("move {id} overwrites {to:?}, which is in use"));
             }
-            match self.moves.data.get(&from).filter(|_| !self.is_in_use(&from)).copied() {
+            match self.moves.data.get(&from).filter(|_| !self.services.is_in_use(&from)).copied() {
                 Some(data) => drop(self.moves.data.insert(to, data)),
                 None => self.moves.write(to),
             }
@@ -94,7 +101,11 @@ impl Observations {
     }
 }
 
-fn machine_number(hostname: &str) -> u64 {
+pub(crate) fn source_machine(transfer: &Transfer) -> u64 {
+    machine_number(transfer.source.as_ref().unwrap().address.split(':').next().unwrap())
+}
+
+pub(crate) fn machine_number(hostname: &str) -> u64 {
     hostname.trim_start_matches('a').parse().unwrap()
 }
 
@@ -128,7 +139,8 @@ fn switch_keeps_the_data(
         |id: &CheckpointId| machine_number(&state.agent_by_checkpoint(id).unwrap().info.hostname);
     for volume in job.volumes.iter().map(volume_name) {
         let (from, to) = ((machine(&job.source), volume.clone()), (machine(&job.target), volume));
-        if seen.is_in_use(&from) || seen.moves.data.get(&from) != seen.moves.data.get(&to) {
+        if seen.services.is_in_use(&from) || seen.moves.data.get(&from) != seen.moves.data.get(&to)
+        {
             return Err(format!("{job}, but {to:?} lacks the last writes to {from:?}"));
         }
         seen.moves.left_behind.insert(from);

@@ -71,6 +71,10 @@ pub(crate) fn check_final_state(run: &FinalState<'_>) -> Result<(), Violation> {
     operations_are_terminal(run.state)?;
     checkpoints_match_the_log(run)?;
     volumes_have_their_directories(run)?;
+    if run.observations.routine.is_some() {
+        // The other checks need the records of all operations, of which a restore loses some.
+        return Ok(());
+    }
     removals_have_a_destroy(run)?;
     purges_are_unique(run.state)?;
     super::services::volumes_are_made_once(run.state, &run.observations.services)?;

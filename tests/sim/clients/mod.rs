@@ -1,6 +1,7 @@
 //! Simulated clients. They generate load over the public HTTP API and check every response.
 //!
 //! - `http.rs`: the HTTP client
+//! - `leader.rs`: repeats a request until the leader answers
 //! - `operator.rs`, `operator_model.rs`: an operator, and its model of the expected state
 //! - `scheduler.rs`: a scheduler that runs short-lived frameworks
 //! - `services.rs`: an operator of services
@@ -9,6 +10,7 @@
 //! - `probe.rs`: checks that the cluster serves requests
 
 pub(crate) mod http;
+pub(crate) mod leader;
 pub(crate) mod leadership_probe;
 pub(crate) mod mover;
 pub(crate) mod operator;

@@ -4,7 +4,6 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use hyper::StatusCode;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng, SeedableRng};
@@ -13,22 +12,18 @@ use tokio::time::sleep;
 
 use crate::checks::Violation;
 use crate::checks::moves::ROLE;
-use crate::clients::http::{HttpRequest, HttpResponse, SendResult, send};
+use crate::clients::http::{HttpRequest, HttpResponse};
+use crate::clients::leader::LeaderClient;
 use crate::clients::operator::ClientContext;
 use crate::clients::operator_model::{call, reserved};
 
 const PATH: &str = "/api/v1/moves";
 const INSTANCES: [&str; 4] = ["db-0", "db-0", "db-1", "web-0"];
-const TIMEOUT: Duration = Duration::from_millis(700);
-const PAUSE: Duration = Duration::from_millis(40);
 
 pub(crate) struct Mover {
     random: StdRng,
     shared: ClientContext,
-    /// The master to try first.
-    target: String,
-    /// The number of requests so far, for idempotency keys.
-    requests: u64,
+    leader: LeaderClient,
     /// The agent on which the plain volume's first disk is reserved.
     first_agent: Option<String>,
 }
@@ -36,8 +31,8 @@ pub(crate) struct Mover {
 impl Mover {
     pub(crate) fn new(seed: u64, shared: ClientContext) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
-        let target = shared.any_master(&mut random);
-        Self { random, shared, target, requests: 0, first_agent: None }
+        let leader = LeaderClient::new("mover", shared.clone(), &mut random);
+        Self { random, shared, leader, first_agent: None }
     }
 
     pub(crate) async fn run(mut self) -> turmoil::Result {
@@ -110,25 +105,7 @@ impl Mover {
         entries.ok_or_else(|| format!("{path} got {}", response.text()))
     }
 
-    /// Repeats a request under one idempotency key until the leader has decided it.
-    async fn send(&mut self, mut request: HttpRequest) -> Result<HttpResponse, Violation> {
-        self.requests += 1;
-        request.key = Some(format!("mover-{}", self.requests));
-        loop {
-            let leader = match send(&self.target, &request, TIMEOUT).await {
-                SendResult::Response(it) if it.status == StatusCode::INTERNAL_SERVER_ERROR => {
-                    return Err(format!("{} failed: {}", request.path, it.text()));
-                }
-                SendResult::Response(it)
-                    if it.status.is_success() || it.status.is_client_error() =>
-                {
-                    return Ok(it);
-                }
-                SendResult::Response(response) => response.leader,
-                SendResult::NotSent | SendResult::NoResponse => None,
-            };
-            self.target = leader.unwrap_or_else(|| self.shared.any_master(&mut self.random));
-            sleep(PAUSE).await;
-        }
+    async fn send(&mut self, request: HttpRequest) -> Result<HttpResponse, Violation> {
+        self.leader.send(request, &mut self.random).await
     }
 }

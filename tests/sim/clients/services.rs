@@ -14,28 +14,25 @@ use tokio::time::sleep;
 
 use crate::checks::Violation;
 use crate::checks::services::{INSTANCES_MAX, MEM_MAX};
-use crate::clients::http::{HttpRequest, HttpResponse, SendResult, send};
+use crate::clients::http::{HttpRequest, HttpResponse};
+use crate::clients::leader::LeaderClient;
 use crate::clients::operator::ClientContext;
 
 const SERVICES: [&str; 2] = ["db", "web"];
-const TIMEOUT: Duration = Duration::from_millis(700);
 const PAUSE: Duration = Duration::from_millis(40);
 
 pub(crate) struct ServiceOperator {
     random: StdRng,
     shared: ClientContext,
-    /// The master to try first.
-    target: String,
-    /// The number of requests so far, for idempotency keys.
-    requests: u64,
+    leader: LeaderClient,
     volume_mb: u64,
 }
 
 impl ServiceOperator {
     pub(crate) fn new(seed: u64, shared: ClientContext) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
-        let target = shared.any_master(&mut random);
-        Self { random, shared, target, requests: 0, volume_mb: 8 }
+        let leader = LeaderClient::new("services", shared.clone(), &mut random);
+        Self { random, shared, leader, volume_mb: 8 }
     }
 
     /// Changes the services until the faults are over, waits until they have converged, and deletes
@@ -149,25 +146,7 @@ impl ServiceOperator {
         }
     }
 
-    /// Repeats a request under one idempotency key until the leader has decided it.
-    async fn send(&mut self, mut request: HttpRequest) -> Result<HttpResponse, Violation> {
-        self.requests += 1;
-        request.key = Some(format!("services-{}", self.requests));
-        loop {
-            let leader = match send(&self.target, &request, TIMEOUT).await {
-                SendResult::Response(it) if it.status == StatusCode::INTERNAL_SERVER_ERROR => {
-                    return Err(format!("{} failed: {}", request.path, it.text()));
-                }
-                SendResult::Response(it)
-                    if it.status.is_success() || it.status.is_client_error() =>
-                {
-                    return Ok(it);
-                }
-                SendResult::Response(response) => response.leader,
-                SendResult::NotSent | SendResult::NoResponse => None,
-            };
-            self.target = leader.unwrap_or_else(|| self.shared.any_master(&mut self.random));
-            sleep(PAUSE).await;
-        }
+    async fn send(&mut self, request: HttpRequest) -> Result<HttpResponse, Violation> {
+        self.leader.send(request, &mut self.random).await
     }
 }

@@ -222,7 +222,12 @@ impl Directories for VolumeDirs {
             return Err("no space left on device".to_owned());
         }
         if needs_space {
-            self.observations.lock().moves.created(self.id, volume_name(volume));
+            let (name, mut observations) = (volume_name(volume), self.observations.lock());
+            observations.moves.created(self.id, name.clone());
+            observations.record_routine(format!("a{} creates {name}", self.id), |it| {
+                it.copies.create((self.id, name));
+                Ok(())
+            });
         }
         state.created_count += 1;
         let is_stray = self.observations.lock().is_restored(self.id);
@@ -244,6 +249,10 @@ impl Directories for VolumeDirs {
         {
             self.processes.expect_unused(&name, "its removal");
             let mut observations = self.observations.lock();
+            observations.record_routine(format!("a{} removes {name}", self.id), |it| {
+                it.copies.remove(&(self.id, name.clone()));
+                Ok(())
+            });
             let last_completed = observations.last_completed(self.id);
             observations.removals.push(Removal { agent: self.id, volume: name, last_completed });
         }
@@ -252,6 +261,24 @@ impl Directories for VolumeDirs {
 
     fn is_created_after(&self, volume: &Resource, seq: Seq) -> bool {
         self.state.lock().dirs.get(&volume_name(volume)).is_some_and(|dir| dir.created_by > seq)
+    }
+
+    /// In the scenario of routine operations, a machine fails every resize to one size in three.
+    fn resize(&self, bytes: u64) -> Result<(), String> {
+        let mut observations = self.observations.lock();
+        let (id, mb) = (self.id, bytes >> 20);
+        let fails = observations.routine.is_some() && (id + mb).is_multiple_of(3);
+        observations.record_routine(format!("a{id} resizes to {mb} MiB, fails: {fails}"), |it| {
+            it.coverage.count(if fails { "failed resizes" } else { "resizes" });
+            Ok(())
+        });
+        if fails { Err("no space left on device".to_owned()) } else { Ok(()) }
+    }
+
+    fn assign(&self, transfers: &[Transfer]) {
+        if let Some(routine) = &mut self.observations.lock().routine {
+            routine.copies.transfers.insert(self.id, transfers.to_vec());
+        }
     }
 
     fn copy(&self, transfer: &Transfer) -> TransferStatus {

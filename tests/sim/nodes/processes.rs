@@ -42,6 +42,8 @@ struct Task {
     volumes: Vec<String>,
     /// The time and state in which the task ends, or `None` if it runs until it is killed.
     end: Option<(Timestamp, TaskState)>,
+    /// When its health check passes, if it has one that has not passed yet.
+    healthy_at: Option<Timestamp>,
 }
 
 fn volumes(resources: &[Resource]) -> Vec<String> {
@@ -58,11 +60,16 @@ impl Executor {
         self.is_alive() && self.volumes.iter().chain(from_tasks).any(|used| used == volume)
     }
 
-    /// Ends the processes that are due at `now`.
+    /// Ends the processes and passes the health checks that are due at `now`.
     fn advance(&mut self, now: Timestamp) {
         let is_due = |_: &TaskId, task: &mut Task| task.end.is_some_and(|(at, _)| at <= now);
         for (id, task) in self.tasks.extract_if(.., is_due) {
             self.history.extend(task.end.map(|(_, state)| ProcessEvent::Task(id, state)));
+        }
+        for (id, task) in &mut self.tasks {
+            if task.healthy_at.take_if(|at| *at <= now).is_some() {
+                self.history.push(ProcessEvent::Healthy(id.clone()));
+            }
         }
         if self.is_alive()
             && self.tasks.is_empty()
@@ -141,6 +148,23 @@ impl ProcessTable {
         }
     }
 
+    fn is_routine(&self) -> bool {
+        self.observations.lock().routine.is_some()
+    }
+
+    /// Starts an instance in the scenario of routine operations, whose service has a health check
+    /// and `spread: agent`. Returns when the instance becomes healthy.
+    fn start_routine_instance(&self, id: &TaskId) -> Timestamp {
+        let (machine, healthy_at) = (self.machine, self.now() + self.random_delay(300));
+        let other = self.executors.lock().values().find_map(|it| it.tasks.keys().next().cloned());
+        self.observations.lock().record_routine(format!("a{machine} starts {id}"), |it| {
+            it.budget.record_start(id, self.now(), healthy_at);
+            it.coverage.record_start(machine, id);
+            other.map_or(Ok(()), |it| Err(format!("{id} starts beside {it}, against `spread`")))
+        });
+        healthy_at
+    }
+
     /// Returns zero one time in five, and otherwise a random delay below `max_ms`.
     fn random_delay(&self, max_ms: u64) -> Duration {
         let mut random = self.random.lock();
@@ -150,7 +174,9 @@ impl ProcessTable {
 
     /// Decides whether and when a task exits without being killed.
     fn natural_end(&self) -> Option<(Timestamp, TaskState)> {
-        let state = match self.random.lock().random_range(0..6) {
+        // Frequent crashes would leave no disruption budget for routine operations.
+        let outcomes = if self.is_routine() { 40 } else { 6 };
+        let state = match self.random.lock().random_range(0..outcomes) {
             0 => TaskState::Finished,
             1 => TaskState::Failed,
             _ => return None,
@@ -180,7 +206,9 @@ impl Processes for ProcessTable {
         let ids = tasks.iter().map(|task| task.task_id.clone());
         executor.history.push(ProcessEvent::Accepted(ids.collect()));
         for info in tasks {
-            let task = Task { volumes: volumes(&info.resources), end: self.natural_end() };
+            let healthy_at = self.is_routine().then(|| self.start_routine_instance(&info.task_id));
+            let task =
+                Task { volumes: volumes(&info.resources), end: self.natural_end(), healthy_at };
             executor.tasks.insert(info.task_id.clone(), task);
             executor.history.push(ProcessEvent::Task(info.task_id.clone(), TaskState::Running));
         }
@@ -190,8 +218,17 @@ impl Processes for ProcessTable {
     fn terminate(&self, name: &ExecutorName, target: Option<&TaskId>) {
         let mut executors = self.executors.lock();
         let tasks = executors.get_mut(name).into_iter().flat_map(|executor| &mut executor.tasks);
-        for (_, task) in tasks.filter(|(id, _)| target.is_none_or(|target| target == *id)) {
-            task.end.get_or_insert((self.now() + self.random_delay(1_000), TaskState::Killed));
+        let delay_max_ms = if self.is_routine() { 300 } else { 1_000 };
+        for (id, task) in tasks.filter(|(id, _)| target.is_none_or(|target| target == *id)) {
+            if task.end.is_none() {
+                let event = format!("a{} stops {id}", self.machine);
+                self.observations.lock().record_routine(event, |it| {
+                    it.coverage.record_stop(id, it.budget.check_stop(id, self.now())?);
+                    Ok(())
+                });
+            }
+            task.end
+                .get_or_insert((self.now() + self.random_delay(delay_max_ms), TaskState::Killed));
         }
     }
 
@@ -209,11 +246,12 @@ impl Processes for ProcessTable {
         Some(executor.history.clone())
     }
 
-    fn next_end(&self) -> Option<Duration> {
+    fn next_event(&self) -> Option<Duration> {
         let executors = self.executors.lock();
         let ends = executors.values().filter(|it| it.is_alive()).flat_map(|executor| {
             let from_tasks = executor.tasks.values().filter_map(|task| Some(task.end?.0));
-            from_tasks.chain(executor.ends_at)
+            let checks = executor.tasks.values().filter_map(|task| task.healthy_at);
+            from_tasks.chain(checks).chain(executor.ends_at)
         });
         ends.min().map(|at| at.since(self.now()))
     }

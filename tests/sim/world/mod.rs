@@ -9,6 +9,7 @@
 //! - `power.rs`: power cuts, kills and restarts
 //! - `restored.rs`: agents that start with an old disk copy
 //! - `members.rs`: replacement of a master
+//! - `routine.rs`: the loop of routine operations, and restores of the masters
 
 pub(crate) mod delayed_acks;
 mod faults;
@@ -17,6 +18,7 @@ mod liveness;
 mod members;
 mod power;
 mod restored;
+mod routine;
 mod triggered_faults;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,13 +47,15 @@ use crate::clients::operator::{ClientContext, Operator};
 use crate::clients::scheduler::Scheduler;
 use crate::clients::services::ServiceOperator;
 use crate::clients::{leadership_probe, operator};
-use crate::fault_profile::{ClusterSize, Fault, FaultProfile, LivenessScenario};
+use crate::fault_profile::{ClusterSize, Fault, FaultProfile};
 use crate::nodes::agent::VolumeDirs;
 use crate::nodes::master::Masters;
 use crate::nodes::processes::ProcessTable;
 use crate::nodes::threads::DelayedThreadPool;
 use crate::nodes::{agent, master};
 use crate::observations::Observations;
+use crate::routine::Routine;
+use crate::routine::operator::RoutineOperator;
 
 /// Simulated time within which the cluster must become quiescent after the last fault.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -91,7 +95,7 @@ impl World {
     pub(crate) fn new(seed: u64, profile: FaultProfile) -> Self {
         let seed_guard = SeedGuard::new(seed);
         let mut random = StdRng::seed_from_u64(seed);
-        let mut sim = simulator(seed);
+        let mut sim = simulator(seed, &profile);
         let (running, observations) =
             (Arc::<Mutex<Masters>>::default(), Arc::<Mutex<Observations>>::default());
         let (refused_addresses, size) = (RefusedAddresses::default(), profile.size);
@@ -113,21 +117,24 @@ impl World {
             sim.host(master::name(id), move || machine.clone().run(size.masters));
         }
         let agents = agents(&mut sim, &mut random, &profile, &refused_addresses, &observations);
-        let is_idle = matches!(
-            profile.scenario,
-            Some(LivenessScenario::SlowLinks { .. } | LivenessScenario::Bridge { is_idle: true })
-        );
         let shared = ClientContext {
             observations: observations.clone(),
             should_stop: Arc::new(AtomicBool::new(false)),
-            is_idle: Arc::new(is_idle.into()),
+            is_idle: Arc::new(profile.starts_idle().into()),
             models: Arc::default(),
             masters: size.masters,
             has_spare: masters[&(size.masters + 1)].is_enabled.clone(),
             agents: size.agents,
             disks_are_restored: profile.faults.contains(&Fault::AgentRestored),
         };
-        clients(&mut sim, &mut random, size, &shared);
+        if let Some(parameters) = profile.routine {
+            observations.lock().routine = Some(Routine::new(parameters));
+            let client =
+                RoutineOperator::new(random.random(), parameters, shared.clone(), running.clone());
+            sim.client(operator::MACHINE, client.run());
+        } else {
+            clients(&mut sim, &mut random, size, &shared);
+        }
         Self {
             sim,
             random,
@@ -165,6 +172,13 @@ impl World {
     /// Runs the fault phase, heals all faults, and checks that the cluster recovers.
     pub(crate) fn run(&mut self) -> Result<(), Violation> {
         self.form_cluster()?;
+        let result =
+            if self.profile.routine.is_some() { self.run_routine() } else { self.run_faults() };
+        result.inspect_err(|_| self.trace_status())?;
+        self.check_final_state()
+    }
+
+    fn run_faults(&mut self) -> Result<(), Violation> {
         self.run_liveness_scenario()?;
         let end = self.elapsed() + self.profile.duration;
         let mut next = self.elapsed();
@@ -182,8 +196,7 @@ impl World {
         }
         self.heal_all();
         self.shared.should_stop.store(true, Ordering::Relaxed);
-        self.settle()?;
-        self.check_final_state()
+        self.settle()
     }
 
     fn random_duration(&mut self, range_ms: std::ops::Range<u64>) -> Duration {
@@ -205,14 +218,20 @@ impl World {
     /// Advances one step and checks the invariants. Returns whether all clients have finished.
     fn tick(&mut self) -> Result<bool, Violation> {
         let clients_done = self.sim.step().map_err(|error| error.to_string())?;
+        let events = std::mem::take(&mut self.observations.lock().events);
+        self.trace.extend(events.iter().map(|it| format!("{:?} {it}", self.sim.elapsed())));
         if let Some(violation) = self.observations.lock().violation.take() {
             return Err(violation);
         }
         self.no_master_exits()?;
         let (running, mut observations) = (self.running.lock(), self.observations.lock());
         self.checker.check(&running, &observations, self.sim.elapsed())?;
-        checks::moves::check(&running, &mut observations)?;
-        checks::services::check(&running, &mut observations.services)?;
+        if let Some(routine) = &mut observations.routine {
+            routine.check(&running)?;
+        } else {
+            checks::moves::check(&running, &mut observations)?;
+            checks::services::check(&running, &mut observations.services)?;
+        }
         Ok(clients_done)
     }
 
@@ -248,7 +267,6 @@ impl World {
             let is_idle = clients_done && self.is_quiescent() && self.have_tasks_ended();
             idle_steps = if is_idle { idle_steps + 1 } else { 0 };
             if self.elapsed() > deadline {
-                self.trace_status();
                 return Err(format!(
                     "the cluster is not quiescent {SETTLE_TIMEOUT:?} after the last fault"
                 ));
@@ -284,9 +302,15 @@ impl World {
         })?;
         let end = &mut self.trace;
         end.push(format!("index {index}, {} operations", state.operations().count()));
-        let (finished, undone) = observations.moves.outcomes();
-        end.push(format!("covered moves finished: {finished}"));
-        end.push(format!("covered moves undone: {undone}"));
+        if let Some(routine) = &observations.routine {
+            end.extend(
+                routine.coverage.counts.iter().map(|(it, count)| format!("covered {it}: {count}")),
+            );
+        } else {
+            let (finished, undone) = observations.moves.outcomes();
+            end.push(format!("covered moves finished: {finished}"));
+            end.push(format!("covered moves undone: {undone}"));
+        }
         end.push(format!("covered starts of instances: {}", observations.services.starts));
         end.push(format!("leaders {:?}", self.checker.leaders()));
         for (id, (checkpoint, _)) in &disks {
@@ -312,6 +336,12 @@ impl World {
                 state.frameworks().map(|it| (&it.id, &it.connection)).collect();
             let used: Vec<String> = state.agents().map(|it| it.used.to_string()).collect();
             self.trace.push(format!("m{id} has frameworks {frameworks:?}, which use {used:?}"));
+            self.trace.extend(
+                state
+                    .agents()
+                    .map(|it| format!("m{id} has {} on {}: {}", it.id, it.info.hostname, it.total)),
+            );
+            self.trace.extend(state.alarms().map(|it| format!("m{id} has alarm {}", it.text)));
             self.trace.extend(state.moves().map(|it| format!("m{id} has {it}")));
             self.trace.extend(state.services().map(|it| format!("m{id} has {it:?}")));
         }
@@ -352,7 +382,8 @@ fn agents(
     refused_addresses: &RefusedAddresses,
     observations: &Arc<Mutex<Observations>>,
 ) -> BTreeMap<u64, agent::Machine> {
-    let (masters, is_low_on_disk) = (profile.size.masters + 1, profile.is_low_on_disk);
+    let spares = u64::from(profile.routine.is_none());
+    let (masters, is_low_on_disk) = (profile.size.masters + spares, profile.is_low_on_disk);
     let machines = (1..=profile.size.agents).map(|id| {
         let disk = SimDisk::default();
         let processes = Arc::new(ProcessTable::new(id, random.random(), observations.clone()));
@@ -376,11 +407,13 @@ fn agents(
 }
 
 /// Builds the simulated clock and network for `seed`.
-fn simulator(seed: u64) -> Sim<'static> {
+fn simulator(seed: u64, profile: &FaultProfile) -> Sim<'static> {
+    // Routine operations take hundreds of milliseconds, so longer steps still interleave them.
+    let step_ms = if profile.routine.is_some() { 10 } else { 1 };
     turmoil::Builder::new()
         .rng_seed(seed)
         .simulation_duration(Duration::from_secs(3_600))
-        .tick_duration(Duration::from_millis(1))
+        .tick_duration(Duration::from_millis(step_ms))
         .tcp_capacity(1 << 16)
         .min_message_latency(Duration::from_millis(*LATENCY_MS.start()))
         .max_message_latency(Duration::from_millis(*LATENCY_MS.end()))

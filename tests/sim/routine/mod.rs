@@ -1,0 +1,91 @@
+//! The scenario of routine operations. An operator overlaps drains, moves, updates, restarts,
+//! scaling and resizes of one service, and restores the masters from an older backup. The checks
+//! follow the machines' processes and directories, and use none of the masters' rules.
+//!
+//! - `operator.rs`: the operator
+//! - `runbook.rs`: the operator's backup and restore
+//! - `budget.rs`: checks the disruption budget
+//! - `copies.rs`: checks that the newest copy of a volume is neither lost nor passed over
+//! - `coverage.rs`: counts the operations that took effect, and their overlaps
+//!
+//! `nodes/processes.rs` checks `spread`, and `world/routine.rs` has the scenario's loop.
+
+mod budget;
+mod copies;
+pub(crate) mod coverage;
+pub(crate) mod operator;
+mod runbook;
+
+use resources::types::id::{LogIndex, TaskId};
+
+use self::budget::Budget;
+use self::copies::Copies;
+use self::coverage::Coverage;
+use crate::checks::Violation;
+use crate::nodes::master::Masters;
+
+/// This seed and all higher ones run the scenario.
+pub(crate) const FIRST_SEED: u64 = 1_000_000;
+const SERVICE: &str = "db";
+
+/// The parameters that a seed selects.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Parameters {
+    /// The number of instances that are never scaled away. Scaling adds and removes one more.
+    pub(crate) members: u64,
+    pub(crate) max_unavailable: usize,
+    pub(crate) has_restore: bool,
+}
+
+/// The observations of the scenario.
+#[derive(Debug)]
+pub(crate) struct Routine {
+    pub(crate) budget: Budget,
+    pub(crate) copies: Copies,
+    pub(crate) coverage: Coverage,
+    /// Set by the operator, and taken by the simulation loop.
+    pub(crate) backup_to_restore: Option<Vec<u8>>,
+    checked: LogIndex,
+}
+
+impl Routine {
+    pub(crate) fn new(parameters: Parameters) -> Self {
+        Self {
+            budget: Budget::new(parameters),
+            copies: Copies::default(),
+            coverage: Coverage::new(parameters),
+            backup_to_restore: None,
+            checked: LogIndex(0),
+        }
+    }
+
+    /// Runs after each step of the simulation.
+    pub(crate) fn check(&mut self, masters: &Masters) -> Result<(), Violation> {
+        for running in masters.values() {
+            running.master.node().read_at(|applied, replica| {
+                if applied > self.checked {
+                    self.checked = applied;
+                    self.budget.record_reports(applied, replica.state());
+                    self.coverage.record_jobs(replica.state());
+                }
+            });
+        }
+        self.copies.newest_exist()
+    }
+
+    pub(crate) fn record_restore(&mut self) {
+        self.checked = LogIndex(0);
+        self.budget.record_restore();
+        self.coverage.count("restores");
+    }
+}
+
+/// Returns the index of the instance in a task id such as `db-1.4.17`, or in a volume name such as
+/// `services/db-1-data.2`.
+fn index_of(name: &str) -> u64 {
+    name.split(['-', '.']).nth(1).unwrap().parse().unwrap()
+}
+
+fn revision_of(task_id: &TaskId) -> u64 {
+    task_id.as_str().split('.').nth(1).unwrap().parse().unwrap()
+}

@@ -1,0 +1,75 @@
+//! The loop of the scenario in `routine/`, and the restore of the masters' disks.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use ::master::offline::backup::Backup;
+use raft::adapter::runtime::SeedGuard;
+use rand::Rng as _;
+use resources::types::id::MasterId;
+
+use super::{SETTLE_TIMEOUT, World};
+use crate::checks::{InvariantChecker, Violation};
+use crate::nodes::master;
+
+impl World {
+    /// Injects faults while the operator makes changes, and runs until the service has recovered.
+    pub(super) fn run_routine(&mut self) -> Result<(), Violation> {
+        self.shared.is_idle.store(false, Ordering::Relaxed);
+        let interval_ms = self.profile.fault_interval_ms.clone();
+        let mut next = self.elapsed() + self.random_duration(interval_ms.clone());
+        let mut is_done = false;
+        while !(is_done && self.down.is_empty() && self.is_quiescent()) {
+            is_done = self.tick()?;
+            if self.elapsed() >= next && !self.shared.should_stop.load(Ordering::Relaxed) {
+                next += self.random_duration(interval_ms.clone());
+                self.inject_fault();
+            }
+            let backup =
+                self.observations.lock().routine.as_mut().unwrap().backup_to_restore.take();
+            if let Some(backup) = backup {
+                self.restore_masters(&backup);
+            }
+            self.recover(self.elapsed());
+            if self.elapsed() > SETTLE_TIMEOUT {
+                return Err(format!("the service has not recovered after {SETTLE_TIMEOUT:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    fn restore_masters(&mut self, backup: &[u8]) {
+        self.trace_event("the masters are restored");
+        let size = self.profile.size.masters;
+        for id in 1..=size {
+            self.kill(&master::name(id), Duration::ZERO);
+            let seed = self.random.random();
+            // The restore uses real files and threads, so it needs a runtime of its own.
+            let files = std::thread::scope(|scope| {
+                scope.spawn(|| restored_files(backup, id, size, seed)).join().unwrap()
+            });
+            self.masters[&id].disk.restore_image(files);
+        }
+        self.checker = InvariantChecker::after_restore();
+        self.observations.lock().routine.as_mut().unwrap().record_restore();
+    }
+}
+
+/// Does what `holdfast snapshot restore` does, and returns the files of the work directory.
+fn restored_files(backup: &[u8], id: u64, size: u64, seed: u64) -> BTreeMap<PathBuf, Vec<u8>> {
+    let _seed_guard = SeedGuard::new(seed);
+    let dir = tempfile::tempdir().unwrap();
+    let (file, work_dir) = (dir.path().join("backup"), dir.path().join("master"));
+    fs::write(&file, backup).unwrap();
+    let peers = (1..=size).map(|id| (MasterId(id), master::peer_address(id))).collect();
+    let restore = Backup::read(&file).unwrap().restore(MasterId(id), peers, work_dir.clone());
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(restore).unwrap();
+    let files = fs::read_dir(work_dir).unwrap().map(Result::unwrap);
+    files
+        .map(|it| (Path::new("master").join(it.file_name()), fs::read(it.path()).unwrap()))
+        .collect()
+}
