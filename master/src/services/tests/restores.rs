@@ -221,6 +221,34 @@ fn lost_service_and_second_copy_are_diagnosed() {
 }
 
 #[test]
+fn leftover_of_a_move_that_became_the_only_copy_needs_a_decision() {
+    type Steps = fn(&mut World);
+    let histories: [(Steps, Steps, u32); 2] = [
+        (|it| it.begin_move(1), World::complete_move, 1),
+        (|it| it.relocate(1), |it| it.relocate(0), 0),
+    ];
+    let two_days = Duration::from_secs(48 * 3_600);
+    for (before, after, newest) in histories {
+        let mut world = deployed();
+        before(&mut world);
+        let backup = world.state.clone();
+        after(&mut world);
+        world.deploy(&json!({"instances": 0}));
+        world.now = world.now + two_days;
+        assert_eq!(world.reclaim(), 1);
+        world.settle();
+        let lost = world.restore(backup);
+        (0..2).for_each(|number| world.rejoin(&lost, number));
+        assert!(world.finish(false).unwrap_err().contains("data/db-0-data"));
+        assert!(world.state.try_restore(&RestoreCommand::Finish { is_forced: true }).is_ok());
+        world.keep(newest).unwrap();
+        world.finish(false).unwrap();
+        assert_eq!(world.runs_on(), [agent(newest)]);
+        assert_eq!(world.reclaim(), 1);
+    }
+}
+
+#[test]
 fn move_continues_if_its_agents_have_not_acted() {
     let mut world = deployed();
     world.begin_move(1);

@@ -7,6 +7,7 @@ use resources::set::Resources;
 use resources::types::id::AgentId;
 use resources::types::role::Role;
 
+use crate::state::moves::Phase;
 use crate::state::reservations::safeguards::{SafeguardKind, VolumeName, volume_name};
 use crate::state::services::Discarded;
 use crate::state::services::holdings::{Owner, Part, owner, split_serial};
@@ -17,6 +18,18 @@ use crate::state::{Agent, State};
 enum Identity {
     Instance(Role, String, u32, String),
     Plain(VolumeName),
+}
+
+impl Identity {
+    fn of(volume: &Resource) -> Option<Self> {
+        let name = volume_name(volume)?;
+        Some(match owner(volume) {
+            Some(Owner { service, index, part: Part::Volume(part) }) => {
+                Self::Instance(name.0, service.to_owned(), index, part)
+            }
+            Some(_) | None => Self::Plain(name),
+        })
+    }
 }
 
 /// A copy that may be the current one.
@@ -32,6 +45,8 @@ pub struct VolumeCopy {
     pub has_instance: bool,
     pub(super) volume: Resource,
     is_changed: bool,
+    /// Whether a move gave it up, which assumed that another copy exists.
+    is_left_by_move: bool,
 }
 
 /// Reduces the copies of one volume to those that an operator must choose from, if any.
@@ -41,7 +56,9 @@ fn conflict(mut copies: Vec<VolumeCopy>) -> Option<Vec<VolumeCopy>> {
     if copies.iter().any(|it| it.has_instance && !it.is_given_up) {
         copies.retain(|it| it.has_instance || !it.is_given_up);
     }
-    let is_in_doubt = copies.len() > 1 || copies.iter().any(|it| it.has_instance && it.is_given_up);
+    // A move that finished after the backup may have made its leftover the only copy.
+    let is_needed = |it: &VolumeCopy| it.is_given_up && (it.has_instance || it.is_left_by_move);
+    let is_in_doubt = copies.len() > 1 || copies.iter().any(is_needed);
     // Of two copies on one agent, the one with the higher serial number was created later.
     let serial = |it: &VolumeCopy| split_serial(&it.volume).map(|(_, serial)| serial);
     let all = copies.clone();
@@ -94,18 +111,35 @@ impl State {
             let is_changed =
                 agent.ownership.holds.changed.contains_key(&name) || foreign.contains_one(volume);
             let is_given_up = self.is_given_up(agent, volume);
-            let (identity, has_instance) = match owner(volume) {
-                Some(Owner { service, index, part: Part::Volume(part) }) => (
-                    Identity::Instance(name.0.clone(), service.to_owned(), index, part),
-                    instances.contains(&(service, index)),
-                ),
-                Some(_) | None => (Identity::Plain(name.clone()), false),
-            };
+            let identity = Identity::of(volume)?;
+            let has_instance = matches!(&identity, Identity::Instance(_, service, index, _)
+                if instances.contains(&(service.as_str(), *index)));
+            let is_left_by_move =
+                is_changed && is_given_up && self.is_left_by_move(agent, &identity);
             let (agent_id, volume) = (agent.id.clone(), volume.clone());
-            let copy = VolumeCopy { agent_id, name, is_given_up, has_instance, volume, is_changed };
+            let copy = VolumeCopy {
+                agent_id,
+                name,
+                is_given_up,
+                has_instance,
+                volume,
+                is_changed,
+                is_left_by_move,
+            };
             Some((identity, copy))
         });
         candidates.collect()
+    }
+
+    /// Returns whether the last move of a volume from or to an agent ended with it elsewhere.
+    fn is_left_by_move(&self, agent: &Agent, identity: &Identity) -> bool {
+        let here = &agent.checkpoint_id;
+        let moves = self.moves().filter(|job| {
+            (job.source == *here || job.target == *here)
+                && job.volumes.iter().filter_map(Identity::of).any(|it| it == *identity)
+        });
+        let last = moves.max_by_key(|job| job.id);
+        last.is_some_and(|job| (job.phase == Phase::Finished) == (job.source == *here))
     }
 
     /// Returns whether a volume is in the trash, on its way there, or the unused copy of a move.

@@ -149,7 +149,11 @@ impl State {
             return Err(refusal(&agent.id, reason));
         }
         // Unrelated volumes may share an id, but the copies of an instance's volume are related.
-        let mut copies = self.restore_conflicts().into_iter().flatten();
+        // A single leftover may stay in the trash: its volume may have been deleted on purpose.
+        let needs_choice = |copies: &Vec<VolumeCopy>| {
+            !is_forced || copies.len() > 1 || copies.iter().any(|it| it.has_instance)
+        };
+        let mut copies = self.restore_conflicts().into_iter().filter(needs_choice).flatten();
         let Some(copy) = copies.find(|it| !is_forced || owner(&it.volume).is_some()) else {
             return Ok(());
         };
