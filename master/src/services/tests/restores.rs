@@ -214,7 +214,9 @@ fn lost_service_and_second_copy_are_diagnosed() {
     world.finish(false).unwrap();
     assert_eq!(diagnose(&world), (vec!["db".to_owned()], vec![]));
     world.deploy(&json!({"instances": 1}));
-    world.relocate(1);
+    world.apply(CommandKind::Deactivate { agent_id: agent(0) });
+    world.replace("db-0", false).unwrap();
+    assert_eq!(world.runs_on(), [agent(1)]);
     assert_eq!(diagnose(&world), (vec![], vec![]));
     world.safeguard(0, SafeguardAction::Restore);
     assert_eq!(diagnose(&world), (vec![], vec!["db-0".to_owned()]));
