@@ -98,7 +98,9 @@ views! {
         role: String, guarantees: BTreeMap<String, Scalar>, limits: BTreeMap<String, Scalar>,
     }
     /// A quota whose guarantee is also its limit.
-    QuotaInfo { role: String, guarantee: Vec<Resource> }
+    QuotaInfo { role: String, guarantee: Vec<Guarantee> }
+    /// The guaranteed amount of one resource.
+    Guarantee { name: String, scalar: Option<Scalar> }
     /// An element of the response of `/weights`.
     Weight at "/weights" { role: String, weight: f64 }
 
