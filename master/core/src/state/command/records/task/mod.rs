@@ -259,7 +259,7 @@ impl Task {
         share(&mut status.executor_id, &Some(self.executor_name().executor_id));
         self.last_status = Some(StoredStatus::Full(status, None));
     }
-    /// Like `set_status`, and keeps the code of the status' text, which snapshots store in its place.
+    /// Like `set_status`, and keeps the code of the status' text, which snapshots store instead.
     pub(crate) fn set_master_status(&mut self, status: &TaskStatus, message: Option<Message>) {
         self.set_status(status);
         if let Some(StoredStatus::Full(_, stored)) = &mut self.last_status
