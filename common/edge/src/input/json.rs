@@ -77,7 +77,7 @@ pub fn acls(text: &str) -> Result<String, String> {
     Ok(if strict == given { trim(text).to_owned() } else { Value::Object(strict).to_string() })
 }
 
-/// Parses a file of credentials. As in Mesos, one entry may stand in place of the list.
+/// Parses a file of credentials. As in Mesos, a single entry may replace the list.
 ///
 /// # Errors
 /// Fails on a repeated key or an invalid entry.
