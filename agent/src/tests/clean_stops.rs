@@ -1,6 +1,7 @@
 //! Tests that every kind of stop lets all processes of a task finish.
 
 use std::fs;
+use std::path::Path;
 
 use proto::mesos::v1;
 use resources::cluster::message::MasterMessage;
@@ -8,12 +9,12 @@ use resources::task::TaskState;
 use rustix::process::Signal;
 
 use super::harness::{DiskKind, Fixture};
-use super::live_agent::{LiveAgent, Task, default_executor, launch, sandbox, wait_for};
+use super::live_agent::{LiveAgent, Task, default_executor, launch, sandbox, wait_for, wait_until};
 use crate::exec::runner::process;
 
 /// A server that outlives its shell after SIGTERM, and logs before it saves.
 const SERVER: &str = r#"sh -c 'trap "sleep 0.1; echo saving; touch saved; exit" TERM
-    echo $0 > pid; mv pid ready; while :; do sleep 0.02; done' $PPID"#;
+    echo $0 > pid; mv pid ready; echo up; while :; do sleep 0.02; done' $PPID"#;
 
 fn patient(id: &str, line: &str) -> Task {
     let grace_period = Some(v1::DurationInfo { nanoseconds: 1 << 42 });
@@ -34,7 +35,10 @@ async fn children_pipelines_and_daemons_get_the_grace_period() {
         agent.until_state(&id, TaskState::Running).await;
         let directory = sandbox(&fixture, &id);
         let directory = if is_group { directory.join("tasks").join(&id) } else { directory };
-        wait_for(&directory.join("ready")).await;
+        // The server may run before the shell has connected the rest of its pipeline. A stop at
+        // that time breaks the pipe, so wait until a line has passed through.
+        let is_up = |path: &Path| fs::read_to_string(path).is_ok_and(|text| text.contains("up\n"));
+        wait_until(&directory.join("stdout"), is_up).await;
         agent.kill(&id, None).await;
         agent.terminal_state(&id).await;
         assert!(directory.join("saved").exists(), "{line}, in a group: {is_group}");

@@ -175,9 +175,13 @@ pub(crate) fn sandbox(fixture: &Fixture, executor: &str) -> PathBuf {
 }
 
 pub(crate) async fn wait_for(path: &Path) {
+    wait_until(path, Path::exists).await;
+}
+
+pub(crate) async fn wait_until(path: &Path, is_complete: impl Fn(&Path) -> bool) {
     let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
-    while !path.exists() {
-        assert!(tokio::time::Instant::now() < deadline, "{} is missing", path.display());
+    while !is_complete(path) {
+        assert!(tokio::time::Instant::now() < deadline, "waiting for {}", path.display());
         tokio::task::yield_now().await;
     }
 }

@@ -39,7 +39,12 @@ pub(crate) fn table() -> Vec<Entry> {
         let (parent, session) = (stat.ppid.try_into().ok()?, stat.session.try_into().ok()?);
         Some(Entry { pid, parent, session })
     };
-    processes().into_iter().filter_map(entry).collect()
+    let table: BTreeMap<u32, Entry> =
+        processes().into_iter().filter_map(|pid| Some((pid, entry(pid)?))).collect();
+    // After pids wrap around, a child is read before its parent. If the parent exits in between,
+    // the child would belong to no one, so its new parent is read.
+    let has_parent = |it: &Entry| table.contains_key(&it.parent);
+    table.values().filter_map(|it| if has_parent(it) { Some(*it) } else { entry(it.pid) }).collect()
 }
 
 /// These processes and all their descendants.
