@@ -10,6 +10,7 @@
 //! - `driver`: the event loop
 //! - `emulated`: an agent without real disks or processes, for benchmarks and simulations
 //! - `session`: leader discovery and the gRPC stream to the leader
+//! - `secrets`: fetches the values of secrets from the leader
 //! - `storage`: the checkpoint, and the volumes with their limits, usage and archives
 //! - `exec`: the supervisor process of each executor, and the agent's side of it
 //! - `transfer`: copies volumes from and to other agents, for moves
@@ -24,6 +25,7 @@ mod emulated;
 mod exec;
 mod http;
 mod metrics;
+pub mod secrets;
 mod session;
 mod startup;
 mod storage;

@@ -48,6 +48,7 @@ pub(crate) use self::volume_locks::VolumeLock;
 use crate::core::event::{Event, VolumeStep};
 use crate::exec::runner::events::EventSender;
 use crate::exec::runner::{Runner, SupervisorCommand, gc};
+use crate::secrets::Secrets;
 use crate::startup::recovery::Recovered;
 use crate::storage::checkpoint::free_space::Headroom;
 use crate::storage::usage::{self, Usage, UsageMonitor};
@@ -75,11 +76,13 @@ impl Driver {
             recovered;
         let work_dir = &launch_context.work_dir;
         host_monitor::start(work_dir, &core.identity().info, tls.clone(), inputs.clone())?;
+        let secrets = Secrets::default();
         let reports = inputs.clone();
         let report = move |report| drop(reports.try_send(Input::Event(Event::Transfer(report))));
         let transfers = Transfers::new(&launch_context.work_dir, volumes.clone(), tls, report);
         let handle = Handle {
             transfers: Some(transfers.clone()),
+            secrets: Some(secrets),
             ..Handle::new(inputs.clone(), state, masters)
         };
         let runtime = tokio::runtime::Handle::current();

@@ -42,6 +42,7 @@ pub use self::pool::{ConnectionPool, Transport};
 use crate::config::{Address, Config};
 use crate::core::event::Pause;
 use crate::driver::{Handle, Signal, Stream, StreamId};
+use crate::secrets::Link;
 
 /// Capacity of the queue of messages to the master.
 const OUTBOX_MAX: usize = 1_024;
@@ -158,6 +159,10 @@ impl Attempt<'_> {
         if let Some(header) = self.header {
             request.metadata_mut().insert("authorization", header.clone());
         }
+        let link = self.driver.secrets.as_ref().map(|_| Link::new(channel.clone()));
+        if let Some(link) = &link {
+            link.add_token(&mut request);
+        }
         let mut client = AgentServiceClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -171,12 +176,20 @@ impl Attempt<'_> {
         let hostname = response.metadata().get(convert::MASTER_HOSTNAME);
         let hostname = hostname.and_then(|name| name.to_str().ok()).unwrap_or(&target.host);
         *self.driver.master_hostname.lock() = Some(hostname.to_owned());
+        self.set_link(link);
         let (signals, signals_rx) = mpsc::unbounded_channel();
         self.driver.opened(Stream { id: self.id, outbox, signals, accepts_usage }).await;
         let outcome =
             self.forward_messages(response.into_inner(), signals_rx, target, finder).await;
+        self.set_link(None);
         self.driver.closed(self.id).await;
         outcome
+    }
+
+    fn set_link(&self, link: Option<Link>) {
+        if let Some(secrets) = &self.driver.secrets {
+            secrets.set_link(link);
+        }
     }
 
     /// Forwards messages until the stream is lost. All arms are cancel-safe.

@@ -32,6 +32,8 @@ pub const PROTOCOL_VERSION: u32 = 1;
 pub const ACCEPTS_USAGE: &str = "holdfast-accepts-usage";
 /// The response metadata with the leader's `--hostname`, if that is not its advertised host.
 pub const MASTER_HOSTNAME: &str = "holdfast-hostname";
+/// The request metadata that links a request for secrets to the session of its agent.
+pub const SESSION_TOKEN: &str = "holdfast-session";
 
 impl From<&AgentMessage> for wire::AgentEnvelope {
     fn from(message: &AgentMessage) -> Self {
