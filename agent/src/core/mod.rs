@@ -35,6 +35,7 @@ mod volume_status;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use resources::cluster::capability::Features;
 use resources::cluster::message::{
     AgentMessage, Fence, Instruction, MasterMessage, Order, Registration,
 };
@@ -448,6 +449,7 @@ impl Core {
             boot_counter: self.identity.boot_counter,
             process_nonce: Some(self.nonce),
             transfer_scheme: Some(self.scheme),
+            features: Features::BUILT_IN,
             agent_id: self.agent_id.clone(),
             fence: self.fence.clone(),
             info: self.identity.info.clone(),

@@ -373,7 +373,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
             RunnerAction::Add { executor, tasks, .. } => {
                 self.accept(&executor, tasks.into_iter().map(|task| task.task_id).collect());
             }
-            RunnerAction::Kill(name, task_id, _) => {
+            RunnerAction::Kill(name, task_id, ..) => {
                 let killed = status(task_id, TaskState::Killed, wall_time());
                 self.emit(&name, SupervisorEventKind::Status(Box::new(killed)));
                 self.emit(&name, SupervisorEventKind::Ended(0));

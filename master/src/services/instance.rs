@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use resources::cluster::capability::Features;
 use resources::cluster::message::AgentInfo;
 use resources::resource::Resource;
 use resources::task::TaskState;
@@ -40,6 +41,8 @@ pub struct Context<'a> {
     pub has_registered: &'a (dyn Fn(&AgentId) -> bool + Sync),
     /// Returns whether an agent runs a release without containers.
     pub is_outdated: &'a (dyn Fn(&AgentId) -> bool + Sync),
+    /// Returns the features of an agent, or `None` if it is not connected.
+    pub features: &'a (dyn Fn(&AgentId) -> Option<Features> + Sync),
     /// Cluster time.
     pub now: Timestamp,
 }

@@ -124,9 +124,12 @@ impl Runner {
                     Err(reason) => self.fail(&launch.name, &launch.tasks, &reason),
                 }
             }
-            RunnerAction::Kill(name, task_id, grace) => {
+            RunnerAction::Kill(name, task_id, grace, stop) => {
                 self.thaw(&name, Some(&task_id), core);
-                self.send_order(&name, JobOrder::Kill { task_id: task_id.to_string(), grace });
+                self.send_order(
+                    &name,
+                    JobOrder::Kill { task_id: task_id.to_string(), grace, stop },
+                );
             }
             RunnerAction::ShutDown(name) => {
                 self.thaw(&name, None, core);

@@ -23,6 +23,7 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use resources::cluster::message::StopNotice;
 use resources::task::{StatusReason, TaskState};
 
 use super::process;
@@ -62,6 +63,9 @@ pub(crate) enum JobOrder {
         task_id: String,
         /// Time between SIGTERM and SIGKILL; `None` uses the task's plan.
         grace: Option<Duration>,
+        /// The input of its stop command.
+        #[serde(default)]
+        stop: Option<StopNotice>,
     },
     /// Kill all tasks, each with its grace period, then exit.
     ShutDown,

@@ -164,7 +164,7 @@ impl ProcessSet {
         match order {
             JobOrder::Begin(_) | JobOrder::Keep | JobOrder::Enter => Vec::new(),
             JobOrder::Add(_) => self.prepare_group(self.group_count.saturating_sub(1)),
-            JobOrder::Kill { task_id, grace } => {
+            JobOrder::Kill { task_id, grace, stop: _ } => {
                 // An ended task may have had the same id.
                 let position = self.tasks.iter().rposition(|task| task.plan.task_id == task_id);
                 let Some(index) = position else { return Vec::new() };

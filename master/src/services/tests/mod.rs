@@ -14,6 +14,7 @@ mod rig;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use resources::cluster::capability::Features;
 use resources::format::parse::{attributes, resources_text};
 use resources::operation::Operation;
 use resources::resource::{Disk, DiskSource, DiskSourceKind, Labels, Resource};
@@ -150,6 +151,8 @@ impl World {
         let Some(service) = self.state.service("db") else { return Plan::default() };
         let is_connected = |id: &AgentId| !self.disconnected.contains(id);
         let is_outdated = |id: &AgentId| self.outdated.contains(id);
+        let features =
+            |id: &AgentId| Some(if is_outdated(id) { Features::NONE } else { Features::BUILT_IN });
         let mut offers = Vec::new();
         for agent in self.state.agents().filter(|agent| self.has_offers && is_connected(&agent.id))
         {
@@ -176,6 +179,7 @@ impl World {
             is_connected: &is_connected,
             has_registered: &|_| !self.is_new_leader,
             is_outdated: &is_outdated,
+            features: &features,
             now,
         };
         let counts = &mut ServiceCounts::default();
@@ -276,6 +280,8 @@ impl World {
         let (service, now) = (state.service("db").unwrap(), self.now);
         let is_connected = |id: &AgentId| !self.disconnected.contains(id);
         let is_outdated = |id: &AgentId| self.outdated.contains(id);
+        let features =
+            |id: &AgentId| Some(if is_outdated(id) { Features::NONE } else { Features::BUILT_IN });
         let context = Context {
             state,
             holdings,
@@ -283,6 +289,7 @@ impl World {
             is_connected: &is_connected,
             has_registered: &|_| !self.is_new_leader,
             is_outdated: &is_outdated,
+            features: &features,
             now,
         };
         serde_json::to_value(status(&context, &self.memory, &[])).unwrap()

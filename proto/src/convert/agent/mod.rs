@@ -9,6 +9,7 @@ mod usage;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use resources::cluster::capability::Features;
 use resources::cluster::message::{
     AgentInfo, AgentMessage, Fence, MasterMessage, Order, OrderResult, Outcome, Registration, Retry,
 };
@@ -251,6 +252,7 @@ impl From<&Registration> for wire::Register {
             tasks: registration.tasks.iter().map(Into::into).collect(),
             executors: registration.executors.iter().map(Into::into).collect(),
             process_nonce: registration.process_nonce,
+            features: registration.features.0,
             transfers_use_https: registration.transfer_scheme.map(|it| it == Scheme::Https),
             imported: registration
                 .imported
@@ -269,6 +271,7 @@ impl TryFrom<wire::Register> for Registration {
             checkpoint_id: id("checkpoint_id", CheckpointId::parse(register.checkpoint_id))?,
             boot_counter: register.boot_counter,
             process_nonce: register.process_nonce,
+            features: Features(register.features),
             transfer_scheme: register.transfers_use_https.map(transfers::scheme),
             imported: register
                 .imported

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use resources::cluster::capability::Features;
 use resources::cluster::message::{AgentMessage, MasterMessage, Registration};
 use resources::cluster::transfer::{Scheme, TransferReport};
 use resources::cluster::usage::UsageReport;
@@ -315,6 +316,9 @@ pub struct SessionView {
     /// The protocol with which the agent serves transfers; `None` if its release has none.
     #[serde(skip)]
     pub transfer_scheme: Option<Scheme>,
+    /// The features that the agent supports.
+    #[serde(skip)]
+    pub features: Features,
     /// The agent's latest reports of running moves.
     #[serde(skip)]
     pub transfers: Vec<TransferReport>,

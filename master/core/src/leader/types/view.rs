@@ -4,6 +4,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use resources::cluster::capability::Features;
 use resources::cluster::transfer::Scheme;
 use resources::cluster::usage::{UsageReport, VolumeUsage, size_bytes};
 use resources::containers::trie::Trie;
@@ -154,6 +155,11 @@ impl View {
     #[must_use]
     pub fn is_outdated(&self, agent_id: &AgentId) -> bool {
         self.sessions.get(agent_id).is_some_and(|session| session.transfer_scheme.is_none())
+    }
+    /// Returns the features of an agent, or `None` if it is not connected.
+    #[must_use]
+    pub fn features(&self, agent_id: &AgentId) -> Option<Features> {
+        self.sessions.get(agent_id).map(|session| session.features)
     }
     /// Returns the protocol of an agent that is connected and can take part in a move.
     #[must_use]

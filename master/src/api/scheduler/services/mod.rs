@@ -198,6 +198,7 @@ impl Driver {
         self.holdings.refresh(&view.state);
         let is_connected = |agent_id: &AgentId| view.is_connected(agent_id);
         let is_outdated = |agent_id: &AgentId| view.is_outdated(agent_id);
+        let features = |id: &AgentId| view.features(id);
         let has_registered = |agent_id: &AgentId| view.has_registered(agent_id);
         let (mut plans, mut counts) = (Vec::new(), ServiceCounts::default());
         for service in view.state.services() {
@@ -225,6 +226,7 @@ impl Driver {
                 is_connected: &is_connected,
                 has_registered: &has_registered,
                 is_outdated: &is_outdated,
+                features: &features,
                 now,
             };
             let plan = plan(&context, memory, &offers, view.applied.0, &mut counts);

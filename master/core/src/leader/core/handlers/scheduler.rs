@@ -254,7 +254,7 @@ impl Core {
         }
         if task.kill == Some(KillRequest { grace }) {
             // The kill is already in the log, so only resend it to the agent.
-            let message = Instruction::Kill { framework_id, task_id, grace };
+            let message = Instruction::Kill { framework_id, task_id, grace, stop: None };
             return CallOutcome::done(self.sessions.instruct(&task.agent_id, message));
         }
         CallOutcome::Log(CommandKind::Kill { framework_id, task_id, grace })
