@@ -46,6 +46,8 @@ pub const MESOS_IMPORT: u32 = 13;
 pub const DOMAINS: u32 = MESOS_IMPORT;
 /// The disruption budget of services, and drains that move volumes.
 pub const DISRUPTION_BUDGET: u32 = 14;
+/// The keys of a service for clustered databases and backups, and its history.
+pub const DATABASE_KEYS: u32 = DISRUPTION_BUDGET;
 /// A service's volumes grow for any principal that applies it.
 pub const GROWTH_BY_ANY_MANAGER: u32 = DISRUPTION_BUDGET;
 

@@ -1,9 +1,12 @@
 //! Commands on services, with their results. `state/services/` applies them.
 //!
 //! - `definition.rs`: what a service should be
+//! - `process.rs`, `backup_policy.rs`: parts of a definition
 //! - `refusal.rs`: the reasons for which a command is rejected
 
+mod backup_policy;
 pub mod definition;
+mod process;
 mod refusal;
 
 use std::fmt;
