@@ -92,7 +92,7 @@ impl Tenant<'_> {
         let (volumes, mut spare): (Vec<_>, Vec<_>) =
             held.iter().cloned().partition(|(_, resource)| resource.is_persistent_volume());
         let mut layout = Layout::default();
-        for (name, amount) in &self.definition.resources {
+        for (name, amount) in &self.definition.total_resources() {
             let is_match = |it: &Resource| it.name.as_str() == name;
             let (taken, lacking) = take(&mut spare, &Part::Amounts, is_match, *amount);
             layout.task.extend(taken);

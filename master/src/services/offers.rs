@@ -270,7 +270,7 @@ impl<'a> Matcher<'a, '_> {
 /// Returns how many instances one ACCEPT may serve, so that it fits a log entry.
 fn instances_per_call(definition: &Definition) -> usize {
     let ports = definition.ports.len() as u64;
-    let resources = (definition.resources.len() + definition.volumes.len()) as u64 + ports;
+    let resources = (definition.total_resources().len() + definition.volumes.len()) as u64 + ports;
     let peers = if definition.instances <= PEERS_MAX { definition.instances } else { 0 };
     let own = encoded_bytes(definition) + u64::from(peers) * ports * PEER_BYTES;
     let count = COMMAND_BYTES_MAX / 2 / (own + resources * RESOURCE_BYTES);
@@ -287,7 +287,9 @@ fn launch(
     let (service, index) = (instance.tenant.service, instance.tenant.index);
     let definition = Arc::clone(service.target(index).1);
     let name = definition.instance_name(index);
-    let mut environment = definition.env.clone();
+    let plain =
+        definition.env.iter().filter_map(|(name, it)| Some((name.clone(), it.plain()?.to_owned())));
+    let mut environment: BTreeMap<String, String> = plain.collect();
     let own = [
         ("HOLDFAST_SERVICE", service.name().to_owned()),
         ("HOLDFAST_INSTANCE", name.clone()),

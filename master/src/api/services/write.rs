@@ -200,7 +200,8 @@ fn authorize_definition(
     }
     authorizer.task(principal, user)?;
     let owner = Owner { service: &definition.name, index: 0, part: Part::Amounts };
-    let resources = definition.resources.iter().map(|(name, amount)| {
+    let amounts = definition.total_resources();
+    let resources = amounts.iter().map(|(name, amount)| {
         let resource = Resource::plain(name.as_str(), Value::Scalar(*amount));
         resource.push_reservation(owner.reservation(role, principal))
     });

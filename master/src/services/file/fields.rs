@@ -55,7 +55,7 @@ impl<'a> Field<'a> {
         InvalidFile::at(self.node.line, format!("{}: {message}", excerpt(self.key)))
     }
 
-    fn mismatch(self, expected: &str) -> InvalidFile {
+    pub(super) fn mismatch(self, expected: &str) -> InvalidFile {
         let found = match &self.node.value {
             Value::Null => "null".to_owned(),
             Value::Omitted => "nothing".to_owned(),
@@ -64,6 +64,10 @@ impl<'a> Field<'a> {
             Value::Map(_) => "a mapping".to_owned(),
         };
         self.error(format!("expected {expected}, found {found}"))
+    }
+
+    pub(super) fn is_list(self) -> bool {
+        matches!(self.node.value, Value::List(_))
     }
 
     pub(super) fn is_map(self) -> bool {

@@ -1,18 +1,23 @@
-//! The service file: YAML or JSON text to a [`Definition`], and back. `docs/services.md` describes
-//! the format. Nothing in a file is ignored, and an error names its line and the likely intention.
+//! The service file: YAML or JSON text to a [`Definition`], and back. `docs/service-file.md`
+//! describes it. Nothing in a file is ignored, and an error names its line and the likely intention.
 //!
 //! - `tree.rs`: text to a tree with line numbers
 //! - `fields.rs`: typed access to the tree, and hints for unknown keys
 //! - `units.rs`: sizes, CPU amounts and durations
-//! - `keys.rs`: the table of top-level keys
-//! - `read.rs`, `write.rs`: their values, from the tree and back to the shape of the file
+//! - `keys.rs`: the top-level keys
+//! - `read.rs`, `process.rs`, `write.rs`: their values, from the tree and back
+//! - `backup.rs`: the same for the `backup` key
+//! - `canonical.rs`: the additional keys of the API's form
 //! - `check.rs`: the rules between keys
 //! - `compare.rs`: the differences between two definitions
 
+mod backup;
+mod canonical;
 mod check;
 mod compare;
 mod fields;
 mod keys;
+mod process;
 mod read;
 #[cfg(test)]
 mod tests;
@@ -74,10 +79,11 @@ pub fn parse(text: &str) -> Result<Definition, InvalidFile> {
             text.len()
         )));
     }
-    let root = tree::read(text.trim_start_matches('\u{feff}'))?;
+    let mut root = tree::read(text.trim_start_matches('\u{feff}'))?;
+    canonical::merge(&mut root)?;
     let definition = keys::definition(&root)?;
     match check::violation(&definition) {
-        Some((path, message)) => Err(InvalidFile::at(root.line_of(&path), message)),
+        Some((path, message)) => Err(InvalidFile::at(root.at(&path).line, message)),
         None => Ok(definition),
     }
 }

@@ -243,6 +243,29 @@ fn each_key_has_its_difference_and_its_effect_on_instances() {
         ("wait_for_peers: true", "wait_for_peers: false -> true", false),
         ("stop_grace: 1m", "stop_grace: none -> 60s", true),
         ("max_unavailable: 2", "max_unavailable: none -> 2", false),
+        ("args: [hidden]\ncommand: [hidden]", "command: changed; args: changed", true),
+        ("env: {A: {secret: a}}", "env.A.secret: changed", true),
+        ("files: [{path: a, content: x}]", "files.a.content: changed; files.a.path: changed", true),
+        ("ports: {a: 1, b: any}", "ports.a: none -> 1; ports.b: none -> any", true),
+        (&volumes.replacen("1G", "1G, disk: path", 1), "volumes.a.disk: none -> path", false),
+        ("init: [{name: a, command: x}]", "init.a.command: changed; init.a.name: changed", true),
+        (
+            "sidecars: [{name: a, image: x}]",
+            "sidecars.a.image: changed; sidecars.a.name: changed",
+            true,
+        ),
+        ("ready: {command: hidden}", "ready.command: changed", true),
+        ("order: serial", "order: none -> serial", false),
+        ("after: [a, b]", "after: none -> a, b", false),
+        ("stop: {signal: int}", "stop.signal: none -> SIGINT", true),
+        ("stop: {command: hidden}", "stop.command: changed", true),
+        ("limits: {memlock: 64KiB}", "limits.memlock: none -> 65536", true),
+        ("capabilities: [cap_ipc_lock]", "capabilities: none -> IPC_LOCK", true),
+        (
+            "backup: {to: /b, password: {secret: p}, every: 7d}",
+            "backup.every: none -> 168h; backup.password.secret: changed; backup.to: changed",
+            false,
+        ),
     ];
     for (change, lines, restarts) in changes {
         let new = parse(&format!("{base}\n{change}")).unwrap();

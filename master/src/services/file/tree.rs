@@ -8,7 +8,7 @@ use serde_saphyr::granit_parser::{Event, Parser, ScanError, StrInput};
 use super::{InvalidFile, quote};
 use crate::state::services::definition::DEFINITION_BYTES_MAX;
 
-/// Maximum nesting. The format itself needs three levels.
+/// Maximum nesting. The format itself needs five levels.
 const DEPTH_MAX: usize = 8;
 
 const MERGE_HINT: &str = "merge with `<<: *anchor`, or `<<: [*first, *second]`";
@@ -41,10 +41,23 @@ pub(super) struct Entry {
 }
 
 impl Node {
-    /// Returns the line of the value at a path of keys, or of the last one on the way that exists.
-    pub(super) fn line_of(&self, path: &[&str]) -> usize {
-        let (Value::Map(entries), [key, rest @ ..]) = (&self.value, path) else { return self.line };
-        entries.iter().find(|it| it.key == *key).map_or(self.line, |it| it.node.line_of(rest))
+    /// Returns the value of a key, or the item of a list whose index is `key`.
+    pub(super) fn get(&self, key: &str) -> Option<&Self> {
+        match &self.value {
+            Value::Map(entries) => entries.iter().find(|it| it.key == key).map(|it| &it.node),
+            Value::List(nodes) => nodes.get(key.parse::<usize>().ok()?),
+            _ => None,
+        }
+    }
+
+    pub(super) fn text(&self) -> Option<&str> {
+        if let Value::Text(text) = &self.value { Some(text) } else { None }
+    }
+
+    /// Returns the value at a path of keys, or the last one on the way that exists.
+    pub(super) fn at(&self, path: &[String]) -> &Self {
+        let [key, rest @ ..] = path else { return self };
+        self.get(key).map_or(self, |it| it.at(rest))
     }
 
     /// Returns a lower bound of the bytes that it takes to write the node without aliases.

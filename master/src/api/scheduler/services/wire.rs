@@ -13,7 +13,7 @@ use proto::mesos::v1::volume::source;
 use resources::format::wire::Format;
 
 use crate::services::offers::{Acceptance, Launch};
-use crate::state::services::definition::{Definition, Health, Probe, Uri};
+use crate::state::services::definition::{Definition, Health, Probe, Program, Uri};
 use crate::state::services::{FAILOVER_TIMEOUT, Service, framework_name};
 
 const STOP_GRACE_MS: u64 = 30_000;
@@ -33,7 +33,7 @@ pub(super) fn framework_info(service: &Service) -> v1::FrameworkInfo {
         capability::Type::TaskKillingState,
     ];
     let earlier = service.rollout.iter().flat_map(|rollout| rollout.definitions.values());
-    if earlier.chain([&service.definition]).any(|it| it.resources.contains_key("gpus")) {
+    if earlier.chain([&service.definition]).any(|it| it.total_resources().contains_key("gpus")) {
         capabilities.push(capability::Type::GpuResources);
     }
     // An offer of nothing but disk lets a volume grow.
@@ -91,8 +91,9 @@ fn task_info(call: &Acceptance, launch: &Launch) -> v1::TaskInfo {
         volumes: _,
         placement: _,
         wait_for_peers: _,
-        max_unavailable: _,
+        ..
     } = &*launch.definition;
+    let script = if let Some(Program::Shell(script)) = script { Some(script) } else { None };
     let resources = launch.resources.iter().map(|resource| {
         convert::resource::to_wire(&resource.clone().allocated_to(&call.role), Format::Post)
     });
@@ -116,7 +117,7 @@ fn task_info(call: &Acceptance, launch: &Launch) -> v1::TaskInfo {
         command: Some(v1::CommandInfo {
             uris: uris.collect(),
             user: user.clone(),
-            ..command(script.as_ref(), &launch.environment)
+            ..command(script, &launch.environment)
         }),
         container: container(image.as_ref(), launch),
         health_check: health.as_ref().map(|health| health_check(health, launch)),

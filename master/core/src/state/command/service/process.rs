@@ -48,7 +48,7 @@ impl Content {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Program {
-    /// A script for `sh -c`. It never has `args`.
+    /// A script for `sh -c`. It gets `args` as `"$@"`.
     Shell(String),
     /// An executable and its first arguments, run without a shell. It is never empty.
     Exec(Vec<Content>),

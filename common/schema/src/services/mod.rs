@@ -1,10 +1,16 @@
 //! Services: their definitions, their status and the calls that change them.
+//!
+//! - `keys.rs`: the values of a definition's keys for processes, files and backups
+
+mod keys;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
 use utoipa::ToSchema;
+
+pub use self::keys::*;
 
 /// A service file in its canonical form. Requests may also use YAML and the file's short forms.
 /// Releases add keys, so end a Rust literal of it with `..Default::default()`.
@@ -23,7 +29,7 @@ pub struct ServiceDefinition {
     /// A container image.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// A shell command. Required without `image`.
+    /// A shell command. Required without `argv` and `image`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
     /// Environment variables.
@@ -59,6 +65,54 @@ pub struct ServiceDefinition {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1)]
     pub max_unavailable: Option<u32>,
+    /// A command that runs without a shell. A file writes it as a list under `command`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub argv: Vec<ServiceValue>,
+    /// Arguments for the command, or for the entry point of the image.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub args: Vec<ServiceValue>,
+    /// Variables from secrets and templates. A file writes them under `env`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub env_from: BTreeMap<String, ServiceValue>,
+    /// The fixed numbers of `ports`. A file writes `ports` as a mapping.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub port_numbers: BTreeMap<String, u16>,
+    /// The disks of `volumes` by name. A file writes `disk` in the volume.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub volume_disks: BTreeMap<String, String>,
+    /// Files to write before each start.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub files: Vec<ServiceFile>,
+    /// Steps that run in order before each start.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub init: Vec<ServiceProcess>,
+    /// Processes that run beside the command.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sidecars: Vec<ServiceProcess>,
+    /// The readiness check.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub ready: Option<ReadyCheck>,
+    /// How an instance is stopped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub stop: Option<ServiceStop>,
+    /// `serial`, or by default `parallel`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub order: Option<String>,
+    /// The services that must be ready before this one starts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub after: Vec<String>,
+    /// Limits such as `nofile`, each a number or `unlimited`, and the size `shm`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub limits: BTreeMap<String, String>,
+    /// Additional Linux capabilities, such as `IPC_LOCK`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub capabilities: Vec<String>,
+    /// Backups of the instances.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub backup: Option<ServiceBackup>,
 }
 
 /// A file to fetch.
