@@ -178,6 +178,11 @@ impl Core {
                     actions.push(Action::Send(AgentMessage::Transfer(report)));
                 }
             }
+            Event::Backup(report) => {
+                if matches!(self.session, Session::Registered(_)) {
+                    actions.push(Action::Send(AgentMessage::Backup(report)));
+                }
+            }
             Event::DiskFull(is_full) => self.is_disk_full = is_full,
             Event::Unregister => self.shutdown.is_forced = true,
             Event::Tasks(events) => events.into_iter().for_each(|event| self.tasks.step(event)),
@@ -330,6 +335,7 @@ impl Core {
             }
             MasterMessage::Orders(orders) => self.enqueue_orders(orders, actions),
             MasterMessage::Acknowledge { upto } => self.acknowledge(upto),
+            MasterMessage::Backups(work) => actions.push(Action::Backups(work)),
             MasterMessage::Transfers(transfers) => actions.push(Action::Transfers(transfers)),
             MasterMessage::SendTotal => {
                 self.is_total_requested = true;

@@ -272,6 +272,7 @@ impl EventLoop {
                 self.report_usage();
             }
             Action::Masters(masters) => drop(self.masters.send_replace(masters)),
+            Action::Backups(_) => {}
             Action::Transfers(all) => self.transfers.assign(all, &self.core.recorded_volumes()),
             Action::Close { reason, pause } => {
                 self.signal(Signal::Close { reason, pause });

@@ -314,6 +314,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
                 (self.observer)(EmulatedEvent::Registered);
             }
             Action::Masters(masters) => drop(self.masters.send_replace(masters)),
+            Action::Backups(_) => {}
             Action::Transfers(transfers) => {
                 self.storage.iter().for_each(|it| it.directories.assign(&transfers));
                 self.transfers.assign(transfers);

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::backup::{BackupReport, BackupWork};
 use super::capability::Features;
 use super::transfer::{Scheme, Transfer, TransferReport};
 use crate::cluster::usage::UsageReport;
@@ -197,6 +198,8 @@ pub enum AgentMessage {
     Statuses(Vec<StatusUpdate>),
     /// The progress of a transfer. Sent only for a transfer that a master has assigned.
     Transfer(TransferReport),
+    /// The progress of backup work. Sent only for work that a master has assigned.
+    Backup(Box<BackupReport>),
     /// Executors that exited.
     Exited(Vec<ExecutorExit>),
     /// A message from an executor to its scheduler, delivered at most once.
@@ -374,6 +377,8 @@ pub enum MasterMessage {
     },
     /// All transfers of the agent. It stops any other. Sent only if the agent supports them.
     Transfers(Vec<Transfer>),
+    /// All backup work of the agent. It stops any other. Sent only if the agent supports it.
+    Backups(Vec<BackupWork>),
     /// A liveness check.
     Ping,
     /// A ping that also lists the public addresses of all masters. Sent after the welcome and

@@ -56,6 +56,7 @@ impl From<&AgentMessage> for wire::AgentEnvelope {
                 updates: updates.iter().map(Into::into).collect(),
             }),
             AgentMessage::Transfer(report) => FromAgent::TransferReport(report.into()),
+            AgentMessage::Backup(report) => FromAgent::BackupReport(transfers::to_json(report)),
             AgentMessage::Exited(executors) => FromAgent::Exited(wire::Exited {
                 executors: executors.iter().map(Into::into).collect(),
             }),
@@ -91,6 +92,9 @@ impl TryFrom<wire::AgentEnvelope> for AgentMessage {
                 Self::Statuses(updates.collect::<Result<_, _>>()?)
             }
             FromAgent::TransferReport(report) => Self::Transfer(report.into()),
+            FromAgent::BackupReport(json) => {
+                Self::Backup(transfers::from_json("backup_report", &json)?)
+            }
             FromAgent::Exited(wire::Exited { executors }) => {
                 let executors = executors.into_iter().map(TryInto::try_into);
                 Self::Exited(executors.collect::<Result<_, _>>()?)
@@ -135,6 +139,7 @@ pub fn master_to_wire(fence: &Fence, message: &MasterMessage) -> wire::MasterEnv
         MasterMessage::Acknowledge { upto } => {
             FromMaster::Acknowledge(wire::Acknowledge { upto: upto.0 })
         }
+        MasterMessage::Backups(work) => FromMaster::Backups(transfers::to_json(work)),
         MasterMessage::Transfers(transfers) => FromMaster::Transfers(wire::Transfers {
             transfers: transfers.iter().map(Into::into).collect(),
         }),
@@ -197,6 +202,9 @@ pub fn master_from_wire(
         }
         FromMaster::Acknowledge(wire::Acknowledge { upto }) => {
             MasterMessage::Acknowledge { upto: Seq(upto) }
+        }
+        FromMaster::Backups(json) => {
+            MasterMessage::Backups(transfers::from_json("backups", &json)?)
         }
         FromMaster::Transfers(wire::Transfers { transfers }) => {
             let transfers = transfers.into_iter().map(TryInto::try_into);

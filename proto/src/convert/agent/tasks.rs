@@ -261,6 +261,7 @@ pub(super) fn instruction_from_wire(message: FromMaster) -> Result<Instruction, 
         | FromMaster::SendTotal(_)
         | FromMaster::Ping(_)
         | FromMaster::Unregistered(_)
+        | FromMaster::Backups(_)
         | FromMaster::Transfers(_)
         | FromMaster::Adopt(_) => return Err(InvalidWire::Absent("message")),
     })

@@ -265,6 +265,7 @@ impl Sessions {
             }
             AgentMessage::Unregister => return MessageOutcome::Unregister(agent_id),
             AgentMessage::Statuses(updates) => return MessageOutcome::Statuses(agent_id, updates),
+            AgentMessage::Backup(_) => Vec::new(),
             AgentMessage::Transfer(report) => return MessageOutcome::Transfer(agent_id, report),
             AgentMessage::Exited(exited) => return MessageOutcome::Exited(agent_id, exited),
             AgentMessage::FrameworkMessage { executor, data } => {
