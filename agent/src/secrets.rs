@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use prost::bytes::Bytes;
 use proto::convert::agent::SESSION_TOKEN;
 use proto::holdfast::agent::SecretsRequest;
 use proto::holdfast::agent::secret_service_client::SecretServiceClient;
 use proto::holdfast::agent::secrets_request::{Consumer, Task};
 use resources::types::id::{FrameworkId, TaskId};
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::metadata::{Ascii, MetadataValue};
@@ -24,8 +24,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 /// The secrets of one task or job, by name.
-#[derive(Clone, Default)]
-pub struct SecretValues(pub BTreeMap<String, Bytes>);
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SecretValues(pub BTreeMap<String, Vec<u8>>);
 
 impl fmt::Debug for SecretValues {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -39,7 +39,7 @@ impl SecretValues {
     /// # Errors
     /// Fails if the task or job has no such secret.
     pub fn bytes(&self, name: &str) -> Result<&[u8], String> {
-        let value = self.0.get(name).map(Bytes::as_ref);
+        let value = self.0.get(name).map(Vec::as_slice);
         value.ok_or_else(|| format!("the leader did not send the secret '{name}'"))
     }
 
@@ -116,7 +116,12 @@ impl Secrets {
                 let mut client = SecretServiceClient::new(link.channel)
                     .max_decoding_message_size(RESPONSE_BYTES_MAX);
                 match timeout(CALL_TIMEOUT, client.fetch(request)).await {
-                    Ok(Ok(response)) => return Ok(SecretValues(response.into_inner().values)),
+                    Ok(Ok(response)) => {
+                        let values = response.into_inner().values.into_iter();
+                        return Ok(SecretValues(
+                            values.map(|(name, it)| (name, it.into())).collect(),
+                        ));
+                    }
                     Ok(Err(status))
                         if matches!(
                             status.code(),
@@ -149,7 +154,7 @@ mod tests {
             (b"\xff", None),
         ];
         for (value, text) in cases {
-            let values = SecretValues([("a".to_owned(), Bytes::from_static(value))].into());
+            let values = SecretValues([("a".to_owned(), value.to_vec())].into());
             assert_eq!((values.bytes("a"), values.text("a").ok()), (Ok(value), text));
             assert_eq!(format!("{values:?}"), r#"{"a"}"#);
         }

@@ -82,7 +82,7 @@ impl Driver {
         let transfers = Transfers::new(&launch_context.work_dir, volumes.clone(), tls, report);
         let handle = Handle {
             transfers: Some(transfers.clone()),
-            secrets: Some(secrets),
+            secrets: Some(secrets.clone()),
             ..Handle::new(inputs.clone(), state, masters)
         };
         let runtime = tokio::runtime::Handle::current();
@@ -115,7 +115,7 @@ impl Driver {
             trash,
             state: state_tx,
             masters: masters_tx,
-            runner: Runner::new(runtime, events, program, launch_context),
+            runner: Runner::new(runtime, events, program, launch_context, secrets),
             started_at,
             timer,
             alarm_at: None,

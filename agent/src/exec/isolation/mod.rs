@@ -11,6 +11,7 @@
 //! - `cgroup.rs`: cgroups v1 and v2
 //! - `disk.rs`: disk quotas by periodic measurement
 //! - `rlimits.rs`: POSIX resource limits
+//! - `capabilities.rs`: additional Linux capabilities
 //! - `paths.rs`, `mounts.rs`: link-free path resolution, and a task's mount namespace
 //! - `runtime.rs`: containers under runc
 //! - `enter.rs`: the helper process that isolates itself and then becomes a command
@@ -18,6 +19,7 @@
 //! - `freeze.rs`: suspends a task
 //! - `usage.rs`: statistics
 
+pub(crate) mod capabilities;
 pub(crate) mod cgroup;
 pub(crate) mod disk;
 pub(crate) mod enter;

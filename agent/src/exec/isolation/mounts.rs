@@ -47,6 +47,8 @@ pub(crate) enum Source {
     },
     /// A file with these bytes, which never reach a disk.
     Secret(Vec<u8>),
+    /// The same, with a given owner and mode.
+    SecretFile { bytes: Vec<u8>, owner: Owner, mode: u32 },
 }
 
 impl From<&VolumePlan> for MountPlan {
@@ -210,21 +212,31 @@ impl Namespace {
                 clone(&open_beneath(base, beneath, missing)?)
             }
             Source::Secret(bytes) => {
-                // The cover is in memory and belongs to this namespace alone.
-                let cover = self.hidden.iter().find(|hidden| self.sandbox.starts_with(hidden));
-                let cover = cover.ok_or_else(|| io::Error::other("the sandbox is not hidden"))?;
-                let directory = cover.join(".secrets");
-                DirBuilder::new().recursive(true).mode(PRIVATE).create(&directory)?;
-                let file = directory.join(index.to_string());
-                fs::write(&file, bytes)?;
-                set_access(
-                    &file,
-                    self.user.owner(),
-                    if plan.is_read_only { 0o400 } else { 0o600 },
-                )?;
-                clone_path(&file)
+                let mode = if plan.is_read_only { 0o400 } else { 0o600 };
+                self.clone_secret(index, bytes, self.user.owner(), mode)
+            }
+            Source::SecretFile { bytes, owner, mode } => {
+                self.clone_secret(index, bytes, *owner, *mode)
             }
         }
+    }
+
+    fn clone_secret(
+        &self,
+        index: usize,
+        bytes: &[u8],
+        owner: Owner,
+        mode: u32,
+    ) -> io::Result<OwnedFd> {
+        // The cover is in memory and belongs to this namespace alone.
+        let cover = self.hidden.iter().find(|hidden| self.sandbox.starts_with(hidden));
+        let cover = cover.ok_or_else(|| io::Error::other("the sandbox is not hidden"))?;
+        let directory = cover.join(".secrets");
+        DirBuilder::new().recursive(true).mode(PRIVATE).create(&directory)?;
+        let file = directory.join(index.to_string());
+        fs::write(&file, bytes)?;
+        set_access(&file, owner, mode)?;
+        clone_path(&file)
     }
 
     /// Attaches a volume at an absolute path. Nothing is created on the host's file system.

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tracing::warn;
 
+use super::capabilities::Capabilities;
 use super::enter::{Launch, Streams, View};
 use super::rlimits::Rlimit;
 use super::{context, mounts, paths};
@@ -198,12 +199,15 @@ impl Container {
             }
             Program::Entrypoint(all) => arguments.extend(all.iter().map(String::as_str)),
         }
-        let bounding: Vec<String> =
-            CAPABILITIES.iter_names().map(|(name, _)| format!("CAP_{name}")).collect();
+        let names = |set: CapabilitySet| -> Vec<String> {
+            set.iter_names().map(|(name, _)| format!("CAP_{name}")).collect()
+        };
+        let added = launch.capabilities.set();
+        let (bounding, added) = (names(CAPABILITIES | added), names(added));
         let (user, held) = match &launch.user {
             User::Agent => (json!({"uid": 0, "gid": 0}), bounding.as_slice()),
             User::Other { uid, gid, groups } => {
-                let held = if *uid == 0 { bounding.as_slice() } else { &[] };
+                let held = if *uid == 0 { bounding.as_slice() } else { added.as_slice() };
                 (json!({"uid": uid, "gid": gid, "additionalGids": groups}), held)
             }
         };
@@ -221,7 +225,10 @@ impl Container {
             "user": user,
             "rlimits": rlimits.collect::<Vec<_>>(),
             "noNewPrivileges": true,
-            "capabilities": {"bounding": bounding, "effective": held, "permitted": held},
+            "capabilities": {
+                "bounding": bounding, "effective": held, "permitted": held,
+                "inheritable": added, "ambient": added,
+            },
         })
     }
 
@@ -261,9 +268,9 @@ fn text(path: &Path) -> String {
 }
 
 /// Limits the program that this thread executes next to the privileges of a container.
-pub(super) fn restrict_privileges() -> io::Result<()> {
+pub(super) fn restrict_privileges(added: Capabilities) -> io::Result<()> {
     let all = (0..u64::BITS).map(|bit| CapabilitySet::from_bits_retain(1 << bit));
-    for capability in all.filter(|capability| !CAPABILITIES.contains(*capability)) {
+    for capability in all.filter(|capability| !(CAPABILITIES | added.set()).contains(*capability)) {
         match rustix::thread::remove_capability_from_bounding_set(capability) {
             // The kernel has no further capabilities.
             Err(Errno::INVAL) => break,

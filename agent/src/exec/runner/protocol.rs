@@ -28,12 +28,14 @@ use resources::task::{StatusReason, TaskState};
 
 use super::process;
 use crate::config::logs::LogConfig;
+use crate::exec::extras::{ProcessExtras, TaskExtras};
 use crate::exec::fetch::FilePlan;
 use crate::exec::image::ImagePlan;
 use crate::exec::isolation::host::Isolation;
 use crate::exec::isolation::limits::{Allocation, Limitation};
 use crate::exec::isolation::mounts::{MountPlan, Source};
 use crate::exec::isolation::rlimits::Rlimit;
+use crate::secrets::SecretValues;
 
 /// File names in a run directory.
 pub(crate) const CLAIM_FILE: &str = "proof";
@@ -108,6 +110,9 @@ pub(crate) struct Job {
     /// The grace period of the custom executor.
     #[serde(default)]
     pub(crate) executor_grace: Duration,
+    /// The values of the secrets that the plans name.
+    #[serde(default)]
+    pub(crate) secrets: SecretValues,
 }
 
 /// The settings of a DEFAULT executor, apart from its tasks.
@@ -145,6 +150,8 @@ pub(crate) struct ProcessPlan {
     /// Set if the process has an image.
     #[serde(default)]
     pub(crate) container: Option<ContainerPlan>,
+    #[serde(default)]
+    pub(crate) extras: ProcessExtras,
 }
 
 impl ProcessPlan {
@@ -221,6 +228,8 @@ pub(crate) struct TaskPlan {
     /// The task's check and health check.
     #[serde(default)]
     pub(crate) checks: Vec<CheckPlan>,
+    #[serde(default)]
+    pub(crate) extras: TaskExtras,
     /// The task's resources.
     #[serde(default)]
     pub(crate) allocation: Allocation,

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::Input;
 use super::prepare::Slot;
 use super::sandbox::ENDED_TASK;
-use super::tasks::{Cause, Executor, ProcessSet};
+use super::tasks::{Cause, Executor, ProcessSet, Task};
 use crate::exec::isolation::disk;
 use crate::exec::isolation::entry::MAIN;
 use crate::exec::isolation::limits::{Allocation, Limitation};
@@ -40,7 +40,10 @@ impl ProcessSet {
 
     fn poll(&mut self, now: Instant) {
         let executor = self.executor.iter_mut().map(|executor| (&mut executor.running, None));
-        let tasks = self.tasks.iter_mut().map(|task| (&mut task.running, Some(&mut task.probes)));
+        let tasks = self.tasks.iter_mut().flat_map(|task| {
+            let sidecars = task.instance.sidecars.iter_mut().map(|it| (&mut it.running, None));
+            sidecars.chain([(&mut task.running, Some(&mut task.probes))])
+        });
         for (running, probes) in executor.chain(tasks) {
             let Some(running) = running else { continue };
             if let Some(limitation) = self.launcher.memory_breach(&running.process) {
@@ -90,7 +93,9 @@ impl ProcessSet {
     fn sandbox_paths(&self) -> Vec<PathBuf> {
         let upper = |name: &str| self.launcher.bundle(name).join(UPPER);
         if !self.runs_groups {
-            return vec![self.sandbox.clone(), upper(MAIN)];
+            let layers = self.tasks.iter().flat_map(Task::processes).map(|it| &*it.process.name);
+            let layers = layers.filter(|name| *name != MAIN).chain([MAIN]).map(upper);
+            return layers.chain([self.sandbox.clone()]).collect();
         }
         let shared = fs::read_dir(&self.sandbox).into_iter().flatten().flatten().filter(|entry| {
             let name = entry.file_name();

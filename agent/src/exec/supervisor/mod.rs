@@ -7,6 +7,7 @@
 //!
 //! - `tasks.rs`, `start.rs`, `enforce.rs`: the task state machine
 //! - `stop.rs`: signals and grace periods
+//! - `instance/`: the files, init steps, sidecars and stop command of a service's instance
 //! - `event_log.rs`: the event log
 //! - `prepare.rs`, `sandbox.rs`, `user.rs`: images, URIs, sandbox setup and credentials
 //! - `launch.rs`, `process.rs`, `subreaper.rs`: starting, reaping and killing processes
@@ -18,6 +19,7 @@
 mod enforce;
 mod event_log;
 mod exit_text;
+mod instance;
 mod launch;
 mod port_probe;
 mod prepare;
