@@ -74,6 +74,18 @@ impl Client {
         self.call(routes::scale_service(name, &ScaleService { instances }))
     }
 
+    /// Stops one instance or the whole service, and keeps the reservations.
+    pub fn stop_service(&self, name: &str, instance: Option<&str>) -> ServiceCall<'_> {
+        let body = InstanceChoice { instance: instance.map(str::to_owned) };
+        self.call(routes::stop_service(name, &body))
+    }
+
+    /// Starts one stopped instance, or all.
+    pub fn start_service(&self, name: &str, instance: Option<&str>) -> ServiceCall<'_> {
+        let body = InstanceChoice { instance: instance.map(str::to_owned) };
+        self.call(routes::start_service(name, &body))
+    }
+
     /// Restarts one instance, or all in turn.
     pub fn restart_service(&self, name: &str, instance: Option<&str>) -> ServiceCall<'_> {
         let body = RestartService { instance: instance.map(str::to_owned) };

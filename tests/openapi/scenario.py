@@ -113,6 +113,8 @@ def services():
     change("kill_task", task)
     change("scale_service", {"instances": 2}, name="idle")
     change("restart_service", {}, name="idle")
+    change("stop_service", {}, name="idle")
+    change("start_service", {}, name="idle")
     change("replace_instance", {"instance": "idle-0"}, name="idle")
     call("delete_service", query={"dry_run": "true"}, name="idle")
     return ["idle", "idle-0", *task.values()]

@@ -109,6 +109,15 @@ fn services() {
         let change = service(&json!({"state": state, "ready": ready, "reason": "why"}), &json!({}));
         check(change, severity, kind, &format!("({ready} of 3 healthy): why"));
     }
+    for (ready, severity, text) in [
+        (0, Severity::Note, "is stopped"),
+        (1, Problem, "is degraded"),
+        (2, Warning, "has stopped"),
+    ] {
+        let status = json!({"state": "degraded", "ready": ready, "settled": true,
+            "stopped": ready == 0});
+        check(service(&status, &json!({})), severity, Kind::ServiceNotReady, text);
+    }
     let instance = json!({"reason": "its agent is reconnecting after a change of leader"});
     let after_failover = service(&json!({"state": "deploying", "ready": 0}), &instance);
     check(after_failover, Warning, Kind::Unchecked, "db cannot be checked yet");

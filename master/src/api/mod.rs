@@ -205,6 +205,8 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::ApplyService => services::write::call(app, request, Change::Apply).await,
         Route::DeleteService => services::write::call(app, request, Change::Delete(id)).await,
         Route::ScaleService => services::write::call(app, request, Change::Scale(id)).await,
+        Route::StopService => services::write::call(app, request, Change::Stop(id)).await,
+        Route::StartService => services::write::call(app, request, Change::Start(id)).await,
         Route::RestartService => services::write::call(app, request, Change::Restart(id)).await,
         Route::ReplaceInstance => services::write::call(app, request, Change::Replace(id)).await,
         Route::GetAcls => reader.state(&|it| acls::show(app, it.view, request)).await,

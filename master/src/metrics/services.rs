@@ -25,19 +25,22 @@ pub(super) fn samples(counts: &ServiceCounts) -> Vec<Sample> {
     let gauge = |family, help, count: Option<&usize>| {
         Sample::gauge(family, help, number(count.copied().unwrap_or_default()))
     };
-    let services = CONDITIONS.map(|(condition, name)| {
-        let count = counts.services.get(&condition);
-        gauge("master_services", "Services by state.", count).label("state", name)
-    });
-    let instances = PHASES.map(|(phase, name)| {
-        let (help, count) = ("Instances of services by state.", counts.instances.get(&phase));
-        gauge("master_service_instances", help, count).label("state", name)
-    });
+    let services = CONDITIONS.iter().map(|(it, name)| (counts.services.get(it), *name));
+    let services =
+        services.chain([(Some(&counts.stopped_services), "stopped")]).map(|(count, name)| {
+            gauge("master_services", "Services by state.", count).label("state", name)
+        });
+    let instances = PHASES.iter().map(|(it, name)| (counts.instances.get(it), *name));
+    let instances =
+        instances.chain([(Some(&counts.stopped_instances), "stopped")]).map(|(count, name)| {
+            let help = "Instances of services by state.";
+            gauge("master_service_instances", help, count).label("state", name)
+        });
     let help = "Instances of services that are healthy.";
     let healthy = gauge("master_service_instances_healthy", help, Some(&counts.healthy));
     let help = "Tasks of instances that ended without being asked to.";
     let failures = Sample::counter("master_service_failures_total", help, counts.failures);
     let help = "Services that should run and have no healthy instance.";
     let down = gauge("master_services_down", help, Some(&counts.down));
-    services.into_iter().chain(instances).chain([healthy, failures, down]).collect()
+    services.chain(instances).chain([healthy, failures, down]).collect()
 }

@@ -75,13 +75,15 @@ pub(super) struct Instance<'a> {
     pub(super) phase: Phase,
     pub(super) reason: Option<String>,
     pub(super) want: Want,
+    /// Whether it could start, but is stopped or waits for `order` or `after`.
+    pub(super) awaits_turn: bool,
     /// The operation that waits for it to stop.
     pub(super) disruption: Option<Disruption>,
     /// Whether the disruption budget lets that operation stop it now.
     pub(super) may_stop: bool,
     /// Whether it is behind in an update for which its agent has no room.
     pub(super) lacks_room: bool,
-    /// The live tasks that must end regardless of the budget: those replaced or scaled away.
+    /// The live tasks that must end regardless of the budget: those replaced, removed or stopped.
     pub(super) to_stop: Vec<&'a Task>,
     /// Whether it gives up its home, having no volumes there and an agent that is out of service.
     pub(super) vacates: bool,
@@ -99,7 +101,7 @@ impl Instance<'_> {
 
     /// Returns whether it runs as its revision defines it, and is healthy.
     pub(super) fn is_ready(&self) -> bool {
-        self.is_up_to_date && self.is_healthy && !self.has_old_size()
+        self.is_up_to_date && self.is_healthy && !self.has_old_size() && !self.is_leaving()
     }
 
     /// Leaves the reservations to a move. The instance may restart until the move stops it.
@@ -170,6 +172,8 @@ impl<'a> Context<'a> {
         });
         let mut instances: Vec<Instance<'a>> = instances.collect();
         self.keep_spread(&mut instances);
+        self.order_stops(&mut instances);
+        self.order_starts(&mut instances, memory);
         self.wait_for_peers(&mut instances);
         self.schedule_stops(&mut instances);
         instances
@@ -211,6 +215,7 @@ impl<'a> Context<'a> {
             want: Want::Nothing,
             to_stop,
             vacates: false,
+            awaits_turn: false,
             disruption: None,
             may_stop: false,
             lacks_room: false,
@@ -234,8 +239,6 @@ impl<'a> Context<'a> {
         }
         if let Some(reason) = state.start_hold(service, holdings, index) {
             (instance.want, instance.is_locked, instance.is_held) = (Want::Nothing, true, true);
-            // It could not start again.
-            instance.to_stop.retain(is_abandoned);
             if task.is_none() {
                 instance.phase = Phase::Waiting;
             }
@@ -253,10 +256,7 @@ impl<'a> Context<'a> {
     }
 
     fn assess_live(&self, instance: &mut Instance<'a>, task: &'a Task) {
-        let is_desired = instance.tenant.index < self.service.desired();
-        if !is_desired {
-            instance.to_stop.push(task);
-        } else if !instance.is_up_to_date && !instance.is_locked {
+        if !instance.is_leaving() && !instance.is_up_to_date && !instance.is_locked {
             // Reserve first, so that an update that does not fit stops nothing.
             if self.needs_upgrade(instance.tenant.index, &task.agent_id) {
                 instance.reason = Some(format!("its agent {} {NEEDS_UPGRADE}", task.agent_id));
@@ -279,7 +279,7 @@ impl<'a> Context<'a> {
                 task.agent_id, task.name
             ));
             Phase::Waiting
-        } else if task.kill.is_some() || task.state == TaskState::Killing || !is_desired {
+        } else if task.kill.is_some() || task.state == TaskState::Killing {
             Phase::Stopping
         } else if task.state == TaskState::Running {
             Phase::Running

@@ -18,6 +18,7 @@
 //! - `memory.rs`: failures, backoff and timers
 //! - `instance.rs`: the condition of each instance, and what it needs
 //! - `room.rs`: whether updates and resizes fit their agents
+//! - `order.rs`: stopped instances, and the order of starts and stops
 //! - `stops.rs`: turns in an update, and stops within the disruption budget
 //! - `offers.rs`: places and starts instances on offers
 //! - `plan.rs`: one pass: updates, kills, releases and the demand for offers
@@ -41,6 +42,7 @@ pub mod instance;
 mod layout;
 pub mod memory;
 pub mod offers;
+mod order;
 pub mod plan;
 mod room;
 pub mod status;

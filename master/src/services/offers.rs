@@ -285,7 +285,7 @@ fn launch(
     number: u64,
 ) -> Launch {
     let (service, index) = (instance.tenant.service, instance.tenant.index);
-    let definition = Arc::clone(service.target(index).1);
+    let definition = instance.history.with_grown_grace(service.target(index).1);
     let name = definition.instance_name(index);
     let plain =
         definition.env.iter().filter_map(|(name, it)| Some((name.clone(), it.plain()?.to_owned())));
@@ -298,6 +298,9 @@ fn launch(
         ("HOLDFAST_HOST", host.to_owned()),
     ];
     environment.extend(own.map(|(variable, value)| (variable.to_owned(), value)));
+    // Files of earlier releases may set this variable themselves.
+    let start = service.start_reason(index).as_str();
+    environment.entry("HOLDFAST_START".to_owned()).or_insert_with(|| start.to_owned());
     for (name, port) in &ports {
         environment.insert(format!("PORT_{}", port_variable(name)), port.to_string());
     }

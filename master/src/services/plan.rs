@@ -65,6 +65,7 @@ pub fn plan(
     if let Some(framework) = context.framework() {
         memory.observe(service, framework, now);
     }
+    context.observe_dependencies(memory);
     let mut instances = context.survey(memory);
     count(context, &instances, counts);
     let mut plan = Plan::default();

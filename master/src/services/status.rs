@@ -15,6 +15,7 @@ use crate::state::Agent;
 use crate::state::command::service::Disruption;
 use crate::state::operations::{OperationState, name};
 use crate::state::services::Lifecycle;
+use crate::state::services::budget::readiness;
 use crate::state::services::holdings::owner;
 
 /// Maximum number of agents that the reason of a pending instance considers.
@@ -33,6 +34,10 @@ pub struct ServiceCounts {
     pub instances: BTreeMap<Phase, usize>,
     /// The number of services that should run and have no healthy instance.
     pub down: usize,
+    /// The number of stopped services, which `services` leaves out.
+    pub stopped_services: usize,
+    /// The number of stopped instances, which `instances` leaves out.
+    pub stopped_instances: usize,
     /// The number of healthy instances.
     pub healthy: usize,
     /// Tasks of instances that ended without being asked to, while this process led.
@@ -40,10 +45,11 @@ pub struct ServiceCounts {
 }
 
 /// Returns the state of a service, and the index in `instances` of the one that is the cause.
+/// Stopped instances count as ready here.
 fn condition(context: &Context<'_>, instances: &[Instance<'_>]) -> (Condition, Option<usize>) {
     let service = context.service;
     let find = |test: &dyn Fn(&Instance<'_>) -> bool| instances.iter().position(test);
-    let is_ready = |it: &Instance<'_>| it.is_ready();
+    let is_ready = |it: &Instance<'_>| it.is_ready() || it.is_stopped();
     let unready = find(&|it| !is_ready(it) || it.tenant.index >= service.desired());
     if service.lifecycle != Lifecycle::Active {
         return (Condition::Deleting, unready);
@@ -63,7 +69,8 @@ fn condition(context: &Context<'_>, instances: &[Instance<'_>]) -> (Condition, O
     }
     let failing = find(&|it| {
         let is_reconnecting = it.agent.is_some_and(|agent| context.is_reconnecting(&agent.id));
-        let is_stuck = matches!(it.phase, Phase::Waiting | Phase::Backoff) || it.has_old_size();
+        let is_stuck = matches!(it.phase, Phase::Waiting | Phase::Backoff) && !it.awaits_turn
+            || it.has_old_size();
         let is_frozen = it.task.is_some_and(|task| service.is_frozen(&task.task_id, context.now));
         let has_failed = it.history.failures > 0 && !is_reconnecting;
         !is_ready(it) && (is_stuck || is_frozen || has_failed)
@@ -79,15 +86,39 @@ fn condition(context: &Context<'_>, instances: &[Instance<'_>]) -> (Condition, O
     }
 }
 
+/// Like `condition`, but a stopped instance degrades the service. Released clients decode no
+/// further state, and must not take the service for ready.
+fn visible_condition(
+    context: &Context<'_>,
+    instances: &[Instance<'_>],
+) -> (Condition, Option<usize>) {
+    match (condition(context, instances), instances.iter().position(Instance::is_stopped)) {
+        ((Condition::Ready, _), Some(at)) => (Condition::Degraded, Some(at)),
+        (other, _) => other,
+    }
+}
+
+/// Returns whether an operator has stopped the whole service, and all its tasks have ended.
+fn is_stopped(context: &Context<'_>, instances: &[Instance<'_>]) -> bool {
+    context.service.is_all_stopped() && instances.iter().all(|it| it.task.is_none())
+}
+
 /// Adds a service and its instances to the counts.
 pub(super) fn count(context: &Context<'_>, instances: &[Instance<'_>], counts: &mut ServiceCounts) {
-    if context.service.lifecycle != Lifecycle::Deleted {
-        *counts.services.entry(condition(context, instances).0).or_default() += 1;
+    if is_stopped(context, instances) {
+        counts.stopped_services += 1;
+    } else if context.service.lifecycle != Lifecycle::Deleted {
+        *counts.services.entry(visible_condition(context, instances).0).or_default() += 1;
     }
     let has_healthy = instances.iter().any(|it| it.is_healthy);
-    counts.down += usize::from(context.service.desired() > 0 && !has_healthy);
+    let should_run = context.service.desired() > 0 && !context.service.is_all_stopped();
+    counts.down += usize::from(should_run && !has_healthy);
     for instance in instances {
-        *counts.instances.entry(instance.phase).or_default() += 1;
+        if instance.is_stopped() {
+            counts.stopped_instances += 1;
+        } else {
+            *counts.instances.entry(instance.phase).or_default() += 1;
+        }
         counts.healthy += usize::from(instance.is_healthy);
     }
 }
@@ -110,7 +141,7 @@ pub fn agents_to_explain(context: &Context<'_>, memory: &Memory) -> Vec<AgentId>
 #[must_use]
 pub fn status(context: &Context<'_>, memory: &Memory, findings: &[Finding]) -> ServiceStatus {
     let (service, instances) = (context.service, context.survey(memory));
-    let (state, cause) = condition(context, &instances);
+    let (state, cause) = visible_condition(context, &instances);
     let explainer = Explainer { context, findings, domains: context.domains() };
     let has_stuck = instances.iter().any(|it| it.history.is_stuck());
     let failed = if has_stuck { failed_operations(context) } else { BTreeMap::new() };
@@ -146,6 +177,8 @@ pub fn status(context: &Context<'_>, memory: &Memory, findings: &[Finding]) -> S
         state,
         reason: (memory.subscribe_error.clone().or(cause).or(release_error))
             .or_else(|| deletion_delay(context)),
+        stopped: is_stopped(context, &instances),
+        settled: condition(context, &instances).0 == Condition::Ready,
         desired: service.desired(),
         running: instances.iter().filter(|it| it.phase == Phase::Running).count(),
         ready: instances.iter().filter(|it| it.is_healthy).count(),
@@ -195,14 +228,16 @@ fn delay(context: &Context<'_>, instance: &Instance<'_>) -> Option<String> {
             None => format!("its last start did not succeed; retry in {seconds} s"),
         });
     }
-    let has_check = instance.tenant.definition.health.is_some();
+    let has_check = instance.tenant.definition.has_check();
+    let is_unready = instance.task.and_then(readiness) == Some(false);
+    let check = if is_unready { "readiness" } else { "health" };
     let is_failing = instance.phase == Phase::Running && !instance.is_healthy && has_check;
     let status = instance.task.and_then(|task| task.status());
     // The message of a running task has its check's last result and the agent's warnings.
     let message = status.and_then(|it| it.message).filter(|_| instance.phase == Phase::Running);
     match message.filter(|it| !it.is_empty()) {
-        Some(message) if is_failing => Some(format!("its health check does not pass: {message}")),
-        None if is_failing => Some("its health check does not pass".to_owned()),
+        Some(message) if is_failing => Some(format!("its {check} check does not pass: {message}")),
+        None if is_failing => Some(format!("its {check} check does not pass")),
         message => message.filter(|it| it.contains("warning: ")).map(str::to_owned),
     }
 }
@@ -214,6 +249,7 @@ fn describe(context: &Context<'_>, it: &Instance<'_>, reason: Option<String>) ->
         name: it.tenant.definition.instance_name(it.tenant.index),
         index: it.tenant.index,
         state: it.phase,
+        stopped: it.is_stopped(),
         healthy: it.is_healthy,
         up_to_date: it.is_up_to_date && it.revision == context.service.revision,
         agent_id: agent_id.map(ToString::to_string),

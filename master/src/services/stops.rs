@@ -34,6 +34,10 @@ impl<'a> Context<'a> {
     /// Returns the operations that wait for an instance to stop and could use that now.
     fn disruptions(&self, instance: &mut Instance<'_>) -> Vec<Disruption> {
         let (state, index) = (self.state, instance.tenant.index);
+        // Its stop is decided already, and has its own order.
+        if instance.is_leaving() {
+            return Vec::new();
+        }
         let has_target = || {
             let job = state.move_of_instance(&self.service.definition.instance_name(index));
             let target = job.and_then(|job| state.agent_by_checkpoint(&job.target));
@@ -103,7 +107,7 @@ impl<'a> Context<'a> {
         }
         switching.retain(|it| {
             let was_never_placed = it.home.is_none() && it.task.is_none();
-            !(was_never_placed || it.is_ready() && it.history.failures == 0)
+            !(was_never_placed || it.is_stopped() || it.is_ready() && it.history.failures == 0)
         });
         if behind.is_empty() {
             return switching.is_empty().then(BTreeSet::new);

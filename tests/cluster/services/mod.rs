@@ -4,6 +4,7 @@
 //! - `cli.rs`: `holdfast service`
 //! - `access.rs`: the view of a team, and values that must stay private
 //! - `bad_input.rs`: invalid definitions
+//! - `cycle.rs`: the order of starts and stops, and their reasons
 //! - `examples.rs`: the files in `examples/`
 //! - `hosts.rs`: overlapping drains and updates on separate hosts
 //! - `readme.rs`: the README's example
@@ -11,6 +12,7 @@
 mod access;
 mod bad_input;
 mod cli;
+mod cycle;
 mod examples;
 mod hosts;
 mod lifecycle;

@@ -20,6 +20,8 @@ use crate::view::cell;
 pub(super) fn request(action: Action, params: &Params, body: &Value) -> Result<Request, Error> {
     Ok(match action {
         Action::Scale => routes::scale_service(params.get("service"), &decode(body)?).into(),
+        Action::Stop => routes::stop_service(params.get("service"), &decode(body)?).into(),
+        Action::Start => routes::start_service(params.get("service"), &decode(body)?).into(),
         Action::Restart => routes::restart_service(params.get("service"), &decode(body)?).into(),
         Action::Move => routes::start_move(&decode(body)?).into(),
         Action::Evacuate => routes::start_drain(&decode(body)?).into(),
@@ -93,6 +95,9 @@ pub(super) async fn body(cx: &Context, action: Action, form: &mut Params) -> Res
         Action::Scale => {
             let invalid = |_| Error::invalid("Enter a whole number, 0 or more.").at("instances");
             json!(ScaleService { instances: form.get("instances").parse().map_err(invalid)? })
+        }
+        Action::Stop | Action::Start => {
+            json!(InstanceChoice { instance: given(form, "instance").map(Into::into) })
         }
         Action::Restart => {
             json!(RestartService { instance: given(form, "instance").map(Into::into) })

@@ -15,6 +15,8 @@ pub(crate) enum Action {
     Destroy,
     Restore,
     Scale,
+    Stop,
+    Start,
     Restart,
     Drain,
     Evacuate,
@@ -188,6 +190,26 @@ static SPECS: &[Spec] = &[
         fields: &[text("instances", "Instances", "")],
     },
     Spec {
+        action: Action::Stop,
+        name: "stop",
+        label: "Stop",
+        title: "Stop service",
+        about: "Stops instances until you start them. They keep their resources and volumes.",
+        done: "Stop requested",
+        acl: "manage_services",
+        fields: &[text("instance", "Instance", "Leave empty for all instances.")],
+    },
+    Spec {
+        action: Action::Start,
+        name: "start",
+        label: "Start",
+        title: "Start service",
+        about: "Starts stopped instances, on the same agents.",
+        done: "Start requested",
+        acl: "manage_services",
+        fields: &[text("instance", "Instance", "Leave empty for all instances.")],
+    },
+    Spec {
         action: Action::Restart,
         name: "restart",
         label: "Restart",
@@ -263,7 +285,7 @@ impl Action {
             Self::Reserve => ("Reservations", &[]),
             Self::Unreserve => ("Reservations", &["agent", "reservation"]),
             Self::Create => ("Volumes", &[]),
-            Self::Scale | Self::Restart => ("Services", &["service"]),
+            Self::Scale | Self::Stop | Self::Start | Self::Restart => ("Services", &["service"]),
             Self::Drain | Self::Evacuate | Self::CancelDrain | Self::Reactivate => {
                 ("Agents", &["agent"])
             }

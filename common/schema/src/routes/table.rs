@@ -212,6 +212,16 @@ routes! {
         /// Scale a service
         ScaleService: POST "/api/v1/services/{name}/scale", ReadWrite, Leader,
             scale_service(id: &str, body: ScaleService) -> ServiceResponse | ServiceResponse;
+        /// Stop instances and keep their reservations
+        StopService: POST "/api/v1/services/{name}/stop", ReadWrite, Leader,
+            stop_service(id: &str, body: InstanceChoice) -> ServiceResponse | ServiceResponse
+            .query::<bool>("force", FORCE_STOP)
+            .or_no_body();
+        /// Start stopped instances
+        StartService: POST "/api/v1/services/{name}/start", ReadWrite, Leader,
+            start_service(id: &str, body: InstanceChoice) -> ServiceResponse | ServiceResponse
+            .query::<bool>("force", "Starts without waiting for `order` and `after`.")
+            .or_no_body();
         /// Restart instances
         RestartService: POST "/api/v1/services/{name}/restart", ReadWrite, Leader,
             restart_service(id: &str, body: RestartService) -> ServiceResponse | ServiceResponse

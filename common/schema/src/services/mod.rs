@@ -244,6 +244,12 @@ pub struct ServiceStatus {
     pub state: ServiceState,
     /// The cause of a state other than `ready`.
     pub reason: Option<String>,
+    /// Whether an operator has stopped all instances, and their tasks have ended.
+    #[serde(default)]
+    pub stopped: bool,
+    /// Whether it is ready, apart from the instances that an operator has stopped.
+    #[serde(default)]
+    pub settled: bool,
     /// The number of instances wanted.
     pub desired: u32,
     /// The number of instances that run.
@@ -258,6 +264,14 @@ pub struct ServiceStatus {
     pub kept_volumes: Vec<KeptVolume>,
 }
 
+impl ServiceStatus {
+    /// Returns the state to display: `stopped`, or else `state`.
+    #[must_use]
+    pub const fn shown_state(&self) -> &'static str {
+        if self.stopped { "stopped" } else { self.state.as_str() }
+    }
+}
+
 string_enum! {
     /// The state of a service.
     ServiceState {
@@ -269,7 +283,7 @@ string_enum! {
         Updating = "updating",
         /// An update has stopped, because an instance fails on the new revision.
         Halted = "halted",
-        /// An instance fails or waits for its agent.
+        /// An instance fails, is stopped or waits for its agent.
         Degraded = "degraded",
         /// The service is being deleted.
         Deleting = "deleting",
@@ -289,7 +303,7 @@ string_enum! {
         Stopping = "stopping",
         /// It has failed repeatedly and restarts after a delay.
         Backoff = "backoff",
-        /// It waits for its agent, its previous task or its peers.
+        /// It waits for its agent, its previous task, other instances or an operator.
         Waiting = "waiting",
     } else Waiting
 }
@@ -303,7 +317,10 @@ pub struct InstanceStatus {
     pub index: u32,
     /// Its state.
     pub state: InstanceState,
-    /// Whether it runs and passes its health check.
+    /// Whether an operator has stopped it, and its task has ended.
+    #[serde(default)]
+    pub stopped: bool,
+    /// Whether it runs and passes its health and readiness checks.
     pub healthy: bool,
     /// Whether it is on the current revision.
     pub up_to_date: bool,
@@ -328,6 +345,12 @@ pub struct InstanceStatus {
 impl InstanceStatus {
     /// The end of `reason` while the instance's agent has yet to find a new leader.
     pub const RECONNECTING: &str = "is reconnecting after a change of leader";
+
+    /// Returns the state to display: `stopped`, or else `state`.
+    #[must_use]
+    pub const fn shown_state(&self) -> &'static str {
+        if self.stopped { "stopped" } else { self.state.as_str() }
+    }
 }
 
 /// The last task of an instance that ended without being asked to.
@@ -367,6 +390,14 @@ pub struct ScaleService {
 #[serde(deny_unknown_fields)]
 pub struct RestartService {
     /// One instance, such as `cache-0`. By default all restart.
+    pub instance: Option<String>,
+}
+
+/// The instances to stop or start.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct InstanceChoice {
+    /// One instance, such as `cache-0`. The default is the whole service.
     pub instance: Option<String>,
 }
 

@@ -7,7 +7,7 @@ use resources::resource::Resource;
 use resources::resource::value::Value;
 use resources::types::id::Principal;
 use resources::types::role::Role;
-use schema::{ReplaceInstance, RestartService, ScaleService, ServiceResponse};
+use schema::{InstanceChoice, ReplaceInstance, RestartService, ScaleService, ServiceResponse};
 use serde::de::DeserializeOwned;
 
 use crate::api::app::App;
@@ -34,6 +34,8 @@ pub(crate) enum Change<'a> {
     Apply,
     Delete(&'a str),
     Scale(&'a str),
+    Stop(&'a str),
+    Start(&'a str),
     Restart(&'a str),
     Replace(&'a str),
 }
@@ -112,6 +114,16 @@ fn parse(
         }
         Change::Scale(name) => {
             (name, ServiceAction::Scale { instances: json::<ScaleService>(body)?.instances })
+        }
+        Change::Stop(name) => {
+            let instance =
+                json::<InstanceChoice>(body)?.instance.map(check_instance).transpose()?;
+            (name, ServiceAction::Suspend { instance, is_forced: request.flag("force")? })
+        }
+        Change::Start(name) => {
+            let instance =
+                json::<InstanceChoice>(body)?.instance.map(check_instance).transpose()?;
+            (name, ServiceAction::Resume { instance, is_forced: request.flag("force")? })
         }
         Change::Restart(name) => {
             let instance =
@@ -213,10 +225,12 @@ fn authorize_definition(
     Ok(())
 }
 
-/// Refuses to replace an instance that may still run on a disconnected agent, or whose peers are on
-/// such agents, unless forced.
+/// Refuses to replace an instance that may still run on a disconnected agent, and to replace or
+/// stop one whose peers are on such agents, unless forced.
 fn check_stopped(view: &View, command: &ServiceCommand) -> Result<(), ServiceRefusal> {
-    let ServiceAction::Replace { instance, is_forced: false } = &command.action else {
+    let (ServiceAction::Replace { instance, is_forced: false }
+    | ServiceAction::Suspend { instance: Some(instance), is_forced: false }) = &command.action
+    else {
         return Ok(());
     };
     let Some(service) = view.state.service(&command.name) else { return Ok(()) };
@@ -227,7 +241,8 @@ fn check_stopped(view: &View, command: &ServiceCommand) -> Result<(), ServiceRef
         !is_forced && site.is_used(&view.state) && !view.is_connected(&site.agent_id)
     };
     let sites = service.sites(&holdings, index);
-    if let Some(site) = sites.iter().copied().find(may_run) {
+    let replaces = matches!(command.action, ServiceAction::Replace { .. });
+    if let Some(site) = sites.iter().copied().find(may_run).filter(|_| replaces) {
         let (instance, agent) = (instance.clone(), site.agent_id.to_string());
         return Err(ServiceRefusal::MayStillRun { instance, agent });
     }

@@ -2,10 +2,12 @@
 //! agents that obey at once.
 //!
 //! - `budget.rs`: the disruption budget, drains and resizes
+//! - `cycle.rs`: readiness, order, and stopped instances
 //! - `overlaps.rs`: operations during moves and after failures
 //! - `restores.rs`: the holds after a restore
 
 mod budget;
+mod cycle;
 mod overlaps;
 mod restores;
 #[path = "../../../core/benches/rig/mod.rs"]
@@ -53,6 +55,10 @@ struct World {
     /// Whether every pass is the first of a new leader, which starts from a snapshot.
     fails_over: bool,
     has_offers: bool,
+    /// The instances whose readiness check fails.
+    unready: Vec<&'static str>,
+    /// The starts and stops of each pass that had any.
+    events: Vec<String>,
     fails_resizes: bool,
     /// Whether the disconnected agents have never had a session with the leader.
     is_new_leader: bool,
@@ -92,6 +98,8 @@ impl World {
             outdated,
             fails_over,
             has_offers: true,
+            unready: Vec::new(),
+            events: Vec::new(),
             fails_resizes: false,
             is_new_leader: false,
         };
@@ -236,6 +244,7 @@ impl World {
                     if task.kill.is_some() { TaskState::Killed } else { TaskState::Running };
                 let (task_id, reason) = (task.task_id.clone(), StatusReason::Reconciliation);
                 let status = master_status(task_id, latest, reason, String::new(), self.now);
+                let status = self.with_readiness(task, status);
                 let updates =
                     vec![StatusUpdate { framework_id: name.framework_id.clone(), status, latest }];
                 let (agent_id, exited) = (agent.id.clone(), Vec::new());
@@ -255,7 +264,7 @@ impl World {
                     (decoded, Memory::default(), Holdings::default());
             }
             let Plan { actions, kills, releases, accepts, .. } = self.plan();
-            accepts.into_iter().for_each(|call| self.accept(call));
+            accepts.iter().cloned().for_each(|call| self.accept(call));
             for task_id in kills {
                 let framework_id = self.state.service("db").unwrap().framework_id.clone();
                 self.apply(CommandKind::Kill { framework_id, task_id, grace: None });
@@ -265,6 +274,7 @@ impl World {
                 self.apply(rig::operate(agent_id, id.as_str(), Operation::Unreserve { resources }));
             }
             actions.into_iter().for_each(|action| self.request(action).unwrap());
+            self.record_events(&accepts);
             self.obey();
             self.now = self.now + Duration::from_secs(1);
             let tasks = self.state.frameworks().flat_map(|framework| framework.tasks.values());

@@ -20,8 +20,8 @@ pub(crate) struct Change {
     /// Show the changes without executing anything
     #[arg(long)]
     dry_run: bool,
-    /// Wait until all instances are up to date and healthy, or deleted; fails if the rollout halts
-    /// or an instance keeps crashing
+    /// Wait until all instances are up to date and healthy, stopped or deleted; fails if the
+    /// rollout halts or an instance keeps crashing
     #[arg(long)]
     wait: bool,
     /// Maximum time to wait; the change itself continues
@@ -31,9 +31,16 @@ pub(crate) struct Change {
     /// executing again [default: random]
     #[arg(long, value_name = "TEXT", value_parser = mutation::key)]
     key: Option<String>,
+    #[arg(skip)]
+    goal: wait::Goal,
 }
 
 impl Change {
+    /// Sets the condition that `--wait` waits for.
+    pub(super) fn until(self, goal: wait::Goal) -> Self {
+        Self { goal, ..self }
+    }
+
     /// Sends the request, prints what it changed, and waits if `--wait` was given.
     pub(super) async fn send(
         self,
@@ -50,7 +57,7 @@ impl Change {
             print_result(&result, self.dry_run)?;
         }
         if self.wait && !self.dry_run {
-            let service = wait::until_done(client, &result, self.timeout).await?;
+            let service = wait::until_done(client, &result, &self.goal, self.timeout).await?;
             match service {
                 Some(service) if output.is_data() => data["service"] = service.json(),
                 Some(service) => print(&show::instances(&service, output)?)?,

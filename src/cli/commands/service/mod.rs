@@ -13,10 +13,13 @@ mod wait;
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use schema::{ReplaceInstance, RestartService, ScaleService, ServiceDefinition, routes};
+use schema::{
+    InstanceChoice, ReplaceInstance, RestartService, ScaleService, ServiceDefinition, routes,
+};
 
 use self::change::Change;
 pub(super) use self::wait::CRASH_LOOP_FAILURES;
+use self::wait::Goal;
 use crate::cli::client::Client;
 use crate::cli::listing::ListFlags;
 use crate::cli::output::Output;
@@ -74,6 +77,30 @@ pub(crate) enum Command {
         service: String,
         /// Number of instances
         instances: u32,
+        #[command(flatten)]
+        change: Change,
+    },
+    /// Stop a service or one instance; its reservations, ports and volumes stay
+    #[command(after_help = "Example: holdfast service stop cache --wait")]
+    Stop {
+        /// Name of the service or of one instance
+        #[arg(value_parser = name, value_name = "NAME")]
+        service: String,
+        /// Stop one instance although the service's disruption budget is used up
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        change: Change,
+    },
+    /// Start a stopped service or instance
+    #[command(after_help = "Example: holdfast service start cache --wait")]
+    Start {
+        /// Name of the service or of one instance
+        #[arg(value_parser = name, value_name = "NAME")]
+        service: String,
+        /// Start without waiting for the service's `order` and `after`
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         change: Change,
     },
@@ -143,14 +170,24 @@ pub(crate) async fn run(
         Command::Scale { service, instances, change } => {
             (change, routes::scale_service(&service, &ScaleService { instances }))
         }
+        Command::Stop { service: name, force, change } => {
+            let (service, instance) = resolve(client, &name).await?;
+            let change = change.until(Goal::Stopped(instance.clone()));
+            (
+                change,
+                routes::stop_service(service, &InstanceChoice { instance }).flag("force", force),
+            )
+        }
+        Command::Start { service: name, force, change } => {
+            let (service, instance) = resolve(client, &name).await?;
+            let change = change.until(instance.clone().map_or(Goal::Settled, Goal::Healthy));
+            (
+                change,
+                routes::start_service(service, &InstanceChoice { instance }).flag("force", force),
+            )
+        }
         Command::Restart { service: name, force, cancel, change } => {
-            // A service may itself have a name like `cache-1`, and then takes precedence.
-            let (service, instance) = match service_of(&name) {
-                Some(service) if client.find(routes::get_service(&name)).await?.is_none() => {
-                    (service, Some(name.clone()))
-                }
-                Some(_) | None => (name.as_str(), None),
-            };
+            let (service, instance) = resolve(client, &name).await?;
             let request = routes::restart_service(service, &RestartService { instance });
             (change, request.flag("force", force).flag("cancel", cancel))
         }
@@ -168,6 +205,20 @@ pub(crate) async fn run(
         }
     };
     change.send(client, output, request).await
+}
+
+/// Returns the service that a name refers to, and the instance if it names one. A service may
+/// itself have a name like `cache-1`, and then takes precedence.
+async fn resolve<'a>(
+    client: &mut Client,
+    name: &'a str,
+) -> Result<(&'a str, Option<String>), Failure> {
+    Ok(match service_of(name) {
+        Some(service) if client.find(routes::get_service(name)).await?.is_none() => {
+            (service, Some(name.to_owned()))
+        }
+        Some(_) | None => (name, None),
+    })
 }
 
 /// Parses the name of a service or instance, which becomes part of a URL.

@@ -26,7 +26,16 @@ pub(super) async fn list(client: &mut Client) -> Result<Listing, Failure> {
     let rows = all.services.iter().map(|it| {
         let (image, principal) = (cell(&it.definition.image), cell(&it.principal));
         let reason = human::list(&it.reason);
-        row![it.name, it.state, ready_count(it), it.role, reason, it.revision, image, principal]
+        row![
+            it.name,
+            it.shown_state(),
+            ready_count(it),
+            it.role,
+            reason,
+            it.revision,
+            image,
+            principal
+        ]
     });
     let columns = "NAME, STATE, READY, ROLE, REASON | REVISION, IMAGE, PRINCIPAL";
     Ok(Listing::new(columns, rows, all.json()["services"].take()))
@@ -63,7 +72,7 @@ pub(super) async fn inspect(
         service.kept_volumes.iter().map(|it| format!("{} on {}", it.id, shorten(&it.agent_id)));
     let fields = [
         ("name", service.name.clone()),
-        ("state", format!("{}, {} ready", service.state, ready_count(&service))),
+        ("state", format!("{}, {} ready", service.shown_state(), ready_count(&service))),
         ("reason", human::list(&service.reason)),
         ("role", service.role.clone()),
         ("revision", service.revision.to_string()),
@@ -89,7 +98,17 @@ pub(super) fn instances(service: &ServiceStatus, output: Output) -> Result<Strin
         let [agent, host, task] = [&it.agent_id, &it.host, &it.task_id].map(cell);
         let [healthy, updated] = [it.healthy, it.up_to_date].map(yes_no);
         let ports = join(it.ports.iter().map(|(name, port)| format!("{name}={port}")), ",");
-        row![it.name, it.state, healthy, shorten(&agent), host, ports, updated, it.failures, task]
+        row![
+            it.name,
+            it.shown_state(),
+            healthy,
+            shorten(&agent),
+            host,
+            ports,
+            updated,
+            it.failures,
+            task
+        ]
     });
     let columns = "INSTANCE, STATE, HEALTHY, AGENT, HOST, PORTS | UPDATED, FAILURES, TASK";
     Listing::new(columns, rows, Value::Null).text(output, Screen::of_output())

@@ -48,6 +48,8 @@ pub const DOMAINS: u32 = MESOS_IMPORT;
 pub const DISRUPTION_BUDGET: u32 = 14;
 /// The keys of a service for clustered databases and backups, and its history.
 pub const DATABASE_KEYS: u32 = DISRUPTION_BUDGET;
+/// Readiness, ordered starts with their reasons, and stopped instances.
+pub const LIFE_CYCLE: u32 = DISRUPTION_BUDGET;
 /// A service's volumes grow for any principal that applies it.
 pub const GROWTH_BY_ANY_MANAGER: u32 = DISRUPTION_BUDGET;
 

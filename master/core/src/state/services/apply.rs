@@ -7,6 +7,7 @@ use resources::task::framework::FrameworkInfo;
 use resources::types::id::{FrameworkId, Principal};
 use resources::types::raw_message::RawMessage;
 
+use super::cycle::Cycle;
 use super::definition::{DEFAULT_USER, DEFINITION_BYTES_MAX, Definition, INSTANCES_MAX, PEERS_MAX};
 use super::holdings::{Holdings, Site};
 use super::record::{Lifecycle, Rollout, Service};
@@ -41,7 +42,7 @@ impl Service {
         rollout.definitions.insert(self.revision, Arc::clone(&self.definition));
         rollout.remove(|_| false);
         if state.has_budget() {
-            rollout.checked.extend(self.definition.health.as_ref().map(|_| self.revision));
+            rollout.checked.extend(self.definition.has_check().then_some(self.revision));
             rollout.overrides_budget = false;
         }
         if rollout.definitions.len() > REVISIONS_MAX {
@@ -127,6 +128,7 @@ impl State {
             shrinkable: BTreeSet::new(),
             abandoned: Vec::new(),
             discarded: BTreeSet::new(),
+            cycle: Cycle::default(),
             restarts: BTreeSet::new(),
             freezes: BTreeMap::new(),
             aliases: BTreeMap::new(),

@@ -9,6 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use prost::Message as _;
+use proto::mesos::v1;
 use resources::task::TaskState;
 use resources::types::id::TaskId;
 use resources::types::time::Timestamp;
@@ -57,13 +59,46 @@ impl Service {
         self.freezes.values().any(|it| it.task_id == *task_id && now < it.until)
     }
 
-    /// Returns whether the log shows a task as running and, if it has a check, as passing it.
+    /// Returns whether the log shows a task as running and, if it has checks, as passing them.
     #[must_use]
     pub fn is_passing(&self, task: &Task) -> bool {
-        let healthy = task.status().and_then(|status| status.healthy);
-        let is_healthy = healthy.unwrap_or_else(|| !self.has_check(&task.task_id));
-        task.state == TaskState::Running && task.kill.is_none() && is_healthy
+        task.state == TaskState::Running && task.kill.is_none() && self.passes_checks(task)
     }
+
+    /// Returns whether a task's last status shows each of its checks as passed.
+    pub(super) fn passes_checks(&self, task: &Task) -> bool {
+        let (healthy, ready) = (task.status().and_then(|status| status.healthy), readiness(task));
+        let definition = self.parse_task_id(&task.task_id).and_then(|(index, revision)| {
+            let (target, definition) = self.target(index);
+            (target == revision).then_some(definition)
+        });
+        match definition {
+            Some(it) => {
+                healthy.unwrap_or(it.health.is_none()) && ready.unwrap_or(it.ready.is_none())
+            }
+            // The task is about to be updated, and its definition is no longer stored.
+            None if healthy.or(ready).is_none() => !self.has_check(&task.task_id),
+            None => healthy != Some(false) && ready != Some(false),
+        }
+    }
+}
+
+/// The field of a `mesos.v1.TaskStatus` that has the result of the readiness check.
+#[derive(prost::Message)]
+struct CheckField {
+    #[prost(message, optional, tag = "15")]
+    check_status: Option<v1::CheckStatusInfo>,
+}
+
+/// Returns whether a task passes its readiness check, or `None` if its status mentions none.
+#[must_use]
+pub fn readiness(task: &Task) -> Option<bool> {
+    let check = CheckField::decode(task.status()?.wire).ok()?.check_status?;
+    Some(
+        check.command.is_some_and(|it| it.exit_code == Some(0))
+            || check.tcp.is_some_and(|it| it.succeeded == Some(true))
+            || check.http.is_some_and(|it| matches!(it.status_code, Some(200..400))),
+    )
 }
 
 impl<'a> Budget<'a> {
@@ -82,6 +117,9 @@ impl<'a> Budget<'a> {
         let have_run: BTreeSet<u32> =
             ended.filter_map(|it| Some(service.parse_task_id(&it.task_id)?.0)).collect();
         let outage = |index: u32| {
+            if service.is_stopped(index) {
+                return Some(Outage::Stopped);
+            }
             let Some(task) = tasks.get(&index) else {
                 // An instance that never found room is no member yet, unless the others need its
                 // address in order to start again.
@@ -117,6 +155,7 @@ impl<'a> Budget<'a> {
     pub fn is_down(&self, index: u32) -> bool {
         let outage = self.outages.get(&index);
         index >= self.service.desired()
+            || self.service.is_stopped(index)
             || matches!(outage, Some(Outage::Down | Outage::Stopping | Outage::Unhealthy))
     }
 
@@ -139,7 +178,7 @@ impl<'a> Budget<'a> {
             Disruption::Restart | Disruption::Move | Disruption::Replace => self.is_down(index),
             // The instance was serving when the drain began, and a drain keeps it down. A crash or
             // one failed check while it waits must not turn into a lasting loss of the quorum.
-            Disruption::Drain => false,
+            Disruption::Drain => service.is_stopped(index),
         };
         let others = self.outages.len() - usize::from(!self.is_available(index));
         if is_exempt || !is_frozen && others < max_unavailable as usize {

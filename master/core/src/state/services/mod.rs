@@ -5,6 +5,7 @@
 //! - `holdings.rs`: finds the reservations and volumes of instances by their labels
 //! - `apply.rs`, `changes.rs`: applies and compares definitions
 //! - `budget.rs`: the disruption budget, which every voluntary stop passes
+//! - `cycle.rs`: the reasons for starts and stops, and stopped instances
 //! - `placement.rs`: checks agents against placement constraints
 //! - `unlabeled.rs`: volumes that an instance would pass over
 //! - `cleanup.rs`: trashes volumes and ends deletions
@@ -13,6 +14,7 @@ mod apply;
 pub mod budget;
 mod changes;
 mod cleanup;
+pub mod cycle;
 pub mod holdings;
 mod placement;
 mod record;
@@ -114,6 +116,7 @@ impl State {
         }
         let Revised { mut service, change, differences } =
             self.revise(principal, command).map_err(refuse)?;
+        self.revise_cycle(now, &mut service, &command.action);
         let mut effects = self.sync_framework(now, &mut service).map_err(refuse)?;
         if let ServiceAction::Restart { instance: Some(instance) } = &command.action {
             effects.extend(self.restart(&mut service, instance, command.overrides_budget));
@@ -194,6 +197,7 @@ impl State {
         let mut revised = match (&command.action, old) {
             (ServiceAction::Apply { definition, allows_data_loss }, _) => {
                 apply::check(definition)?;
+                self.check_after(definition)?;
                 match old {
                     Some(old) => {
                         self.updated_service(old, principal, (definition, *allows_data_loss))?
@@ -272,12 +276,23 @@ impl State {
                     (before != *instances).then(|| Code::Scaled(before, *instances).into()),
                 )
             }
+            ServiceAction::Suspend { instance, is_forced } => {
+                service.suspend(self, instance.as_ref(), *is_forced)?
+            }
+            ServiceAction::Resume { instance, is_forced } => {
+                service.resume(self, instance.as_ref(), *is_forced)?
+            }
+            ServiceAction::Restart { instance: None } if old.is_all_stopped() => {
+                return Err(ServiceRefusal::Busy(Code::Stopped(old.name().to_owned()).into()));
+            }
             ServiceAction::Restart { instance: None } => {
                 service.start_rollout(self)?;
                 vec![Code::AllRestart.into()]
             }
             ServiceAction::Restart { instance: Some(instance) } => {
-                old.desired_index(instance)?;
+                if old.is_stopped(old.desired_index(instance)?) {
+                    return Err(ServiceRefusal::Busy(Code::Stopped(instance.clone()).into()));
+                }
                 vec![Code::Restarts(instance.clone()).into()]
             }
             ServiceAction::CancelRestart { instance } => {

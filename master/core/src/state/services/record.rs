@@ -9,6 +9,7 @@ use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
 
 use super::budget::Freeze;
+use super::cycle::Cycle;
 use super::definition::Definition;
 use super::holdings::{Holdings, Part, Site};
 use crate::state::State;
@@ -36,6 +37,9 @@ pub struct Service {
     pub abandoned: Vec<Abandoned>,
     /// Volumes that go to the trash as soon as they are unused.
     pub discarded: BTreeSet<Discarded>,
+    /// The reasons for starts, and the stopped instances.
+    #[serde(default, skip_serializing_if = "Cycle::is_empty")]
+    pub cycle: Cycle,
     /// Tasks whose restart waits for the disruption budget.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub restarts: BTreeSet<TaskId>,
@@ -75,7 +79,7 @@ pub struct Rollout {
     /// Whether instances stop regardless of the disruption budget.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub overrides_budget: bool,
-    /// The earlier revisions that have a health check. Their tasks outlast `definitions`.
+    /// The earlier revisions that have a check. Their tasks outlast `definitions`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub checked: BTreeSet<u64>,
 }
@@ -165,12 +169,12 @@ impl Service {
         Some((index, alias.map_or(revision, |(_, current)| *current)))
     }
 
-    /// Returns whether a task was launched with a health check.
+    /// Returns whether a task was launched with a health or readiness check.
     #[must_use]
     pub fn has_check(&self, task_id: &TaskId) -> bool {
         let Some((index, revision)) = self.parse_task_id(task_id) else { return false };
         match self.target(index) {
-            (target, definition) if target == revision => definition.health.is_some(),
+            (target, definition) if target == revision => definition.has_check(),
             _ => self.rollout.as_ref().is_some_and(|it| it.checked.contains(&revision)),
         }
     }

@@ -12,6 +12,7 @@ use proto::mesos::v1::scheduler::call;
 use proto::mesos::v1::volume::source;
 use resources::format::wire::Format;
 
+use crate::services::memory::HEALTH_GRACE_MS;
 use crate::services::offers::{Acceptance, Launch};
 use crate::state::services::definition::{Definition, Health, Probe, Program, Uri};
 use crate::state::services::{FAILOVER_TIMEOUT, Service, framework_name};
@@ -19,7 +20,6 @@ use crate::state::services::{FAILOVER_TIMEOUT, Service, framework_name};
 const STOP_GRACE_MS: u64 = 30_000;
 const HEALTH_INTERVAL_MS: u64 = 1_000;
 const HEALTH_TIMEOUT_MS: u64 = 5_000;
-const HEALTH_GRACE_MS: u64 = 60_000;
 const HEALTH_FAILURES: u32 = 10;
 /// The delay before the first check, so that a quick server is healthy within one interval.
 const HEALTH_DELAY_MS: u64 = 200;

@@ -15,6 +15,14 @@ pub(super) fn sentence(code: &Code) -> String {
         FreezeExpired => "no longer counts this freeze".into(),
         Redefined(_, _) => "the definition changed".into(),
         RestartsCancelled(count) => format!("cancelled restarts: {count}"),
+        Stops(Some(instance)) => format!("{instance} stops, and keeps its reservations"),
+        Stops(None) => "all instances stop, and keep their reservations".into(),
+        Starts(Some(instance)) => format!("{instance} starts"),
+        Starts(None) => "the instances start".into(),
+        Stopped(name) => {
+            format!("cannot restart {name}, which is stopped; use `holdfast service start {name}`")
+        }
+        AfterCycle(names) => format!("'after' has a cycle: {}", names.join(" -> ")),
         InstanceWaits(reason) => format!("warning: an instance waits: {reason}"),
         Unlabeled(service, index, volume, agent) => format!(
             "volume {service}-{index}-{volume} on {agent} lacks the labels of {service}-{index}, \

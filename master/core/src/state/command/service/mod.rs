@@ -81,6 +81,20 @@ pub enum ServiceAction {
         /// The instance's name.
         instance: Option<String>,
     },
+    /// Stop one instance or the whole service until a `Resume`. The reservations stay.
+    Suspend {
+        /// The instance's name.
+        instance: Option<String>,
+        /// Whether one instance stops regardless of the disruption budget.
+        is_forced: bool,
+    },
+    /// Start one stopped instance, or all of them.
+    Resume {
+        /// The instance's name.
+        instance: Option<String>,
+        /// Whether they start regardless of `order` and `after`.
+        is_forced: bool,
+    },
     /// From the scheduler: stop an instance, if the cause still holds and the budget allows it.
     Stop {
         /// The instance's index.
@@ -157,6 +171,7 @@ impl ServiceCommand {
     pub(super) fn required_level(&self) -> u32 {
         let needed = match &self.action {
             ServiceAction::Apply { definition, .. } => definition.required_level(),
+            ServiceAction::Suspend { .. } | ServiceAction::Resume { .. } => level::LIFE_CYCLE,
             ServiceAction::CancelRestart { .. }
             | ServiceAction::Stop { .. }
             | ServiceAction::Freeze { .. } => level::DISRUPTION_BUDGET,
@@ -195,6 +210,14 @@ impl fmt::Display for ServiceCommand {
             ServiceAction::CleanUp => write!(f, "clean-up-service {name}"),
             ServiceAction::CancelRestart { instance } => {
                 write!(f, "cancel-restart {}", instance.as_ref().unwrap_or(name))
+            }
+            ServiceAction::Suspend { instance, is_forced } => {
+                let subject = instance.as_ref().unwrap_or(name);
+                write!(f, "stop-service {subject}{}", flag(is_forced, " by force"))
+            }
+            ServiceAction::Resume { instance, is_forced } => {
+                let subject = instance.as_ref().unwrap_or(name);
+                write!(f, "start-service {subject}{}", flag(is_forced, " by force"))
             }
             ServiceAction::Stop { index, cause, .. } => {
                 write!(f, "stop-instance {name}-{index} for its {cause}")

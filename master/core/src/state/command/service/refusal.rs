@@ -72,12 +72,14 @@ pub enum Outage {
     Down,
     /// Its task was told to stop.
     Stopping,
-    /// Its health check does not pass.
+    /// Its health or readiness check does not pass.
     Unhealthy,
     /// An export has frozen it.
     Frozen,
     /// It may be serving, but its agent is silent or it has only just started.
     Unconfirmed,
+    /// An operator has stopped it.
+    Stopped,
 }
 
 impl fmt::Display for Blocked {
@@ -85,6 +87,7 @@ impl fmt::Display for Blocked {
         write!(f, "the disruption budget (max_unavailable {})", self.max_unavailable)?;
         for (position, (name, outage)) in self.instances.iter().enumerate() {
             let outage = match outage {
+                Outage::Stopped => "stopped",
                 Outage::Down => "down",
                 Outage::Stopping => "stopping",
                 Outage::Unhealthy => "not healthy",
