@@ -57,6 +57,7 @@ impl RoutineOperator {
             "resources": {"mem": 32},
             "volumes": [{"name": "data", "size": volume_mb}],
             "health": {"command": "check"},
+            "order": if seed.is_multiple_of(2) { "parallel" } else { "serial" },
             "placement": {"spread": "agent"},
             "max_unavailable": parameters.max_unavailable,
         });
@@ -106,6 +107,7 @@ impl RoutineOperator {
 
     /// Starts a number of random operations.
     pub(super) async fn operate(&mut self, count: Range<u32>) -> Result<(), Violation> {
+        let mut has_stopped = false;
         for _ in 0..self.random.random_range(count) {
             self.pause(0..600).await;
             let index = self.random.random_range(0..self.definition["instances"].as_u64().unwrap());
@@ -119,6 +121,11 @@ impl RoutineOperator {
                 16 => {
                     self.post(&restart, json!({"instance": format!("{SERVICE}-{index}")})).await?
                 }
+                17 => {
+                    has_stopped = true;
+                    let body = json!({"instance": format!("{SERVICE}-{index}")});
+                    self.post(&format!("/services/{SERVICE}/stop"), body).await?
+                }
                 _ => {
                     let members = self.parameters.members;
                     self.scale(members + u64::from(self.definition["instances"] == members)).await?
@@ -128,6 +135,9 @@ impl RoutineOperator {
                 let machine = self.drained.remove(0);
                 self.reactivate(machine).await?;
             }
+        }
+        if has_stopped {
+            self.post(&format!("/services/{SERVICE}/start"), json!({})).await?;
         }
         Ok(())
     }
