@@ -20,6 +20,15 @@ use crate::state::services::{Lifecycle, Service};
 
 /// Maximum number of entries of one kind.
 const ENTRIES_MAX: usize = 100;
+
+/// The outcome of this master's scheduled backups.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SnapshotReport {
+    /// The Unix time of the newest backup, or 0.
+    pub(crate) saved_at: u64,
+    /// The error of the last attempt, if it failed.
+    pub(crate) error: Option<String>,
+}
 /// The age up to which exits and failed resizes count.
 const RECENT: Duration = Duration::from_secs(3600);
 /// The number of recent exits that make a crash loop.

@@ -148,6 +148,8 @@ async fn serve(mut config: Config, ui: Option<api::WebUi>) -> Result<(), RunErro
     let service = service(&handle, &config).with_ui(ui);
     background.spawn(service.watch_elections());
     background.spawn(service.schedule_services());
+    let report = service.snapshot_report();
+    background.spawn(process::snapshots::run(handle.clone(), Arc::clone(&config), report));
     if config.audit_bytes > 0 {
         background.spawn(service.flush_audit_buffer());
     }

@@ -274,6 +274,19 @@ tests:
       - {eval_time: 290m, alertname: HoldfastCrashLoop}
   - interval: 1m
     input_series:
+      - series: 'master_scheduled_snapshot_failing{instance="m1:5050"}'
+        values: 0+0x119 1+0x59 0+0x119
+    alert_rule_test:
+      - {eval_time: 110m, alertname: HoldfastSnapshotFailing}
+      - eval_time: 170m
+        alertname: HoldfastSnapshotFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "m1:5050"}
+            exp_annotations:
+              summary: Master m1:5050 cannot save its scheduled backup.
+      - {eval_time: 290m, alertname: HoldfastSnapshotFailing}
+  - interval: 1m
+    input_series:
       - series: 'master_services_unauthorized{instance="m1:5050"}'
         values: 0+0x119 2+0x59 0+0x119
     alert_rule_test:

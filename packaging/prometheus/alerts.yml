@@ -130,6 +130,13 @@ groups:
         annotations:
           summary: The cluster has {{ $value }} services without a healthy instance.
 
+      - alert: HoldfastSnapshotFailing
+        expr: master_scheduled_snapshot_failing == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Master {{ $labels.instance }} cannot save its scheduled backup.
+
       - alert: HoldfastCrashLoop
         expr: sum(master_service_instances_crashing) > 0
         for: 5m

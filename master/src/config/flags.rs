@@ -10,6 +10,7 @@ use super::agent_gc::AgentGcFlags;
 use super::agent_removal::RemovalFlags;
 use super::description::DescriptionFlags;
 use super::observability::ObservabilityFlags;
+use super::snapshots::SnapshotFlags;
 use super::tls::TlsFlags;
 
 /// The default of `--listen`.
@@ -146,6 +147,9 @@ pub struct Flags {
     /// Garbage collection of absent agents
     #[command(flatten)]
     pub forgetting: AgentGcFlags,
+    /// Scheduled backups of the state
+    #[command(flatten)]
+    pub snapshots: SnapshotFlags,
     /// Event stream and log file
     #[command(flatten)]
     pub watching: ObservabilityFlags,

@@ -3,7 +3,7 @@
 //! opens no socket or database. See docs/configuration.md.
 //!
 //! - `flags.rs`: the main flags and their help texts
-//! - `agent_gc.rs`, `agent_removal.rs`, `observability.rs`, `tls.rs`: groups of flags
+//! - `agent_gc.rs`, `agent_removal.rs`, `observability.rs`, `snapshots.rs`, `tls.rs`: groups of flags
 //! - `description.rs`: names and the fault domain
 //! - `ignored.rs`: Mesos flags that have no effect
 //! - `members.rs`, `offers.rs`: validation of membership and allocator flags
@@ -20,6 +20,7 @@ mod join;
 mod members;
 mod observability;
 mod offers;
+mod snapshots;
 mod tls;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -117,6 +118,8 @@ pub struct Config {
     pub removal: leader::RemovalPolicy,
     /// Garbage collection of absent agents.
     pub agent_gc: leader::AgentGcPolicy,
+    /// Scheduled backups of the state.
+    pub snapshots: snapshots::SnapshotFlags,
     /// Maximum number of event stream subscribers.
     pub subscribers_max: usize,
     /// The log file served as `/master/log`.
@@ -305,6 +308,7 @@ impl Flags {
             agent_reregister_timeout: self.agent_reregister_timeout,
             removal: self.removal.removal(),
             agent_gc: self.forgetting.policy(),
+            snapshots: self.snapshots.clone(),
             subscribers_max: self.watching.max_operator_event_stream_subscribers,
             log_file: self.watching.external_log_file,
             verbosity: Verbosity::default(),
@@ -430,7 +434,7 @@ impl Flags {
             // The `Display` form omits the secret.
             put("join", join.to_string());
         }
-        for (name, value) in self.forgetting.values() {
+        for (name, value) in self.forgetting.values().into_iter().chain(self.snapshots.values()) {
             put(name, value);
         }
         for (name, value) in self.removal.values() {

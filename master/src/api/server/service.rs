@@ -24,6 +24,7 @@ use crate::api::request::audit_buffer;
 use crate::api::request::error::ErrorFormat;
 use crate::api::scheduler::v0::Drivers;
 use crate::api::{finish, handle_request};
+use crate::diagnostics::SnapshotReport;
 use crate::state::command::SourceAddr;
 
 /// Everything served on the public port: the agent and operator gRPC services and the HTTP API.
@@ -66,6 +67,11 @@ impl Service {
     /// Returns the task that schedules services while this master leads.
     pub(crate) fn schedule_services(&self) -> impl Future<Output = ()> + Send + use<> {
         crate::api::scheduler::services::run(Arc::clone(&self.app))
+    }
+
+    /// Returns the report of scheduled backups that the status and the metrics read.
+    pub(crate) fn snapshot_report(&self) -> Arc<parking_lot::Mutex<SnapshotReport>> {
+        Arc::clone(&self.app.snapshots)
     }
 
     /// Handles a request from the client at `source`.

@@ -95,6 +95,7 @@ pub(crate) async fn samples(app: &App) -> Vec<Sample> {
         raft: RaftStats::from_status(&status),
         counts: app.handle.counts(),
         certificates: app.certificates(),
+        snapshots: app.config.snapshots.snapshot_dir.as_ref().map(|_| app.snapshots.lock().clone()),
         services: app.services.counts.lock().clone(),
         ..MetricInputs::default()
     };
