@@ -35,7 +35,8 @@ const LAYERS: [(&str, &str); 12] = [
     ("common/resources/src", "containers types resource set operation task cluster format"),
     (
         "agent/src",
-        "core config secrets storage transfer exec startup driver session metrics http emulated",
+        "core config secrets names storage transfer exec startup driver session metrics \
+         http emulated",
     ),
     ("chaos/src", "wait outcome report cluster client check drills catalog"),
     ("src/cli", "output client resource resolve selection watch listing mutation commands"),

@@ -68,6 +68,7 @@ pub(crate) struct Core {
     nonce: u64,
     /// The protocol of the agent's port.
     scheme: Scheme,
+    features: Features,
     /// All resources with operations applied. Corresponds to `applied_seq` unless a batch is
     /// active.
     total: Resources,
@@ -116,6 +117,7 @@ impl Core {
         total: Resources,
         unavailable: BTreeMap<VolumeKey, UnavailableVolume>,
     ) -> Self {
+        let names = if settings.resolves_names { Features::RESOLVES_NAMES } else { Features::NONE };
         let (nonce, scheme) = (settings.nonce, settings.scheme);
         let tasks = Tasks::new(settings, durable.agent_id.clone(), durable.tasks);
         Self {
@@ -125,6 +127,7 @@ impl Core {
             masters: durable.masters,
             nonce,
             scheme,
+            features: Features::BUILT_IN.with(names),
             total,
             applied_seq: durable.applied_seq,
             failed_seq: durable.failed_seq,
@@ -455,7 +458,7 @@ impl Core {
             boot_counter: self.identity.boot_counter,
             process_nonce: Some(self.nonce),
             transfer_scheme: Some(self.scheme),
-            features: Features::BUILT_IN,
+            features: self.features,
             agent_id: self.agent_id.clone(),
             fence: self.fence.clone(),
             info: self.identity.info.clone(),

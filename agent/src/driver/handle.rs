@@ -17,6 +17,7 @@ use super::{View, VolumeLock};
 use crate::core::event::{Event, Pause, VolumeKey};
 use crate::core::tasks::event::TaskEvent;
 use crate::core::volume_locks::Activity;
+use crate::names::Directory;
 use crate::secrets::Secrets;
 use crate::transfer::Transfers;
 
@@ -123,6 +124,8 @@ pub(crate) struct Handle {
     pub(crate) transfers: Option<Transfers>,
     /// `None` in an emulated agent.
     pub(crate) secrets: Option<Secrets>,
+    /// `None` if the agent has no DNS server.
+    pub(crate) names: Option<Arc<Directory>>,
     /// The name of the master that last accepted a stream.
     pub(crate) master_hostname: Arc<Mutex<Option<String>>>,
     pub(super) inputs: mpsc::Sender<Input>,
@@ -140,6 +143,7 @@ impl Handle {
         Self {
             transfers: None,
             secrets: None,
+            names: None,
             master_hostname: Arc::default(),
             inputs,
             state,

@@ -72,7 +72,7 @@ impl Driver {
         let (inputs, inbox) = mpsc::channel(INPUTS_MAX);
         let (state_tx, state) = watch::channel(State::Recovering);
         let (masters_tx, masters) = watch::channel(Vec::new());
-        let Recovered { tls, core, checkpoint, volumes, launch_context, gc_policy, started_at } =
+        let Recovered { tls, core, checkpoint, volumes, launch_context, started_at, .. } =
             recovered;
         let work_dir = &launch_context.work_dir;
         host_monitor::start(work_dir, &core.identity().info, tls.clone(), inputs.clone())?;
@@ -91,7 +91,7 @@ impl Driver {
         let ticks = inputs.clone();
         let timer_thread = spawn("agent-timer", move || run_timer(&deadlines, &ticks))?;
         let (usage_monitor, usage) = measure_usage(volumes.clone(), inputs.clone())?;
-        let sandbox_gc = gc::start(&launch_context.work_dir, gc_policy)?;
+        let sandbox_gc = gc::start(&launch_context.work_dir, recovered.gc_policy)?;
         let monitor = volume_monitor::start(volumes.clone(), inputs.clone())?;
         let (steps, steps_rx) = thread_channel::channel();
         let worker = {

@@ -23,6 +23,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use thiserror::Error;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
@@ -33,7 +34,7 @@ use tracing::debug;
 use proto::convert::agent as convert;
 use proto::holdfast::agent::agent_service_client::AgentServiceClient;
 use proto::holdfast::agent::{AgentEnvelope, MasterEnvelope};
-use resources::cluster::message::{MasterMessage, Retry};
+use resources::cluster::message::{Fence, MasterMessage, Retry};
 use resources::types::id::Term;
 
 use self::leader_finder::{AttemptOutcome, LeaderFinder, Timeouts};
@@ -163,7 +164,7 @@ impl Attempt<'_> {
         if let Some(link) = &link {
             link.add_token(&mut request);
         }
-        let mut client = AgentServiceClient::new(channel)
+        let mut client = AgentServiceClient::new(channel.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let response = match timeout(timeouts.response, client.session(request)).await {
@@ -180,7 +181,7 @@ impl Attempt<'_> {
         let (signals, signals_rx) = mpsc::unbounded_channel();
         self.driver.opened(Stream { id: self.id, outbox, signals, accepts_usage }).await;
         let outcome =
-            self.forward_messages(response.into_inner(), signals_rx, target, finder).await;
+            self.forward_messages(response.into_inner(), signals_rx, channel, target, finder).await;
         self.set_link(None);
         self.driver.closed(self.id).await;
         outcome
@@ -192,11 +193,25 @@ impl Attempt<'_> {
         }
     }
 
+    /// Follows the names of services until the result is dropped.
+    fn follow_names(&self, channel: &Channel, agent_id: &str) -> Option<JoinSet<()>> {
+        let (names, header) = (self.driver.names.clone()?, self.header.cloned());
+        Some(JoinSet::from_iter([names.follow(channel.clone(), header, agent_id.to_owned())]))
+    }
+
+    async fn deliver(&self, fence: Fence, message: MasterMessage) {
+        if let (Some(names), MasterMessage::Orders(_)) = (&self.driver.names, &message) {
+            names.invalidate();
+        }
+        self.driver.received(self.id, fence, message).await;
+    }
+
     /// Forwards messages until the stream is lost. All arms are cancel-safe.
     async fn forward_messages(
         &self,
         mut incoming: Streaming<MasterEnvelope>,
         mut signals: mpsc::UnboundedReceiver<Signal>,
+        channel: Channel,
         target: &Address,
         finder: &mut LeaderFinder,
     ) -> AttemptOutcome {
@@ -209,6 +224,7 @@ impl Attempt<'_> {
         // then, so that the core's signal decides the outcome and not the end of the stream.
         let mut is_finished = false;
         let mut term = Term::default();
+        let mut _names = None;
         loop {
             tokio::select! {
                 biased;
@@ -217,6 +233,7 @@ impl Attempt<'_> {
                         ping_timeout = Some(ping_interval.saturating_mul(MISSED_PINGS_MAX));
                         deadline = deadline_after(ping_timeout);
                         finder.registered(target, agent_id.as_str(), term);
+                        _names = self.follow_names(&channel, agent_id.as_str());
                     }
                     Some(Signal::Close { reason, pause: Pause::Short }) => {
                         return AttemptOutcome::Lost(reason);
@@ -249,7 +266,7 @@ impl Attempt<'_> {
                                 deadline = deadline_after(ping_timeout);
                             }
                             (term, is_finished) = (fence.term, is_last(&message));
-                            self.driver.received(self.id, fence, message).await;
+                            self.deliver(fence, message).await;
                         }
                         Err(error) => return AttemptOutcome::Lost(error.to_string()),
                     }

@@ -28,6 +28,7 @@ use crate::exec::isolation::host::Isolation;
 use crate::exec::runner::gc::GcPolicy;
 use crate::exec::runner::plan;
 use crate::exec::runner::plan::LaunchContext;
+use crate::names::Listeners;
 use crate::startup::progress::Progress;
 use crate::startup::{detect, disks, duplicate, mesos, reconfiguration};
 use crate::storage::checkpoint;
@@ -49,6 +50,8 @@ pub(crate) struct Recovered {
     pub(crate) launch_context: LaunchContext,
     /// The rules for removing finished sandboxes.
     pub(crate) gc_policy: GcPolicy,
+    /// The sockets of the DNS server.
+    pub(crate) dns: Listeners,
     /// The time at which recovery began.
     pub(crate) started_at: Instant,
 }
@@ -85,7 +88,9 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let path = checkpoint::path_of(work_dir);
     let forgets_agent_id = reconfiguration::compare(config, &stored, &info, &boot_id, &path)?;
     let total = apply_to_declared(&stored, &info, &path)?;
-    let isolation = probe_isolation(config, work_dir, &info)?;
+    let mut isolation = probe_isolation(config, work_dir, &info)?;
+    let dns = Listeners::bind(config, work_dir, &stored.checkpoint_id, isolation.hidden.is_some())?;
+    isolation.resolver = dns.resolver();
 
     // All checks have passed; writes start here.
     disks::make_roots(work_dir, &info.resources)?;
@@ -126,13 +131,14 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
         volumes = durable.volumes.len(), unavailable = unavailable.len(), "checkpoint read"
     );
     let identity = Identity { checkpoint_id, boot_counter, info };
-    let context = launch_context(config, work_dir, boot_id, &durable, &volumes, isolation);
-    let settings = settings(config, rand::rng().random());
+    let resolves_names = isolation.resolver.is_some();
+    let launch_context = launch_context(config, work_dir, boot_id, &durable, &volumes, isolation);
+    let settings = Settings { resolves_names, ..settings(config, rand::rng().random()) };
     decode_launch_facts(&mut durable);
     let core = Core::new(identity, settings, durable, total, unavailable);
     let gc_policy = GcPolicy::new(&config.executors, origin.is_some());
     let tls = config.identity.as_ref().map(|identity| identity.tls.clone());
-    Ok(Recovered { tls, core, checkpoint, volumes, launch_context: context, gc_policy, started_at })
+    Ok(Recovered { tls, core, checkpoint, volumes, launch_context, gc_policy, dns, started_at })
 }
 
 pub(super) fn describe_agent(config: &Config, declared: Vec<Resource>) -> AgentInfo {
@@ -286,6 +292,7 @@ pub(crate) fn settings(config: &Config, nonce: u64) -> Settings {
     let serves_https = config.identity.as_ref().is_some_and(|identity| identity.serves_https);
     Settings {
         nonce,
+        resolves_names: false,
         scheme: if serves_https { Scheme::Https } else { Scheme::Http },
         registration_timeout: config.executors.registration_timeout,
         reregistration_timeout: config.executors.reregistration_timeout,

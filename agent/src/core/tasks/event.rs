@@ -27,6 +27,8 @@ pub(crate) struct Clock {
 /// The executor settings and the per-process nonce.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Settings {
+    /// Whether tasks resolve the names of services.
+    pub(crate) resolves_names: bool,
     /// A random number that makes container ids and status UUIDs unique.
     pub(crate) nonce: u64,
     /// The protocol of the agent's port.

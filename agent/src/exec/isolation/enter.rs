@@ -146,7 +146,7 @@ impl Launch {
                     rustix::thread::set_no_new_privs(true)?;
                 }
                 if is_container {
-                    for name in ["ipc", "cgroup"] {
+                    for name in ["ipc", "uts", "cgroup"] {
                         let namespace = open_namespace(pid, started, name)?;
                         rustix::thread::move_into_link_name_space(namespace.as_fd(), None)?;
                     }

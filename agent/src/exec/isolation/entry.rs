@@ -198,7 +198,10 @@ impl Entry {
         })
     }
 
-    fn in_mount_namespace(&self, work: impl FnOnce() -> io::Result<()> + Send) -> io::Result<()> {
+    pub(super) fn in_mount_namespace(
+        &self,
+        work: impl FnOnce() -> io::Result<()> + Send,
+    ) -> io::Result<()> {
         let namespace = open_namespace(self.pid, self.started, "mnt")?;
         on_own_thread(|| mounts::join(&namespace).and_then(|()| work()))
     }

@@ -13,6 +13,7 @@
 //! - `rlimits.rs`: POSIX resource limits
 //! - `capabilities.rs`: additional Linux capabilities
 //! - `paths.rs`, `mounts.rs`: link-free path resolution, and a task's mount namespace
+//! - `dns.rs`: a task's `resolv.conf`, and the standby DNS server
 //! - `runtime.rs`: containers under runc
 //! - `enter.rs`: the helper process that isolates itself and then becomes a command
 //! - `entry.rs`: the record of a running task, through which other commands join it
@@ -22,6 +23,7 @@
 pub(crate) mod capabilities;
 pub(crate) mod cgroup;
 pub(crate) mod disk;
+pub(crate) mod dns;
 pub(crate) mod enter;
 pub(crate) mod entry;
 pub(crate) mod freeze;

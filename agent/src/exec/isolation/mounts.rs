@@ -16,8 +16,8 @@ use rustix::mount::{MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeF
 use rustix::thread::UnshareFlags;
 use serde::{Deserialize, Serialize};
 
-use super::context;
 use super::paths::{self, Missing, open_beneath};
+use super::{context, dns};
 use crate::exec::runner::protocol::VolumePlan;
 use crate::exec::runner::volume::{Owner, PRIVATE, set_access};
 use crate::exec::supervisor::user::User;
@@ -87,6 +87,8 @@ pub(crate) struct Namespace {
     pub(crate) user: User,
     /// The allowed host paths; `None` allows all.
     pub(crate) host_paths: Option<Vec<PathBuf>>,
+    #[serde(default)]
+    pub(crate) dns: Option<dns::Files>,
 }
 
 /// The detached mounts of a namespace whose hidden directories are covered.
@@ -100,6 +102,7 @@ impl Namespace {
     /// Moves the calling thread into this namespace, on the host's root file system.
     pub(super) fn enter(&self) -> io::Result<()> {
         unshare()?;
+        self.dns.iter().try_for_each(|files| dns::mount_files(&files.directory))?;
         let Detached { sandbox, volumes, covers } = self.detach()?;
         let (absolute, relative): (Vec<_>, Vec<_>) =
             volumes.iter().partition(|(plan, _)| plan.target.is_absolute());
@@ -307,7 +310,7 @@ fn clone(source: &OwnedFd) -> io::Result<OwnedFd> {
 }
 
 /// Mounts an empty file system over a directory, and opens it.
-fn cover(directory: &Path) -> io::Result<OwnedFd> {
+pub(super) fn cover(directory: &Path) -> io::Result<OwnedFd> {
     let flags = MountFlags::NOSUID | MountFlags::NODEV;
     rustix::mount::mount("tmpfs", directory, "tmpfs", flags, c"mode=755")
         .map_err(context("cover", directory))?;

@@ -23,7 +23,7 @@ use tracing::warn;
 use super::capabilities::Capabilities;
 use super::enter::{Launch, Streams, View};
 use super::rlimits::Rlimit;
-use super::{context, mounts, paths};
+use super::{context, dns, mounts, paths};
 use crate::exec::image;
 use crate::exec::runner::protocol::Program;
 use crate::exec::runner::volume::{Owner, set_access};
@@ -66,7 +66,7 @@ pub(crate) struct Runtime {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Container {
     pub(crate) runtime: Runtime,
-    /// A directory that does not exist yet.
+    /// The container's own directory.
     pub(crate) bundle: PathBuf,
     /// The unpacked image, which is never written.
     pub(crate) image: PathBuf,
@@ -108,7 +108,7 @@ impl Container {
         let staged = namespace.stage(&self.bundle, &self.runtime.sandbox_directory)?;
         // The configuration holds the environment, which may hold secrets.
         let config = self.bundle.join("config.json");
-        fs::write(&config, self.config(launch, &staged).to_string())?;
+        fs::write(&config, self.config(launch, &staged, namespace.dns.as_ref()).to_string())?;
         let pid_file = self.bundle.join("pid");
         let [stdin, stdout, stderr] = streams;
         let mut create = self.command("create");
@@ -163,9 +163,16 @@ impl Container {
     }
 
     /// Builds the configuration in the format of the OCI runtime specification.
-    fn config(&self, launch: &Launch, staged: &[(PathBuf, PathBuf)]) -> Value {
+    fn config(
+        &self,
+        launch: &Launch,
+        staged: &[(PathBuf, PathBuf)],
+        dns: Option<&dns::Files>,
+    ) -> Value {
         let cgroup = launch.cgroup.as_ref();
         let mut namespaces = vec!["mount", "pid", "ipc"];
+        let hostname = dns.and_then(|files| files.hostname.as_ref());
+        namespaces.extend(hostname.map(|_| "uts"));
         // On v2 this makes the task's own cgroup the root of `/sys/fs/cgroup`.
         namespaces.extend(cgroup.filter(|cgroup| cgroup.is_unified).map(|_| "cgroup"));
         let namespaces: Vec<Value> = namespaces.iter().map(|name| json!({"type": name})).collect();
@@ -173,7 +180,8 @@ impl Container {
             "ociVersion": "1.0.2",
             "root": {"path": "rootfs"},
             "process": self.process(launch),
-            "mounts": self.mounts(staged),
+            "hostname": hostname,
+            "mounts": self.mounts(staged, dns),
             "linux": {
                 "namespaces": namespaces,
                 "cgroupsPath": cgroup.map(|cgroup| text(&Path::new("/").join(&cgroup.path))),
@@ -232,7 +240,7 @@ impl Container {
         })
     }
 
-    fn mounts(&self, staged: &[(PathBuf, PathBuf)]) -> Vec<Value> {
+    fn mounts(&self, staged: &[(PathBuf, PathBuf)], dns: Option<&dns::Files>) -> Vec<Value> {
         let mount = |kind: &str, source: &str, target: &str, options: &str| {
             let options: Vec<&str> = options.split(',').collect();
             json!({"type": kind, "source": source, "destination": target, "options": options})
@@ -251,9 +259,11 @@ impl Container {
         all.extend(
             self.runtime.init.iter().map(|init| mount("bind", &text(init), INIT, "bind,ro")),
         );
-        let network = ["/etc/hosts", "/etc/hostname", "/etc/resolv.conf"].into_iter();
-        let network = network.filter(|path| Path::new(path).exists());
-        all.extend(network.map(|path| mount("bind", path, path, "bind,ro")));
+        for name in ["hosts", "hostname", "resolv.conf"] {
+            let (own, path) = (dns.map(|it| it.directory.join(name)), Path::new("/etc").join(name));
+            let source = own.iter().chain([&path]).find(|it| it.exists());
+            all.extend(source.map(|it| mount("bind", &text(it), &text(&path), "bind,ro")));
+        }
         // A bind mount is read-only if its source is.
         let volumes = staged.iter();
         all.extend(

@@ -20,6 +20,7 @@ use crate::config::isolation::Isolator;
 use crate::config::logs::LogConfig;
 use crate::exec::image::Image;
 use crate::exec::isolation::cgroup::Cgroup;
+use crate::exec::isolation::dns;
 use crate::exec::isolation::enter::{Launch, Streams, View};
 use crate::exec::isolation::entry::{Confinement, Entry};
 use crate::exec::isolation::host::{Isolation, needs};
@@ -166,6 +167,10 @@ impl Launcher {
             }
             None => None,
         };
+        if let Some(resolver) = &self.isolation.resolver {
+            let bundle = container.as_ref().map(|it| &*it.bundle);
+            dns::configure(resolver, &mut launch, &self.run_dir, bundle)?;
+        }
         let root = image.as_ref().map_or(Path::new("/"), |image| &image.rootfs);
         let dropped = script::keep_variables(&mut launch.program, &launch.environment, root);
         let of_image = image.iter().flat_map(|image| image_warnings(image, plan));

@@ -52,7 +52,7 @@ use self::probe::Finding;
 use self::process::Exit;
 use self::tasks::ProcessSet;
 use crate::exec::isolation::limits::Limitation;
-use crate::exec::isolation::{enter, rlimits};
+use crate::exec::isolation::{dns, enter, rlimits};
 use crate::exec::runner::protocol::{
     Claim, EventKind, Job, JobOrder, SOCKET, SUPERVISOR_VERSION, SupervisorIdentity, read_frame,
 };
@@ -141,6 +141,10 @@ fn run() -> io::Result<()> {
             let _ended = signal_inputs.send(Input::Order(JobOrder::ShutDown));
         }
     })?;
+    if let Some(resolver) = job.isolation.resolver.clone() {
+        // After a failure the lock passes to the next supervisor.
+        spawn(move || drop(dns::run_standby(&resolver)))?;
+    }
     run_job(&job, may_mount, &mut log, &inputs, &inbox, &is_signalled)
 }
 

@@ -184,7 +184,14 @@ impl SandboxBuilder {
             mounts.sort_by(|left, right| left.target.cmp(&right.target));
             let (sandbox, user, host_paths) =
                 (directory.clone(), user.clone(), self.host_paths.clone());
-            return Ok(View::New(Namespace { hidden, sandbox, mounts, user, host_paths }));
+            return Ok(View::New(Namespace {
+                hidden,
+                sandbox,
+                mounts,
+                user,
+                host_paths,
+                dns: None,
+            }));
         }
         for mount in &mounts {
             if let Source::Path { base, beneath, is_host: true, .. } = &mount.source {
