@@ -64,9 +64,10 @@ struct Flags {
     /// PORT+2000, agents PORT+11
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=63000))]
     port: Option<u16>,
-    /// Resources of each agent
-    #[arg(long, value_name = "TEXT", default_value = layout::RESOURCES_DEFAULT)]
-    agent_resources: String,
+    /// Resources of each agent [default: 4 CPUs, 4 GiB of memory, 20 GiB of disk and the ports
+    /// 31000-32000; the first agent also offers the usual database ports]
+    #[arg(long, value_name = "TEXT")]
+    agent_resources: Option<String>,
     /// Extra flag for each master; may be repeated
     #[arg(long, value_name = "NAME[=VALUE]")]
     master_flag: Vec<String>,

@@ -51,6 +51,9 @@ pub struct MovePreview {
     pub from: String,
     /// The target agent.
     pub to: String,
+    /// The ports that would get other numbers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The status of a move.
@@ -135,6 +138,9 @@ pub struct DrainPreview {
     pub dry_run: bool,
     /// The target agent of each instance or volume that would move, for the first 64.
     pub targets: BTreeMap<String, String>,
+    /// The ports that would get other numbers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The latest drain of each agent.

@@ -73,7 +73,8 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
     if options.run_mode == RunMode::DryRun {
         try_move(&view.state, wanted.clone()).map_err(rejected)?;
         let (from, to) = (wanted.source.to_string(), wanted.target.to_string());
-        return respond::json(request, &MovePreview { dry_run: true, from, to });
+        let warnings = warnings(&view.state, &wanted);
+        return respond::json(request, &MovePreview { dry_run: true, from, to, warnings });
     }
     let state::Response::MoveStarted { move_id } =
         admin::execute_cluster(app, request, options, kind).await?
@@ -85,6 +86,18 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
     let mut response = show(app, &view, request, &move_id.to_string())?;
     *response.status_mut() = StatusCode::ACCEPTED;
     Ok(response)
+}
+
+/// Describes the ports that a move would renumber.
+pub(super) fn warnings(state: &State, wanted: &MoveRequest) -> Vec<String> {
+    let (instance, target) = (wanted.subject.name(), &wanted.target);
+    let describe = |(number, name)| {
+        format!(
+            "port '{name}' of {instance} would get another number, because {number} is not free \
+             on agent {target}"
+        )
+    };
+    state.renumbered_ports(wanted, target).into_iter().map(describe).collect()
 }
 
 /// Handles `POST /api/v1/moves/{id}/cancel` and returns the resulting status, which is `FINISHED`

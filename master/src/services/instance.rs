@@ -171,6 +171,7 @@ impl<'a> Context<'a> {
             self.instance(index, tasks.get(&index).map_or(&[], Vec::as_slice), history)
         });
         let mut instances: Vec<Instance<'a>> = instances.collect();
+        self.recall_ports(&mut instances);
         self.keep_spread(&mut instances);
         self.order_stops(&mut instances);
         self.order_starts(&mut instances, memory);
@@ -182,7 +183,9 @@ impl<'a> Context<'a> {
     fn instance(&self, index: u32, tasks: &[&'a Task], history: History) -> Instance<'a> {
         let Self { state, holdings, service, now, .. } = *self;
         let (revision, definition) = service.target(index);
-        let tenant = Tenant { service, definition, index, keeps_sizes: false };
+        let newest = tasks.iter().copied().max_by_key(|task| task.launched_at);
+        let former = newest.map_or(&[][..], |task| &task.resources);
+        let tenant = Tenant { service, definition, index, keeps_sizes: false, former };
         let home = service.home(state, holdings, index);
         let held = home.site().map(|site| self.held(site)).unwrap_or_default();
         let sites = service.sites(holdings, index);

@@ -15,6 +15,7 @@
 //!
 //! - `file/`: parses and renders service files
 //! - `layout.rs`: compares an instance's reservations with its definition
+//! - `names.rs`: the DNS names of instances
 //! - `memory.rs`: failures, backoff and timers
 //! - `instance.rs`: the condition of each instance, and what it needs
 //! - `room.rs`: whether updates and resizes fit their agents
@@ -41,6 +42,7 @@ pub mod file;
 pub mod instance;
 mod layout;
 pub mod memory;
+pub mod names;
 pub mod offers;
 mod order;
 pub mod plan;

@@ -9,6 +9,7 @@ use schema::{InstanceExit, InstanceStatus, KeptVolume, ServiceStatus};
 
 use super::instance::{Context, Instance, Phase, Want, host};
 use super::memory::{Memory, was_unhealthy};
+use super::names::{instance_name, service_name};
 use super::room::shortage;
 use crate::allocator::obstacle::{Evidence, Finding, Holder, Obstacle};
 use crate::state::Agent;
@@ -170,6 +171,7 @@ pub fn status(context: &Context<'_>, memory: &Memory, findings: &[Finding]) -> S
     let release_error = memory.release_error.as_ref().map(|(error, _)| error.clone());
     ServiceStatus {
         name: service.name().to_owned(),
+        dns_name: Some(service_name(service.name())),
         role: service.definition.role.to_string(),
         principal: service.principal.as_ref().map(ToString::to_string),
         revision: service.revision,
@@ -254,6 +256,7 @@ fn describe(context: &Context<'_>, it: &Instance<'_>, reason: Option<String>) ->
         up_to_date: it.is_up_to_date && it.revision == context.service.revision,
         agent_id: agent_id.map(ToString::to_string),
         host: agent.map(|agent| host(&agent.info).to_owned()),
+        dns_name: agent_id.map(|_| instance_name(context.service.name(), it.tenant.index)),
         ports: it.layout.ports.clone(),
         task_id: it.task.map(|task| task.task_id.to_string()),
         volumes: it
@@ -341,7 +344,7 @@ impl Explainer<'_, '_> {
             return Some(constraint);
         }
         if let Some(need) = shortage(tenant, &instance.layout.missing, agent) {
-            return Some(format!("has too little free for {need}"));
+            return Some(tenant.describe(&need, agent));
         }
         let role = &tenant.definition.role;
         let finding = self.findings.iter().find(|finding| {

@@ -7,6 +7,7 @@
 //! - `cycle.rs`: the order of starts and stops, and their reasons
 //! - `examples.rs`: the files in `examples/`
 //! - `hosts.rs`: overlapping drains and updates on separate hosts
+//! - `names.rs`: DNS names on separate hosts
 //! - `readme.rs`: the README's example
 
 mod access;
@@ -16,4 +17,5 @@ mod cycle;
 mod examples;
 mod hosts;
 mod lifecycle;
+mod names;
 mod readme;

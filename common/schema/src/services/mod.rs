@@ -232,6 +232,8 @@ pub struct ServiceList {
 pub struct ServiceStatus {
     /// The service's name.
     pub name: String,
+    /// The DNS name of its ready instances.
+    pub dns_name: Option<String>,
     /// Its role.
     pub role: String,
     /// The principal that its scheduler acts as.
@@ -328,6 +330,8 @@ pub struct InstanceStatus {
     pub agent_id: Option<String>,
     /// The host at which its ports are reached.
     pub host: Option<String>,
+    /// Its DNS name, once it is placed.
+    pub dns_name: Option<String>,
     /// Its port numbers by name.
     pub ports: BTreeMap<String, u64>,
     /// Its current task.

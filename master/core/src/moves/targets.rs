@@ -41,8 +41,8 @@ pub fn try_move(state: &State, wanted: MoveRequest) -> Result<(), Rejection> {
 }
 
 impl Planner<'_> {
-    /// Returns the agent with the most unreserved disk that can take a move. Agents in `avoided`
-    /// are the last resort.
+    /// Returns the agent with the most unreserved disk that can take a move, if possible with the
+    /// same port numbers. Agents in `avoided` are the last resort.
     ///
     /// # Errors
     /// Returns the rejection for the most suitable agent.
@@ -71,7 +71,8 @@ impl Planner<'_> {
                 spread.as_ref().is_some_and(|(it, taken)| it.check(agent, taken).is_err());
             let disks = agent.total.iter().filter(|it| it.name == "disk" && !it.is_reserved());
             let free = disks.map(|disk| disk.value.quantity()).max();
-            (is_taken, avoided.contains(&&agent.id), Reverse(free))
+            let renumbered = state.renumbered_ports(wanted, &agent.id).len();
+            (is_taken, avoided.contains(&&agent.id), renumbered, Reverse(free))
         });
         let mut first_error = None;
         for agent in candidates.into_iter().take(CANDIDATES_MAX) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::response::Response;
+use proto::holdfast::agent::name_service_server::NameServiceServer;
 use proto::holdfast::operator::operator_service_server::OperatorServiceServer;
 use tokio::runtime::Handle as Runtime;
 use tokio::task::JoinSet;
@@ -17,6 +18,7 @@ use super::fast_path;
 use super::web::{self, WebUi};
 use crate::api::app::App;
 use crate::api::grpc::agent::AgentGrpcService;
+use crate::api::grpc::agent::names::NameGrpcService;
 use crate::api::grpc::operator;
 use crate::api::grpc::operator::OperatorGrpcService;
 use crate::api::request::ApiRequest;
@@ -33,6 +35,7 @@ use crate::state::command::SourceAddr;
 pub(crate) struct Service {
     app: Arc<App>,
     agents: Arc<AgentGrpcService>,
+    names: NameServiceServer<NameGrpcService>,
     pub(super) drivers: Arc<Drivers>,
     operators: OperatorServiceServer<OperatorGrpcService>,
     ui: Option<WebUi>,
@@ -41,6 +44,7 @@ pub(crate) struct Service {
 impl Service {
     pub(crate) fn new(app: Arc<App>, agents: AgentGrpcService) -> Self {
         Self {
+            names: NameServiceServer::new(agents.name_service()),
             drivers: Drivers::new(Arc::clone(&app)),
             operators: operator::service(Arc::clone(&app)),
             app,
@@ -87,6 +91,11 @@ impl Service {
         let path = request.uri().path();
         if let Some(ui) = self.ui.as_ref().filter(|_| web::is_ui_path(path)) {
             return Ok(ui(request.map(Body::new), web::local_api(self.app, source)).await);
+        }
+        if is_service_path::<NameServiceServer<NameGrpcService>>(path) {
+            let mut request = request;
+            request.extensions_mut().insert(source);
+            return Ok(self.names.call(request).await?.map(Body::new));
         }
         let is_operator_call = is_service_path::<OperatorServiceServer<OperatorGrpcService>>(path);
         if !is_operator_call && !is_service_path::<AgentGrpcService>(path) {

@@ -1,11 +1,13 @@
 //! Runs the scheduler against the real state machine, with offers of everything that is free and
 //! agents that obey at once.
 //!
+//! - `addresses.rs`: names, ports and the choice of disks
 //! - `budget.rs`: the disruption budget, drains and resizes
 //! - `cycle.rs`: readiness, order, and stopped instances
 //! - `overlaps.rs`: operations during moves and after failures
 //! - `restores.rs`: the holds after a restore
 
+mod addresses;
 mod budget;
 mod cycle;
 mod overlaps;

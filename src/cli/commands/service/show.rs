@@ -75,6 +75,7 @@ pub(super) async fn inspect(
         ("state", format!("{}, {} ready", service.shown_state(), ready_count(&service))),
         ("reason", human::list(&service.reason)),
         ("role", service.role.clone()),
+        ("dns names", dns_names(&service)),
         ("revision", service.revision.to_string()),
         ("image", cell(&definition.image)),
         ("resources", join(resources.map(|(name, it)| format!("{name} {}", text(it))), ", ")),
@@ -90,6 +91,13 @@ pub(super) async fn inspect(
         shown = format!("{shown}\n{}\n", problems.join("\n"));
     }
     Ok(shown)
+}
+
+/// Lists the DNS names of a service and of its first and last placed instance.
+fn dns_names(service: &ServiceStatus) -> String {
+    let mut names = service.instances.iter().filter_map(|it| it.dns_name.clone());
+    let range = join([names.next(), names.next_back()].into_iter().flatten(), " to ");
+    join(service.dns_name.iter().cloned().chain([range]).filter(|it| !it.is_empty()), ", ")
 }
 
 /// Renders the table of a service's instances.

@@ -12,7 +12,7 @@ use crate::cli::commands::service::{CRASH_LOOP_FAILURES, service_of};
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{self, Mutation};
 use crate::cli::output::abbreviate::shorten;
-use crate::cli::output::{Output, cell, print_result, row, time};
+use crate::cli::output::{Output, cell, escape, print_result, row, time};
 use crate::cli::resolve::agent;
 use crate::cli::resolve::volume::VolumeSelector;
 use crate::exit::Failure;
@@ -154,6 +154,7 @@ impl Start {
         let start = routes::start_move(&body).flag("force", force);
         if self.mutation.is_dry_run() {
             let plan = client.preview(start).await?;
+            print_warnings(&plan.warnings);
             let route = route(&plan.from, &plan.to);
             let line = format!("dry run: would move {route}; nothing was changed");
             return print_result(output, &plan.json(), &line);
@@ -229,6 +230,13 @@ fn check_finished(job: &MoveStatus) -> Result<(), Failure> {
             "move {number} is still {}; see: holdfast move inspect {number}",
             job.reason.as_deref().unwrap_or("running")
         ))),
+    }
+}
+
+/// Prints the warnings of a dry run.
+pub(crate) fn print_warnings(warnings: &[String]) {
+    for warning in warnings {
+        eprintln!("warning: {}", escape::line(warning.clone()));
     }
 }
 

@@ -50,6 +50,8 @@ pub const DISRUPTION_BUDGET: u32 = 14;
 pub const DATABASE_KEYS: u32 = DISRUPTION_BUDGET;
 /// Readiness, ordered starts with their reasons, and stopped instances.
 pub const LIFE_CYCLE: u32 = DISRUPTION_BUDGET;
+/// Moves keep port numbers and obey a volume's choice of disk, and new services get hostnames.
+pub const STABLE_ADDRESSES: u32 = DISRUPTION_BUDGET;
 /// A service's volumes grow for any principal that applies it.
 pub const GROWTH_BY_ANY_MANAGER: u32 = DISRUPTION_BUDGET;
 

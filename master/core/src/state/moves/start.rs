@@ -2,6 +2,7 @@
 //! source has. The work is done on a copy of the state, so a rejection changes nothing.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use resources::cluster::transfer::MoveId;
@@ -20,7 +21,10 @@ use crate::state::frameworks::tasks::dedup_capacity_changes;
 use crate::state::reservations::ownership::locks::{Lock, LockKind, Part};
 use crate::state::reservations::ownership::purges::Scope;
 use crate::state::reservations::safeguards::{SafeguardKind, volume_name};
-use crate::state::services::holdings::{last_serial, split_serial};
+use crate::state::services::Service;
+use crate::state::services::definition::Volume;
+use crate::state::services::holdings::{self, last_serial, owner, split_serial};
+use crate::state::services::ports::{database_ports, labeled_ports, port_set};
 use crate::state::{Moment, State};
 
 fn refusal(agent_id: &AgentId, code: Code) -> Rejection {
@@ -47,6 +51,12 @@ impl Agent {
         }
     }
 
+    fn free_for_move(&self) -> Resources {
+        let mut free = self.total.available(&self.used);
+        free.subtract_all(&self.withheld_unused());
+        free
+    }
+
     /// Checks that an agent can take part in a new move.
     pub(super) fn check_ready_to_move(&self) -> Result<(), Rejection> {
         if !self.presence.is_present() {
@@ -57,6 +67,19 @@ impl Agent {
 }
 
 impl State {
+    /// Returns the ports that would get other numbers in a move to `target`, with their names.
+    #[must_use]
+    pub fn renumbered_ports(
+        &self,
+        request: &MoveRequest,
+        target: &AgentId,
+    ) -> BTreeMap<u64, String> {
+        let agents = self.agent(&request.source).zip(self.agent(target));
+        agents.map_or_else(BTreeMap::new, |(source, target)| {
+            missing_ports(&target.free_for_move(), &source.resources_to_move(&request.subject))
+        })
+    }
+
     pub(super) fn start_move(
         &mut self,
         now: Moment,
@@ -95,7 +118,9 @@ impl State {
         if self.has_budget() && self.service_of_subject(&request.subject).is_some() {
             copies.iter_mut().for_each(|it| _ = avoid_trashed_ids(target_agent, it));
         }
-        let placed = place(target_agent, &copies)?;
+        let instance = self.service_of_subject(&request.subject);
+        let placed =
+            place(target_agent, &copies, instance.filter(|_| self.has_stable_addresses()))?;
         let operation_ids = draft.prepare_target(now, id, request, &placed, &mut effects)?;
         draft.check_quota_of_move(&request.target, &role, &placed)?;
 
@@ -265,23 +290,50 @@ fn avoid_trashed_ids(target: &Agent, volume: &mut Resource) -> Option<()> {
     Some(())
 }
 
-/// Chooses the target's counterpart of each resource.
-fn place(target: &Agent, wanted: &[Resource]) -> Result<Vec<Part>, Rejection> {
-    let mut free = target.total.available(&target.used);
-    free.subtract_all(&target.withheld_unused());
-    let mut parts = Vec::new();
-    for resource in wanted {
+/// Returns the definition of a volume of an instance. It is the newest one, so that a move takes
+/// the volume to a newly chosen disk.
+fn defined_volume<'a>(service: &'a Service, resource: &Resource) -> Option<&'a Volume> {
+    let holdings::Part::Volume(name) = owner(resource)?.part else { return None };
+    service.definition.volume(&name)
+}
+
+/// Chooses the target's counterpart of each resource. `instance` is their service and index.
+fn place(
+    target: &Agent,
+    wanted: &[Resource],
+    instance: Option<(&Service, u32)>,
+) -> Result<Vec<Part>, Rejection> {
+    let mut free = target.free_for_move();
+    let mut avoided = Ranges::default();
+    if let Some((service, index)) = instance {
+        let fixed = service.target(index).1.fixed_port_set();
+        let mut lost = missing_ports(&free, wanted).into_keys();
+        if let Some(number) = lost.find(|number| fixed.contains(&port_set([*number]))) {
+            return Err(refusal(&target.id, Code::FixedPortMissing(number)));
+        }
+        // A port that needs a new number must not take that of another one.
+        avoided = port_set(labeled_ports(wanted).into_keys()).union(&fixed);
+    }
+    let avoided =
+        [instance.map_or_else(Ranges::default, |_| avoided.union(&database_ports())), avoided];
+    let volume = |it: &Resource| defined_volume(instance?.0, it).filter(|it| it.disk.is_some());
+    let mut order: Vec<_> = wanted.iter().enumerate().collect();
+    order.sort_by_key(|(_, it)| volume(it).map_or(u8::MAX, Volume::placement_rank));
+    let mut parts = BTreeMap::new();
+    for (position, resource) in order {
         if let Some((role, id)) = target.volume_named_like(resource).and_then(volume_name) {
             let reason = Code::VolumeIdTaken(role, id);
             return Err(refusal(&target.id, reason));
         }
-        let fitting = candidates(&free, resource).filter_map(|entry| take(entry, resource));
+        let volume = volume(resource);
+        let fitting =
+            candidates(&free, resource, volume).filter_map(|it| take(it, resource, &avoided));
         // Prefer what is reserved already, then the same kind of disk, then the smallest MOUNT.
         let best = fitting.min_by_key(|taken| {
             let is_other_kind = disk_kind(taken) != disk_kind(resource);
             (Reverse(taken.reservations.len()), is_other_kind, taken.value.quantity())
         });
-        let taken = best.ok_or_else(|| refusal(&target.id, shortage(&free, resource)))?;
+        let taken = best.ok_or_else(|| refusal(&target.id, shortage(&free, resource, volume)))?;
         free.subtract(&taken);
         let source = taken.disk.as_ref().and_then(|disk| disk.source.clone());
         let disk = match &resource.disk {
@@ -291,9 +343,17 @@ fn place(target: &Agent, wanted: &[Resource]) -> Result<Vec<Part>, Rejection> {
             Some(_) | None => taken.disk,
         };
         let resource = Resource { value: taken.value, disk, ..resource.clone() };
-        parts.push(Part { resource, depth: taken.reservations.len() });
+        parts.insert(position, Part { resource, depth: taken.reservations.len() });
     }
-    Ok(parts)
+    Ok(parts.into_values().collect())
+}
+
+/// Returns the ports of an instance whose numbers are not free, with their names.
+fn missing_ports(free: &Resources, wanted: &[Resource]) -> BTreeMap<u64, String> {
+    let ports = wanted.iter().filter(|it| matches!(it.value, Value::Ranges(_)));
+    let is_free =
+        |port: &Resource| candidates(free, port, None).any(|it| it.value.contains(&port.value));
+    labeled_ports(ports.filter(|port| !is_free(port)))
 }
 
 fn disk_kind(resource: &Resource) -> Option<DiskSourceKind> {
@@ -301,29 +361,36 @@ fn disk_kind(resource: &Resource) -> Option<DiskSourceKind> {
 }
 
 /// Returns the free entries that dynamic reservations can turn into the wanted resource. A whole
-/// MOUNT disk is used only for a volume that has one now.
-fn candidates<'a>(free: &'a Resources, wanted: &'a Resource) -> impl Iterator<Item = &'a Resource> {
-    free.iter().filter(|entry| {
+/// MOUNT disk is used only for a volume that has one now, or whose definition chooses it.
+fn candidates<'a>(
+    free: &'a Resources,
+    wanted: &'a Resource,
+    chooser: Option<&'a Volume>,
+) -> impl Iterator<Item = &'a Resource> {
+    free.iter().filter(move |entry| {
         let missing = wanted.reservations.strip_prefix(&entry.reservations[..]);
         let is_usable_disk = match disk_kind(entry) {
             None | Some(DiskSourceKind::Path) => true,
-            Some(DiskSourceKind::Mount) => disk_kind(wanted) == Some(DiskSourceKind::Mount),
+            Some(DiskSourceKind::Mount) => {
+                chooser.is_some() || disk_kind(wanted) == Some(DiskSourceKind::Mount)
+            }
             Some(DiskSourceKind::Block | DiskSourceKind::Raw) => false,
         };
         entry.name == wanted.name
             && !entry.is_persistent_volume()
             && is_usable_disk
+            && chooser.is_none_or(|volume| volume.allows(entry))
             && missing.is_some_and(|it| it.iter().all(|it| it.kind == ReservationKind::Dynamic))
     })
 }
 
 /// Returns the part of a free entry that serves as the wanted resource. Ports keep their numbers if
-/// those are free.
-fn take(entry: &Resource, wanted: &Resource) -> Option<Resource> {
+/// those are free, and otherwise get numbers outside the first of `avoided` that leaves enough.
+fn take(entry: &Resource, wanted: &Resource, avoided: &[Ranges]) -> Option<Resource> {
     let value = if entry.value.contains(&wanted.value) {
         if entry.is_indivisible() { entry.value.clone() } else { wanted.value.clone() }
     } else if let (Value::Ranges(free), Value::Ranges(wanted)) = (&entry.value, &wanted.value) {
-        Value::Ranges(lowest(free, wanted.count())?)
+        Value::Ranges(avoided.iter().find_map(|it| lowest(&free.difference(it), wanted.count()))?)
     } else {
         return None;
     };
@@ -342,10 +409,13 @@ fn lowest(free: &Ranges, mut count: u64) -> Option<Ranges> {
     (count == 0).then(|| Ranges::from_unsorted(taken))
 }
 
-fn shortage(free: &Resources, wanted: &Resource) -> Code {
+fn shortage(free: &Resources, wanted: &Resource, volume: Option<&Volume>) -> Code {
+    if let Some(Volume { name, disk: Some(disk), .. }) = volume {
+        return Code::ChosenDiskMissing(name.clone(), wanted.value.quantity(), disk.to_string());
+    }
     let needed = Box::new(wanted.clone());
     let is_static = wanted.reservations.iter().any(|it| it.kind == ReservationKind::Static);
-    match candidates(free, wanted).max_by_key(|entry| entry.value.quantity()) {
+    match candidates(free, wanted, None).max_by_key(|entry| entry.value.quantity()) {
         Some(most) => Code::TooLittleFree(needed, Box::new(most.clone())),
         None if is_static => Code::NoStaticFree(needed),
         None => Code::NoneFree(needed),

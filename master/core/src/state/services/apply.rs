@@ -129,6 +129,7 @@ impl State {
             abandoned: Vec::new(),
             discarded: BTreeSet::new(),
             cycle: Cycle::default(),
+            has_hostnames: self.has_stable_addresses(),
             restarts: BTreeSet::new(),
             freezes: BTreeMap::new(),
             aliases: BTreeMap::new(),

@@ -7,6 +7,7 @@
 //! - `budget.rs`: the disruption budget, which every voluntary stop passes
 //! - `cycle.rs`: the reasons for starts and stops, and stopped instances
 //! - `placement.rs`: checks agents against placement constraints
+//! - `ports.rs`: matches reserved ports with those of a definition
 //! - `unlabeled.rs`: volumes that an instance would pass over
 //! - `cleanup.rs`: trashes volumes and ends deletions
 
@@ -17,6 +18,7 @@ mod cleanup;
 pub mod cycle;
 pub mod holdings;
 mod placement;
+pub mod ports;
 mod record;
 mod unlabeled;
 

@@ -40,6 +40,10 @@ pub struct Service {
     /// The reasons for starts, and the stopped instances.
     #[serde(default, skip_serializing_if = "Cycle::is_empty")]
     pub cycle: Cycle,
+    /// Whether containers get their instance's name as hostname. Those of an older service keep
+    /// their agent's, under which they may have stored data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_hostnames: bool,
     /// Tasks whose restart waits for the disruption budget.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub restarts: BTreeSet<TaskId>,

@@ -3,10 +3,12 @@
 //!
 //! - `admission.rs`: authentication and authorization
 //! - `frames.rs`: gRPC message framing, with a limit of 16 MiB per message
+//! - `names/`: the stream of DNS names beside a session
 //! - `queue.rs`: staggers reconnects after a failover
 
 mod admission;
 mod frames;
+pub(crate) mod names;
 mod queue;
 
 use std::pin::Pin;
@@ -72,6 +74,11 @@ impl AgentGrpcService {
                 .ok()
                 .filter(|name| name != config.advertise.host()),
         }
+    }
+
+    /// Returns the service for names, which admits the same agents.
+    pub(crate) fn name_service(&self) -> names::NameGrpcService {
+        names::NameGrpcService::new(self.handle.clone(), Arc::clone(&self.admission))
     }
 
     /// Handles a call to the service.

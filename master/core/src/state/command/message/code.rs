@@ -125,6 +125,8 @@ pub enum Code {
     TooLittleFree(Box<Resource>, Box<Resource>),
     NoStaticFree(Box<Resource>),
     NoneFree(Box<Resource>),
+    FixedPortMissing(u64),
+    ChosenDiskMissing(String, Scalar, String),
     BreaksPlacement(Message),
     PlacementLost(Message),
     SourceGone,

@@ -31,6 +31,12 @@ pub(super) fn sentence(code: &Code) -> String {
              holdfast.instance={index} --label holdfast.volume={volume}`, import the data, and \
              scale up"
         ),
+        FixedPortMissing(number) => {
+            format!("the move needs port {number}, which is taken or not in the agent's resources")
+        }
+        ChosenDiskMissing(volume, size, disk) => {
+            format!("volume '{volume}' has `disk: {disk}`, and no such disk has {size} MB free")
+        }
         PlacementLost(rule) => format!("the target no longer satisfies the placement: {rule}"),
         MoveFailed(id, subject, source, target, reason) => {
             format!("move {id} of {subject} from {source} to {target} FAILED: {reason}")
