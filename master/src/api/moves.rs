@@ -61,11 +61,21 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
     let running = body.instance.as_ref().and_then(|name| view.state.move_of_instance(name));
     if body.to.is_some() {
         scheme(&view, &wanted.target)?;
+        let planner = Planner {
+            state: &view.state,
+            scheme: &|id| view.transfer_scheme(id),
+            features: &|id| view.features(id),
+        };
+        planner.check_release(&wanted.subject, &wanted.target).map_err(rejected)?;
     } else if let Some(job) = running {
         // A retry repeats the first request, and `force` applies to the running move.
         wanted.target = job.request.target.clone();
     } else {
-        let planner = Planner { state: &view.state, scheme: &|id| view.transfer_scheme(id) };
+        let planner = Planner {
+            state: &view.state,
+            scheme: &|id| view.transfer_scheme(id),
+            features: &|id| view.features(id),
+        };
         wanted.target = planner.choose_target(&wanted, &[]).map_err(rejected)?;
     }
     let kind = CommandKind::Move(MoveCommand::Start(Box::new(wanted.clone())));

@@ -23,6 +23,10 @@ use crate::state::{Activation, Agent, AgentStatus, Framework, State, Task};
 /// The predicate of an agent whose release has no containers.
 const NEEDS_UPGRADE: &str = "must be upgraded to run an image or mount a volume";
 
+/// The predicate of an agent that would ignore the extras of a task.
+const LACKS_EXTRAS: &str = "must be upgraded for secrets, `files`, `init`, `sidecars`, `ready`, \
+                            `stop`, `args`, `limits` and `capabilities`";
+
 /// The predicate of an agent that has yet to find a new leader.
 const RECONNECTING: &str = schema::InstanceStatus::RECONNECTING;
 
@@ -261,8 +265,8 @@ impl<'a> Context<'a> {
     fn assess_live(&self, instance: &mut Instance<'a>, task: &'a Task) {
         if !instance.is_leaving() && !instance.is_up_to_date && !instance.is_locked {
             // Reserve first, so that an update that does not fit stops nothing.
-            if self.needs_upgrade(instance.tenant.index, &task.agent_id) {
-                instance.reason = Some(format!("its agent {} {NEEDS_UPGRADE}", task.agent_id));
+            if let Some(lack) = self.needs_upgrade(instance.tenant.index, &task.agent_id) {
+                instance.reason = Some(format!("its agent {} {lack}", task.agent_id));
             } else if instance.layout.missing.is_empty() {
                 instance.disruption = task.kill.is_none().then_some(Disruption::Update);
             } else if self.now >= instance.history.not_before {
@@ -342,6 +346,9 @@ impl<'a> Context<'a> {
             };
             return Some(format!("its agent {agent_id} {obstacle}{advice}"));
         }
+        if let Some(lack) = self.needs_upgrade(index, agent_id) {
+            return Some(format!("its agent {agent_id} {lack}"));
+        }
         let (_, id) = volumes.iter().find(|volume| !agent.is_available(volume))?;
         Some(format!(
             "the directory of its volume {id} on {agent_id} is missing or was replaced or damaged"
@@ -411,17 +418,21 @@ impl<'a> Context<'a> {
         if abandoned.any(|it| it.index == index && it.checkpoint_id == agent.checkpoint_id) {
             return Err("has yet to release the replaced instance".to_owned());
         }
-        if self.needs_upgrade(index, &agent.id) {
-            return Err(NEEDS_UPGRADE.to_owned());
+        if let Some(lack) = self.needs_upgrade(index, &agent.id) {
+            return Err(lack.to_owned());
         }
         self.service.definition.placement.check(agent, domains).map_err(|it| it.to_string())
     }
 
-    /// Returns whether an instance needs a container, which the agent's release cannot provide.
-    fn needs_upgrade(&self, index: u32, agent_id: &AgentId) -> bool {
+    /// Returns why the agent's release cannot run an instance.
+    fn needs_upgrade(&self, index: u32, agent_id: &AgentId) -> Option<&'static str> {
         let (_, definition) = self.service.target(index);
         let has_mounts = definition.volumes.iter().any(|volume| volume.path.contains('/'));
-        (definition.image.is_some() || has_mounts) && (self.is_outdated)(agent_id)
+        if (definition.image.is_some() || has_mounts) && (self.is_outdated)(agent_id) {
+            return Some(NEEDS_UPGRADE);
+        }
+        let is_old = (self.features)(agent_id).is_some_and(|it| !it.has(Features::TASK_EXTRAS));
+        (is_old && definition.has_task_extras()).then_some(LACKS_EXTRAS)
     }
 }
 

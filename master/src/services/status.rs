@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use resources::resource::value::Scalar;
+use resources::task::TaskState;
 use resources::types::id::{AgentId, VolumeId};
 pub use schema::ServiceState as Condition;
 use schema::{InstanceExit, InstanceStatus, KeptVolume, ServiceStatus};
@@ -235,6 +236,10 @@ fn delay(context: &Context<'_>, instance: &Instance<'_>) -> Option<String> {
     let check = if is_unready { "readiness" } else { "health" };
     let is_failing = instance.phase == Phase::Running && !instance.is_healthy && has_check;
     let status = instance.task.and_then(|task| task.status());
+    // The message of a starting task names its init step.
+    if let Some(starting) = status.filter(|it| it.state == TaskState::Starting) {
+        return starting.message.map(str::to_owned);
+    }
     // The message of a running task has its check's last result and the agent's warnings.
     let message = status.and_then(|it| it.message).filter(|_| instance.phase == Phase::Running);
     match message.filter(|it| !it.is_empty()) {

@@ -120,7 +120,11 @@ fn preview(
             plan.targets.insert(name, job.request.target.to_string());
             continue;
         }
-        let planner = Planner { state: &draft, scheme: &|id| view.transfer_scheme(id) };
+        let planner = Planner {
+            state: &draft,
+            scheme: &|id| view.transfer_scheme(id),
+            features: &|id| view.features(id),
+        };
         let planned = planner.evacuate(&agent.id, subject, copy, &[])?;
         plan.warnings.extend(moves::warnings(&draft, &planned));
         plan.targets.insert(name, planned.target.to_string());
@@ -226,7 +230,11 @@ fn delay_of_moves(view: &View, agent: &Agent, job: &DrainJob) -> (Option<String>
             (Some(format!("{subject} has moved to {target}, and is not healthy there yet")), true)
         }
         DrainStep::Move(subjects) => {
-            let planner = Planner { state: &view.state, scheme: &|id| view.transfer_scheme(id) };
+            let planner = Planner {
+                state: &view.state,
+                scheme: &|id| view.transfer_scheme(id),
+                features: &|id| view.features(id),
+            };
             let reason = planner.next_move(&agent.id, job, subjects).err();
             let is_blocked = reason.is_some();
             (reason, is_blocked)

@@ -490,12 +490,17 @@ fn a_deleted_service_without_volumes_leaves_nothing() {
 }
 
 #[test]
-fn an_image_needs_an_upgraded_agent() {
+fn images_and_task_extras_need_an_upgraded_agent() {
+    needs_an_upgraded_agent(&json!({"image": "redis:7"}));
+    needs_an_upgraded_agent(&json!({"stop": {"signal": "SIGINT"}}));
+}
+
+fn needs_an_upgraded_agent(keys: &Value) {
     let mut world = World::new(&["rack:a"]);
     world.outdated.insert(agent(0));
     world.deploy(&json!({"instances": 1}));
     let task_id = world.each("task_id")[0].clone();
-    world.deploy(&json!({"image": "redis:7"}));
+    world.deploy(keys);
     assert_eq!(world.each("task_id"), json!([task_id, null]));
     for index in 0..2 {
         assert!(world.reason(index).contains("c-S0 must be upgraded"), "{}", world.reason(index));

@@ -3,9 +3,11 @@
 //!
 //! - `session.rs`: the subscription and calls of one service's framework
 //! - `wire.rs`: builds the Mesos messages that an external framework would send
+//! - `extras.rs`: adds the parts of a task for which Mesos has no field
 //! - `drains.rs`: proposes the steps of drains
 
 mod drains;
+mod extras;
 mod session;
 mod wire;
 

@@ -268,10 +268,29 @@ impl Definition {
         self.user.as_deref().unwrap_or(DEFAULT_USER)
     }
 
-    /// Returns [`Self::acl_user`] and the users of the init steps and sidecars.
+    /// Returns [`Self::acl_user`] and the users of the init steps and sidecars. Capabilities
+    /// count as root, because many of them lead to all its rights.
     #[must_use]
     pub fn acl_users(&self) -> BTreeSet<&str> {
-        self.processes().filter_map(|it| it.user.as_deref()).chain([self.acl_user()]).collect()
+        let root = self.capabilities.first().map(|_| DEFAULT_USER);
+        self.processes()
+            .filter_map(|it| it.user.as_deref())
+            .chain(root)
+            .chain([self.acl_user()])
+            .collect()
+    }
+
+    /// Returns whether the task needs an agent with `Features::TASK_EXTRAS`.
+    #[must_use]
+    pub fn has_task_extras(&self) -> bool {
+        let has_parameters =
+            matches!(self.command, Some(Program::Shell(_))) && !self.args.is_empty();
+        has_parameters
+            || self.env.values().any(|it| it.secret().is_some())
+            || self.processes().next().is_some()
+            || self.ready.is_some()
+            || !(self.files.is_empty() && self.capabilities.is_empty())
+            || !(is_default(&self.stop) && is_default(&self.limits))
     }
 
     /// Returns the init steps, and then the sidecars.
