@@ -168,6 +168,11 @@ impl Client {
         self.lookup(routes::get_service(name)).await
     }
 
+    /// Lists the last definitions of a service, oldest first.
+    pub async fn service_history(&self, name: &str) -> Result<Vec<ServiceVersion>, Error> {
+        Ok(self.call(routes::get_service_history(name)).send().await?.versions)
+    }
+
     /// Looks up one move.
     pub async fn move_status(&self, id: u64) -> Result<Option<MoveStatus>, Error> {
         self.lookup(routes::get_move(id)).await

@@ -69,6 +69,18 @@ impl Client {
         self.call(routes::apply_service(&ServiceDefinition::default()).text(text.to_owned()))
     }
 
+    /// Creates or updates the services of a file that may have several YAML documents.
+    pub fn apply_services_file(&self, text: &str) -> Call<'_, ServiceResponses, ServiceResponses> {
+        self.request(
+            routes::apply_service(&ServiceDefinition::default()).text(text.to_owned()).into(),
+        )
+    }
+
+    /// Applies a version from the service's history.
+    pub fn revert_service(&self, name: &str, version: u64) -> ServiceCall<'_> {
+        self.call(routes::revert_service(name, &RevertService { version }))
+    }
+
     /// Sets the number of instances.
     pub fn scale_service(&self, name: &str, instances: u32) -> ServiceCall<'_> {
         self.call(routes::scale_service(name, &ScaleService { instances }))

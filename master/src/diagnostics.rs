@@ -15,6 +15,7 @@ use crate::leader::View;
 use crate::state::State;
 use crate::state::operations::OperationState;
 use crate::state::reservations::safeguards::volume_name;
+use crate::state::services::definition::Definition;
 use crate::state::services::holdings::{Owner, Part, owner};
 use crate::state::services::{Lifecycle, Service};
 
@@ -42,12 +43,25 @@ fn age(time: Timestamp) -> Duration {
     now.saturating_sub(time.since(Timestamp::default()))
 }
 
-/// A definition has the command and environment of its tasks, so it is as visible as they are.
 pub(crate) fn is_visible(viewer: &Viewer<'_>, service: &Service) -> bool {
-    let definition = &service.definition;
-    service.lifecycle != Lifecycle::Deleted
-        && viewer.can_view_role(definition.role.as_str())
+    service.lifecycle != Lifecycle::Deleted && may_view(viewer, &service.definition)
+}
+
+/// A definition has the command and environment of its tasks, so it is as visible as they are.
+pub(crate) fn may_view(viewer: &Viewer<'_>, definition: &Definition) -> bool {
+    viewer.can_view_role(definition.role.as_str())
         && viewer.may(Action::ViewTask, Some(definition.acl_user()))
+}
+
+/// Returns the services in `after` that exist, and that the viewer may not see.
+pub(crate) fn hidden_dependencies<'a>(
+    viewer: &Viewer<'_>,
+    state: &State,
+    definition: &'a Definition,
+) -> Vec<&'a String> {
+    let is_hidden =
+        |it: &Service| it.lifecycle != Lifecycle::Deleted && !may_view(viewer, &it.definition);
+    definition.after.iter().filter(|name| state.service(name).is_some_and(is_hidden)).collect()
 }
 
 /// Examines the agents' hosts, and the services that `viewer` may see, or else all.
@@ -108,9 +122,9 @@ pub(crate) fn unauthorized(acls: &Authorizer, service: &Service) -> Option<Unaut
     }
     // Until its turn in an update, an instance restarts as the user of its own revision.
     let earlier = service.rollout.iter().flat_map(|rollout| rollout.definitions.values());
-    let mut definitions = earlier.chain([&service.definition]);
+    let mut users = earlier.chain([&service.definition]).flat_map(|it| it.acl_users());
     let denied = (acls.framework(principal, &service.active_roles()).err())
-        .or_else(|| definitions.find_map(|it| acls.task(principal, it.acl_user()).err()))?;
+        .or_else(|| users.find_map(|user| acls.task(principal, user).err()))?;
     Some(UnauthorizedService { name: service.name().to_owned(), reason: denied.to_string() })
 }
 

@@ -112,6 +112,8 @@ def services():
     task = {"framework_id": service["framework_id"], "task_id": service["instances"][0]["task_id"]}
     change("kill_task", task)
     change("scale_service", {"instances": 2}, name="idle")
+    call("get_service_history", name="idle")
+    change("revert_service", {"version": 1}, name="idle")
     change("restart_service", {}, name="idle")
     change("stop_service", {}, name="idle")
     change("start_service", {}, name="idle")

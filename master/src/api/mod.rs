@@ -147,6 +147,7 @@ async fn admit(app: &App, request: &ApiRequest, entry: &'static Entry) -> Result
 }
 
 /// Calls the handler of a declared route. `id` is the parameter in its path.
+#[allow(clippy::too_many_lines, reason = "one arm for each route")]
 async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> Outcome {
     let reader = Reader { app, request };
     match route {
@@ -202,7 +203,9 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::CancelPurge => purges::cancel(app, request, id).await,
         Route::ListServices => services::read::call(app, request, None).await,
         Route::GetService => services::read::call(app, request, Some(id)).await,
-        Route::ApplyService => services::write::call(app, request, Change::Apply).await,
+        Route::ApplyService => services::definitions::apply(app, request).await,
+        Route::GetServiceHistory => services::definitions::history(app, request, id).await,
+        Route::RevertService => services::definitions::revert(app, request, id).await,
         Route::DeleteService => services::write::call(app, request, Change::Delete(id)).await,
         Route::ScaleService => services::write::call(app, request, Change::Scale(id)).await,
         Route::StopService => services::write::call(app, request, Change::Stop(id)).await,

@@ -13,9 +13,11 @@ pub use schema::InstanceState as Phase;
 
 use super::layout::{Layout, Need, Tenant};
 use super::memory::{History, Memory};
+use super::template;
 use crate::state::command::service::Disruption;
 use crate::state::moves::Move;
 use crate::state::reservations::safeguards::volume_name;
+use crate::state::services::cycle::StartReason;
 use crate::state::services::holdings::{Holdings, Part, Site};
 use crate::state::services::{Home, Service};
 use crate::state::{Activation, Agent, AgentStatus, Framework, State, Task};
@@ -380,9 +382,18 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Delays every start until all instances have their addresses.
+    /// Delays starts until all instances have their addresses: all with `wait_for_peers`, and
+    /// otherwise those that found a cluster from a template's `peers`.
     fn wait_for_peers(&self, instances: &mut [Instance<'a>]) {
-        if !self.service.definition.wait_for_peers {
+        let definition = &self.service.definition;
+        let waits = |it: &Instance<'a>| {
+            it.want == Want::Start
+                && (definition.wait_for_peers
+                    || self.service.start_reason(it.tenant.index) == StartReason::Bootstrap)
+        };
+        if !instances.iter().any(waits)
+            || !(definition.wait_for_peers || template::reads(definition, "peers"))
+        {
             return;
         }
         let is_late = |it: &&Instance<'a>| {
@@ -392,7 +403,7 @@ impl<'a> Context<'a> {
         };
         let Some(late) = instances.iter().find(is_late) else { return };
         let late = late.tenant.definition.instance_name(late.tenant.index);
-        for instance in instances.iter_mut().filter(|it| it.want == Want::Start) {
+        for instance in instances.iter_mut().filter(|it| waits(it)) {
             if instance.layout.missing.is_empty() {
                 (instance.phase, instance.want) = (Phase::Waiting, Want::Nothing);
                 instance.reason = Some(format!("its peer {late} has no address yet"));

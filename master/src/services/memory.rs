@@ -44,6 +44,8 @@ pub struct Memory {
     pub(super) revived_at: Timestamp,
     /// The last time that no agent had room for an unplaced instance.
     pub(super) no_room_at: Option<Timestamp>,
+    /// The services in `after` that the principal may not view, which the driver sets.
+    pub hidden_services: BTreeSet<String>,
     /// The error of the last subscription, if it failed.
     pub subscribe_error: Option<String>,
     /// The error of the last release, with its time.

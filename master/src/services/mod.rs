@@ -22,6 +22,7 @@
 //! - `order.rs`: stopped instances, and the order of starts and stops
 //! - `stops.rs`: turns in an update, and stops within the disruption budget
 //! - `offers.rs`: places and starts instances on offers
+//! - `template/`: renders the templates of a definition
 //! - `plan.rs`: one pass: updates, kills, releases and the demand for offers
 //! - `status.rs`: the state of a service and its instances, for users
 #![deny(
@@ -49,6 +50,7 @@ pub mod plan;
 mod room;
 pub mod status;
 mod stops;
+mod template;
 #[cfg(test)]
 #[allow(clippy::wildcard_enum_match_arm, reason = "the tests look for one kind of response")]
 mod tests;

@@ -93,7 +93,7 @@ pub fn plan(
         plan.releases = releases(context, &instances);
         memory.release_error.take_if(|_| plan.releases.is_empty());
     }
-    (plan.accepts, plan.declines) = assign(context, &instances, offers, number);
+    (plan.accepts, plan.declines) = assign(context, &instances, memory, offers, number);
     let served: BTreeSet<u32> = plan.accepts.iter().flat_map(|it| &it.indexes).copied().collect();
     for instance in instances.iter().filter(|it| served.contains(&it.tenant.index)) {
         let is_resize = instance.want == Want::Start && !instance.layout.resizes.is_empty();

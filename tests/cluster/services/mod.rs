@@ -5,6 +5,7 @@
 //! - `access.rs`: the view of a team, and values that must stay private
 //! - `bad_input.rs`: invalid definitions
 //! - `cycle.rs`: the order of starts and stops, and their reasons
+//! - `definitions.rs`: several services in a file, templates, history and revert
 //! - `examples.rs`: the files in `examples/`
 //! - `hosts.rs`: overlapping drains and updates on separate hosts
 //! - `names.rs`: DNS names on separate hosts
@@ -14,6 +15,7 @@ mod access;
 mod bad_input;
 mod cli;
 mod cycle;
+mod definitions;
 mod examples;
 mod hosts;
 mod lifecycle;

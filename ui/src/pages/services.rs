@@ -105,7 +105,7 @@ pub(super) async fn detail(cx: &Context, name: &str) -> Result<Page, Error> {
         ("Volumes", labelled("/ui/volumes")),
     ];
     let definition =
-        format::shorten(&format!("{:#}", json!(service.definition)), DEFINITION_CHARS_MAX);
+        format::shorten(&format!("{:#}", service.definition.to_file()), DEFINITION_CHARS_MAX);
     Ok(page
         .section("", Body::facts(facts))
         .section("Instances", INSTANCES.local(cx, instances, |it| json!(it.0))?)

@@ -205,6 +205,14 @@ routes! {
         /// Read a service
         GetService: GET "/api/v1/services/{name}", ReadWrite, LeaderOrStale,
             get_service(id: &str) -> ServiceStatus;
+        /// List the last definitions of a service
+        GetServiceHistory: GET "/api/v1/services/{name}/history", ReadWrite, LeaderOrStale,
+            get_service_history(id: &str) -> ServiceHistory;
+        /// Apply an earlier definition
+        RevertService: POST "/api/v1/services/{name}/revert", ReadWrite, Leader,
+            revert_service(id: &str, body: RevertService) -> ServiceResponse | ServiceResponse
+            .query::<bool>("allow_data_loss", "Confirms an update that gives up volume data.")
+            .query::<bool>("force", FORCE_STOP);
         /// Delete a service
         DeleteService: DELETE "/api/v1/services/{name}", ReadWrite, Leader,
             delete_service(id: &str) -> ServiceResponse | ServiceResponse

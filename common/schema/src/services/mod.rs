@@ -1,7 +1,9 @@
 //! Services: their definitions, their status and the calls that change them.
 //!
 //! - `keys.rs`: the values of a definition's keys for processes, files and backups
+//! - `history.rs`: earlier definitions, and files with several services
 
+mod history;
 mod keys;
 
 use std::collections::BTreeMap;
@@ -10,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Number;
 use utoipa::ToSchema;
 
+pub use self::history::*;
 pub use self::keys::*;
 
 /// A service file in its canonical form. Requests may also use YAML and the file's short forms.

@@ -1,8 +1,9 @@
 //! The endpoints of services and drains. See docs/services.md.
 //!
-//! - `read.rs`, `write.rs`: `/api/v1/services`
+//! - `read.rs`, `write.rs`, `definitions.rs`: `/api/v1/services`
 //! - `drains.rs`: `/api/v1/drains`
 
+pub(super) mod definitions;
 pub(super) mod drains;
 pub(super) mod read;
 pub(super) mod write;

@@ -20,7 +20,7 @@ pub(super) fn merge(root: &mut Node) -> Result<(), InvalidFile> {
     for (from, to, merge) in keys {
         let Some(source) = take(entries, from) else { continue };
         let line = source.line;
-        let mut node = take(entries, to).unwrap_or(Node { line, value: Value::Omitted });
+        let mut node = take(entries, to).unwrap_or(Node::new(line, Value::Omitted));
         merge(&mut node, Field { key: from, node: &source })?;
         if !matches!(node.value, Value::Omitted) {
             entries.push(entry(to, node));
@@ -67,7 +67,7 @@ fn port_numbers(ports: &mut Node, numbers: Field<'_>) -> Result<(), InvalidFile>
     }
     let mut all = Vec::new();
     for name in (Field { key: "ports", node: ports }).list("[main]", ITEMS_MAX)? {
-        let any = Node { line: name.node.line, value: Value::Text("any".to_owned()) };
+        let any = Node::new(name.node.line, Value::Text("any".to_owned()));
         all.push(entry(name.text("a name such as main")?, any));
     }
     for number in numbers {

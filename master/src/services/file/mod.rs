@@ -9,12 +9,14 @@
 //! - `backup.rs`: the same for the `backup` key
 //! - `canonical.rs`: the additional keys of the API's form
 //! - `check.rs`: the rules between keys
+//! - `documents.rs`: several services in one file, and errors of templates
 //! - `compare.rs`: the differences between two definitions
 
 mod backup;
 mod canonical;
 mod check;
 mod compare;
+mod documents;
 mod fields;
 mod keys;
 mod process;
@@ -28,7 +30,9 @@ mod write;
 use std::fmt;
 
 pub use self::compare::differences;
+pub use self::documents::{Document, parse_all};
 pub use self::keys::render;
+use self::tree::Node;
 use crate::state::services::definition::{DEFINITION_BYTES_MAX, Definition};
 
 /// The keys of `resources`. Any other resource is written under `resources.custom`.
@@ -67,11 +71,19 @@ impl fmt::Display for InvalidFile {
 
 impl std::error::Error for InvalidFile {}
 
-/// Parses and validates a definition in YAML or JSON. Every definition in the log has passed it.
+/// Parses and validates a definition in YAML or JSON. It does not render the templates.
 ///
 /// # Errors
 /// Reports the first error.
 pub fn parse(text: &str) -> Result<Definition, InvalidFile> {
+    let mut roots = roots(text)?;
+    if let Some(second) = roots.get(1) {
+        return Err(InvalidFile::at(second.line, "expected one service, found a second document"));
+    }
+    definition(&mut roots[0])
+}
+
+fn roots(text: &str) -> Result<Vec<Node>, InvalidFile> {
     if text.len() > DEFINITION_BYTES_MAX {
         return Err(InvalidFile::whole(format!(
             "the definition has {} bytes, more than the limit of {DEFINITION_BYTES_MAX}; fetch \
@@ -79,9 +91,12 @@ pub fn parse(text: &str) -> Result<Definition, InvalidFile> {
             text.len()
         )));
     }
-    let mut root = tree::read(text.trim_start_matches('\u{feff}'))?;
-    canonical::merge(&mut root)?;
-    let definition = keys::definition(&root)?;
+    tree::documents(text.trim_start_matches('\u{feff}'))
+}
+
+fn definition(root: &mut Node) -> Result<Definition, InvalidFile> {
+    canonical::merge(root)?;
+    let definition = keys::definition(root)?;
     match check::violation(&definition) {
         Some((path, message)) => Err(InvalidFile::at(root.at(&path).line, message)),
         None => Ok(definition),

@@ -185,7 +185,7 @@ fn uri(field: Field<'_>) -> Result<Uri, InvalidFile> {
     let keys = ["value", "executable", "extract", "cache", "output_file"];
     let fields = field.fields("{value: URL}", &keys)?;
     let plain = fields.required("value", "https://example.com/app.tar.gz", plain)?;
-    let output_file = fields.optional("output_file", |it| it.text("a file name"))?;
+    let output_file = fields.optional("output_file", output_file)?;
     Ok(Uri {
         executable: fields.or("executable", plain.executable, Field::flag)?,
         extract: fields.or("extract", plain.extract, Field::flag)?,
@@ -193,6 +193,14 @@ fn uri(field: Field<'_>) -> Result<Uri, InvalidFile> {
         output_file: output_file.map(str::to_owned),
         value: plain.value,
     })
+}
+
+fn output_file(field: Field<'_>) -> Result<&str, InvalidFile> {
+    let text = field.text("a file name")?;
+    if normal_path(text).is_none_or(|path| path.starts_with('/')) {
+        return Err(field.error(format!("{} leaves the sandbox; write a file name", quote(text))));
+    }
+    Ok(text)
 }
 
 pub(super) fn size(field: Field<'_>) -> Result<Scalar, InvalidFile> {

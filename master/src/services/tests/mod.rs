@@ -4,12 +4,14 @@
 //! - `addresses.rs`: names, ports and the choice of disks
 //! - `budget.rs`: the disruption budget, drains and resizes
 //! - `cycle.rs`: readiness, order, and stopped instances
+//! - `definitions.rs`: templates at a start, and the history
 //! - `overlaps.rs`: operations during moves and after failures
 //! - `restores.rs`: the holds after a restore
 
 mod addresses;
 mod budget;
 mod cycle;
+mod definitions;
 mod overlaps;
 mod restores;
 #[path = "../../../core/benches/rig/mod.rs"]

@@ -2,11 +2,13 @@
 //!
 //! - `change.rs`: the flags of the mutating subcommands, their call and its result
 //! - `file.rs`: reads and checks a definition file
+//! - `history.rs`: earlier definitions
 //! - `show.rs`: the list, and the details of one service
 //! - `wait.rs`: `--wait`
 
 mod change;
 mod file;
+mod history;
 mod show;
 mod wait;
 
@@ -45,7 +47,7 @@ pub(crate) enum Command {
     /// Create a service from a file, or update it one instance at a time
     #[command(after_help = APPLY_HELP)]
     Apply {
-        /// The definition in YAML or JSON; - reads standard input
+        /// The definition in YAML or JSON, or several separated by ---; - reads standard input
         #[arg(short = 'f', long = "file", value_name = "FILE")]
         file: PathBuf,
         /// Confirm a change that can lose data: a smaller or removed volume, or another role
@@ -69,6 +71,18 @@ pub(crate) enum Command {
         #[command(flatten)]
         watch: Watch,
     },
+    /// List the last definitions of a service, and what each changed
+    #[command(after_help = "Example: holdfast service history cache")]
+    History {
+        /// Name of the service
+        #[arg(value_parser = name)]
+        service: String,
+        #[command(flatten)]
+        view: ListFlags,
+    },
+    /// Apply an earlier definition again
+    #[command(after_help = "Example: holdfast service revert cache --wait")]
+    Revert(history::Revert),
     /// Set the number of instances; surplus instances stop and keep their volumes
     #[command(after_help = "Example: holdfast service scale cache 3 --wait")]
     Scale {
@@ -158,6 +172,11 @@ pub(crate) async fn run(
     let (change, request) = match command {
         Command::List(view) => return view.show(client, output, show::list).await,
         Command::Move(command) => return command.run(client, output).await,
+        Command::Revert(command) => return command.run(client, output).await,
+        Command::History { service, view } => {
+            let fetch = async |client: &mut Client| history::list(client, &service).await;
+            return view.show(client, output, fetch).await;
+        }
         Command::Inspect { service, watch } => {
             let fetch = async |client: &mut Client| show::inspect(client, output, &service).await;
             return watch.show(client, fetch).await;

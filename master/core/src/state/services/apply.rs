@@ -130,6 +130,7 @@ impl State {
             discarded: BTreeSet::new(),
             cycle: Cycle::default(),
             has_hostnames: self.has_stable_addresses(),
+            history: Vec::new(),
             restarts: BTreeSet::new(),
             freezes: BTreeMap::new(),
             aliases: BTreeMap::new(),

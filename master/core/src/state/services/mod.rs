@@ -4,6 +4,7 @@
 //! - `record.rs`: the record of a service
 //! - `holdings.rs`: finds the reservations and volumes of instances by their labels
 //! - `apply.rs`, `changes.rs`: applies and compares definitions
+//! - `history.rs`: the last definitions of a service
 //! - `budget.rs`: the disruption budget, which every voluntary stop passes
 //! - `cycle.rs`: the reasons for starts and stops, and stopped instances
 //! - `placement.rs`: checks agents against placement constraints
@@ -16,6 +17,7 @@ pub mod budget;
 mod changes;
 mod cleanup;
 pub mod cycle;
+mod history;
 pub mod holdings;
 mod placement;
 pub mod ports;
@@ -28,6 +30,7 @@ use std::time::Duration;
 
 use resources::types::id::{FrameworkId, Principal};
 
+pub use self::history::ServiceVersion;
 use self::holdings::Holdings;
 pub use self::record::{Abandoned, Discarded, Home, Lifecycle, Rollout, Service};
 use super::command::rejection::Rejection;
@@ -124,6 +127,9 @@ impl State {
             effects.extend(self.restart(&mut service, instance, command.overrides_budget));
         } else if let Some(rollout) = &mut service.rollout {
             rollout.overrides_budget |= command.overrides_budget;
+        }
+        if matches!(command.action, ServiceAction::Apply { .. }) {
+            self.record_version(now, &mut service);
         }
         let outcome = ServiceOutcome { change, revision: service.revision, differences };
         self.services.insert_mut(name.clone(), Arc::new(service));

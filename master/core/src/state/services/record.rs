@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::budget::Freeze;
 use super::cycle::Cycle;
 use super::definition::Definition;
+use super::history::ServiceVersion;
 use super::holdings::{Holdings, Part, Site};
 use crate::state::State;
 
@@ -44,6 +45,9 @@ pub struct Service {
     /// their agent's, under which they may have stored data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_hostnames: bool,
+    /// The last definitions, ending with the current one. See [`Self::versions`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub history: Vec<ServiceVersion>,
     /// Tasks whose restart waits for the disruption budget.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub restarts: BTreeSet<TaskId>,

@@ -25,6 +25,8 @@ use tokio::time::{Instant, sleep};
 
 use self::session::{Executor, Failure, Session};
 use crate::api::app::App;
+use crate::auth::Viewer;
+use crate::diagnostics::hidden_dependencies;
 use crate::leader::{Consistency, Leadership, View};
 use crate::services::instance::Context;
 use crate::services::memory::Memory;
@@ -136,7 +138,7 @@ impl Driver {
         // A stale read suffices: the leader applies every write before it responds.
         let Ok(view) = app.handle.view(Consistency::Stale).await else { return };
         let started = Instant::now();
-        let (plans, mut counts) = self.plan(&view);
+        let (plans, mut counts) = self.plan(app, &view);
         self.pause = started.elapsed();
         let executions = plans.into_iter().map(|(service, plan, statuses)| {
             let session = self.entries.get(service.name()).and_then(|it| it.session.as_ref());
@@ -196,7 +198,7 @@ impl Driver {
     }
 
     /// Plans all services. Returns each with its plan and the statuses to acknowledge.
-    fn plan<'a>(&mut self, view: &'a View) -> (Vec<Planned<'a>>, ServiceCounts) {
+    fn plan<'a>(&mut self, app: &App, view: &'a View) -> (Vec<Planned<'a>>, ServiceCounts) {
         self.holdings.refresh(&view.state);
         let is_connected = |agent_id: &AgentId| view.is_connected(agent_id);
         let is_outdated = |agent_id: &AgentId| view.is_outdated(agent_id);
@@ -213,6 +215,12 @@ impl Driver {
             });
             let (offers, statuses) = events.unwrap_or_default();
             let memory = Arc::make_mut(&mut entry.memory);
+            let viewer = Viewer::new(&app.config.authorizer, service.principal.as_ref());
+            let earlier = service.rollout.iter().flat_map(|rollout| rollout.definitions.values());
+            let hidden = earlier
+                .chain([&service.definition])
+                .flat_map(|it| hidden_dependencies(&viewer, &view.state, it));
+            memory.hidden_services = hidden.cloned().collect();
             // A launch that the state refuses leaves no task, only this status.
             for status in statuses.iter().filter(|it| it.state == TaskState::Error) {
                 let instance = service.parse_task_id(&status.task_id);
