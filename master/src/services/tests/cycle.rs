@@ -195,6 +195,7 @@ fn unready_and_stopped_instances_use_the_budget() {
     assert!(world.request(stop(Some("db-0"), false)).unwrap_err().contains("db-2 is not healthy"));
     assert_eq!(world.events_after(stop(Some("db-0"), true)), "-0 restart/3");
     world.unready.clear();
+    world.settle();
     let restart = ServiceAction::Restart { instance: Some("db-0".to_owned()) };
     assert!(world.request(restart).unwrap_err().contains("service start db-0"));
     assert_eq!(world.events_after(ServiceAction::Restart { instance: None }), "");
