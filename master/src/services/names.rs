@@ -23,6 +23,8 @@ pub struct Endpoint {
     pub ports: BTreeMap<String, u64>,
     /// Whether the service's own name includes it.
     pub is_ready: bool,
+    /// Whether it may be elsewhere, because the masters were restored from an older state.
+    pub is_doubtful: bool,
 }
 
 /// Returns the name of a service's ready instances.
@@ -76,7 +78,16 @@ pub fn endpoints(
         let is_ready = own.get(&index).is_some_and(|task| service.is_passing(task))
             && index < service.desired()
             && agent.is_some_and(|it| it.presence.is_present());
-        Some(Endpoint { agent_id: agent_id.clone(), host: host(info).to_owned(), ports, is_ready })
+        let is_doubtful = state.is_restore_open()
+            && (agent.is_none_or(|it| it.accepts_operations().is_err())
+                || state.start_hold(service, holdings, index).is_some());
+        Some(Endpoint {
+            agent_id: agent_id.clone(),
+            host: host(info).to_owned(),
+            ports,
+            is_ready,
+            is_doubtful,
+        })
     };
     let indexes: BTreeSet<u32> = (0..service.desired()).chain(tasks.keys().copied()).collect();
     let mut all: BTreeMap<u32, Endpoint> =

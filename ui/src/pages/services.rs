@@ -97,6 +97,7 @@ pub(super) async fn detail(cx: &Context, name: &str) -> Result<Page, Error> {
     let labelled = |path| cell::link("View all", url::query(path, &[("labels", &label)]));
     let facts = vec![
         ("Ready", readiness(&service)),
+        ("DNS name", field(&service.dns_name)),
         ("Role", cell::role(&service.role)),
         ("Revision", field(&service.revision)),
         ("Principal", field(&service.principal)),

@@ -31,6 +31,8 @@ pub(super) struct Catalog {
     pub(super) services: BTreeMap<String, Instances>,
     /// The services of each agent's instances, and those in their `after`.
     pub(super) needed: BTreeMap<AgentId, BTreeSet<String>>,
+    /// Whether a restore of the masters is unfinished, so that agents may know more than they do.
+    pub(super) is_restored: bool,
 }
 
 /// A handle to the task that refreshes the catalog. The task ends with the last handle.
@@ -100,7 +102,8 @@ impl Builder {
     }
 
     fn build(&mut self, view: &View) -> Catalog {
-        let mut catalog = Catalog::default();
+        let mut catalog =
+            Catalog { is_restored: view.state.is_restore_open(), ..Catalog::default() };
         if view.state.services().next().is_some() {
             self.holdings.refresh(&view.state);
         }

@@ -25,6 +25,9 @@ struct Covered {
     sent: Option<Instances>,
     /// The last round in which the service was asked for or needed.
     wanted_in: u64,
+    /// Whether the agent's names may be newer than those of restored masters. They then get only
+    /// certain changes and no removals, since the instances that they point at still run.
+    is_protected: bool,
 }
 
 impl Subscription {
@@ -36,13 +39,25 @@ impl Subscription {
     pub(super) fn update(&mut self, catalog: &Catalog, asked: Option<Vec<String>>) -> NamesUpdate {
         let mut update = NamesUpdate { is_reply: asked.is_some(), ..NamesUpdate::default() };
         self.round += 1;
+        if !catalog.is_restored {
+            for covered in self.services.values_mut().filter(|it| it.is_protected) {
+                (covered.is_protected, covered.sent) = (false, None);
+            }
+        } else if self.round == 1 {
+            // The first request lists the services that the agent knows already.
+            for name in asked.iter().flatten() {
+                self.services.entry(name.clone()).or_default().is_protected = true;
+            }
+        }
         let needed = catalog.needed.get(&self.agent_id);
         let existing = needed.into_iter().flatten().filter(|it| catalog.services.contains_key(*it));
         for name in asked.into_iter().flatten().chain(existing.cloned()) {
             self.services.entry(name).or_default().wanted_in = self.round;
         }
         // Missing services go first, so that misspelled names displace no others.
-        let missing = self.services.extract_if(.., |name, _| !catalog.services.contains_key(name));
+        let missing = self
+            .services
+            .extract_if(.., |name, it| !it.is_protected && !catalog.services.contains_key(name));
         update.dropped.extend(missing.map(|(name, _)| name));
         if self.services.len() > SERVICES_MAX {
             let optional =
@@ -56,10 +71,15 @@ impl Subscription {
             }
         }
         for (name, covered) in &mut self.services {
-            let current = &catalog.services[name];
+            let Some(current) = catalog.services.get(name) else { continue };
             let sent = covered.sent.replace(Arc::clone(current));
             if sent.as_ref() != Some(current) {
-                update.changed.push(difference(name, sent.as_ref(), current));
+                let mut change = difference(name, sent.as_ref(), current);
+                if covered.is_protected {
+                    (change.is_complete, change.removed) = (false, Vec::new());
+                    change.instances.retain(|it| !current[&it.index].is_doubtful);
+                }
+                update.changed.push(change);
             }
         }
         update
@@ -100,7 +120,7 @@ mod tests {
         let endpoints = agents.iter().map(|number| {
             catalog.needed.entry(agent(*number)).or_default().insert(service.to_owned());
             let (host, ports) = (format!("192.0.2.{number}"), [("sql".to_owned(), 5432)].into());
-            Endpoint { agent_id: agent(*number), host, ports, is_ready: true }
+            Endpoint { agent_id: agent(*number), host, ports, is_ready: true, is_doubtful: false }
         });
         let instances = Arc::new((0..).zip(endpoints).collect());
         catalog.services.insert(service.to_owned(), instances);
@@ -135,6 +155,23 @@ mod tests {
     fn traffic_does_not_grow_with_services_that_are_never_looked_up() {
         assert_eq!(traffic(0).len(), 2);
         assert_eq!(traffic(1_000), traffic(0));
+    }
+
+    #[test]
+    fn restored_masters_take_no_name_away_until_the_restore_is_finished() {
+        let mut catalog = Catalog { is_restored: true, ..Catalog::default() };
+        let mut stream = Subscription::new(agent(0));
+        place(&mut catalog, "db", &[1, 2]);
+        let instances = Arc::make_mut(catalog.services.get_mut("db").unwrap());
+        instances.get_mut(&0).unwrap().is_doubtful = true;
+        let summary = |it: NamesUpdate| {
+            let indexes: Vec<u32> = it.changed[0].instances.iter().map(|it| it.index).collect();
+            (it.changed[0].is_complete, indexes, it.dropped.concat())
+        };
+        let known = vec!["db".to_owned(), "newer".to_owned()];
+        assert_eq!(summary(stream.update(&catalog, Some(known))), (false, vec![1], String::new()));
+        catalog.is_restored = false;
+        assert_eq!(summary(stream.update(&catalog, None)), (true, vec![0, 1], "newer".to_owned()));
     }
 
     #[test]
