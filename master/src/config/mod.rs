@@ -3,7 +3,7 @@
 //! opens no socket or database. See docs/configuration.md.
 //!
 //! - `flags.rs`: the main flags and their help texts
-//! - `agent_gc.rs`, `agent_removal.rs`, `observability.rs`, `snapshots.rs`, `tls.rs`: groups of flags
+//! - `agent_gc.rs`, `agent_removal.rs`, `observability.rs`, `snapshots.rs`, `tls.rs`: flag groups
 //! - `description.rs`: names and the fault domain
 //! - `ignored.rs`: Mesos flags that have no effect
 //! - `members.rs`, `offers.rs`: validation of membership and allocator flags

@@ -17,7 +17,6 @@ use crate::state::Agent;
 use crate::state::command::service::Disruption;
 use crate::state::operations::{OperationState, name};
 use crate::state::services::Lifecycle;
-use crate::state::services::budget::readiness;
 use crate::state::services::holdings::owner;
 
 /// Maximum number of agents that the reason of a pending instance considers.
@@ -232,7 +231,7 @@ fn delay(context: &Context<'_>, instance: &Instance<'_>) -> Option<String> {
         });
     }
     let has_check = instance.tenant.definition.has_check();
-    let is_unready = instance.task.and_then(readiness) == Some(false);
+    let is_unready = instance.task.and_then(|it| it.status()?.passes_check()) == Some(false);
     let check = if is_unready { "readiness" } else { "health" };
     let is_failing = instance.phase == Phase::Running && !instance.is_healthy && has_check;
     let status = instance.task.and_then(|task| task.status());

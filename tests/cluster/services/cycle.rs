@@ -1,7 +1,7 @@
 //! The order of starts and stops, and the reasons that real tasks see.
 
 use super::cli::{apply, failure, run, stdout};
-use crate::support::harness::DevCluster;
+use crate::support::harness::{DevCluster, stderr_of};
 
 const MEMBERS: &str = "\
 name: db
@@ -30,7 +30,7 @@ fn instances_start_and_stop_in_order_and_learn_why() {
     };
     stdout(apply(&dev, &file.replace("name: db", "name: app\nafter: [db]"), &[]));
     let cyclic = apply(&dev, &format!("{file}after: [app]"), &[]);
-    assert!(!cyclic.status.success());
+    assert!(stderr_of(&cyclic).contains("db -> app -> db"), "{cyclic:?}");
     stdout(apply(&dev, &file, &[]));
     assert_eq!(
         events_after("start app"),
@@ -39,7 +39,7 @@ fn instances_start_and_stop_in_order_and_learn_why() {
     assert_eq!(events_after("stop app"), "-app-1 restart 2, -app-0 restart 2");
     assert!(stdout(service("list")).contains("app   stopped"));
     assert_eq!(events_after("stop db-0"), "-db-0 restart 2");
-    assert!(failure(&service("stop db-1"), 1).contains("db-0 is stopped"));
+    assert!(failure(&service("stop db-1"), 5).contains("db-0 is stopped"));
     assert_eq!(events_after("start db-0"), "+db-0 restart");
     assert_eq!(events_after("scale db 1"), "-db-1 remove 1");
     stdout(service("move db-0 --wait"));

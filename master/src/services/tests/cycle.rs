@@ -6,14 +6,12 @@ use resources::cluster::message::Instruction;
 use resources::task::TaskStatus;
 
 use super::*;
-use crate::state::Task;
 use crate::state::services::cycle::StartReason;
+use crate::state::{Presence, Task};
 
-/// Returns three agents whose leader changes all the time.
 fn cluster() -> World {
     let mut world = World::new(&["rack:a", "rack:b", "rack:c"]);
     world.apply(CommandKind::RaiseLevel { level: level::LIFE_CYCLE });
-    world.fails_over = true;
     world
 }
 
@@ -101,6 +99,7 @@ impl World {
 #[test]
 fn a_serial_start_waits_for_readiness_but_a_restart_after_a_crash_does_not() {
     let mut world = cluster();
+    world.fails_over = true;
     world.unready = vec!["db-1"];
     assert_eq!(world.events_of(&serial()), "+0 bootstrap, +1 bootstrap");
     assert_eq!(world.reason(1), "its readiness check does not pass");
@@ -243,11 +242,25 @@ fn the_grace_doubles_after_each_start_that_the_health_check_ended() {
     let mut world = running(&json!({"instances": 1, "health": {"tcp": "main"}}));
     for expected in [120_000, 240_000, 480_000] {
         world.crash_all(Some(false));
-        (world.fails_over, world.memory) = (false, Memory::default());
+        // A new leader counts the earlier starts too.
+        world.memory = Memory::default();
         world.plan();
         world.now = world.now + Duration::from_secs(60);
         let launch = world.plan().accepts.remove(0).launches.remove(0);
         assert_eq!(launch.definition.health.as_ref().unwrap().grace_ms, Some(expected));
         world.settle();
     }
+}
+
+#[test]
+fn the_readiness_of_an_unreachable_instance_is_kept_for_its_return() {
+    let mut world = running(&serial());
+    world.apply(CommandKind::MarkAway { agents: vec![(agent(0), world.now)] });
+    let Presence::Away(expected) = world.state.agent(&agent(0)).unwrap().presence else {
+        panic!("the agent is not away")
+    };
+    world.apply(CommandKind::MarkUnreachable { agent_id: agent(0), expected });
+    let task = world.state.live_tasks(world.state.service("db").unwrap())[&0];
+    assert_eq!(task.state, TaskState::Unreachable);
+    assert_eq!(task.status().unwrap().passes_check(), Some(true));
 }

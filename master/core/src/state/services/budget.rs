@@ -9,8 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use prost::Message as _;
-use proto::mesos::v1;
 use resources::task::TaskState;
 use resources::types::id::TaskId;
 use resources::types::time::Timestamp;
@@ -67,7 +65,10 @@ impl Service {
 
     /// Returns whether a task's last status shows each of its checks as passed.
     pub(super) fn passes_checks(&self, task: &Task) -> bool {
-        let (healthy, ready) = (task.status().and_then(|status| status.healthy), readiness(task));
+        let (healthy, ready) = (
+            task.status().and_then(|status| status.healthy),
+            task.status().and_then(|it| it.passes_check()),
+        );
         let definition = self.parse_task_id(&task.task_id).and_then(|(index, revision)| {
             let (target, definition) = self.target(index);
             (target == revision).then_some(definition)
@@ -81,24 +82,6 @@ impl Service {
             None => healthy != Some(false) && ready != Some(false),
         }
     }
-}
-
-/// The field of a `mesos.v1.TaskStatus` that has the result of the readiness check.
-#[derive(prost::Message)]
-struct CheckField {
-    #[prost(message, optional, tag = "15")]
-    check_status: Option<v1::CheckStatusInfo>,
-}
-
-/// Returns whether a task passes its readiness check, or `None` if its status mentions none.
-#[must_use]
-pub fn readiness(task: &Task) -> Option<bool> {
-    let check = CheckField::decode(task.status()?.wire).ok()?.check_status?;
-    Some(
-        check.command.is_some_and(|it| it.exit_code == Some(0))
-            || check.tcp.is_some_and(|it| it.succeeded == Some(true))
-            || check.http.is_some_and(|it| matches!(it.status_code, Some(200..400))),
-    )
 }
 
 impl<'a> Budget<'a> {
