@@ -45,7 +45,7 @@ fn in_task(pid: &str, name: &str) -> Command {
 
 fn from_outside(hosts: &Hosts, kind: &str, name: &str, agent: &str) -> Command {
     let mut command = hosts.program("busybox");
-    command.args(["nslookup", &format!("-type={kind}"), name, agent]);
+    command.args(["nslookup", "-timeout=1", &format!("-type={kind}"), name, agent]);
     command
 }
 
