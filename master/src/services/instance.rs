@@ -16,6 +16,7 @@ use super::memory::{History, Memory};
 use super::template;
 use crate::state::command::service::Disruption;
 use crate::state::moves::Move;
+use crate::state::moves::backups::Job;
 use crate::state::reservations::safeguards::volume_name;
 use crate::state::services::cycle::StartReason;
 use crate::state::services::holdings::{Holdings, Part, Site};
@@ -110,17 +111,28 @@ impl Instance<'_> {
         self.is_up_to_date && self.is_healthy && !self.has_old_size() && !self.is_leaving()
     }
 
-    /// Leaves the reservations to a move. The instance may restart until the move stops it.
-    fn yield_to(&mut self, job: &Move) {
+    /// Leaves the reservations to a move or restore. The instance may restart until that stops it.
+    fn yield_to(&mut self, stops_instance: bool, reason: String) {
         let changes = !(self.layout.missing.is_empty() && self.layout.new_volumes.is_empty());
-        if job.stops_instance() || changes {
+        if stops_instance || changes {
             self.want = Want::Nothing;
             if self.phase == Phase::Pending {
                 self.phase = Phase::Waiting;
             }
         }
-        if job.stops_instance() || self.reason.is_none() {
-            self.reason = Some(format!("move {} takes it to {}", job.id, job.request.target));
+        if stops_instance || self.reason.is_none() {
+            self.reason = Some(reason);
+        }
+    }
+
+    fn yield_to_jobs(&mut self, moving: Option<&Move>, restoring: Option<&Job>) {
+        if let Some(job) = moving {
+            let reason = format!("move {} takes it to {}", job.id, job.request.target);
+            self.yield_to(job.stops_instance(), reason);
+        }
+        if let Some(job) = restoring {
+            let reason = format!("{} job {} replaces its volumes", job.kind.name(), job.id);
+            self.yield_to(job.stops_instance(), reason);
         }
     }
 }
@@ -208,6 +220,7 @@ impl<'a> Context<'a> {
                 && history.is_healthy(service, task, now)
         };
         let moving = state.move_of_instance(&definition.instance_name(index));
+        let restoring = state.restore_of(service, index);
         let mut instance = Instance {
             tenant,
             revision,
@@ -229,7 +242,9 @@ impl<'a> Context<'a> {
             may_stop: false,
             lacks_room: false,
             is_held: false,
-            is_locked: moving.is_some() || matches!(home, Home::Ambiguous(..)),
+            is_locked: moving.is_some()
+                || restoring.is_some()
+                || matches!(home, Home::Ambiguous(..)),
         };
         self.check_room(&mut instance);
         match (task, home) {
@@ -243,9 +258,7 @@ impl<'a> Context<'a> {
             }
             (None, Home::None | Home::At(_)) => self.assess_stopped(&mut instance, &sites, tasks),
         }
-        if let Some(job) = moving {
-            instance.yield_to(job);
-        }
+        instance.yield_to_jobs(moving, restoring);
         if let Some(reason) = state.start_hold(service, holdings, index) {
             (instance.want, instance.is_locked, instance.is_held) = (Want::Nothing, true, true);
             if task.is_none() {
@@ -284,8 +297,10 @@ impl<'a> Context<'a> {
         instance.phase = if !(self.is_connected)(&task.agent_id) && !is_reconnecting {
             instance.reason = Some(format!(
                 "its agent {} is disconnected, and it may still run there; bring the agent back, \
-                 or give up its data with `holdfast service replace {} --force`",
-                task.agent_id, task.name
+                 or give up its data with `holdfast service replace {} --force`{}",
+                task.agent_id,
+                task.name,
+                self.recovery_advice(instance.tenant.index)
             ));
             Phase::Waiting
         } else if task.kill.is_some() || task.state == TaskState::Killing {
@@ -324,12 +339,24 @@ impl<'a> Context<'a> {
         }
     }
 
+    /// Returns a clause for the reason of a lost instance, which is empty if it has no backup.
+    fn recovery_advice(&self, index: u32) -> String {
+        let definition = &self.service.definition;
+        let catalog = self.state.catalog(&definition.role, &definition.name, index);
+        catalog.and_then(|it| it.newest()).map_or_else(String::new, |backup| {
+            let (name, id) = (backup.instance(), backup.id);
+            format!("; `holdfast service recover {name}` starts it on backup {id}")
+        })
+    }
+
     /// Returns why an instance cannot start at its home.
     fn home_obstacle(&self, instance: &mut Instance<'a>) -> Option<String> {
         let (site, Tenant { definition, index, .. }) = (instance.home?, instance.tenant);
         let (agent_id, name) = (&site.agent_id, definition.instance_name(index));
-        let replace =
-            format!("`holdfast service replace {name}` gives up its data and starts it elsewhere");
+        let recover = self.recovery_advice(index);
+        let replace = format!(
+            "`holdfast service replace {name}` gives up its data and starts it elsewhere{recover}"
+        );
         let Some(agent) = instance.agent else {
             return Some(format!("its agent {agent_id} is gone, with its volumes; {replace}"));
         };
@@ -353,7 +380,8 @@ impl<'a> Context<'a> {
         }
         let (_, id) = volumes.iter().find(|volume| !agent.is_available(volume))?;
         Some(format!(
-            "the directory of its volume {id} on {agent_id} is missing or was replaced or damaged"
+            "the directory of its volume {id} on {agent_id} is missing or was replaced or \
+             damaged{recover}"
         ))
     }
 

@@ -2,18 +2,16 @@
 //! resources from an offer.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use resources::operation::Operation;
+use resources::resource::Resource;
 use resources::resource::value::{Ranges, Scalar, Value};
-use resources::resource::{Disk, DiskSourceKind, Persistence, Resource, VolumeMode, VolumeMount};
 use resources::set::Resources;
-use resources::types::id::VolumeId;
 
 use crate::state::Agent;
 use crate::state::services::Service;
 use crate::state::services::definition::{Definition, Volume};
-use crate::state::services::holdings::{Owner, Part, last_serial, split_serial};
+use crate::state::services::holdings::{Owner, Part, split_serial};
 use crate::state::services::ports::{database_ports, labeled_ports, port_set};
 
 /// A resource that an instance has yet to reserve.
@@ -60,18 +58,6 @@ fn with_amount(resource: &Resource, amount: Scalar) -> Resource {
 
 fn with_port(resource: &Resource, port: u64) -> Resource {
     Resource { value: Value::Ranges(port_set([port])), ..resource.clone() }
-}
-
-/// Returns the name under which a volume appears in the sandbox. A longer path is mounted from it.
-pub(super) fn sandbox_name(volume: &Volume) -> String {
-    if volume.path.contains('/') { format!(".volume-{}", volume.name) } else { volume.path.clone() }
-}
-
-fn mounted(resource: &Resource, volume: &Volume) -> Resource {
-    let mount = VolumeMount { container_path: sandbox_name(volume), mode: VolumeMode::Rw };
-    let disk =
-        Disk { volume: Some(mount), ..resource.disk.as_deref().cloned().unwrap_or_default() };
-    Resource { disk: Some(Arc::new(disk)), ..resource.clone() }
 }
 
 impl Tenant<'_> {
@@ -146,7 +132,7 @@ impl Tenant<'_> {
         spare: &mut [(Part, Resource)],
         layout: &mut Layout,
     ) {
-        layout.task.push(mounted(existing, volume));
+        layout.task.push(volume.mounted(existing));
         if self.keeps_sizes {
             return;
         }
@@ -194,9 +180,9 @@ impl Tenant<'_> {
             let (part, picked) = match need {
                 Need::Amount(name, amount) => (Part::Amounts, pick_amount(&free, name, *amount)),
                 Need::Port(name) => (Part::Port(name.clone()), self.pick_port(&free, name)),
-                Need::Disk(name, size) => {
+                Need::Disk(name, _) => {
                     let volume = self.definition.volume(name);
-                    (Part::Volume(name.clone()), volume.and_then(|it| pick_disk(&free, it, *size)))
+                    (Part::Volume(name.clone()), volume.and_then(|it| it.pick_disk(&free)))
                 }
                 Need::Growth(name, disk) => {
                     let picked = Some(disk.to_unreserved());
@@ -251,25 +237,11 @@ impl Tenant<'_> {
         Some(start.max(range.begin))
     }
 
-    /// Returns the id for a new volume. If an earlier volume, such as one in the trash, has the
-    /// usual id on this agent, a serial number is appended.
-    pub(super) fn volume_id(&self, agent: &Agent, volume: &Volume) -> Option<VolumeId> {
-        let usual = format!("{}-{}", self.definition.instance_name(self.index), volume.name);
-        let role = &self.definition.role;
-        let volumes = agent.total.volumes().filter(|it| it.reservation_role() == Some(role));
-        match last_serial(volumes, &usual) {
-            None => VolumeId::parse(usual).ok(),
-            Some(last) => VolumeId::parse(format!("{usual}.{}", last.saturating_add(1))).ok(),
-        }
-    }
-
     /// Returns the volumes that a CREATE makes from the reserved disk.
     pub(super) fn new_volumes(&self, agent: &Agent, layout: &Layout) -> Vec<Resource> {
         let volumes = layout.new_volumes.iter().filter_map(|(volume, disk)| {
-            let (id, principal) = (self.volume_id(agent, volume)?, self.service.principal.clone());
-            let persistence = Some(Persistence { id, principal });
-            let info = Disk { persistence, ..disk.disk.as_deref().cloned().unwrap_or_default() };
-            Some(mounted(&Resource { disk: Some(Arc::new(info)), ..disk.clone() }, volume))
+            let id = self.definition.new_volume_id(self.index, agent, volume)?;
+            Some(volume.created_from(disk, id, self.service))
         });
         volumes.collect()
     }
@@ -321,18 +293,4 @@ fn take(
 
 fn pick_amount(free: &Resources, name: &str, amount: Scalar) -> Option<Resource> {
     Some(Resource::plain(name, Value::Scalar(amount))).filter(|it| free.contains_one(it))
-}
-
-/// Picks disk for a volume: from the work directory, else from a PATH disk, else the smallest MOUNT
-/// disk that is large enough, which is taken whole. Only the volume's choice of disks counts.
-fn pick_disk(free: &Resources, volume: &Volume, size: Scalar) -> Option<Resource> {
-    let disks = free.iter().filter(|it| it.name.as_str() == "disk" && it.value.quantity() >= size);
-    let disks = disks.filter(|disk| volume.allows(disk));
-    let ranked = disks.filter_map(|disk| match disk.disk_source().map(|source| source.kind) {
-        None => Some((0, with_amount(disk, size))),
-        Some(DiskSourceKind::Path) => Some((1, with_amount(disk, size))),
-        Some(DiskSourceKind::Mount) => Some((2, disk.clone())),
-        Some(DiskSourceKind::Block | DiskSourceKind::Raw) => None,
-    });
-    ranked.min_by_key(|(rank, disk)| (*rank, disk.value.quantity())).map(|(_, disk)| disk)
 }

@@ -12,7 +12,6 @@ use resources::types::id::{AgentId, OfferId, TaskId};
 use resources::types::role::Role;
 
 use super::instance::{Context, Instance, Want, host};
-use super::layout::sandbox_name;
 use super::memory::{Memory, task_id};
 use super::template::launch::{Addresses, LAUNCHES_MAX};
 use super::template::{OUTPUT_BYTES_MAX, has_templates};
@@ -325,7 +324,7 @@ fn launch(
     for (name, port) in &ports {
         environment.insert(format!("PORT_{}", port_variable(name)), port.to_string());
     }
-    let mounts = definition.volumes.iter().map(|it| (sandbox_name(it), it.path.clone()));
+    let mounts = definition.volumes.iter().map(|it| (it.sandbox_name(), it.path.clone()));
     let mounts = mounts.filter(|(name, path)| name != path).collect();
     let task_id = task_id(&name, instance.revision, number);
     Launch { task_id, index, definition, resources, ports, environment, mounts }

@@ -40,13 +40,17 @@ impl<'a> Context<'a> {
         }
         let has_target = || {
             let job = state.move_of_instance(&self.service.definition.instance_name(index));
-            let target = job.and_then(|job| state.agent_by_checkpoint(&job.target));
+            let restore = state.restore_of(self.service, index).map(|job| &job.agent);
+            let target = job.map(|job| &job.target).or(restore);
+            let target = target.and_then(|id| state.agent_by_checkpoint(id));
             target.is_some_and(|agent| (self.is_connected)(&agent.id))
         };
-        let causes = [Disruption::Drain, Disruption::Move, Disruption::Restart].into_iter();
+        let causes =
+            [Disruption::Drain, Disruption::Move, Disruption::Restore, Disruption::Restart]
+                .into_iter();
         let causes = causes.filter(|cause| {
             state.needs_stop(self.service, index, instance.task, *cause)
-                && (*cause != Disruption::Move || has_target())
+                && (!matches!(cause, Disruption::Move | Disruption::Restore) || has_target())
         });
         let mut causes: Vec<_> =
             causes.chain(instance.disruption).filter(|_| !instance.is_held).collect();

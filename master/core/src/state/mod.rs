@@ -15,7 +15,7 @@
 //! - `frameworks/`: subscriptions, ACCEPT and tasks
 //! - `cluster/`: quota, weights, maintenance, ACLs and membership changes
 //! - `services/`: definitions of services
-//! - `moves/`: jobs that move volumes between agents
+//! - `moves/`: jobs that move volumes between agents, and to and from backups
 //! - `restore/`: what waits after a restore or recovery of the masters
 //! - `codec/`: snapshot encoding
 #![deny(
@@ -316,6 +316,7 @@ impl State {
             CommandKind::CancelPurge { purge_id } => Ok(self.cancel_purge(*purge_id)),
             CommandKind::Reclaim { agent_id, name } => Ok(self.reclaim(now, agent_id, name)),
             CommandKind::Move(change) => self.apply_move(now, command.principal.as_ref(), change),
+            CommandKind::Backup(job) => self.apply_backup(now, command.principal.as_ref(), job),
             CommandKind::Transact { transaction_id, members } => {
                 self.transact(now, command, transaction_id, members)
             }
@@ -328,7 +329,9 @@ impl State {
             CommandKind::Reconcile { agent_id, held, choices } => {
                 self.reconcile(now, command, agent_id, *held, choices)
             }
-            CommandKind::NewIncarnation { incarnation } => Ok(self.start_incarnation(*incarnation)),
+            CommandKind::NewIncarnation { incarnation } => {
+                Ok(self.start_incarnation(now, *incarnation))
+            }
             CommandKind::Restore(decision) => self.decide_restore(now, decision),
             CommandKind::RaiseLevel { level } => {
                 self.level = self.level.max(*level);

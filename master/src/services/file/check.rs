@@ -6,7 +6,6 @@ use std::path::Path;
 use edge::input::closest;
 
 use super::quote;
-use crate::services::layout::sandbox_name;
 use crate::state::services::definition::{
     Content, Definition, File, PEERS_MAX, Probe, Process, Volume, port_variable,
 };
@@ -83,7 +82,7 @@ fn processes(key: &str, all: &[Process], service: &Definition) -> Option<Violati
 fn files(definition: &Definition) -> Option<Violation> {
     definition.files.iter().enumerate().find_map(|(index, File { path, .. })| {
         let is_hidden =
-            |it: &&Volume| Path::new(&it.path).starts_with(path) || sandbox_name(it) == *path;
+            |it: &&Volume| Path::new(&it.path).starts_with(path) || it.sandbox_name() == *path;
         let problem = if path.starts_with('/') && definition.image.is_none() {
             "leaves the sandbox; without an image, write a relative path".to_owned()
         } else {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use resources::cluster::backup::BackupReport;
 use resources::cluster::capability::Features;
 use resources::cluster::message::{AgentMessage, MasterMessage, Registration};
 use resources::cluster::transfer::{Scheme, TransferReport};
@@ -322,6 +323,9 @@ pub struct SessionView {
     /// The agent's latest reports of running moves.
     #[serde(skip)]
     pub transfers: Vec<TransferReport>,
+    /// The agent's latest reports of running backup jobs.
+    #[serde(skip)]
+    pub backups: Vec<BackupReport>,
     /// Cluster time at which the session became live.
     pub connected_at: Timestamp,
     /// The agent's source address.

@@ -134,6 +134,10 @@ impl Reader {
                 self.finish_agent()?;
                 self.state.moves.insert(*job);
             }
+            Row::Backup(row) => {
+                self.finish_agent()?;
+                self.state.moves.backups.add_row(row).ok_or(out_of_place)?;
+            }
             Row::Drain(job) => {
                 self.finish_agent()?;
                 self.state.moves.drains.insert_mut(job.checkpoint_id.clone(), job);
@@ -238,6 +242,7 @@ impl Reader {
             | Row::Transaction(_)
             | Row::Key(_)
             | Row::Move(_)
+            | Row::Backup(_)
             | Row::Drain(_)
             | Row::Framework(_)
             | Row::Task(_)

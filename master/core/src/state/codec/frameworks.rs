@@ -129,6 +129,7 @@ impl FrameworkReader {
             | Row::Transaction(_)
             | Row::Key(_)
             | Row::Move(_)
+            | Row::Backup(_)
             | Row::Drain(_)
             | Row::Quota(_)
             | Row::Weight { .. }

@@ -16,6 +16,7 @@
 //! Transaction*, by id
 //! Key*, oldest first
 //! Move*, the running ones first; Drain*, by work directory
+//! Backup*: the last id, the jobs, and each catalog with its backups
 //! per framework, by id:  Framework · Task* · CompletedTask (number, task)*
 //!     · Unacknowledged (record)*, by framework-assigned id
 //! the same for each retained removed framework, oldest first, with its number
@@ -59,6 +60,7 @@ use super::cluster::maintenance::Maintenance;
 use super::cluster::members::MemberOperation;
 use super::frameworks::tasks::{Executor, Hold, Process, TaskRow};
 use super::moves::Move;
+use super::moves::backups::BackupRow;
 use super::moves::drains::DrainJob;
 use super::operations::OperationRecord;
 use super::operations::idempotency::KeyEntry;
@@ -190,6 +192,7 @@ enum Row {
     MemberOperation(Box<MemberOperation>),
     Stopping(Box<StoppingRow>),
     Drain(Arc<DrainJob>),
+    Backup(BackupRow),
 }
 
 /// One hold of a stopping process. A process without holds has a single row with `hold: None`.
@@ -358,6 +361,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         .chain(keys)
         .chain(state.moves().map(|job| Row::Move(Box::new(job.clone()))))
         .chain(state.moves.drains.values().cloned().map(Row::Drain))
+        .chain(state.moves.backups.rows().map(Row::Backup))
         .chain(frameworks::rows(state))
         .chain(quotas)
         .chain(weights)

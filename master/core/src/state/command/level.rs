@@ -52,6 +52,8 @@ pub const DATABASE_KEYS: u32 = DISRUPTION_BUDGET;
 pub const LIFE_CYCLE: u32 = DISRUPTION_BUDGET;
 /// Moves keep port numbers and obey a volume's choice of disk, and new services get hostnames.
 pub const STABLE_ADDRESSES: u32 = DISRUPTION_BUDGET;
+/// Jobs that write and read backups.
+pub const BACKUP_JOBS: u32 = DISRUPTION_BUDGET;
 /// A service's volumes grow for any principal that applies it.
 pub const GROWTH_BY_ANY_MANAGER: u32 = DISRUPTION_BUDGET;
 

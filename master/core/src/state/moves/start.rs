@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use resources::cluster::transfer::MoveId;
 use resources::operation::Operation;
+use resources::resource::value::Scalar;
 use resources::resource::value::{Range, Ranges, Value};
 use resources::resource::{Disk, DiskSourceKind, ReservationKind, Resource};
 use resources::set::Resources;
@@ -122,15 +123,16 @@ impl State {
         let placed =
             place(target_agent, &copies, instance.filter(|_| self.has_stable_addresses()))?;
         let operation_ids = draft.prepare_target(now, id, request, &placed, &mut effects)?;
-        draft.check_quota_of_move(&request.target, &role, &placed)?;
+        if let Some((role, name, used, limit)) = draft.exceeded_quota(&role, &placed) {
+            return Err(refusal(&request.target, Code::CopyExceedsQuota(role, name, used, limit)));
+        }
 
         let kind = match request.subject {
             MoveSubject::Volume(..) => LockKind::Stopped,
             MoveSubject::Instance { .. } => LockKind::Original,
         };
         let parts = wanted.into_iter().zip(&placed);
-        let parts =
-            parts.map(|(resource, placed)| Part { resource, depth: placed.depth }).collect();
+        let parts = parts.map(|(resource, it)| Part { resource, depth: it.depth }).collect();
         let incoming = Lock { kind: LockKind::Incoming, parts: placed };
         for (agent_id, lock) in [(&source.id, Lock { kind, parts }), (&request.target, incoming)] {
             let agent = draft.agent_mut(agent_id).expect("found above");
@@ -197,6 +199,7 @@ impl State {
         {
             return refuse(Code::AlreadyMoving(subject.clone(), job.id));
         }
+        self.check_no_restore(source, volumes)?;
         source.check_not_moving(volumes)?;
         source.check_no_safeguard(SafeguardKind::Trashed, volumes)?;
         if volumes.iter().filter_map(volume_name).any(|name| !source.is_available(&name)) {
@@ -214,17 +217,15 @@ impl State {
         Ok(())
     }
 
-    /// Reserves and creates on the target, for the same owners as on the source.
-    fn prepare_target(
+    /// Issues the operations that reserve and create these parts.
+    pub(super) fn order_parts(
         &mut self,
         now: Moment,
         id: MoveId,
-        request: &MoveRequest,
+        agent_id: &AgentId,
         placed: &[Part],
         effects: &mut Vec<Effect>,
     ) -> Result<Vec<OperationId>, Rejection> {
-        let source = Arc::clone(self.known_agent(&request.source)?);
-        let before = Arc::clone(self.known_agent(&request.target)?);
         let mut operations = Vec::new();
         for Part { resource, depth } in placed {
             for length in depth + 1..=resource.reservations.len() {
@@ -236,9 +237,21 @@ impl State {
                 operations.push(Operation::Create { volumes: vec![resource.clone()] });
             }
         }
-        let ids = operations.iter();
-        let ids = ids.map(|it| self.order_for_move(now, id, &request.target, it, effects));
-        let ids = ids.collect::<Result<_, _>>()?;
+        operations.iter().map(|it| self.order_for_move(now, id, agent_id, it, effects)).collect()
+    }
+
+    /// Reserves and creates on the target, for the same owners as on the source.
+    fn prepare_target(
+        &mut self,
+        now: Moment,
+        id: MoveId,
+        request: &MoveRequest,
+        placed: &[Part],
+        effects: &mut Vec<Effect>,
+    ) -> Result<Vec<OperationId>, Rejection> {
+        let source = Arc::clone(self.known_agent(&request.source)?);
+        let before = Arc::clone(self.known_agent(&request.target)?);
+        let ids = self.order_parts(now, id, &request.target, placed, effects)?;
         let ownership = &mut self.agent_mut(&request.target).expect("found above").ownership;
         let originals = source.resources_to_move(&request.subject);
         for (Part { resource, .. }, original) in placed.iter().zip(&originals) {
@@ -255,27 +268,22 @@ impl State {
         Ok(ids)
     }
 
-    /// Checks the role's limits after the target's reservations were made. Both copies count.
-    fn check_quota_of_move(
+    /// Returns the role, resource, consumption and limit of a quota that the target's new
+    /// reservations exceed. Both copies count.
+    pub(super) fn exceeded_quota(
         &self,
-        target: &AgentId,
         role: &Role,
         placed: &[Part],
-    ) -> Result<(), Rejection> {
-        let top = role.as_str().split('/').next().and_then(|top| Role::parse(top).ok());
-        let Some((role, quota)) = top.as_ref().and_then(|top| Some((top, self.quota(top)?))) else {
-            return Ok(());
-        };
-        let consumption = self.consumption([role]).remove(role).unwrap_or_default();
-        for (name, limit) in &quota.limits.0 {
+    ) -> Option<(Role, String, Scalar, Scalar)> {
+        let role = Role::parse(role.as_str().split('/').next()?).ok()?;
+        let quota = self.quota(&role)?;
+        let consumption = self.consumption([&role]).remove(&role).unwrap_or_default();
+        quota.limits.0.iter().find_map(|(name, limit)| {
             let is_added = |part: &Part| part.depth == 0 && part.resource.name.as_str() == name;
             let consumed = consumption.get(name);
-            if consumed > *limit && placed.iter().any(is_added) {
-                let reason = Code::CopyExceedsQuota(role.clone(), name.clone(), consumed, *limit);
-                return Err(refusal(target, reason));
-            }
-        }
-        Ok(())
+            (consumed > *limit && placed.iter().any(is_added))
+                .then(|| (role.clone(), name.clone(), consumed, *limit))
+        })
     }
 }
 

@@ -9,6 +9,7 @@ use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::state::Moment;
+use crate::state::command::backup::BackupCommand;
 use crate::state::command::moves::{MoveCommand, MoveRequest};
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Command, CommandKind, Response, level, limits};
@@ -237,9 +238,13 @@ fn body_digest(command: &Command) -> [u8; 32] {
             let MoveRequest { subject, target, bytes_per_second, grace, .. } = &**request;
             digest(&("move", subject, target, bytes_per_second, grace))
         }
+        CommandKind::Backup(BackupCommand::Start(it)) => {
+            digest(&("job", &it.service, &it.role, &it.action))
+        }
         kind @ (CommandKind::FormCluster { .. }
         | CommandKind::AnnounceLeader { .. }
         | CommandKind::Move(_)
+        | CommandKind::Backup(_)
         | CommandKind::RegisterAgent(_)
         | CommandKind::Confirm { .. }
         | CommandKind::RecordDivergence { .. }

@@ -137,6 +137,7 @@ impl State {
                 | CommandKind::EmptyTrash { .. }
                 | CommandKind::Service(_)
                 | CommandKind::Move(_)
+                | CommandKind::Backup(_)
                 | CommandKind::Restore(_)
         );
         if self.is_restore_open() && may_change_copies {

@@ -131,6 +131,7 @@ impl State {
             cycle: Cycle::default(),
             has_hostnames: self.has_stable_addresses(),
             history: Vec::new(),
+            unfilled: BTreeSet::new(),
             restarts: BTreeSet::new(),
             freezes: BTreeMap::new(),
             aliases: BTreeMap::new(),

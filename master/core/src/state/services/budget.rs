@@ -158,7 +158,9 @@ impl<'a> Budget<'a> {
         let is_exempt = match cause {
             Disruption::Update => is_forced || self.is_down(index),
             Disruption::Freeze => is_frozen || self.is_down(index),
-            Disruption::Restart | Disruption::Move | Disruption::Replace => self.is_down(index),
+            Disruption::Restart | Disruption::Move | Disruption::Restore | Disruption::Replace => {
+                self.is_down(index)
+            }
             // The instance was serving when the drain began, and a drain keeps it down. A crash or
             // one failed check while it waits must not turn into a lasting loss of the quorum.
             Disruption::Drain => service.is_stopped(index),
@@ -222,6 +224,9 @@ impl State {
             (Disruption::Restart, Some(id)) => service.restarts.contains(id),
             (Disruption::Move, Some(_)) => {
                 self.move_of_instance(&name()).is_some_and(|job| self.awaits_stop(job))
+            }
+            (Disruption::Restore, Some(_)) => {
+                self.restore_of(service, index).is_some_and(|job| self.job_awaits_stop(job))
             }
             (Disruption::Replace | Disruption::Freeze, _) | (_, None) => false,
         }

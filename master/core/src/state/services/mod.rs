@@ -10,6 +10,7 @@
 //! - `placement.rs`: checks agents against placement constraints
 //! - `ports.rs`: matches reserved ports with those of a definition
 //! - `unlabeled.rs`: volumes that an instance would pass over
+//! - `volumes.rs`: the disks and ids of new volumes
 //! - `cleanup.rs`: trashes volumes and ends deletions
 
 mod apply;
@@ -23,6 +24,7 @@ mod placement;
 pub mod ports;
 mod record;
 mod unlabeled;
+mod volumes;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,6 +32,7 @@ use std::time::Duration;
 
 use resources::types::id::{FrameworkId, Principal};
 
+pub(crate) use self::cleanup::TRASH_GRACE;
 pub use self::history::ServiceVersion;
 use self::holdings::Holdings;
 pub use self::record::{Abandoned, Discarded, Home, Lifecycle, Rollout, Service};
@@ -134,6 +137,7 @@ impl State {
         let outcome = ServiceOutcome { change, revision: service.revision, differences };
         self.services.insert_mut(name.clone(), Arc::new(service));
         effects.extend(self.review_moves_of_service(now, name));
+        effects.extend(self.review_jobs_of_service(now, name, &command.action));
         if change == ServiceChange::Deleted {
             effects.extend(self.clean_up_service(now, name));
         }
@@ -239,6 +243,7 @@ impl State {
         if deletes_volumes {
             let holdings = Holdings::of(self, old.name());
             let sites = old.all_sites(&holdings);
+            service.unfilled.clear();
             service.discard(self, &sites, |_| true);
             self.check_unprotected(&service)?;
             for site in sites.iter().filter(|site| self.agent(&site.agent_id).is_none()) {
@@ -350,6 +355,7 @@ impl State {
                 lines.push(Code::LeavesAgent(instance.to_owned(), site.agent_id.clone()).into());
             }
         }
+        service.unfilled.remove(&index);
         // A deletion that keeps the volumes also keeps those of a replaced instance.
         if old.lifecycle == Lifecycle::Active {
             service.discard(self, &sites, |_| true);

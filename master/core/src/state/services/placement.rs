@@ -120,6 +120,11 @@ impl State {
             let index = service.index_of(job.instance()?)?;
             self.agent_by_checkpoint(&job.target).filter(|_| is_selected(index, true))
         });
+        let restores = self.running_jobs().filter(|job| {
+            job.kind.switches() && job.service == service.name() && is_selected(job.index, true)
+        });
+        let targets =
+            targets.chain(restores.filter_map(|job| self.agent_by_checkpoint(&job.agent)));
         let agents = homes.filter_map(|site| self.agent(&site.agent_id)).chain(targets);
         agents.filter_map(|agent| placement.domain(agent)).collect()
     }

@@ -48,6 +48,9 @@ pub struct Service {
     /// The last definitions, ending with the current one. See [`Self::versions`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<ServiceVersion>,
+    /// The instances of a clone that lack their data, and must not get empty volumes.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unfilled: BTreeSet<u32>,
     /// Tasks whose restart waits for the disruption budget.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub restarts: BTreeSet<TaskId>,

@@ -5,6 +5,7 @@ use resources::operation::Operation;
 
 use crate::auth::Viewer;
 use crate::state::TaskName;
+use crate::state::command::backup::JobError;
 use crate::state::command::rejection::{QuotaRefusal, Rejection, list};
 use crate::state::command::service::ServiceRefusal;
 use crate::state::operations::name;
@@ -56,7 +57,9 @@ impl RejectionError {
             | Rejection::Maintenance { .. }
             | Rejection::TransactionSize { .. } => StatusCode::BAD_REQUEST,
             Rejection::Service { refusal, .. } => match refusal {
-                ServiceRefusal::Unknown | ServiceRefusal::UnknownInstance(_) => {
+                ServiceRefusal::Unknown
+                | ServiceRefusal::UnknownInstance(_)
+                | ServiceRefusal::Job(JobError::UnknownInstance(_) | JobError::UnknownBackup(_)) => {
                     StatusCode::NOT_FOUND
                 }
                 ServiceRefusal::Invalid(_) => StatusCode::BAD_REQUEST,

@@ -115,6 +115,7 @@ mod tests {
                 transfer_scheme: None,
                 features: Default::default(),
                 transfers: Vec::new(),
+                backups: Vec::new(),
                 connected_at: now,
                 address,
             },

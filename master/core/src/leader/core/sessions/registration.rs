@@ -222,6 +222,7 @@ impl Sessions {
             features: session.peer.as_ref().map(|peer| peer.features).unwrap_or_default(),
             transfer_scheme: session.peer.as_ref().and_then(|peer| peer.transfer_scheme),
             transfers: Vec::new(),
+            backups: Vec::new(),
             connected_at: now,
             address: session.address.clone(),
         };

@@ -371,7 +371,7 @@ impl Definition {
 
     /// Returns the feature level that introduced every key in use. An older master would drop a
     /// field that it does not know, and diverge. No pattern has `..`, so that none is forgotten.
-    pub(super) fn required_level(&self) -> u32 {
+    pub(crate) fn required_level(&self) -> u32 {
         let Self {
             name: _,
             role: _,

@@ -122,6 +122,8 @@ pub enum Disruption {
     Restart,
     /// The final pass of a move.
     Move,
+    /// The switch to volumes that were filled from a backup.
+    Restore,
     /// A drain that leaves the instance's volumes on the agent.
     Drain,
     /// A replacement.
@@ -147,6 +149,7 @@ impl fmt::Display for Disruption {
             Self::Update => "update",
             Self::Restart => "restart",
             Self::Move => "move",
+            Self::Restore => "restore",
             Self::Drain => "drain",
             Self::Replace => "replacement",
             Self::Freeze => "freeze",
