@@ -15,10 +15,12 @@
 //! - `exec`: the supervisor process of each executor, and the agent's side of it
 //! - `transfer`: copies volumes from and to other agents, for moves
 //! - `names`: the DNS server for the names of services
+//! - `backup`: stores and restores backups with restic
 //! - `http`, `metrics`: the HTTP API and the metrics
 //!
 //! The agent runs on Linux only. Tasks are ordinary processes unless `--isolation` is set.
 
+mod backup;
 pub mod config;
 mod core;
 mod driver;

@@ -76,6 +76,7 @@ pub(super) fn layout(dir: &Path, flags: &Flags) -> Result<Layout, Failure> {
             ("master", every_master.join(",")),
             ("listen", http.clone()),
             ("work-dir", work_dir.clone()),
+            ("backup-dirs", backup_dirs(&path("backups")?)),
             ("resources", flags.agent_resources.clone().unwrap_or_else(|| resources(number))),
             ("external-log-file", log.clone()),
         ];
@@ -97,6 +98,12 @@ pub(super) fn layout(dir: &Path, flags: &Flags) -> Result<Layout, Failure> {
 fn resources(number: u16) -> String {
     let ports = if number == 1 { database_agent_ports() } else { "[31000-32000]".to_owned() };
     format!("{AMOUNTS_DEFAULT};ports:{ports}")
+}
+
+/// Lets services keep backups in the cluster's directory, and in one that outlasts it. The flag
+/// cannot hold a path with a comma.
+fn backup_dirs(own: &str) -> String {
+    if own.contains(',') { "/var/tmp".to_owned() } else { format!("{own},/var/tmp") }
 }
 
 /// Merges default and extra flags; an extra flag replaces the default of the same name.

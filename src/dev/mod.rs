@@ -122,7 +122,7 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
 
 /// Starts the processes that are not running, waits until they are ready, and lists them.
 async fn start(dir: &Path, flags: &Flags) -> Result<Cluster, Failure> {
-    fs::create_dir_all(dir)
+    fs::create_dir_all(dir.join("backups"))
         .map_err(|error| Failure::Refused(format!("dev: {}: {error}", dir.display())))?;
     let _lock = lock(dir)?;
     let is_resumed = Cluster::exists(dir);

@@ -35,7 +35,7 @@ const LAYERS: [(&str, &str); 12] = [
     ("common/resources/src", "containers types resource set operation task cluster format"),
     (
         "agent/src",
-        "core config secrets names storage transfer exec startup driver session metrics \
+        "core config secrets names storage transfer exec backup startup driver session metrics \
          http emulated",
     ),
     ("chaos/src", "wait outcome report cluster client check drills catalog"),

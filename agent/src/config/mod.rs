@@ -8,6 +8,7 @@
 //! - `masters.rs`: `--master`
 //! - `dns.rs`: the names of services
 //! - `isolation.rs`: limits, mounts and containers
+//! - `backups.rs`: backup directories and the limits of restic
 //! - `volumes.rs`: hard limits on the sizes of volumes
 //! - `fetcher.rs`, `images.rs`, `logs.rs`: downloads, images and log rotation
 //!
@@ -15,6 +16,7 @@
 //! `startup/detect.rs` does. See `docs/configuration.md`.
 
 mod access;
+pub mod backups;
 mod declaration;
 pub mod dns;
 mod environment;
@@ -116,6 +118,9 @@ pub struct Flags {
     /// DNS flags
     #[command(flatten)]
     pub dns: dns::DnsFlags,
+    /// Backup flags
+    #[command(flatten)]
+    pub backups: backups::BackupFlags,
     /// Fetcher flags
     #[command(flatten)]
     pub fetcher: fetcher::FetcherFlags,
@@ -226,6 +231,8 @@ pub struct Config {
     pub resources: Resources,
     /// All resource names in `--resources`, including those with an amount of zero.
     pub resource_names: BTreeSet<String>,
+    /// The settings for backups.
+    pub backups: backups::BackupConfig,
     /// The hard limit that new volumes get.
     pub volume_enforcement: VolumeEnforcement,
     /// The ports to offer if `resources` names none.
@@ -374,6 +381,7 @@ impl Flags {
                 .enforcement(isolation.has(isolation::Isolator::DiskXfs))?,
             isolation,
             dns: self.dns.config()?,
+            backups: self.backups.config()?,
             fetcher: self.fetcher.config(work_dir.as_ref())?,
             images: self.images.config(work_dir.as_ref())?,
             logs: self.logs.config()?,
@@ -481,7 +489,10 @@ impl Flags {
         ];
         let given = optional.into_iter().filter_map(|(name, text)| Some((name, text.as_ref()?)));
         let texts = given.chain(always).map(|(name, text)| (name.to_owned(), text.clone()));
-        let texts = texts.chain(self.volumes.values()).chain(self.dns.values());
+        let texts = texts
+            .chain(self.volumes.values())
+            .chain(self.backups.values())
+            .chain(self.dns.values());
         let texts = texts.chain(self.fetcher.values()).chain(self.images.values());
         let texts = texts.chain(self.logs.values()).chain(self.isolation.values());
         let texts = texts.chain([("import_mesos".to_owned(), self.import_mesos.to_string())]);

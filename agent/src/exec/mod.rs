@@ -9,9 +9,11 @@
 //! - `fetch/`: downloads and extracts a task's URIs
 //! - `logs/`: rotates `stdout` and `stderr`
 //! - `nested/`: additional processes inside a running task
+//! - `helper.rs`: processes that limit a freeze, or end a tool with the agent
 
 pub(crate) mod extras;
 pub(crate) mod fetch;
+pub(crate) mod helper;
 pub(crate) mod image;
 pub(crate) mod isolation;
 pub(crate) mod logs;

@@ -19,6 +19,7 @@ use resources::types::id::{CheckpointId, ClusterId, Incarnation, Seq, Term};
 
 use crate::RunError;
 use crate::config::Config;
+use crate::config::backups::BackupConfig;
 use crate::core::event::{
     DurableState, Identity, UnavailableVolume, VolumeKey, VolumeRecord, Write,
 };
@@ -48,6 +49,8 @@ pub(crate) struct Recovered {
     pub(crate) tls: Option<tls::Tls>,
     /// The agent-wide settings for launching executors.
     pub(crate) launch_context: LaunchContext,
+    /// The settings for backups.
+    pub(crate) backups: BackupConfig,
     /// The rules for removing finished sandboxes.
     pub(crate) gc_policy: GcPolicy,
     /// The sockets of the DNS server.
@@ -138,7 +141,18 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let core = Core::new(identity, settings, durable, total, unavailable);
     let gc_policy = GcPolicy::new(&config.executors, origin.is_some());
     let tls = config.identity.as_ref().map(|identity| identity.tls.clone());
-    Ok(Recovered { tls, core, checkpoint, volumes, launch_context, gc_policy, dns, started_at })
+    let backups = config.backups.clone();
+    Ok(Recovered {
+        backups,
+        tls,
+        core,
+        checkpoint,
+        volumes,
+        launch_context,
+        gc_policy,
+        dns,
+        started_at,
+    })
 }
 
 pub(super) fn describe_agent(config: &Config, declared: Vec<Resource>) -> AgentInfo {

@@ -20,7 +20,7 @@ pub(crate) mod events;
 pub(crate) mod executor_stream;
 pub(crate) mod gc;
 mod links;
-mod monitor;
+pub(crate) mod monitor;
 pub(super) mod ownership;
 pub(crate) mod plan;
 pub(crate) mod process;

@@ -396,7 +396,7 @@ fn check_status(result: &ProbeResult, is_unchecked: bool) -> v1::CheckStatusInfo
 }
 
 /// Creates the run directory, starts the supervisor and sends it the job.
-fn spawn_supervisor(
+pub(crate) fn spawn_supervisor(
     run_dir: &Path,
     program: &SupervisorCommand,
     job: Job,
@@ -430,7 +430,7 @@ fn claim_of_another_boot() -> SupervisorIdentity {
 
 /// Connects to a supervisor's socket; `None` if it has exited. The path may exceed the length limit
 /// of a socket address, so it goes through the directory's descriptor.
-pub(super) fn connect(run_dir: &Path) -> io::Result<Option<std::os::unix::net::UnixStream>> {
+pub(crate) fn connect(run_dir: &Path) -> io::Result<Option<std::os::unix::net::UnixStream>> {
     let directory = std::fs::File::open(run_dir)?;
     let path = format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd());
     match std::os::unix::net::UnixStream::connect(path) {

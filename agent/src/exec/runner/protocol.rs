@@ -78,6 +78,8 @@ pub(crate) enum JobOrder {
     Keep,
     /// The first message to a helper that starts a command in isolation.
     Enter,
+    /// The first message to a helper of `exec/helper.rs`.
+    Help,
 }
 
 /// The description of the executor that a supervisor runs.

@@ -23,7 +23,10 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 impl ProcessSet {
     pub(super) fn start_watching(&mut self, now: Instant) {
         let isolation = &self.launcher.isolation;
-        self.poll_at = isolation.cgroups.as_ref().map(|_| now + POLL_INTERVAL);
+        // A backup freezes a service's task even without a cgroup, and may be killed meanwhile.
+        let mut volumes = self.tasks.iter().flat_map(|task| &task.plan.process.volumes);
+        let is_polled = isolation.cgroups.is_some() || volumes.any(|it| it.hands_over_files);
+        self.poll_at = is_polled.then(|| now + POLL_INTERVAL);
         self.measure_at = isolation.disk.and_then(|disk| now.checked_add(disk.interval));
     }
 

@@ -103,6 +103,9 @@ fn run() -> io::Result<()> {
     if !matches!(&first, Some(JobOrder::Begin(job)) if job.group.is_some()) {
         rlimits::reset_open_files()?;
     }
+    if matches!(first, Some(JobOrder::Help)) {
+        return crate::exec::helper::run(agent);
+    }
     if matches!(first, Some(JobOrder::Enter)) {
         return enter::run_helper(agent);
     }

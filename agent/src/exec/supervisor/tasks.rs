@@ -172,7 +172,7 @@ impl ProcessSet {
     pub(super) fn execute(&mut self, order: JobOrder) -> Vec<EventKind> {
         let destroyed = Some(EventKind::Ended(Signal::KILL.as_raw()));
         match order {
-            JobOrder::Begin(_) | JobOrder::Keep | JobOrder::Enter => Vec::new(),
+            JobOrder::Begin(_) | JobOrder::Keep | JobOrder::Enter | JobOrder::Help => Vec::new(),
             JobOrder::Add(_) => self.prepare_group(self.group_count.saturating_sub(1)),
             JobOrder::Kill { task_id, grace, stop } => {
                 // An ended task may have had the same id.
