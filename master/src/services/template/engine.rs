@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use minijinja::syntax::SyntaxConfig;
-use minijinja::value::{Rest, ValueKind, ValueOrKwargs};
+use minijinja::value::{Kwargs, Rest, ValueKind, ValueOrKwargs};
 use minijinja::{
     Environment, Error, ErrorKind, State, UndefinedBehavior, Value, filters, functions,
 };
@@ -42,11 +42,13 @@ impl Engine {
         // The work of these grows with the product of their input and their arguments.
         macro_rules! meter {
             ($($name:ident)+) => {$(
-                environment.add_filter(stringify!($name), metered(Value::from_function(filters::$name)));
+                let filter = metered(Value::from_function(filters::$name));
+                environment.add_filter(stringify!($name), filter);
             )+};
         }
-        meter!(format join lines map max min reject rejectattr select selectattr sort split sum);
-        meter!(trim unique);
+        meter!(chain format lines map max min reject rejectattr select selectattr sort split sum);
+        meter!(trim unique zip);
+        environment.add_filter("join", metered(Value::from_function(join)));
         environment.add_function("range", metered(Value::from_function(functions::range)));
         // These repeat a value without a charge, or let it contain itself.
         for name in ["batch", "slice", "groupby", "pprint", "namespace", "debug"] {
@@ -121,6 +123,23 @@ fn metered(
         let result = function.call(state, &arguments)?;
         charge(state, &result, 0).map(|_| result)
     }
+}
+
+/// The built-in `join` prints an undefined item as nothing, which hides a misspelled attribute.
+fn join(list: Value, separator: Option<String>, options: Kwargs) -> Result<String, Error> {
+    let defined = |it: Value| {
+        if it.is_undefined() { Err(Error::from(ErrorKind::UndefinedError)) } else { Ok(it) }
+    };
+    let path: Option<&str> = options.get("attribute")?;
+    options.assert_all_used()?;
+    let mut texts = Vec::new();
+    for mut item in defined(list)?.try_iter()? {
+        for name in path.unwrap_or_default().split_terminator('.') {
+            item = item.get_attr(name)?;
+        }
+        texts.push(defined(item)?.to_string());
+    }
+    Ok(texts.join(&separator.unwrap_or_default()))
 }
 
 fn describe(error: &Error, template: &Guarded) -> (usize, String) {

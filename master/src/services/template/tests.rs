@@ -13,10 +13,12 @@ fn rewriting_keeps_the_meaning() {
     for (source, expected) in [
         ("{{ instance.address }}:{{instance.ports['sql']}}\n", "db-1.db.holdfast:5432\n"),
         (
-            "{% for p in peers if p != instance %}{{ p.index }}{{ ',' if not loop.last }}{% endfor %}",
+            "{% for p in peers if p != instance %}{{ p.index }}\
+             {{ ',' if not loop.last }}{% endfor %}",
             "0,2",
         ),
         ("{{ peers | map(attribute='name') | join(',') }}", "db-0,db-1,db-2"),
+        ("{{ peers[1:] | join(' ', attribute='ports.sql') }}", "5432 5432"),
         ("{{ peers | rejectattr('index', 'eq', 1) | list | length }}", "2"),
         ("{{ 100 * instance.index + 2 * -peers[2].index * (1 + 1) ** 2 }}", "84"),
         ("{{ '-' * peers|length }} {{ 2 * 1.5 -}}  !", "--- 3.0!"),
