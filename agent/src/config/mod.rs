@@ -365,6 +365,7 @@ impl Flags {
             .map_err(|error| invalid_flag("join-cluster", error, "the id of a cluster"))?;
         let credential = self.credential.filter(|path| !path.is_empty());
         let isolation = self.isolation.config()?;
+        let has_quotas = isolation.has(isolation::Isolator::DiskXfs);
         Ok(Config {
             masters,
             zk,
@@ -376,9 +377,7 @@ impl Flags {
             hostname: hostname.unwrap_or_else(|| listen.host.clone()),
             listen,
             advertise,
-            volume_enforcement: self
-                .volumes
-                .enforcement(isolation.has(isolation::Isolator::DiskXfs))?,
+            volume_enforcement: self.volumes.enforcement(has_quotas)?,
             isolation,
             dns: self.dns.config()?,
             backups: self.backups.config()?,

@@ -2,7 +2,7 @@
 //! declared resources, and verifies each volume's directory.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use edge::version::MESOS_VERSION;
@@ -72,11 +72,8 @@ pub(super) fn random_id() -> CheckpointId {
 /// Recovers the agent from its work directory. Nothing is written until all checks have passed, so
 /// a refused start leaves the work directory unchanged, apart from a completed import from Mesos.
 pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered, RunError> {
-    let (started_at, work_dir) = (Instant::now(), &config.work_dir);
-    std::fs::create_dir_all(work_dir).map_err(|source| RunError::io(work_dir, source))?;
-    let work_dir = &work_dir.canonicalize().map_err(|source| RunError::io(work_dir, source))?;
-    duplicate::check(work_dir)?;
-    mesos::import(config, work_dir)?;
+    let started_at = Instant::now();
+    let work_dir = &prepare_work_dir(config)?;
     let stored = Checkpoint::inspect(work_dir)?.unwrap_or_else(|| Stored::fresh(random_id()));
     let config = &mesos::resume(config, work_dir, stored.origin.as_ref())?;
     progress.expect(stored.durable.volumes.len());
@@ -120,11 +117,8 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let volumes =
         Volumes::new(work_dir, &checkpoint_id, &*info.resources, |root| unmounted.contains(root))
             .with_enforcement(config.volume_enforcement.clone());
-    drop_stale_intents(
-        |volume, seq| volumes.is_created_after(volume, seq),
-        &mut durable,
-        &checkpoint,
-    )?;
+    let is_stale = |volume: &Resource, seq| volumes.is_created_after(volume, seq);
+    drop_stale_intents(is_stale, &mut durable, &checkpoint)?;
     refresh_records(&volumes, &total, &mut durable, &checkpoint)?;
     volumes.count_leftovers();
     let check = |volume: &Resource, record: &VolumeRecord| volumes.verify(volume, record);
@@ -138,21 +132,27 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let launch_context = launch_context(config, work_dir, boot_id, &durable, &volumes, isolation);
     let settings = Settings { resolves_names, ..settings(config, rand::rng().random()) };
     decode_launch_facts(&mut durable);
-    let core = Core::new(identity, settings, durable, total, unavailable);
-    let gc_policy = GcPolicy::new(&config.executors, origin.is_some());
-    let tls = config.identity.as_ref().map(|identity| identity.tls.clone());
-    let backups = config.backups.clone();
     Ok(Recovered {
-        backups,
-        tls,
-        core,
+        core: Core::new(identity, settings, durable, total, unavailable),
+        gc_policy: GcPolicy::new(&config.executors, origin.is_some()),
+        tls: config.identity.as_ref().map(|identity| identity.tls.clone()),
+        backups: config.backups.clone(),
         checkpoint,
         volumes,
         launch_context,
-        gc_policy,
         dns,
         started_at,
     })
+}
+
+/// Creates or imports the work directory, and returns its canonical path.
+fn prepare_work_dir(config: &Config) -> Result<PathBuf, RunError> {
+    let created =
+        std::fs::create_dir_all(&config.work_dir).and_then(|()| config.work_dir.canonicalize());
+    let work_dir = created.map_err(|source| RunError::io(&config.work_dir, source))?;
+    duplicate::check(&work_dir)?;
+    mesos::import(config, &work_dir)?;
+    Ok(work_dir)
 }
 
 pub(super) fn describe_agent(config: &Config, declared: Vec<Resource>) -> AgentInfo {
