@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
-use tonic::{Code, Request, Status};
+use tonic::{Request, Status};
 use tracing::debug;
 
 use super::directory::{Directory, Question};
@@ -32,10 +32,6 @@ impl Directory {
         while let Err(status) = self.watch(channel.clone(), authorization.clone(), &agent_id).await
         {
             debug!(%status, "the stream of names has ended");
-            // The leader runs a release without names.
-            if status.code() == Code::Unimplemented {
-                return;
-            }
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }

@@ -54,7 +54,7 @@ impl Resolver {
             match words.next() {
                 Some("search" | "domain") => search = Some(words.collect::<Vec<_>>()),
                 Some(key @ ("options" | "sortlist")) => {
-                    // These two are meant for the host's servers, which the forwarder tries in turn.
+                    // These two concern the host's servers, which the forwarder tries in turn.
                     let kept = words.filter(|it| *it != "rotate" && !it.starts_with("timeout:"));
                     lines.extend(kept.map(|word| format!("{key} {word}\n")));
                 }

@@ -173,6 +173,7 @@ impl Attempt<'_> {
             Ok(Ok(response)) => response,
         };
         finder.set_reconnect_delay(reconnect_delay(response.metadata()));
+        let channel = response.metadata().contains_key("holdfast-serves-names").then_some(channel);
         let accepts_usage = response.metadata().contains_key(convert::ACCEPTS_USAGE);
         let hostname = response.metadata().get(convert::MASTER_HOSTNAME);
         let hostname = hostname.and_then(|name| name.to_str().ok()).unwrap_or(&target.host);
@@ -193,10 +194,10 @@ impl Attempt<'_> {
         }
     }
 
-    /// Follows the names of services until the result is dropped.
-    fn follow_names(&self, channel: &Channel, agent_id: &str) -> Option<JoinSet<()>> {
+    /// Follows the names of services until the result is dropped. An older master has no channel.
+    fn follow_names(&self, channel: Option<Channel>, agent_id: &str) -> Option<JoinSet<()>> {
         let (names, header) = (self.driver.names.clone()?, self.header.cloned());
-        Some(JoinSet::from_iter([names.follow(channel.clone(), header, agent_id.to_owned())]))
+        Some(JoinSet::from_iter([names.follow(channel?, header, agent_id.to_owned())]))
     }
 
     async fn deliver(&self, fence: Fence, message: MasterMessage) {
@@ -211,7 +212,7 @@ impl Attempt<'_> {
         &self,
         mut incoming: Streaming<MasterEnvelope>,
         mut signals: mpsc::UnboundedReceiver<Signal>,
-        channel: Channel,
+        names_channel: Option<Channel>,
         target: &Address,
         finder: &mut LeaderFinder,
     ) -> AttemptOutcome {
@@ -233,7 +234,7 @@ impl Attempt<'_> {
                         ping_timeout = Some(ping_interval.saturating_mul(MISSED_PINGS_MAX));
                         deadline = deadline_after(ping_timeout);
                         finder.registered(target, agent_id.as_str(), term);
-                        _names = self.follow_names(&channel, agent_id.as_str());
+                        _names = self.follow_names(names_channel.clone(), agent_id.as_str());
                     }
                     Some(Signal::Close { reason, pause: Pause::Short }) => {
                         return AttemptOutcome::Lost(reason);

@@ -89,8 +89,6 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let forgets_agent_id = reconfiguration::compare(config, &stored, &info, &boot_id, &path)?;
     let total = apply_to_declared(&stored, &info, &path)?;
     let mut isolation = probe_isolation(config, work_dir, &info)?;
-    let dns = Listeners::bind(config, work_dir, &stored.checkpoint_id, isolation.hidden.is_some())?;
-    isolation.resolver = dns.resolver();
 
     // All checks have passed; writes start here.
     disks::make_roots(work_dir, &info.resources)?;
@@ -127,6 +125,9 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
         %checkpoint_id, boot_counter, applied_seq = %durable.applied_seq,
         volumes = durable.volumes.len(), unavailable = unavailable.len(), "checkpoint read"
     );
+    // Not earlier: a query to a bound socket would wait for recovery, and not go to the standby.
+    let dns = Listeners::bind(config, work_dir, &checkpoint_id, isolation.hidden.is_some())?;
+    isolation.resolver = dns.resolver();
     let identity = Identity { checkpoint_id, boot_counter, info };
     let resolves_names = isolation.resolver.is_some();
     let launch_context = launch_context(config, work_dir, boot_id, &durable, &volumes, isolation);

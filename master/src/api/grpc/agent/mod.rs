@@ -51,6 +51,8 @@ pub(crate) const LEADER: &str = "holdfast-leader";
 
 /// The metadata key for the agent's reconnect delay after it loses this session, in milliseconds.
 const RECONNECT_DELAY_KEY: &str = "holdfast-return-after-ms";
+/// The metadata key that tells an agent to open the stream of names.
+const SERVES_NAMES_KEY: &str = "holdfast-serves-names";
 
 /// `holdfast.agent.AgentService`, on which agents open their sessions.
 pub(crate) struct AgentGrpcService {
@@ -121,6 +123,7 @@ impl AgentGrpcService {
         wait_ms.set_sensitive(true);
         response.headers_mut().insert(RECONNECT_DELAY_KEY, wait_ms);
         response.headers_mut().insert(ACCEPTS_USAGE, HeaderValue::from_static("1"));
+        response.headers_mut().insert(SERVES_NAMES_KEY, HeaderValue::from_static("1"));
         if let Some(hostname) = &self.hostname {
             response.headers_mut().insert(MASTER_HOSTNAME, hostname.clone());
         }
