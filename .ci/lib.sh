@@ -80,7 +80,7 @@ install_test_tools() {
   install_packages libarchive-tools zstd
   # Containers, and the databases that the examples run.
   install_packages attr busybox-static catatonit docker-registry runc skopeo umoci \
-    etcd-server mariadb-server postgresql redis-server
+    etcd-client etcd-server mariadb-server postgresql redis-server
   install_packages btrfs-progs xfsprogs
   install_backup_tools
   [ -x target/ci-venv/bin/pip ] || python3 -m venv target/ci-venv
