@@ -143,6 +143,11 @@ impl Client {
         self.call(routes::search(kind).query(parameters.iter().copied())).send().await
     }
 
+    /// Lists secrets, without their values.
+    pub async fn secrets(&self) -> Result<Vec<SecretStatus>, Error> {
+        self.call(routes::list_secrets()).send().await
+    }
+
     /// Lists services.
     pub async fn services(&self) -> Result<Vec<ServiceStatus>, Error> {
         Ok(self.call(routes::list_services()).send().await?.services)

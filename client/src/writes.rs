@@ -1,11 +1,13 @@
 //! Shorthands for calls that change the state.
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use schema::*;
 
 use crate::call::Call;
 use crate::error::Error;
 use crate::leader::Client;
 
+type SecretCall<'a> = Call<'a, SecretResponse, SecretResponse>;
 type ServiceCall<'a> = Call<'a, ServiceResponse, ServiceResponse>;
 
 impl Client {
@@ -57,6 +59,18 @@ impl Client {
     /// Cancels a purge.
     pub fn cancel_purge(&self, id: u64) -> Call<'_, PurgeStatus, PurgeStatus> {
         self.call(routes::cancel_purge(id))
+    }
+
+    /// Creates a secret, or changes it and updates the services that use it.
+    pub fn set_secret(&self, role: &str, name: &str, value: &[u8]) -> SecretCall<'_> {
+        let (name, role) = (name.to_owned(), role.to_owned());
+        let value_base64 = BASE64_STANDARD.encode(value);
+        self.call(routes::set_secret(&SetSecret { name, role, value_base64 }))
+    }
+
+    /// Deletes a secret that no service uses.
+    pub fn delete_secret(&self, role: &str, name: &str) -> SecretCall<'_> {
+        self.call(routes::delete_secret(name).query([("role", role)]))
     }
 
     /// Creates or updates a service.

@@ -1,6 +1,7 @@
 //! `holdfast dev`: runs a local cluster of real processes, described in `cluster.json`.
 //!
 //! - `layout.rs`: ports, directories and arguments of a new cluster
+//! - `key.rs`: the key file for secrets
 //! - `ready.rs`: waits until the cluster serves requests
 //! - `leftovers.rs`: stops the tasks of dead agents
 
@@ -19,6 +20,7 @@ use crate::exit::Failure;
 use crate::flags::Process;
 use crate::signals::Interrupts;
 
+mod key;
 mod layout;
 mod leftovers;
 mod ready;
@@ -153,6 +155,8 @@ async fn start(dir: &Path, flags: &Flags) -> Result<Cluster, Failure> {
     }
     let started = async {
         for member in &dead {
+            key::provide(&mut cluster, *member)
+                .map_err(|error| refused(&format!("cannot write secrets.key: {error}")))?;
             cluster.start(*member).map_err(|error| refused(&error))?;
         }
         ready::wait(&cluster, &dead).await

@@ -106,6 +106,9 @@ def services():
         # Limits a generated scale-up to one instance for each agent.
         "placement": {"spread": "agent"},
     }
+    change("set_secret", {"name": "password", "role": "web", "value_base64": "cHc="})
+    call("rekey_secrets")
+    call("delete_secret", query={"role": "web", "dry_run": "true"}, name="password")
     change("apply_service", definition)
     until("the service runs", lambda: call("get_service", name="idle")["running"])
     service = call("get_service", name="idle")

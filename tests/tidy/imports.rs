@@ -14,7 +14,7 @@ const LAYERS: [(&str, &str); 12] = [
     ("master/core/src/leader", "constraints types core"),
     (
         "master/src",
-        "history machine leader services config diagnostics metrics api process offline",
+        "keyring history machine leader services config diagnostics metrics api process offline",
     ),
     (
         "master/src/api",

@@ -27,6 +27,8 @@ pub enum Kind {
     CertificateExpiry,
     /// A certificate does not name the host of its process.
     CertificateHost,
+    /// A master lacks a key for secrets.
+    SecretsKey,
     /// An agent is not connected.
     AgentAbsent,
     /// An agent's disk differs from the masters' state, as after a restore.

@@ -7,7 +7,7 @@ use schema::mesos::Raw;
 use schema::routes::{self, Endpoint};
 use schema::{
     AgentPresence, AgentRow, Certificate, Diagnostics, DrainStatus, Found, Leader, Member,
-    MoveStatus, Row, Server, ServiceStatus, VolumeRow,
+    MoveStatus, Row, SecretKeys, Server, ServiceStatus, VolumeRow,
 };
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -79,6 +79,8 @@ pub struct Survey {
     pub(crate) unavailable_volumes: Vec<VolumeRow>,
     /// The masters' certificates, each with the address of its master.
     pub(crate) certificates: Vec<(String, Certificate)>,
+    /// The masters' keys for secrets, in the same form.
+    pub(crate) secret_keys: Vec<(String, SecretKeys)>,
     pub(crate) diagnostics: Diagnostics,
     /// `None` if they could not be read.
     pub(crate) services: Option<Vec<ServiceStatus>>,
@@ -102,14 +104,14 @@ impl Survey {
 
     /// Reads everything but `masters` and `members`, which the caller has filled in.
     pub async fn complete(&mut self, source: &impl Source) {
-        // These need no leader, and an expired one may be the reason why there is none.
-        self.read_certificates(source).await;
+        // These need no leader, and an expired certificate may be the reason why there is none.
+        self.read_masters(source).await;
         if self.leader().is_some() {
             Box::pin(self.read_cluster(source)).await;
         }
     }
 
-    async fn read_certificates(&mut self, source: &impl Source) {
+    async fn read_masters(&mut self, source: &impl Source) {
         let addresses: Vec<String> = self
             .masters
             .iter()
@@ -123,6 +125,15 @@ impl Survey {
             let what = format!("the certificates of {address}");
             let found = self.take(Subject::Masters, &what, answer);
             self.certificates.extend(found.into_iter().flatten().map(|it| (address.clone(), it)));
+        }
+        let reads: Vec<_> =
+            addresses.iter().map(|it| get(source, Some(it), routes::get_secret_keys())).collect();
+        let answers = join_all(reads).await;
+        // A cluster has no secrets while one of its masters lacks the route.
+        let answers = addresses.iter().zip(answers);
+        for (address, answer) in answers.filter(|(_, it)| *it != Err(ReadError::Unsupported)) {
+            let found = self.take(Subject::Masters, &format!("the keys of {address}"), answer);
+            self.secret_keys.extend(found.map(|it| (address.clone(), it)));
         }
     }
 

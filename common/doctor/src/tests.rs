@@ -72,6 +72,7 @@ fn findings(changes: &[Change]) -> Vec<Finding> {
         volume(&none),
         diagnostics(&none),
         service(&none, &none),
+        ("secret-keys", json!({"key_ids": ["a"]})),
         ("certificates", json!([{"name": "peer", "expires_at": NOW + 14 * DAY}])),
         ("moves", json!([])),
         ("drains", json!({"drains": []})),

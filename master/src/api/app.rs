@@ -22,6 +22,7 @@ use super::request::tickets::Tickets;
 use crate::auth::{Realm, Viewer};
 use crate::config::Config;
 use crate::diagnostics::SnapshotReport;
+use crate::keyring::Keyring;
 use crate::leader::{Consistency, Handle, ReadFailure, View};
 use crate::metrics::Counters;
 use crate::services::memory::Memory;
@@ -102,6 +103,11 @@ impl App {
             })
         });
         described.collect()
+    }
+
+    /// Reads the keys for secrets.
+    pub(super) async fn keyring(&self) -> Keyring {
+        Keyring::load(self.config.secrets_key.as_ref()).await
     }
 
     /// Returns the caller's read permissions.

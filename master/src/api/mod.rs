@@ -61,8 +61,8 @@ use self::request::error::{ApiError, ErrorFormat};
 use self::request::redirect::LeaderLocation;
 use self::request::route::{self, Entry, MemberCall, Mesos, Target};
 use self::request::{ApiRequest, staleness};
-use self::services::drains;
 use self::services::write::Change;
+use self::services::{drains, secrets};
 use self::unversioned::{forms, read};
 use self::write::execute;
 
@@ -214,6 +214,11 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::ReplaceInstance => services::write::call(app, request, Change::Replace(id)).await,
         Route::GetAcls => reader.state(&|it| acls::show(app, it.view, request)).await,
         Route::SetAcls | Route::PostAcls => acls::write(app, request).await,
+        Route::ListSecrets => reader.state(&|it| secrets::list(app, it.view, request)).await,
+        Route::SetSecret => Box::pin(secrets::set(app, request)).await,
+        Route::DeleteSecret => Box::pin(secrets::delete(app, request, id)).await,
+        Route::GetSecretKeys => respond::json(request, &secrets::keys(app).await),
+        Route::RekeySecrets => Box::pin(secrets::rekey(app, request)).await,
         Route::CheckPermission => reader.state(&|_| acls::check_permission(app, request)).await,
         Route::ListAuditRecords => audit::list(app, request).await,
         Route::VerifyAuditLog => audit::verify(app, request).await,

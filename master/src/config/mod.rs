@@ -90,6 +90,8 @@ pub struct Config {
     pub authenticator: Authenticator,
     /// The access control lists.
     pub authorizer: Authorizer,
+    /// The key file for secrets. A master runs without a usable one, and reports that.
+    pub secrets_key: Option<PathBuf>,
     /// Size limit of the audit log, in bytes.
     pub audit_bytes: u64,
     /// The allowed roles, including `*`; `None` allows all.
@@ -297,6 +299,7 @@ impl Flags {
             identities,
             authenticator: self.authenticator()?,
             authorizer: self.authorizer()?,
+            secrets_key: self.secrets_key.as_deref().map(|it| edge::flag_value::path(it).into()),
             audit_bytes: u64::from(self.audit_trail_mb) << 20,
             weights: self.role_weights(whitelist.as_ref())?,
             whitelist,
@@ -447,6 +450,7 @@ impl Flags {
             ("peers", &self.peers),
             ("credentials", &self.credentials),
             ("acls", &self.acls),
+            ("secrets_key", &self.secrets_key),
             ("roles", &self.roles),
             ("zk_listen", &self.zk_listen),
         ] {

@@ -194,7 +194,7 @@ impl<'a> Context<'a> {
         self.order_stops(&mut instances);
         self.order_starts(&mut instances, memory);
         self.wait_for_peers(&mut instances);
-        self.schedule_stops(&mut instances);
+        self.schedule_stops(&mut instances, memory);
         instances
     }
 

@@ -48,6 +48,8 @@ pub struct Memory {
     pub hidden_services: BTreeSet<String>,
     /// The error of the last subscription, if it failed.
     pub subscribe_error: Option<String>,
+    /// The revisions whose secrets this leader cannot decrypt, each with the reason.
+    pub key_errors: BTreeMap<u64, String>,
     /// The error of the last release, with its time.
     pub release_error: Option<(String, Timestamp)>,
     /// Failures since the driver last read this field.

@@ -69,7 +69,9 @@ pub fn plan(
     let mut instances = context.survey(memory);
     count(context, &instances, counts);
     let mut plan = Plan::default();
-    if let Some(indexes) = context.next_in_update(&instances) {
+    if let Some(indexes) = context.next_in_update(&instances)
+        && !memory.key_errors.contains_key(&service.revision)
+    {
         // They would start on the revision that they are about to leave.
         let advancing = instances.iter_mut().filter(|it| indexes.contains(&it.tenant.index));
         advancing.for_each(|instance| instance.want = Want::Nothing);

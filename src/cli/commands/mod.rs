@@ -25,6 +25,7 @@ pub(super) mod reservation;
 pub(super) mod restore;
 pub(super) mod role;
 pub(super) mod run;
+pub(super) mod secret;
 pub(super) mod server;
 pub(super) mod service;
 pub(super) mod snapshot;

@@ -3,6 +3,7 @@
 //! - `lifecycle.rs`: placement, restarts, rolling updates and deletion
 //! - `cli.rs`: `holdfast service`
 //! - `access.rs`: the view of a team, and values that must stay private
+//! - `secrets.rs`: the delivery, confidentiality and keys of secrets
 //! - `bad_input.rs`: invalid definitions
 //! - `cycle.rs`: the order of starts and stops, and their reasons
 //! - `definitions.rs`: several services in a file, templates, history and revert
@@ -21,3 +22,4 @@ mod hosts;
 mod lifecycle;
 mod names;
 mod readme;
+mod secrets;

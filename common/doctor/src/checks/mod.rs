@@ -2,6 +2,7 @@
 //!
 //! - `masters.rs`: consensus, and the masters' disks, clocks and versions
 //! - `certificates.rs`: the certificates of masters and agents
+//! - `secrets.rs`: the masters' keys for secrets
 //! - `agents.rs`: agents, their disks and their drains
 //! - `volumes.rs`: volumes, their resizes and their moves
 //! - `services.rs`: services and their instances
@@ -9,6 +10,7 @@
 mod agents;
 mod certificates;
 mod masters;
+mod secrets;
 mod services;
 mod volumes;
 
@@ -23,6 +25,7 @@ const NAMED_MAX: usize = 5;
 pub fn examine(survey: &Survey, now: f64) -> Vec<Finding> {
     let mut findings = masters::all(survey);
     findings.extend(certificates::all(survey, now));
+    findings.extend(secrets::all(survey));
     findings.extend(agents::all(survey));
     findings.extend(volumes::all(survey));
     findings.extend(services::all(survey));

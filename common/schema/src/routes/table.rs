@@ -266,4 +266,24 @@ routes! {
             verify_audit_log() -> Vec<VerifiedRange>
             .query::<u64>("upto", "Stops at this log index, so that masters can be compared.");
     }
+    "secrets" {
+        /// List secrets, without their values
+        ListSecrets: GET "/api/v1/secrets", ReadWrite, LeaderOrStale,
+            list_secrets() -> Vec<SecretStatus>;
+        /// Create or change a secret
+        SetSecret: POST "/api/v1/secrets", ReadWrite, Leader,
+            set_secret(body: SetSecret) -> SecretResponse | SecretResponse
+            .query::<bool>("force", "Proceeds although the leader lacks the key of some secrets.");
+        /// Delete a secret
+        DeleteSecret: DELETE "/api/v1/secrets/{name}", ReadWrite, Leader,
+            delete_secret(id: &str) -> SecretResponse | SecretResponse
+            .requires::<String>("query", "role", "The secret's role.");
+        /// Check this master's keys for secrets
+        GetSecretKeys: GET "/api/v1/secret-keys", ReadOnly, AnyMaster,
+            get_secret_keys() -> SecretKeys;
+        /// Encrypt all secrets under the leader's first key
+        RekeySecrets: POST "/api/v1/secret-keys/rekey", ReadWrite, Leader,
+            rekey_secrets() -> RekeyResponse | RekeyResponse
+            .describe("A repeat continues with the values that are left, whatever its key.");
+    }
 }

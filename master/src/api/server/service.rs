@@ -7,6 +7,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::response::Response;
 use proto::holdfast::agent::name_service_server::NameServiceServer;
+use proto::holdfast::agent::secret_service_server::SecretServiceServer;
 use proto::holdfast::operator::operator_service_server::OperatorServiceServer;
 use tokio::runtime::Handle as Runtime;
 use tokio::task::JoinSet;
@@ -21,6 +22,7 @@ use crate::api::grpc::agent::AgentGrpcService;
 use crate::api::grpc::agent::names::NameGrpcService;
 use crate::api::grpc::operator;
 use crate::api::grpc::operator::OperatorGrpcService;
+use crate::api::grpc::secrets::SecretGrpcService;
 use crate::api::request::ApiRequest;
 use crate::api::request::audit_buffer;
 use crate::api::request::error::ErrorFormat;
@@ -28,6 +30,9 @@ use crate::api::scheduler::v0::Drivers;
 use crate::api::{finish, handle_request};
 use crate::diagnostics::SnapshotReport;
 use crate::state::command::SourceAddr;
+
+/// A request for secrets has two ids, and is decoded before its caller is known.
+const SECRETS_REQUEST_BYTES_MAX: usize = 4 << 10;
 
 /// Everything served on the public port: the agent and operator gRPC services and the HTTP API.
 /// Cheap to clone.
@@ -38,6 +43,7 @@ pub(crate) struct Service {
     names: NameServiceServer<NameGrpcService>,
     pub(super) drivers: Arc<Drivers>,
     operators: OperatorServiceServer<OperatorGrpcService>,
+    secrets: SecretServiceServer<SecretGrpcService>,
     ui: Option<WebUi>,
 }
 
@@ -45,6 +51,12 @@ impl Service {
     pub(crate) fn new(app: Arc<App>, agents: AgentGrpcService) -> Self {
         Self {
             names: NameServiceServer::new(agents.name_service()),
+            secrets: SecretServiceServer::new(SecretGrpcService {
+                handle: app.handle.clone(),
+                key_file: app.config.secrets_key.clone(),
+                tokens: Arc::clone(&agents.tokens),
+            })
+            .max_decoding_message_size(SECRETS_REQUEST_BYTES_MAX),
             drivers: Drivers::new(Arc::clone(&app)),
             operators: operator::service(Arc::clone(&app)),
             app,
@@ -61,6 +73,11 @@ impl Service {
     pub(crate) fn watch_elections(&self) -> impl Future<Output = ()> + Send + use<> {
         let app = Arc::clone(&self.app);
         async move { app.elections.watch(&app.handle).await }
+    }
+
+    /// Returns the task that logs a missing or wrong key for secrets.
+    pub(crate) fn watch_keys(&self) -> impl Future<Output = ()> + Send + use<> {
+        crate::api::services::secrets::watch_keys(Arc::clone(&self.app))
     }
 
     /// Returns the task that flushes the audit buffer to the log. It never completes.
@@ -96,6 +113,9 @@ impl Service {
             let mut request = request;
             request.extensions_mut().insert(source);
             return Ok(self.names.call(request).await?.map(Body::new));
+        }
+        if is_service_path::<SecretServiceServer<SecretGrpcService>>(path) {
+            return Ok(self.secrets.call(request).await?.map(Body::new));
         }
         let is_operator_call = is_service_path::<OperatorServiceServer<OperatorGrpcService>>(path);
         if !is_operator_call && !is_service_path::<AgentGrpcService>(path) {

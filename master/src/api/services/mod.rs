@@ -2,8 +2,10 @@
 //!
 //! - `read.rs`, `write.rs`, `definitions.rs`: `/api/v1/services`
 //! - `drains.rs`: `/api/v1/drains`
+//! - `secrets.rs`: `/api/v1/secrets` and `/api/v1/secret-keys`
 
 pub(super) mod definitions;
 pub(super) mod drains;
 pub(super) mod read;
+pub(super) mod secrets;
 pub(super) mod write;

@@ -126,17 +126,26 @@ fn describe(
     response: state::Response,
     dry_run: bool,
 ) -> Result<ServiceResponse, ApiError> {
+    let (change, outcome) = outcome(app, request, response)?;
+    let (revision, differences) = (outcome.revision, outcome.lines(file::differences));
+    Ok(ServiceResponse { name, change, revision, differences, dry_run })
+}
+
+/// Unpacks the response to a command on a service or secret.
+pub(super) fn outcome(
+    app: &App,
+    request: &ApiRequest,
+    response: state::Response,
+) -> Result<(schema::ServiceChange, ServiceOutcome), ApiError> {
     match response {
         state::Response::Service(outcome) => {
-            let ServiceOutcome { change, revision, .. } = *outcome;
-            let differences = outcome.lines(file::differences);
-            let change = match change {
+            let change = match outcome.change {
                 ServiceChange::Created => schema::ServiceChange::Created,
                 ServiceChange::Updated => schema::ServiceChange::Updated,
                 ServiceChange::Unchanged => schema::ServiceChange::Unchanged,
                 ServiceChange::Deleted => schema::ServiceChange::Deleted,
             };
-            Ok(ServiceResponse { name, change, revision, differences, dry_run })
+            Ok((change, *outcome))
         }
         state::Response::Rejected(rejection) => {
             Err(ApiError::Rejected(Box::new(RejectionError::new(rejection, &app.viewer(request)))))

@@ -6,6 +6,7 @@
 //! - `cycle.rs`: readiness, order, and stopped instances
 //! - `definitions.rs`: templates at a start, and the history
 //! - `overlaps.rs`: operations during moves and after failures
+//! - `secrets.rs`: secrets, and the updates that they start
 //! - `restores.rs`: the holds after a restore
 
 mod addresses;
@@ -16,6 +17,7 @@ mod overlaps;
 mod restores;
 #[path = "../../../core/benches/rig/mod.rs"]
 mod rig;
+mod secrets;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

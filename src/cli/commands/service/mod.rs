@@ -10,7 +10,7 @@ mod change;
 mod file;
 mod history;
 mod show;
-mod wait;
+pub(super) mod wait;
 
 use std::path::PathBuf;
 

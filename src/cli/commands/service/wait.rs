@@ -22,7 +22,7 @@ pub(crate) const CRASH_LOOP_FAILURES: u32 = 3;
 
 /// The condition that completes a change other than a deletion.
 #[derive(Debug, Clone, Default)]
-pub(super) enum Goal {
+pub(crate) enum Goal {
     /// Every instance is ready, or stopped by an operator.
     #[default]
     Settled,
@@ -34,7 +34,7 @@ pub(super) enum Goal {
 
 /// Waits until the change that `result` describes is complete. Returns the service, or `None` if it
 /// was deleted.
-pub(super) async fn until_done(
+pub(crate) async fn until_done(
     client: &mut Client,
     result: &ServiceResponse,
     goal: &Goal,

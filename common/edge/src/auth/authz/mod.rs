@@ -394,6 +394,8 @@ fn verb(action: Action) -> &'static str {
         Action::StartMaintenance => "start the maintenance",
         Action::StopMaintenance => "stop the maintenance",
         Action::KillTask => "kill tasks",
+        Action::ManageSecret => "manage secrets",
+        Action::ViewSecret => "list secrets",
         Action::ManageService => "manage services",
         Action::ExportVolume => "export volumes",
         Action::ImportVolume => "import volumes",

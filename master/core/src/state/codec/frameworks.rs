@@ -139,6 +139,7 @@ impl FrameworkReader {
             | Row::Maintenance(_)
             | Row::Acls(_)
             | Row::Service(_)
+            | Row::Secret(_)
             | Row::Alarm(_)
             | Row::Guarded(_)
             | Row::Ownership(_)

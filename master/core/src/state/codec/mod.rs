@@ -22,7 +22,7 @@
 //! the same for each retained removed framework, oldest first, with its number
 //! Tombstone (id, number)*, by id
 //! Quota*, Weight*, by role; Maintenance and Acls if set; Guarded*, by role
-//! Service*, by name
+//! Service*, by name; Secret*, the earlier versions first
 //! Purge*, MemberOperation*, by id
 //! per gone agent, oldest first:  Gone · GoneHeld (resource, count)*
 //! Forgotten (work directory, id, last order)*, by work directory
@@ -69,6 +69,7 @@ use super::reservations::ownership::purges::Purge;
 use super::reservations::safeguards::{Safeguard, VolumeName};
 use super::restore::RestorePhase;
 use super::services::Service;
+use super::services::secrets::Secret;
 use super::{Alarm, LEVEL, LeaderRecord, State, StateSnapshot};
 
 pub use self::decode::from_chunks;
@@ -181,6 +182,7 @@ enum Row {
     Maintenance(Box<Maintenance>),
     Acls(SharedStr),
     Service(Box<Service>),
+    Secret(Box<Secret>),
     Forgotten {
         checkpoint_id: CheckpointId,
         forgotten: ForgottenAgent,
@@ -369,6 +371,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         .chain(state.acls.clone().map(Row::Acls))
         .chain(state.guarded_roles.iter().cloned().map(Row::Guarded))
         .chain(state.services().map(|service| Row::Service(Box::new(service.clone()))))
+        .chain(state.secrets.versions().map(|secret| Row::Secret(Box::new(secret.clone()))))
         .chain(state.purges().map(|purge| Row::Purge(Box::new(purge.clone()))))
         .chain(state.member_operations().map(|it| Row::MemberOperation(Box::new(it.clone()))))
         .chain(state.gone_agents().flat_map(gone_rows))

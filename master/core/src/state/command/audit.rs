@@ -123,6 +123,7 @@ impl CommandKind {
             | Self::Accept { .. }
             | Self::Kill { .. }
             | Self::SetRule(_)
+            | Self::Secret(_)
             | Self::MarkGone { .. }
             | Self::Deactivate { .. }
             | Self::Reactivate { .. }

@@ -101,6 +101,7 @@ impl fmt::Display for CommandKind {
             Self::NewIncarnation { incarnation } => write!(f, "new-incarnation {incarnation}"),
             Self::SetRule(rule) => rule.fmt(f),
             Self::Service(command) => command.fmt(f),
+            Self::Secret(command) => command.fmt(f),
             Self::RecordRequests { requests, omitted } => {
                 write!(f, "record-requests")?;
                 requests.iter().try_for_each(|request| write!(f, " [{request}]"))?;

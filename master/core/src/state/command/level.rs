@@ -61,3 +61,5 @@ pub const GROWTH_BY_ANY_MANAGER: u32 = DISRUPTION_BUDGET;
 pub const RESTORE_HOLDS: u32 = DISRUPTION_BUDGET;
 /// Codes and values instead of sentences, in responses and in the state.
 pub const MESSAGE_CODES: u32 = DISRUPTION_BUDGET;
+/// Secrets, and the ACL actions that have a fallback.
+pub const SECRETS: u32 = DISRUPTION_BUDGET;

@@ -61,6 +61,7 @@ pub use self::rejection::{RegistrationRefusal, Rejection};
 pub use self::response::{Response, SyncStatus};
 use self::restore::RestoreCommand;
 use self::service::ServiceCommand;
+use self::service::secret::SecretCommand;
 pub use super::values::IdempotencyKey;
 use crate::state::values::{
     Away, ChangeId, Choice, DiskState, Member, Outcome, PurgeId, Rule, SafeguardAction, Scope,
@@ -313,6 +314,8 @@ pub enum CommandKind {
     SetRule(Box<Rule>),
     /// Create, change or delete a service.
     Service(Box<ServiceCommand>),
+    /// Set or delete a secret, or change the key of some.
+    Secret(Box<SecretCommand>),
     /// Mark agents as away after a ping timeout. Agents that are already absent are skipped.
     #[serde(rename = "Depart")]
     MarkAway {
@@ -443,6 +446,7 @@ impl CommandKind {
             | Self::CancelPurge { .. }
             | Self::Reclaim { .. } => level::OWNERSHIP,
             Self::ChangeMembers(_) | Self::EndMemberChange { .. } => level::MEMBERS,
+            Self::Secret(_) => level::SECRETS,
             Self::Restore(_) => level::RESTORE_HOLDS,
             Self::BindAgent { .. } | Self::SetAgentPrincipal { .. } => level::HARDENING,
             _ => level::FIRST,

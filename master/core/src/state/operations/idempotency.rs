@@ -12,6 +12,7 @@ use crate::state::Moment;
 use crate::state::command::backup::BackupCommand;
 use crate::state::command::moves::{MoveCommand, MoveRequest};
 use crate::state::command::rejection::Rejection;
+use crate::state::command::service::secret::SecretCommand;
 use crate::state::command::{Command, CommandKind, Response, level, limits};
 pub use crate::state::values::{IdempotencyKey, InvalidKey, KeyLimits, KeyQuota, KeyUsage};
 use crate::state::values::{digest, encoded_bytes};
@@ -228,6 +229,11 @@ fn body_digest(command: &Command) -> [u8; 32] {
         CommandKind::Operate { agent_id, operation_id: _, operation } => {
             digest(&("operate", versions, [(agent_id, operation)].as_slice()))
         }
+        CommandKind::Secret(change) => match &**change {
+            // A retry encrypts the same value with another nonce.
+            SecretCommand::Set { id, value, .. } => digest(&("secret", id, &value.fingerprint)),
+            SecretCommand::Delete(_) | SecretCommand::Rekey(_) => digest(&("secret", change)),
+        },
         CommandKind::SetRule(rule) => digest(&("rule", rule)),
         CommandKind::Service(it) => digest(&("service", &it.name, &it.action)),
         CommandKind::Transact { transaction_id: _, members } => {

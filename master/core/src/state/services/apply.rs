@@ -62,6 +62,7 @@ impl Service {
             let (revision, definition) = self.target(index);
             let is_unchanged = revision != self.revision
                 && self.parse_task_id(&task.task_id) == Some((index, revision))
+                && self.pinned_secrets(revision).is_none()
                 && !definition.needs_restart(&self.definition);
             let written = self.split_task_id(&task.task_id);
             if let Some((_, written)) = written.filter(|_| is_unchanged && is_selected(index)) {
@@ -90,6 +91,7 @@ impl Rollout {
         self.behind.retain(|index, _| !is_selected(*index));
         let used: BTreeSet<u64> = self.behind.values().copied().collect();
         self.definitions.retain(|revision, _| used.contains(revision));
+        self.secrets.retain(|revision, _| used.contains(revision));
     }
 }
 
@@ -114,6 +116,7 @@ impl State {
         principal: Option<&Principal>,
         definition: &Definition,
     ) -> Result<Revised, ServiceRefusal> {
+        self.check_secrets(definition)?;
         if self.services.size() >= SERVICES_MAX {
             return Err(ServiceRefusal::Busy(Code::TooManyServices(SERVICES_MAX).into()));
         }
@@ -162,6 +165,7 @@ impl State {
         if !losses.is_empty() && !allows_data_loss {
             return Err(ServiceRefusal::DataLoss(losses));
         }
+        self.check_secrets(new)?;
         self.check_growth(old, &sites, principal, new)?;
         let mut service = old.clone();
         if old.definition.needs_restart(new) || !is_active {

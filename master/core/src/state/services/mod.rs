@@ -9,6 +9,7 @@
 //! - `cycle.rs`: the reasons for starts and stops, and stopped instances
 //! - `placement.rs`: checks agents against placement constraints
 //! - `ports.rs`: matches reserved ports with those of a definition
+//! - `secrets.rs`: encrypted secrets, and the updates that their changes start
 //! - `unlabeled.rs`: volumes that an instance would pass over
 //! - `volumes.rs`: the disks and ids of new volumes
 //! - `cleanup.rs`: trashes volumes and ends deletions
@@ -23,6 +24,7 @@ pub mod holdings;
 mod placement;
 pub mod ports;
 mod record;
+pub mod secrets;
 mod unlabeled;
 mod volumes;
 

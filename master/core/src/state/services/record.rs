@@ -85,6 +85,9 @@ pub struct Rollout {
     pub behind: BTreeMap<u32, u64>,
     /// The definitions of those revisions.
     pub definitions: BTreeMap<u64, Arc<Definition>>,
+    /// For each of those revisions, the versions of its secrets that have changed since, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secrets: BTreeMap<u64, BTreeMap<String, u64>>,
     /// Whether any instance has been switched to the current revision.
     pub has_started: bool,
     /// Whether instances stop regardless of the disruption budget.

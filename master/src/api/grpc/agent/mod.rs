@@ -36,6 +36,7 @@ use tonic::{Extensions, Status};
 use self::admission::Admission;
 use self::frames::{Inbound, Outbound};
 use self::queue::{ReconnectQueue, ReconnectSlot};
+use super::secrets::{SessionToken, Tokens};
 use crate::api::request::ClientCertified;
 use crate::api::request::audit_buffer::AuditBuffer;
 use crate::config::Config;
@@ -60,6 +61,7 @@ pub(crate) struct AgentGrpcService {
     admission: Arc<Admission>,
     queue: Arc<ReconnectQueue>,
     hostname: Option<HeaderValue>,
+    pub(crate) tokens: Tokens,
 }
 
 impl NamedService for AgentGrpcService {
@@ -71,6 +73,7 @@ impl AgentGrpcService {
         Self {
             admission: Arc::new(Admission::new(handle.clone(), config, audit_buffer)),
             handle,
+            tokens: Tokens::default(),
             queue: ReconnectQueue::new(config.agent_ping_timeout),
             hostname: HeaderValue::from_str(&config.description.hostname)
                 .ok()
@@ -92,6 +95,7 @@ impl AgentGrpcService {
     }
 
     async fn session(&self, request: Request<Incoming>) -> Result<Response<Body>, Status> {
+        let token = SessionToken::of(request.headers(), &self.tokens);
         let (head, body) = request.into_parts();
         let source = source(&head.extensions);
         let has_certificate = head.extensions.get::<ClientCertified>().is_some();
@@ -116,7 +120,7 @@ impl AgentGrpcService {
             .open_session(principal, source, reader)
             .await
             .ok_or_else(|| Status::unavailable("this master is stopping"))?;
-        let mut response = Response::new(Body::new(Outbound::new(messages, close_receiver)));
+        let mut response = Response::new(Body::new(Outbound::new(messages, close_receiver, token)));
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         let mut wait_ms = HeaderValue::from(wait_ms);
         // The value differs between responses, so keep it out of the HPACK table.

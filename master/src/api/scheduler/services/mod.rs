@@ -137,6 +137,7 @@ impl Driver {
         self.subscribe(app, &view).await;
         // A stale read suffices: the leader applies every write before it responds.
         let Ok(view) = app.handle.view(Consistency::Stale).await else { return };
+        self.check_keys(app, &view).await;
         let started = Instant::now();
         let (plans, mut counts) = self.plan(app, &view);
         self.pause = started.elapsed();
@@ -158,6 +159,21 @@ impl Driver {
         let mut published = app.services.counts.lock();
         counts.failures += published.failures;
         *published = counts;
+    }
+
+    /// Finds the revisions that could not start, because this master cannot decrypt their secrets.
+    async fn check_keys(&mut self, app: &App, view: &View) {
+        let (keys, state) = (app.keyring().await, &view.state);
+        let has_all = keys.check(state.secrets().versions()).is_ok();
+        for service in state.services() {
+            let Some(entry) = self.entries.get_mut(service.name()) else { continue };
+            let errors = service.active_revisions().filter(|_| !has_all).filter_map(|revision| {
+                let secrets = state.secrets_of_revision(service, revision);
+                let secrets = Some(secrets).filter(|it| !it.is_empty())?;
+                Some((revision.0, keys.check(secrets).err()?))
+            });
+            Arc::make_mut(&mut entry.memory).key_errors = errors.collect();
+        }
     }
 
     /// Gives every service an entry, and a session that matches its roles and principal.

@@ -139,6 +139,11 @@ pub enum Code {
     TargetInactive,
     TargetUnreachable,
     MoveFailed(MoveId, MoveSubject, AgentId, AgentId, Message),
+    // Secrets
+    UnknownSecret(Role, String),
+    BinarySecret(String),
+    TooManySecrets(usize, usize),
+    SecretRollsOut(String, u64),
     // Restores
     Restored,
     ChangedSinceBackup(AgentId),

@@ -41,6 +41,15 @@ pub(super) fn sentence(code: &Code) -> String {
         MoveFailed(id, subject, source, target, reason) => {
             format!("move {id} of {subject} from {source} to {target} FAILED: {reason}")
         }
+        UnknownSecret(role, name) => format!(
+            "role '{role}' has no secret '{name}', and a service cannot use one of another role; \
+             create it with `holdfast secret set {name} --role {role} --from-file FILE`"
+        ),
+        BinarySecret(name) => {
+            format!("the secret '{name}' contains NUL or is not UTF-8, so only 'files' can use it")
+        }
+        TooManySecrets(count, max) => format!("it uses {count} secrets; the limit is {max}"),
+        SecretRollsOut(service, revision) => format!("{service} is updated to revision {revision}"),
         Restored => "the masters were restored from an older state".into(),
         ChangedSinceBackup(agent) => {
             format!("the masters were restored, and {agent} has changed since")

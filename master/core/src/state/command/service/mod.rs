@@ -2,12 +2,14 @@
 //!
 //! - `definition.rs`: what a service should be
 //! - `process.rs`, `backup_policy.rs`: parts of a definition
+//! - `secret.rs`: commands on secrets
 //! - `refusal.rs`: the reasons for which a command is rejected
 
 mod backup_policy;
 pub mod definition;
 mod process;
 mod refusal;
+pub mod secret;
 
 use std::fmt;
 
@@ -235,7 +237,7 @@ impl fmt::Display for ServiceCommand {
     }
 }
 
-/// The result of a request on a service.
+/// The result of a request on a service, or on a secret, whose revision is its version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceOutcome {
     /// What happened to the service.
