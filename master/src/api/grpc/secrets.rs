@@ -11,6 +11,7 @@ use proto::convert::agent::SESSION_TOKEN;
 use proto::holdfast::agent::secret_service_server::SecretService;
 use proto::holdfast::agent::secrets_request::Consumer;
 use proto::holdfast::agent::{SecretsRequest, SecretsResponse};
+use resources::cluster::transfer::MoveId;
 use resources::types::id::{AgentId, FrameworkId, TaskId};
 use sha2::{Digest as _, Sha256};
 use tonic::{Request, Response, Status};
@@ -91,6 +92,6 @@ fn needed<'a>(
             let framework_id = FrameworkId::parse(task.framework_id).ok()?;
             state.secrets_of_task(agent_id, &framework_id, &TaskId::parse(task.task_id).ok()?)
         }
-        Consumer::JobId(_) => None,
+        Consumer::JobId(id) => state.secrets_of_job(agent_id, MoveId(id)),
     }
 }

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::definition::{BackupPolicy, Content, Definition};
 use super::{Lifecycle, Service};
+use crate::state::command::backup::JobId;
 pub use crate::state::command::service::secret::*;
 use crate::state::command::service::{ServiceChange, ServiceOutcome, ServiceRefusal};
 use crate::state::command::{Code, Message, Rejection, Response};
@@ -143,7 +144,7 @@ impl State {
         &self.secrets
     }
 
-    /// Returns the names of the services that use each secret.
+    /// Returns the names of the services that use each secret, themselves or in a running job.
     #[must_use]
     pub fn secret_users(&self) -> BTreeMap<SecretId, BTreeSet<&str>> {
         let mut users = BTreeMap::<_, BTreeSet<_>>::new();
@@ -151,6 +152,14 @@ impl State {
             for name in definition.secrets() {
                 let id = SecretId::new(&definition.role, name);
                 users.entry(id).or_default().insert(definition.name.as_str());
+            }
+        }
+        for job in self.running_jobs() {
+            for name in job.work.iter().flat_map(|work| work.secrets()) {
+                users
+                    .entry(SecretId::new(&job.role, name))
+                    .or_default()
+                    .insert(job.service.as_str());
             }
         }
         users
@@ -187,6 +196,15 @@ impl State {
         let (_, revision) = service.parse_task_id(task_id)?;
         let revision = service.active_revisions().find(|(number, _)| *number == revision)?;
         Some(self.secrets_of_revision(service, revision))
+    }
+
+    /// Returns the secrets of a job, if this agent should be working on it now.
+    #[must_use]
+    pub fn secrets_of_job(&self, agent_id: &AgentId, id: JobId) -> Option<Vec<&Secret>> {
+        let agent = self.agent(agent_id)?;
+        let job = self.find_job(id).filter(|job| job.agent == agent.checkpoint_id)?;
+        let find = |name: &String| self.secrets.current.get(&SecretId::new(&job.role, name));
+        Some(job.current_work()?.secrets().filter_map(find).collect())
     }
 
     /// Checks that a role has a secret, and that it is text if that is needed.
