@@ -60,7 +60,7 @@ fn definition() -> Value {
         "sidecars": [{"name": "side", "command": sidecar, "env": {"KEY": "own"}}],
         "ready": {"command": "ls started beside && [ $KEY = pw ]", "interval": "100ms"},
         "stop": {"signal": "SIGUSR1",
-            "command": "echo $HOLDFAST_STOP $HOLDFAST_INSTANCES $KEY >> data/log"},
+            "command": "echo $HOLDFAST_STOP $HOLDFAST_INSTANCES $KEY >> data/log; false"},
         "limits": {"nofile": 321},
     })
 }
@@ -71,13 +71,14 @@ async fn start(dev: &DevCluster, definition: &Value) {
     cli(dev, &format!("secret set key --role data --from-file {}", file.display()));
     apply(dev, definition).await;
     shows(dev, "/api/v1/services/db", r#""state":"ready""#).await;
-    assert_eq!(cli(dev, "task logs db-0 --sidecar side"), "own\nown\n");
 }
 
 async fn stop(dev: &DevCluster, mut definition: Value) {
     definition["instances"] = json!(0);
     apply(dev, &definition).await;
     shows(dev, "/tasks", "TASK_KILLED").await;
+    assert_eq!(cli(dev, "task logs db-0 --sidecar side"), "own\nown\n");
+    assert!(cli(dev, "task logs db-0 --stderr").contains("the stop command failed"));
     let log = fs::read_to_string(dev.work_dir(0).join("volumes/roles/data/db-0-data/log")).unwrap();
     assert_eq!(log, "init db-0 pw\nmain a  b db-0 pw 600 321\nremove 0 pw\nsignal\nsidecar\n");
 }

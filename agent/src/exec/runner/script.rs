@@ -83,3 +83,24 @@ pub(crate) fn keep_variables(
     *program = Program::Exec(BASH.to_owned(), bash.into_iter().chain(arguments).collect());
     None
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_interpreter_takes_the_arguments_as_those_of_the_script() {
+        let command = v1::CommandInfo { arguments: vec!["-x".to_owned()], ..Default::default() };
+        for (script, expected) in [
+            ("python", "sh -c SCRIPT sh -x"),
+            ("#!/bin/bash -e\n", "/bin/bash -e -c SCRIPT sh -x"),
+            ("#!/usr/bin/env python3\n", "/usr/bin/env python3 -c SCRIPT -x"),
+            ("#!/usr/bin/perl\n", "/usr/bin/perl -e SCRIPT -- -x"),
+        ] {
+            let mut found = program(script.to_owned()).unwrap();
+            add_parameters(&mut found, &command);
+            let Program::Exec(_, words) = found else { panic!("{found:?}") };
+            assert_eq!(words.join(" ").replace(script, "SCRIPT"), expected);
+        }
+    }
+}

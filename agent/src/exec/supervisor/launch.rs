@@ -141,7 +141,14 @@ impl Launcher {
         let Request { task_id, allocation, prepared, .. } = request;
         self.spawn(Request { name, task_id, plan, allocation, prepared }, view).map_err(|error| {
             self.discard(name);
-            format!("cannot start the command: {error}")
+            match &plan.program {
+                Program::Exec(path, _) => {
+                    format!("cannot start the command: {}: {error}", truncate::text(path))
+                }
+                Program::Shell(_) | Program::Entrypoint(_) => {
+                    format!("cannot start the command: {error}")
+                }
+            }
         })
     }
 

@@ -54,7 +54,7 @@ struct Check {
     failures: u32,
     last: Option<ProbeResult>,
     is_healthy: Option<bool>,
-    /// The last reported failure of a health check, until it passes.
+    /// The last reported failure of a health or readiness check, until it passes.
     failure: Option<String>,
 }
 
@@ -132,10 +132,11 @@ impl Probes {
         self.checks.iter().find_map(|check| check.is_healthy)
     }
 
-    /// Describes the last result of a health check that is failing.
+    /// Describes the last result of a failing health check, or else readiness check.
     pub(super) fn failure(&self) -> Option<String> {
-        let text = self.checks.iter().find_map(|check| check.failure.as_ref())?;
-        Some(format!("health check failed: {text}"))
+        let check = self.checks.iter().find(|check| check.failure.is_some())?;
+        let kind = if check.plan.health.is_some() { "health" } else { "readiness" };
+        Some(format!("{kind} check failed: {}", check.failure.as_ref()?))
     }
 
     /// Returns the last result of the task's check, or a failure of its type before the first.
@@ -234,7 +235,9 @@ impl Probes {
         }
         let Some(health) = &check.plan.health else {
             let is_new = check.last.as_ref() != Some(&result);
-            self.awaits_readiness &= !is_success(&check.plan.probe, &result);
+            let has_failed = !is_success(&check.plan.probe, &result);
+            self.awaits_readiness &= has_failed;
+            check.failure = (self.is_service && has_failed).then_some(text);
             check.last = Some(result);
             return is_new.then_some(ProbeOutcome::Changed);
         };
@@ -319,7 +322,7 @@ mod tests {
         let mut probes = Probes::new(&plans, &[("HOLDFAST_INSTANCE".into(), "db-0".into())].into());
         probes.start(now);
         let mut kills = |check, is_open| {
-            let finding = Finding { result: ProbeResult::Tcp(is_open), text: String::new() };
+            let finding = Finding { result: ProbeResult::Tcp(is_open), text: "refused".to_owned() };
             probes.evaluate(check, finding, now) == Some(ProbeOutcome::FailedTooOften)
         };
         let (health, ready) = (0, 1);
@@ -328,5 +331,7 @@ mod tests {
         }
         assert!(!kills(ready, true) && !kills(ready, false));
         assert!(kills(health, false));
+        assert!(!kills(health, true));
+        assert_eq!(probes.failure().unwrap(), "readiness check failed: refused");
     }
 }

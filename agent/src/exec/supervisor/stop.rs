@@ -188,3 +188,19 @@ fn reads_output(pid: u32, members: &BTreeMap<u32, Stat>) -> bool {
         |other: &u32| *other != pid && (pipe(*other, 1) == input || pipe(*other, 2) == input);
     input.is_some() && members.keys().any(writes)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stop_command_leaves_a_third_of_the_shortest_grace_period() {
+        let (now, seconds) = (Instant::now(), Duration::from_secs);
+        let mut stop = Stop::new(now);
+        for (grace, limit) in [(30, 20), (60, 20), (9, 6)] {
+            stop.limit(now, seconds(grace));
+            assert!(!stop.is_command_late(now + seconds(limit - 1)));
+            assert!(stop.is_command_late(now + seconds(limit)));
+        }
+    }
+}
