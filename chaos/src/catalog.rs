@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::drills::{
     agent_kill, agent_partition, agent_reboot, disk_full, dropped_packets, fixture,
-    framework_failover, large_state, leader_kill, lost_answers, machine_loss, masters_wiped, quiet_leader,
-    replace_members, service_failover, stale_checkpoint, storm, volume_move,
+    framework_failover, large_state, leader_kill, lost_answers, machine_loss, masters_wiped,
+    quiet_leader, replace_members, service_failover, stale_checkpoint, storm, volume_move,
 };
 use crate::report::Summary;
 
@@ -99,7 +99,7 @@ impl Drill {
             Self::FrameworkFailover => "framework-failover",
             Self::ServiceFailover => "service-failover",
             Self::VolumeMove => "volume-move",
-Self::MachineLoss => "machine-loss",
+            Self::MachineLoss => "machine-loss",
             Self::ReplaceMembers => "replace-members",
             Self::AgentKill => "agent-kill-mid-operation",
             Self::AgentReboot => "agent-reboot",
@@ -126,7 +126,7 @@ Self::MachineLoss => "machine-loss",
             Self::FrameworkFailover => "The leader dies under a framework with tasks on volumes",
             Self::ServiceFailover => "The leader, agent and task of a PostgreSQL service die",
             Self::VolumeMove => "The leader, source and target die while PostgreSQL moves",
-Self::MachineLoss => "The agent of PostgreSQL is wiped, and a backup brings it back",
+            Self::MachineLoss => "The agent of PostgreSQL is wiped, and a backup brings it back",
             Self::ReplaceMembers => "Every master is replaced by another one with calls in flight",
             Self::AgentKill => "An agent dies with orders in flight",
             Self::AgentReboot => "An agent dies with its tasks and restarts with a new boot id",
@@ -213,7 +213,7 @@ Self::MachineLoss => "The agent of PostgreSQL is wiped, and a backup brings it b
             Self::LargeState => large_state::run(options, time).await?.into(),
             Self::ServiceFailover => service_failover::run(options).await?.into(),
             Self::VolumeMove => volume_move::run(options).await?.into(),
-Self::MachineLoss => Box::pin(machine_loss::run(options)).await?.into(),
+            Self::MachineLoss => Box::pin(machine_loss::run(options)).await?.into(),
             Self::AgentKill => agent_kill::run(options).await?.into(),
             Self::AgentReboot => agent_reboot::run(options).await?.into(),
             Self::AgentPartition => agent_partition::run(options).await?.into(),

@@ -124,6 +124,16 @@ impl Client {
         self.filter(routes::list_moves(), filters).await
     }
 
+    /// Lists complete backups, oldest first.
+    pub async fn backups(&self, filters: Filters<'_>) -> Result<Vec<Backup>, Error> {
+        self.filter(routes::list_backups(), filters).await
+    }
+
+    /// Looks up one backup, restore or recovery job.
+    pub async fn backup_job(&self, id: u64) -> Result<Option<BackupJob>, Error> {
+        self.lookup(routes::get_backup_job(id)).await
+    }
+
     /// Lists purges.
     pub async fn purges(&self, filters: Filters<'_>) -> Result<Vec<PurgeStatus>, Error> {
         self.filter(routes::list_purges(), filters).await

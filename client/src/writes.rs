@@ -41,6 +41,19 @@ impl Client {
         self.call(routes::cancel_move(id))
     }
 
+    /// Starts a backup, verification, restore, recovery or clone.
+    pub fn start_backup_job(
+        &self,
+        body: &StartBackupJob,
+    ) -> Call<'_, StartedBackupJobs, StartedBackupJobs> {
+        self.call(routes::start_backup_job(body))
+    }
+
+    /// Cancels such a job.
+    pub fn cancel_backup_job(&self, id: u64) -> Call<'_, BackupJob, BackupJob> {
+        self.call(routes::cancel_backup_job(id))
+    }
+
     /// Starts the drain of an agent, or changes the running one.
     pub fn start_drain(&self, body: &StartDrain) -> Call<'_, DrainStatus, DrainPreview> {
         self.call(routes::start_drain(body))

@@ -151,6 +151,20 @@ groups:
         annotations:
           summary: The ACLs keep {{ $value }} services from restarting their instances.
 
+      - alert: HoldfastBackupFailed
+        expr: sum(master_backups_failed) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} instances have a failed or damaged backup."
+
+      - alert: HoldfastBackupOverdue
+        expr: sum(master_backups_overdue) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} instances have an overdue backup."
+
       - alert: HoldfastAgentDiskNearlyFull
         expr: max by (agent, path) (master_agent_disk_used_ratio) >= 0.9
         for: 5m

@@ -35,9 +35,9 @@ pub(crate) use output::human::translate;
 pub(crate) use output::{Output, print};
 
 use self::commands::{
-    agent, apply, audit, auth, completion, context, debug, doctor, events, explain, framework,
-    import, init, maintenance, manual, operation, purge, quota, recover, reservation, restore,
-    role, secret, server, service, snapshot, status, task, top, volume, weight,
+    agent, apply, audit, auth, backup, completion, context, debug, doctor, events, explain,
+    framework, import, init, maintenance, manual, operation, purge, quota, recover, reservation,
+    restore, role, secret, server, service, snapshot, status, task, top, volume, weight,
 };
 use client::target::Target;
 use watch::Watch;
@@ -104,6 +104,11 @@ enum Command {
     Secret {
         #[command(subcommand)]
         command: secret::Command,
+    },
+    /// Create, list and verify backups of the volumes of services
+    Backup {
+        #[command(subcommand)]
+        command: backup::Command,
     },
     /// List, create, renew and delete reservations
     Reservation {
@@ -317,6 +322,7 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
             reservation::run(&mut client, output, principal, command).await
         }
         Command::Volume { command } => volume::run(&mut client, output, principal, command).await,
+        Command::Backup { command } => backup::run(&mut client, output, command).await,
         Command::Move { command } => volume::moves::run(&mut client, output, command).await,
         Command::Apply(apply) => apply::run(&mut client, output, apply).await,
         Command::Purge { command } => purge::run(&mut client, output, command).await,

@@ -125,6 +125,30 @@ def services():
     return ["idle", "idle-0", *task.values()]
 
 
+def backups() -> None:
+    change("set_secret", {"name": "backup-key", "role": "saved", "value_base64": "a2V5"})
+    target = str(Path("cluster/backups").resolve())
+    definition = {
+        "name": "saved",
+        "role": "saved",
+        "command": "exec sleep 3600",
+        "resources": {"cpus": 0.1},
+        "volumes": [{"name": "data", "size": "16MiB"}],
+        "backup": {"to": target, "password": {"secret": "backup-key"}, "max_pause": "60s"},
+    }
+    change("apply_service", definition)
+    until("the service runs", lambda: call("get_service", name="saved")["running"])
+
+    def run(body: object, state: str) -> object:
+        job = change("start_backup_job", body)["jobs"][0]["job_id"]
+        until(state, lambda: call("get_backup_job", job_id=job)["state"] == state)
+        return job
+
+    change("cancel_backup_job", job_id=run({"backup": {"instance": "saved-0"}}, "FINISHED"))
+    upload = {"restore": {"instance": "saved-0", "upload": ["data"]}}
+    change("complete_upload", job_id=run(upload, "UPLOADING"))
+
+
 def administration(agent):
     peer = os.environ["CLUSTER_PEER"]
     for operation, body in {
@@ -162,6 +186,7 @@ def main():
     agents = [agent["id"] for agent in call("list_agents")]
     administration(agents[-1])
     names = [*agents, *volumes(agents[0]), *services(), "ops", "json", "1s", "view_roles"]
+    backups()
     for name, operation in OPERATIONS.items():
         if operation.method.upper() == "GET" and name not in succeeded:
             for path in path_values(operation):

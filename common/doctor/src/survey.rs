@@ -6,8 +6,8 @@ use futures::future::join_all;
 use schema::mesos::Raw;
 use schema::routes::{self, Endpoint};
 use schema::{
-    AgentPresence, AgentRow, Certificate, Diagnostics, DrainStatus, Found, Leader, Member,
-    MoveStatus, Row, SecretKeys, Server, ServiceStatus, VolumeRow,
+    AgentPresence, AgentRow, BackupHealth, BackupJob, Certificate, Diagnostics, DrainStatus, Found,
+    Leader, Member, MoveStatus, Row, SecretKeys, Server, ServiceStatus, VolumeRow,
 };
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -86,6 +86,8 @@ pub struct Survey {
     pub(crate) services: Option<Vec<ServiceStatus>>,
     pub(crate) moves: Vec<MoveStatus>,
     pub(crate) drains: Vec<DrainStatus>,
+    pub(crate) backups: Vec<BackupHealth>,
+    pub(crate) backup_jobs: Vec<BackupJob>,
     /// The reads that failed, each with the name of what it was for.
     pub(crate) gaps: Vec<(Subject, String, ReadError)>,
 }
@@ -108,6 +110,7 @@ impl Survey {
         self.read_masters(source).await;
         if self.leader().is_some() {
             Box::pin(self.read_cluster(source)).await;
+            Box::pin(self.read_backups(source)).await;
         }
     }
 
@@ -163,6 +166,17 @@ impl Survey {
             // This only adds names to the agents' finding, so a failure hides nothing.
             let found = search(source, &[("state", "unavailable")]).await;
             self.unavailable_volumes = found.map(|page| page.items).unwrap_or_default();
+        }
+    }
+
+    async fn read_backups(&mut self, source: &impl Source) {
+        let read = futures::try_join!(
+            get(source, None, routes::list_backup_health()),
+            get(source, None, routes::list_backup_jobs()),
+        );
+        if read != Err(ReadError::Unsupported) {
+            (self.backups, self.backup_jobs) =
+                self.take(Subject::Services, "the backups", read).unwrap_or_default();
         }
     }
 

@@ -61,6 +61,7 @@ use self::request::error::{ApiError, ErrorFormat};
 use self::request::redirect::LeaderLocation;
 use self::request::route::{self, Entry, MemberCall, Mesos, Target};
 use self::request::{ApiRequest, staleness};
+use self::services::backups;
 use self::services::write::Change;
 use self::services::{drains, secrets};
 use self::unversioned::{forms, read};
@@ -197,6 +198,13 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::StartDrain => drains::start(app, request).await,
         Route::GetDrain => reader.state(&|it| drains::show(app, it.view, request, id)).await,
         Route::CancelDrain => drains::cancel(app, request, id).await,
+        Route::ListBackups => reader.state(&|it| backups::list(app, it.view, request)).await,
+        Route::ListBackupHealth => reader.state(&|it| backups::health(app, it.view, request)).await,
+        Route::ListBackupJobs => reader.state(&|it| backups::jobs(app, it.view, request)).await,
+        Route::StartBackupJob => Box::pin(backups::start(app, request)).await,
+        Route::GetBackupJob => reader.state(&|it| backups::job(app, it.view, request, id)).await,
+        Route::CancelBackupJob => backups::cancel(app, request, id).await,
+        Route::CompleteUpload => backups::complete_upload(app, request, id).await,
         Route::ListPurges => reader.state(&|it| purges::list(app, &it.view.state, request)).await,
         Route::StartPurge => purges::start(app, request).await,
         Route::GetPurge => reader.state(&|it| purges::show(app, &it.view.state, request, id)).await,

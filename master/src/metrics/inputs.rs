@@ -37,6 +37,8 @@ pub(crate) struct MetricInputs {
     pub(crate) volumes: Vec<MeasuredVolume>,
     /// This master's scheduled backups, if it has `--snapshot-dir`.
     pub(crate) snapshots: Option<SnapshotReport>,
+    /// The state of the backups of instances. Empty on a follower.
+    pub(crate) backups: Vec<schema::BackupHealth>,
     /// This master's certificates.
     pub(crate) certificates: Vec<schema::Certificate>,
     /// The faults of agents and services. Empty on a follower.

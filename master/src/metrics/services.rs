@@ -1,5 +1,7 @@
 //! Metrics of services and their instances. They have no label per service, to bound cardinality.
 
+use schema::BackupHealth;
+
 use super::{Sample, number};
 use crate::services::instance::Phase;
 use crate::services::status::{Condition, ServiceCounts};
@@ -43,4 +45,20 @@ pub(super) fn samples(counts: &ServiceCounts) -> Vec<Sample> {
     let help = "Services that should run and have no healthy instance.";
     let down = gauge("master_services_down", help, Some(&counts.down));
     services.chain(instances).chain([healthy, failures, down]).collect()
+}
+
+pub(super) fn backups(instances: &[BackupHealth]) -> Vec<Sample> {
+    let count = |family, help, counts: fn(&BackupHealth) -> bool| {
+        Sample::gauge(family, help, number(instances.iter().filter(|it| counts(it)).count()))
+    };
+    let help = "Instances whose last backup failed, or that have one that failed verification.";
+    let failed = count("master_backups_failed", help, |it| {
+        it.error.is_some() || !it.unverifiable.is_empty()
+    });
+    let help = "Instances whose scheduled backup is overdue.";
+    let overdue = count("master_backups_overdue", help, |it| it.overdue);
+    let help = "The capture time of the newest backup, for the instance where that is earliest.";
+    let oldest = instances.iter().filter_map(|it| it.captured_at).min_by(f64::total_cmp);
+    let oldest = oldest.map(|at| Sample::gauge("master_backup_oldest_timestamp_seconds", help, at));
+    [failed, overdue].into_iter().chain(oldest).collect()
 }

@@ -6,6 +6,7 @@ pub(super) mod agent;
 pub(super) mod apply;
 pub(super) mod audit;
 pub(super) mod auth;
+pub(super) mod backup;
 pub(super) mod completion;
 pub(super) mod context;
 pub(super) mod debug;

@@ -146,9 +146,7 @@ pub(crate) async fn run(
 
 async fn set(client: &mut Client, output: Output, flags: Set) -> Result<(), Failure> {
     let Set { name, role, from_file, force, wait, timeout, write } = flags;
-    let value = read(&from_file)
-        .map_err(|error| Failure::Usage(format!("--from-file {}: {error}", from_file.display())))?;
-    let body = SetSecret { name, role, value_base64: BASE64_STANDARD.encode(value) };
+    let body = self::from_file(&name, &role, &from_file)?;
     let result = write.send(client, routes::set_secret(&body).flag("force", force)).await?;
     print_change(output, &result)?;
     let begin = Instant::now();
@@ -164,6 +162,16 @@ async fn set(client: &mut Client, output: Output, flags: Set) -> Result<(), Fail
         wait::until_done(client, &change, &wait::Goal::default(), left).await?;
     }
     Ok(())
+}
+
+/// Builds the request that sets a secret to the contents of a file.
+pub(super) fn from_file(name: &str, role: &str, file: &Path) -> Result<SetSecret, Failure> {
+    let value = read(file).map_err(|it| Failure::Usage(format!("{}: {it}", file.display())))?;
+    Ok(SetSecret {
+        name: name.into(),
+        role: role.into(),
+        value_base64: BASE64_STANDARD.encode(value),
+    })
 }
 
 fn read(path: &Path) -> io::Result<Vec<u8>> {

@@ -78,6 +78,10 @@ pub(super) async fn detail(cx: &Context, name: &str) -> Result<Page, Error> {
     for action in actions {
         page.buttons.push(action.button(cx, &[("service", name)], &service.role).await);
     }
+    let has_policy = service.definition.backup.is_some();
+    for action in [Action::BackUp, Action::RestoreBackup].into_iter().filter(|_| has_policy) {
+        page.buttons.push(action.button(cx, &[("service", name)], &service.role).await);
+    }
     let framework = &service.framework_id;
     if let Some(reason) = service.reason.as_ref().filter(|_| !service.stopped) {
         let offers = url::page(&["frameworks", framework, "offers"]);
@@ -107,8 +111,9 @@ pub(super) async fn detail(cx: &Context, name: &str) -> Result<Page, Error> {
     ];
     let definition =
         format::shorten(&format!("{:#}", service.definition.to_file()), DEFINITION_CHARS_MAX);
-    Ok(page
+    let page = page
         .section("", Body::facts(facts))
-        .section("Instances", INSTANCES.local(cx, instances, |it| json!(it.0))?)
-        .section("Definition", Body::Text(definition)))
+        .section("Instances", INSTANCES.local(cx, instances, |it| json!(it.0))?);
+    let backups = super::backups::of_service(cx, name, has_policy).await;
+    Ok(backups.into_iter().fold(page, Page::with).section("Definition", Body::Text(definition)))
 }

@@ -42,9 +42,6 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
             fixture.skipped.push(format!("all rounds: {tool} is not installed"));
         }
     }
-    if !rustix::process::geteuid().is_root() {
-        fixture.skipped.push("all rounds: freezing a task needs root".to_owned());
-    }
     let Some(database) = Database::find(&mut fixture).filter(|_| fixture.skipped.is_empty()) else {
         return Ok(Report { skipped: fixture.skipped, ..Report::default() });
     };
@@ -58,7 +55,10 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     Ok(Box::pin(fixture.run_rounds(options.rounds, state, run_round, tear_down)).await)
 }
 
-async fn set_up(fixture: &mut Fixture, (database, site): &mut (Database, Site)) -> anyhow::Result<()> {
+async fn set_up(
+    fixture: &mut Fixture,
+    (database, site): &mut (Database, Site),
+) -> anyhow::Result<()> {
     site.start(fixture).await?;
     let (api, name, port) = (fixture.api()?, database.name(), site.port);
     // The speed of this machine must not decide the drill, so the pause may be long.
@@ -71,7 +71,7 @@ async fn set_up(fixture: &mut Fixture, (database, site): &mut (Database, Site)) 
     );
     let password = format!("{:032x}", rand::random::<u128>());
     for (key, value) in SECRETS.into_iter().zip([password.as_str(), ACCESS_KEY, &site.secret_key]) {
-        api.set_secret(&format!("machine-loss-{key}"), "drill", value.as_bytes()).send().await?;
+        api.set_secret("drill", &format!("machine-loss-{key}"), value.as_bytes()).send().await?;
         file.push_str(&format!("  {key}: {{secret: machine-loss-{key}}}\n"));
     }
     api.apply_service_file(&file).send().await?;
@@ -104,7 +104,9 @@ async fn run_round(
     site.machines[lost].wipe(fixture).await?;
     database.give_up_rows_after(captured_at).await?;
     let is_away = |entry: &serde_json::Value| entry["connected"] == false;
-    fixture.wait_for_agent(site.machines[lost].index, "the agent is away", DEADLINE, is_away).await?;
+    fixture
+        .wait_for_agent(site.machines[lost].index, "the agent is away", DEADLINE, is_away)
+        .await?;
     // An operator may remove the agent before or after the recovery.
     let is_gone_first = round.is_multiple_of(2);
     if is_gone_first {
@@ -113,6 +115,7 @@ async fn run_round(
     let recover = StartBackupJob::Recover {
         instance: instance.clone(),
         backup_id: None,
+        upload: Vec::new(),
         to: None,
         machine_is_off: true,
     };
@@ -155,7 +158,8 @@ async fn run_job(
     let id = started.jobs.first().context("no job was started")?.job_id;
     // A recovery is shorter, because it does not create a repository.
     let share = if matches!(body, StartBackupJob::Backup { .. }) { 1 } else { 4 };
-    wait::sleep(Duration::from_millis(fixture.rng.random_range(0..KILL_AFTER_MAX_MS / share))).await;
+    wait::sleep(Duration::from_millis(fixture.rng.random_range(0..KILL_AFTER_MAX_MS / share)))
+        .await;
     fixture.cluster.terminate(&victims, &[Signal::KILL]).await?;
     victims.iter().try_for_each(|victim| fixture.start(*victim))?;
     let job = wait::until("the job ends", JOB_DEADLINE, async || {
@@ -176,7 +180,7 @@ async fn tear_down(
     site.remove(fixture).await?;
     deleted?;
     for key in SECRETS {
-        fixture.api()?.delete_secret(&format!("machine-loss-{key}"), "drill").send().await?;
+        fixture.api()?.delete_secret("drill", &format!("machine-loss-{key}")).send().await?;
     }
     Ok(())
 }

@@ -4,10 +4,12 @@ command: |
   set -e
   # The user postgres may have no access to the drill's directory, so it reaches the volumes
   # through descriptors.
-  chown postgres: data/ wal/
+  if [ "$(id -u)" = 0 ]; then
+    chown postgres: data/ wal/
+    as_user="setpriv --reuid postgres --regid postgres --init-groups"
+  fi
   exec 8< wal 9< data
   cd /
-  as_user="setpriv --reuid postgres --regid postgres --init-groups"
   export PGDATA=/proc/self/fd/9/db
   if [ ! -d $PGDATA ]; then
     $as_user sh -c 'echo "$PGPASSWORD" | "$PGBIN/initdb" --waldir /proc/self/fd/8/wal \

@@ -82,7 +82,10 @@ impl Psql {
     }
 
     /// Runs `pg_amcheck` on all tables and indexes. Returns its output if it fails.
-    pub(super) async fn amcheck(&self, instance: &InstanceStatus) -> anyhow::Result<Option<String>> {
+    pub(super) async fn amcheck(
+        &self,
+        instance: &InstanceStatus,
+    ) -> anyhow::Result<Option<String>> {
         let mut command = self.program("pg_amcheck", self.address(instance)?);
         command.args(["--install-missing", "--heapallindexed", "postgres"]);
         let output = timeout(DEADLINE, command.output()).await.context("pg_amcheck")??;

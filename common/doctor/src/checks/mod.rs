@@ -6,8 +6,10 @@
 //! - `agents.rs`: agents, their disks and their drains
 //! - `volumes.rs`: volumes, their resizes and their moves
 //! - `services.rs`: services and their instances
+//! - `backups.rs`: the backups of instances
 
 mod agents;
+pub(crate) mod backups;
 mod certificates;
 mod masters;
 mod secrets;
@@ -29,6 +31,7 @@ pub fn examine(survey: &Survey, now: f64) -> Vec<Finding> {
     findings.extend(agents::all(survey));
     findings.extend(volumes::all(survey));
     findings.extend(services::all(survey));
+    findings.extend(backups::all(survey, now));
     findings.extend(survey.diagnostics.restore_open.then(unfinished_restore));
     findings.extend(survey.gaps.iter().map(gap));
     findings.sort_by_key(|finding| finding.severity);

@@ -154,6 +154,10 @@ actions! {
     ImportVolume "import_volumes" "roles" Roles;
     /// Move a role's volume to another agent (Holdfast extension).
     MoveVolume "move_volumes" "roles" Roles;
+    /// Back up the services of a role, and verify their backups (Holdfast extension).
+    BackupService "backup_services" "roles" Roles;
+    /// Restore, recover and clone the services of a role (Holdfast extension).
+    RestoreService "restore_services" "roles" Roles;
 }
 
 /// For each action that gives the power of other actions, those actions. If none of its own rules
@@ -175,6 +179,8 @@ pub(super) const PREREQUISITES: &[(Action, &[Action])] = {
         (A::KillTask, &[A::ViewTask, A::TeardownFramework]),
         (A::ManageService, &[A::RegisterFramework, A::TeardownFramework]),
         (A::ManageSecret, &[A::ManageService]),
+        (A::BackupService, &[A::ManageService]),
+        (A::RestoreService, &[A::ManageService]),
         (A::ViewSecret, &[A::ViewRole]),
         (A::ExportVolume, &[A::ViewRole, A::AccessSandbox]),
         (A::ImportVolume, &[A::ViewRole, A::AccessSandbox, A::CreateVolume]),
@@ -187,8 +193,12 @@ pub(super) const PREREQUISITES: &[(Action, &[Action])] = {
 
 /// Actions that 0.2.0 rejects, each with the action that decides in ACLs that lack its key. ACLs
 /// that were written before an action existed thereby neither open it to all nor deny it to all.
-pub(super) const FALLBACKS: &[(Action, Action)] =
-    &[(Action::ManageSecret, Action::ManageService), (Action::ViewSecret, Action::ViewRole)];
+pub(super) const FALLBACKS: &[(Action, Action)] = &[
+    (Action::ManageSecret, Action::ManageService),
+    (Action::ViewSecret, Action::ViewRole),
+    (Action::BackupService, Action::ManageService),
+    (Action::RestoreService, Action::ManageService),
+];
 
 /// Actions whose rules the previous release accepted without reading them.
 pub(super) const FORMERLY_IGNORED: &[Action] = &[

@@ -179,6 +179,32 @@ routes! {
         CancelDrain: DELETE "/api/v1/drains/{agent_id}", ReadWrite, Leader,
             cancel_drain(id: &str) -> DrainStatus | DrainStatus.describe(TOO_LATE);
     }
+    "backups" {
+        /// List complete backups, oldest first
+        ListBackups: GET "/api/v1/backups", ReadWrite, LeaderOrStale,
+            list_backups() -> Vec<Backup>.paged(filters::BACKUPS);
+        /// List the state of each instance's backups
+        ListBackupHealth: GET "/api/v1/backup-health", ReadWrite, LeaderOrStale,
+            list_backup_health() -> Vec<BackupHealth>.paged(filters::BACKUP_HEALTH);
+        /// List running and recently ended jobs
+        ListBackupJobs: GET "/api/v1/backup-jobs", ReadWrite, LeaderOrStale,
+            list_backup_jobs() -> Vec<BackupJob>.paged(filters::BACKUP_JOBS);
+        /// Back up, verify, restore, recover or clone
+        StartBackupJob: POST "/api/v1/backup-jobs", ReadWrite, Leader,
+            start_backup_job(body: StartBackupJob) -> StartedBackupJobs | StartedBackupJobs
+            .accepted()
+            .errors(&[404])
+            .query::<bool>("force", FORCE_STOP);
+        /// Read a job
+        GetBackupJob: GET "/api/v1/backup-jobs/{job_id}", ReadWrite, LeaderOrStale,
+            get_backup_job(id: u64) -> BackupJob;
+        /// Cancel a job
+        CancelBackupJob: POST "/api/v1/backup-jobs/{job_id}/cancel", ReadWrite, Leader,
+            cancel_backup_job(id: u64) -> BackupJob | BackupJob.describe(TOO_LATE);
+        /// Report that all new volumes of a job have been imported into
+        CompleteUpload: POST "/api/v1/backup-jobs/{job_id}/uploaded", ReadWrite, Leader,
+            complete_upload(id: u64) -> BackupJob | BackupJob;
+    }
     "purges" {
         /// List purges
         ListPurges: GET "/api/v1/purges", ReadWrite, LeaderOrStale,

@@ -253,7 +253,7 @@ fn authorize(
 }
 
 /// Refuses at once what every ACCEPT for this definition would be refused for.
-fn authorize_definition(
+pub(super) fn authorize_definition(
     app: &App,
     principal: Option<&Principal>,
     definition: &Definition,
@@ -279,6 +279,9 @@ fn authorize_definition(
     });
     let reserve = Operation::Reserve { resources: resources.collect(), source: Vec::new() };
     authorizer.operation(principal, &reserve, |_| None)?;
+    if definition.backup.is_some() {
+        authorizer.role(principal, Action::BackupService, role.as_str())?;
+    }
     if !definition.volumes.is_empty() {
         authorizer.role(principal, Action::CreateVolume, role.as_str())?;
     }

@@ -33,7 +33,7 @@ pub use self::compare::differences;
 pub use self::documents::{Document, parse_all};
 pub use self::keys::render;
 use self::tree::Node;
-use crate::state::services::definition::{DEFINITION_BYTES_MAX, Definition};
+use crate::state::services::definition::{BackupPolicy, DEFINITION_BYTES_MAX, Definition};
 
 /// The keys of `resources`. Any other resource is written under `resources.custom`.
 const STANDARD_RESOURCES: [&str; 4] = ["cpus", "mem", "disk", "gpus"];
@@ -101,6 +101,13 @@ fn definition(root: &mut Node) -> Result<Definition, InvalidFile> {
         Some((path, message)) => Err(InvalidFile::at(root.at(&path).line, message)),
         None => Ok(definition),
     }
+}
+
+/// Parses a file that has only the `backup` key.
+pub(crate) fn parse_backup(text: &str) -> Result<BackupPolicy, InvalidFile> {
+    let node = &roots(text)?[0];
+    let file = fields::Field { key: "the file", node }.fields("`backup: {…}`", &["backup"])?;
+    file.required("backup", "{to: /mnt/backups}", backup::read)
 }
 
 /// Shortens input for a message, and escapes invisible characters. It ends at the first `=` or `:`,

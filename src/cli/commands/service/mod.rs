@@ -22,6 +22,7 @@ use schema::{
 use self::change::Change;
 pub(super) use self::wait::CRASH_LOOP_FAILURES;
 use self::wait::Goal;
+use super::backup::restore::{CloneService, Recover, Restore};
 use crate::cli::client::Client;
 use crate::cli::listing::ListFlags;
 use crate::cli::output::Output;
@@ -149,6 +150,15 @@ pub(crate) enum Command {
     /// Move an instance with its volumes to another agent; it runs during most of the copy
     #[command(after_help = "Example: holdfast service move cache-1 --to S1 --wait")]
     Move(super::volume::moves::MoveInstance),
+    /// Put an instance back to a backup or an export, or restore a whole service into a new cluster
+    #[command(after_help = "Example: holdfast service restore db-0 --backup 7 --wait")]
+    Restore(Box<Restore>),
+    /// Bring back an instance from its backup after the loss of its agent or disk
+    #[command(after_help = "Example: holdfast service recover db-0 --wait")]
+    Recover(Box<Recover>),
+    /// Create a copy of a service from its backups
+    #[command(after_help = "Example: holdfast service clone db staging --wait")]
+    Clone(CloneService),
     /// Stop and delete a service; its volumes are kept
     #[command(after_help = "Example: holdfast service delete cache --delete-volumes")]
     Delete {
@@ -171,6 +181,9 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let (change, request) = match command {
         Command::List(view) => return view.show(client, output, show::list).await,
+        Command::Restore(command) => return command.run(client, output).await,
+        Command::Recover(command) => return command.run(client, output).await,
+        Command::Clone(command) => return command.run(client, output).await,
         Command::Move(command) => return command.run(client, output).await,
         Command::Revert(command) => return command.run(client, output).await,
         Command::History { service, view } => {
@@ -241,7 +254,7 @@ async fn resolve<'a>(
 }
 
 /// Parses the name of a service or instance, which becomes part of a URL.
-fn name(text: &str) -> Result<String, String> {
+pub(super) fn name(text: &str) -> Result<String, String> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     if text.is_empty() || !text.chars().all(is_plain) {
         return Err("expected a name of letters, digits, '-' and '_'".to_owned());

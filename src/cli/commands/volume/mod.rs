@@ -5,7 +5,7 @@
 //! - `create.rs`: `volume create`
 //! - `safeguard.rs`: protection and the trash
 
-mod backup;
+pub(super) mod backup;
 mod compression;
 mod create;
 pub(crate) mod moves;

@@ -166,30 +166,39 @@ impl Start {
         show(&job, output)?;
         check_finished(&job)?;
         match &job.instance {
-            Some(name) => wait_until_healthy(client, name, deadline).await,
+            Some(name) => wait_until_healthy(client, name, "moved", deadline).await,
             None => Ok(()),
         }
     }
 }
 
-/// Waits until a moved instance is healthy, unless it is not meant to run.
-async fn wait_until_healthy(
+/// Waits until a moved or restored instance is healthy, unless it is not meant to run.
+pub(crate) async fn wait_until_healthy(
     client: &mut Client,
     name: &str,
+    verb: &str,
     deadline: Instant,
 ) -> Result<(), Failure> {
     let endpoint = routes::get_service(service_of(name).unwrap_or(name));
     let _progress = Progress::start(format!("waiting for {name} to become healthy"));
+    // A restore may be the fix for the failures before it.
+    let mut earlier = None;
     loop {
         let service = client.poll(endpoint.clone(), deadline).await?;
         let mut instances = service.iter().flat_map(|it| &it.instances);
-        let Some(instance) = instances.find(|it| it.name == name && !it.healthy) else {
+        let Some(instance) = instances.find(|it| it.name == name && !it.healthy && !it.stopped)
+        else {
             return Ok(());
         };
         let reason = instance.reason.as_deref().unwrap_or(instance.state.as_str());
-        let text = format!("{name} was moved, but is not healthy: {reason}");
+        let text = format!("{name} was {verb}, but is not healthy: {reason}");
         let failed_on = instance.last_exit.as_ref().map(|exit| &exit.agent_id);
-        if failed_on == instance.agent_id.as_ref() && instance.failures >= CRASH_LOOP_FAILURES {
+        let is_new =
+            *earlier.get_or_insert_with(|| instance.last_exit.clone()) != instance.last_exit;
+        if is_new
+            && failed_on == instance.agent_id.as_ref()
+            && instance.failures >= CRASH_LOOP_FAILURES
+        {
             return Err(Failure::Refused(text));
         }
         if Instant::now() >= deadline {

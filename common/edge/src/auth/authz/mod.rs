@@ -397,6 +397,8 @@ fn verb(action: Action) -> &'static str {
         Action::ManageSecret => "manage secrets",
         Action::ViewSecret => "list secrets",
         Action::ManageService => "manage services",
+        Action::BackupService => "back up services",
+        Action::RestoreService => "restore services",
         Action::ExportVolume => "export volumes",
         Action::ImportVolume => "import volumes",
         Action::MoveVolume => "move volumes",

@@ -1,10 +1,15 @@
 //! Long-running jobs: moves, drains and purges.
+//!
+//! - `backups.rs`: backups, and the jobs that write and read them
+
+mod backups;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+pub use self::backups::*;
 use crate::resource::Resource;
 
 /// Moves either `volume` or `instance` to another agent.
