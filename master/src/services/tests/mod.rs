@@ -2,6 +2,7 @@
 //! agents that obey at once.
 //!
 //! - `addresses.rs`: names, ports and the choice of disks
+//! - `backups.rs`, `recoveries.rs`: the jobs that write and read backups
 //! - `budget.rs`: the disruption budget, drains and resizes
 //! - `cycle.rs`: readiness, order, and stopped instances
 //! - `definitions.rs`: templates at a start, and the history
@@ -10,10 +11,12 @@
 //! - `restores.rs`: the holds after a restore
 
 mod addresses;
+mod backups;
 mod budget;
 mod cycle;
 mod definitions;
 mod overlaps;
+mod recoveries;
 mod restores;
 #[path = "../../../core/benches/rig/mod.rs"]
 mod rig;
