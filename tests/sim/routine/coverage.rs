@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use master::state::command::backup::JobError;
+use master::state::moves::backups::JobPhase;
 use master::state::{Activation, Agent, State};
 use resources::types::id::TaskId;
 
@@ -90,7 +92,14 @@ impl Coverage {
         jobs.extend(restarting.map(|_| "restart"));
         jobs.extend(state.is_restore_open().then_some("restore"));
         jobs.extend(service.rollout.as_ref().map(|_| "update"));
+        jobs.extend(state.running_jobs().any(|it| it.kind.switches()).then_some("switching job"));
+        jobs.extend(state.running_jobs().any(|it| !it.kind.switches()).then_some("backup"));
         let mut conditions = BTreeSet::new();
+        if state.jobs().any(|it| it.phase == JobPhase::Failed(JobError::InstanceChanged))
+            && service.desired() == 0
+        {
+            conditions.insert("jobs ended by a deletion".to_owned());
+        }
         for (at, one) in jobs.iter().enumerate() {
             conditions
                 .extend(jobs[at + 1..].iter().map(|it| format!("overlaps of {one} and {it}")));

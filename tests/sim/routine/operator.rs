@@ -29,10 +29,10 @@ pub(crate) struct RoutineOperator {
     /// The agent id of each machine.
     pub(super) agents: BTreeMap<u64, String>,
     shared: ClientContext,
-    parameters: Parameters,
+    pub(super) parameters: Parameters,
     leader: LeaderClient,
     /// The service's current file.
-    definition: Value,
+    pub(super) definition: Value,
     volume_mb: u64,
     /// The machine from which each instance was last asked to move.
     origins: BTreeMap<u64, u64>,
@@ -81,6 +81,9 @@ impl RoutineOperator {
             let machine = machine_number(agent["hostname"].as_str().unwrap());
             self.agents.insert(machine, agent["id"].as_str().unwrap().to_owned());
         }
+        if self.parameters.has_backups {
+            self.enable_backups().await;
+        }
         self.apply().await?;
         self.operate(2..10).await?;
         if self.parameters.has_restore {
@@ -111,6 +114,10 @@ impl RoutineOperator {
         for _ in 0..self.random.random_range(count) {
             self.pause(0..600).await;
             let index = self.random.random_range(0..self.definition["instances"].as_u64().unwrap());
+            if self.parameters.has_backups {
+                self.operate_on_backups(index).await?;
+                self.pause(0..300).await;
+            }
             let restart = format!("/services/{SERVICE}/restart");
             match self.random.random_range(0..20) {
                 0..7 => self.start_move(index).await?,
@@ -243,6 +250,7 @@ impl RoutineOperator {
             if matches!(service["state"].as_str(), Some("ready" | "halted" | "degraded"))
                 && instances.iter().all(|it| it["healthy"] == true)
                 && state.running_moves().next().is_none()
+                && !state.running_jobs().any(|job| job.kind.switches())
             {
                 return Ok(());
             }
@@ -261,7 +269,7 @@ impl RoutineOperator {
         format!("{}ms", self.random.random_range(0..2_500))
     }
 
-    fn machine_of(&self, index: u64) -> Option<u64> {
+    pub(super) fn machine_of(&self, index: u64) -> Option<u64> {
         self.observe(|it| it.coverage.machine_of(index))
     }
 
@@ -289,7 +297,12 @@ impl RoutineOperator {
     }
 
     /// Returns whether a change was accepted. Many are refused, such as a move without a target.
-    async fn change(&mut self, method: Method, path: &str, body: Value) -> Result<bool, Violation> {
+    pub(super) async fn change(
+        &mut self,
+        method: Method,
+        path: &str,
+        body: Value,
+    ) -> Result<bool, Violation> {
         let call = format!("{method} {path} {body}");
         let request = HttpRequest { method, ..HttpRequest::post(&format!("/api/v1{path}"), &body) };
         let response = self.leader.send(request, &mut self.random).await?;
