@@ -1,7 +1,7 @@
 //! Backups, their schedule and their retention. Each step is that of a new leader.
 
 use resources::cluster::backup::{
-    BackupReport, BackupWork, FoundRepository, Method, Snapshot, WorkKind, WorkStatus,
+    BackupReport, BackupWork, FoundRepository, Method, Repository, Snapshot, WorkKind, WorkStatus,
 };
 use resources::cluster::transfer::MoveId;
 
@@ -259,6 +259,8 @@ fn new_cluster_gets_the_service_from_its_newest_repository() {
     };
     repository.target = "/mounted".to_owned();
     let (mut world, good) = (cluster(), &capture.manifest);
+    let unknown = Repository { password: "other".to_owned(), ..repository.clone() };
+    world.refuses_job(JobAction::Scan { repository: unknown, agent_id: None }, "secret");
     let both = vec![found("db/db-0.71", 72, good), found("db/db-0", 70, good)];
     let other_role = good.replace(r#""role":"data""#, r#""role":"web""#);
     for (id, all, result) in [

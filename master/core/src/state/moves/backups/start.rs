@@ -43,6 +43,13 @@ impl State {
         let mut draft = Draft { before: self, state, effects, now, principal, request };
         let move_id = draft.start().map_err(|error| error.for_service(&request.service))?;
         let Draft { state, mut effects, .. } = draft;
+        // A scan or an old backup may name secrets that no definition has.
+        if let Some(work) = state.find_job(move_id).and_then(|job| job.work.as_ref()) {
+            let refuse = |refusal| Rejection::Service { name: request.service.clone(), refusal };
+            work.secrets()
+                .try_for_each(|it| state.check_secret(&work.role, it, true))
+                .map_err(refuse)?;
+        }
         *self = state;
         effects.extend(self.advance_job(now, move_id));
         Ok((Response::MoveStarted { move_id }, dedup_capacity_changes(effects)))
