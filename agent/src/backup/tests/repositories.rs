@@ -55,7 +55,7 @@ fn a_restore_keeps_attributes_holes_and_preallocation() {
         rig.shell(&format!("find {path} ! -type s -printf '%P %M %U:%G %n %b %l\n' | sort"))
     };
     assert_eq!(list("new-data new-wal"), list("data wal"));
-    let plain = rig.shell("cd $WORK; restic -q restore latest -t out; cd out; ls; cat data/table");
+    let plain = rig.shell("cd $WORK; restic restore latest -t out >&2; cd out; ls; cat data/table");
     assert_eq!(plain, "data\nholdfast.json\nwal\nrows");
     rig.agent.check_volumes();
     assert!(rig.agent.unavailable().is_empty());

@@ -1,9 +1,11 @@
 //! Backups of a service to a directory, through the command line.
 //!
 //! - `commands.rs`: restores, clones, permissions and failures
+//! - `pair.rs`: the backup and restore commands of a service
 //! - `runbook.rs`: the runbook of `docs/backups.md`
 
 mod commands;
+mod pair;
 mod runbook;
 
 use std::fs;
