@@ -31,6 +31,9 @@ use crate::nodes::master::Masters;
 
 /// This seed and all higher ones run the scenario.
 pub(crate) const FIRST_SEED: u64 = 1_000_000;
+/// From this seed on, instances are stopped and may start serially. Lower seeds in the corpus keep
+/// the operations with which they once failed.
+pub(crate) const FIRST_STOP_SEED: u64 = 1_000_450;
 /// From this seed on, the service has backups.
 pub(crate) const FIRST_BACKUP_SEED: u64 = 2_000_000;
 const SERVICE: &str = "db";
@@ -43,6 +46,7 @@ pub(crate) struct Parameters {
     pub(crate) max_unavailable: usize,
     pub(crate) has_restore: bool,
     pub(crate) has_backups: bool,
+    pub(crate) has_stops: bool,
 }
 
 /// The observations of the scenario.

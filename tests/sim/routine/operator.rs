@@ -49,6 +49,7 @@ impl RoutineOperator {
     ) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let volume_mb = 16;
+        let is_serial = parameters.has_stops && !seed.is_multiple_of(2);
         let definition = json!({
             "name": SERVICE,
             "role": "services",
@@ -57,7 +58,7 @@ impl RoutineOperator {
             "resources": {"mem": 32},
             "volumes": [{"name": "data", "size": volume_mb}],
             "health": {"command": "check"},
-            "order": if seed.is_multiple_of(2) { "parallel" } else { "serial" },
+            "order": if is_serial { "serial" } else { "parallel" },
             "placement": {"spread": "agent"},
             "max_unavailable": parameters.max_unavailable,
         });
@@ -128,7 +129,7 @@ impl RoutineOperator {
                 16 => {
                     self.post(&restart, json!({"instance": format!("{SERVICE}-{index}")})).await?
                 }
-                17 => {
+                17 if self.parameters.has_stops => {
                     has_stopped = true;
                     let body = json!({"instance": format!("{SERVICE}-{index}")});
                     self.post(&format!("/services/{SERVICE}/stop"), body).await?
