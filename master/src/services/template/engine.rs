@@ -18,6 +18,9 @@ const FUEL_BYTES: u64 = 64;
 /// Maximum nesting of a variable's lists and mappings, which are printed and dropped recursively.
 const DEPTH_MAX: usize = 16;
 
+/// Built-ins that repeat a value without a charge, let it contain itself, or sort any values.
+const REMOVED: &str = "batch chain debug dictsort groupby namespace pprint slice zip";
+
 /// The engine, with the fuel and output that are left.
 pub(super) struct Engine {
     environment: Environment<'static>,
@@ -32,7 +35,7 @@ impl Engine {
         environment.set_undefined_behavior(UndefinedBehavior::Strict);
         environment.set_fuel(Some(FUEL_MAX));
         environment.add_function(READ, |state: &State<'_, '_>, value: Value| {
-            charge(state, &value, 0).map(|_| value)
+            charge(state, &value, 0).and_then(|_| copy(value))
         });
         environment.add_filter(FACTOR, |value: Value| match value.as_object() {
             Some(_) => Err(Error::new(ErrorKind::InvalidOperation, "a list cannot be multiplied")),
@@ -46,12 +49,13 @@ impl Engine {
                 environment.add_filter(stringify!($name), filter);
             )+};
         }
-        meter!(chain format lines map max min reject rejectattr select selectattr sort split sum);
-        meter!(trim unique zip);
+        meter!(lines map max min reject rejectattr select selectattr split sum trim unique);
+        environment.add_filter("format", metered(Value::from_function(format)));
         environment.add_filter("join", metered(Value::from_function(join)));
-        environment.add_function("range", metered(Value::from_function(functions::range)));
-        // These repeat a value without a charge, or let it contain itself.
-        for name in ["batch", "slice", "groupby", "pprint", "namespace", "debug"] {
+        environment.add_filter("sort", metered(Value::from_function(sort)));
+        environment.add_filter("tojson", metered(Value::from_function(tojson)));
+        environment.add_function("range", metered(Value::from_function(range)));
+        for name in REMOVED.split(' ') {
             environment.remove_filter(name);
             environment.remove_global(name);
         }
@@ -108,6 +112,22 @@ fn charge(state: &State<'_, '_>, value: &Value, depth: usize) -> Result<u64, Err
     Ok(fuel)
 }
 
+/// Copies a value that has been charged. A slice or a sum of lists refers to its operands, so
+/// without a copy even an empty list could stand for a chain or tree of any size.
+fn copy(value: Value) -> Result<Value, Error> {
+    let Some(items) = value.as_object().and_then(|it| it.try_iter()) else { return Ok(value) };
+    if value.kind() != ValueKind::Map {
+        return items.map(copy).collect();
+    }
+    let mut pairs = Vec::new();
+    for key in items {
+        let item = copy(value.get_item(&key)?)?;
+        pairs.push((copy(key)?, item));
+    }
+    // The sample ports of a trial have values, but list no keys.
+    Ok(if pairs.is_empty() { value } else { Value::from_pairs(pairs) })
+}
+
 /// Charges a function's further arguments once for each item of its first, and then its result.
 fn metered(
     function: Value,
@@ -140,6 +160,37 @@ fn join(list: Value, separator: Option<String>, options: Kwargs) -> Result<Strin
         texts.push(defined(item)?.to_string());
     }
     Ok(texts.join(&separator.unwrap_or_default()))
+}
+
+/// Sorts whole numbers by value and all else as text. Sorting may panic unless the order is total.
+fn sort(list: Value) -> Result<Value, Error> {
+    let mut items: Vec<Value> = list.try_iter()?.collect();
+    items.sort_by_cached_key(|it| (it.as_i64(), it.to_string()));
+    Ok(items.into())
+}
+
+/// The built-in `tojson` indents before it checks the fuel, so this one takes no width.
+fn tojson(value: Value) -> Result<Value, Error> {
+    filters::tojson(&value, None, std::iter::empty::<(String, Value)>().collect())
+}
+
+/// The built-in `range` overflows near the limits of its own argument type.
+fn range(lower: i32, upper: Option<i32>, step: Option<i32>) -> Result<Value, Error> {
+    functions::range(lower as isize, upper.map(|it| it as isize), step.map(|it| it as isize))
+}
+
+/// The built-in `format` panics on a large precision and on some keys, so this one takes neither.
+fn format(state: &mut State<'_, '_>, arguments: Rest<Value>) -> Result<Value, Error> {
+    let text = arguments.first().map(Value::to_string).unwrap_or_default().replace("%%", "");
+    let is_plain = |spec: &str| {
+        let rest = spec.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.' || c == '-');
+        spec.len() - rest.len() <= 4 && rest.starts_with(['s', 'd', 'x', 'f'])
+    };
+    if !text.split('%').skip(1).all(is_plain) {
+        let text = "format takes %s, %d, %x and %f, with a short width such as %03d";
+        return Err(Error::new(ErrorKind::InvalidOperation, text));
+    }
+    Value::from_function(filters::format).call(state, &arguments)
 }
 
 fn describe(error: &Error, template: &Guarded) -> (usize, String) {

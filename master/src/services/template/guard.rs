@@ -6,6 +6,8 @@
 //! [`READ`], which charges its full size, each operand of `*` through [`FACTOR`], which refuses
 //! lists, and tags are limited in size. The lines stay as they are.
 
+use std::mem::take;
+
 /// The function that wraps each read of a variable.
 pub(super) const READ: &str = "_read";
 /// The filter on each operand of `*`.
@@ -112,8 +114,9 @@ impl Guarded {
 
     fn expression(&mut self, tokens: &[Token<'_>], line: usize) -> Result<(), String> {
         let text_at = |index: usize| tokens.get(index).map_or("", |it| it.text);
-        // For each open bracket, whether the right operand of a `*` is being read.
-        let (mut outer, mut is_factor) = (Vec::new(), false);
+        // For each open bracket, whether the right operand of a `*` is being read, and whether
+        // the current item has a colon.
+        let (mut outer, mut is_factor, mut has_colon) = (Vec::new(), false, false);
         let mut follows_operand = false;
         for (index, &Token { space, text }) in tokens.iter().enumerate() {
             let before = [2, 1].map(|back| text_at(index.wrapping_sub(back)));
@@ -126,16 +129,23 @@ impl Guarded {
                 is_factor = text == "*";
             }
             match text {
-                "(" | "[" | "{" => outer.push(std::mem::take(&mut is_factor)),
-                ")" | "]" | "}" => is_factor = outer.pop().unwrap_or_default(),
+                "(" | "[" | "{" => outer.push((take(&mut is_factor), take(&mut has_colon))),
+                ")" | "]" | "}" => (is_factor, has_colon) = outer.pop().unwrap_or_default(),
+                // minijinja panics on some negative steps.
+                ":" if has_colon => {
+                    return Err("a slice cannot have a step; use reverse".to_owned());
+                }
+                ":" | "," => has_colon = text == ":",
                 _ => {}
             }
             let is_member = matches!(before, [_, "." | "|" | "is"] | ["is", "not"]);
             let is_keyword = KEYWORDS.contains(&text) && before[1] != ".";
             let next = text_at(index + 1);
-            // `loop.changed(loop)` makes a cycle of references, which is never freed.
-            if (text, next) == ("changed", "(") {
-                return Err("loop.changed is not supported".to_owned());
+            // The only methods are those of `loop`, which can panic or make it contain itself.
+            if (before[1], next) == (".", "(") {
+                return Err(format!(
+                    "methods are not supported; use a filter in place of .{text}()"
+                ));
             }
             if is_name(text) && !is_member && !is_keyword && !["(", "="].contains(&next) {
                 self.source.extend([space, READ, "(", text, ")"]);
