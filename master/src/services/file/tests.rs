@@ -350,7 +350,7 @@ fn each_key_has_its_difference_and_its_effect_on_instances() {
         ("max_unavailable: 2", "max_unavailable: none -> 2", false),
         ("args: [hidden]\ncommand: [hidden]", "command: changed; args: changed", true),
         ("env: {A: {secret: a}}", "env.A.secret: changed", true),
-        ("files: [{path: a, content: x}]", "files.a.content: changed; files.a.path: changed", true),
+        ("files: [{path: f, content: x}]", "files.f.content: changed; files.f.path: changed", true),
         ("ports: {a: 1, b: any}", "ports.a: none -> 1; ports.b: none -> any", true),
         (&volumes.replacen("1G", "1G, disk: path", 1), "volumes.a.disk: none -> path", false),
         ("init: [{name: a, command: x}]", "init.a.command: changed; init.a.name: changed", true),
