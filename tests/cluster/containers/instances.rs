@@ -115,7 +115,7 @@ async fn an_instance_with_an_image_gets_its_files_limits_and_capabilities() {
     let flags = ["--isolation=auto".to_owned(), registry.flag(), cgroups.flag()];
     let flags = flags.map(|flag| flag.replacen("--", "--agent-flag=", 1));
     let dev = DevCluster::start_with(1, 1, &flags.each_ref().map(String::as_str));
-    registry.push_busybox("library/base:1", &["--config.user", "app"]);
+    registry.push_busybox("base:1", &["--config.user", "app"]);
     let mut definition = definition();
     definition["image"] = json!("base:1");
     definition["limits"]["shm"] = json!("100MiB");
