@@ -172,7 +172,7 @@ pub(crate) async fn keys(app: &App) -> SecretKeys {
     SecretKeys { key_ids: keys.ids().cloned().collect(), error }
 }
 
-/// Logs a missing or wrong key, also on a follower, which would otherwise notice only as the leader.
+/// Logs a missing or wrong key. A follower would otherwise notice only when it leads.
 pub(crate) async fn watch_keys(app: Arc<App>) {
     let mut known = None;
     loop {
