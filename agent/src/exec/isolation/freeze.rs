@@ -113,15 +113,35 @@ impl Entry {
         if let Some(cgroup) = &self.cgroup {
             return cgroup.set_frozen(false);
         }
-        self.family().into_iter().rev().for_each(|pid| process::signal(pid, Signal::CONT));
+        // A listing can miss a process if the supervisor reaps another, such as a check, meanwhile.
+        for family in [self.family(), self.family()] {
+            family.into_iter().rev().for_each(|pid| process::signal(pid, Signal::CONT));
+        }
         Ok(())
     }
 
     /// Lists the descendants of the supervisor, which adopts the task's orphans. Parents come first.
     fn family(&self) -> Vec<u32> {
         let supervisor = self.file.ancestors().nth(2).and_then(Claim::running);
-        let roots = supervisor.map(|it| it.pid).into_iter().collect();
-        process::with_descendants(&process::table(), roots).into_iter().skip(1).collect()
+        let mut found: Vec<u32> = supervisor.map(|it| it.pid).into_iter().collect();
+        // Without these files, the pause grows with the number of processes on the machine.
+        if fs::metadata("/proc/thread-self/children").is_err() {
+            return process::with_descendants(&process::table(), found)
+                .into_iter()
+                .skip(1)
+                .collect();
+        }
+        let mut next = 0;
+        while let Some(pid) = found.get(next).copied() {
+            for thread in fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten()
+            {
+                let children =
+                    fs::read_to_string(thread.path().join("children")).unwrap_or_default();
+                found.extend(children.split_whitespace().filter_map(|it| it.parse::<u32>().ok()));
+            }
+            next += 1;
+        }
+        found.into_iter().skip(1).collect()
     }
 
     fn marker(&self) -> PathBuf {
