@@ -197,6 +197,28 @@ async fn a_value_reaches_its_instance_and_appears_nowhere_else() {
 }
 
 #[tokio::test]
+async fn the_acls_of_a_role_guard_its_secrets() {
+    let rules = json!([{"principals": {"type": "NONE"}, "roles": {"values": ["db"]}}]);
+    let admin = json!([{"principals": {"type": "ANY"}, "acls": {"type": "ANY"}}]);
+    let acls = json!({"manage_acls": admin, "manage_services": rules, "view_secrets": rules});
+    let body = |role: &str| json!({"name": "dsn", "role": role, "value_base64": "cHc="});
+    let dev = DevCluster::start(1, 1);
+    dev.post("/api/v1/secrets", &[], &body("db")).await.expect("set", 200, "created");
+    dev.post("/api/v1/acls", &[], &acls).await.expect("ACLs", 200, "");
+    dev.post("/api/v1/secrets", &[], &body("web")).await.expect("set", 200, "created");
+    for (method, path, body) in [
+        (Method::POST, "/api/v1/secrets", body("db").to_string()),
+        (Method::DELETE, "/api/v1/secrets/dsn?role=db", String::new()),
+        (Method::POST, "/api/v1/secret-keys/rekey", String::new()),
+        (Method::GET, "/api/v1/snapshot", String::new()),
+    ] {
+        dev.request(method, path, &[], &body).await.expect(path, 403, "secrets");
+    }
+    let listed = dev.read("/api/v1/secrets").await;
+    assert_eq!((&listed[0]["role"], &listed[1]), (&json!("web"), &Value::Null));
+}
+
+#[tokio::test]
 async fn instances_outlast_a_rotation_and_a_wrong_key() {
     let dev = DevCluster::start(3, 1);
     let file = dev.dir().join("secrets.key");
