@@ -32,7 +32,8 @@ use crate::secrets::SecretValues;
 const VERSION_MIN: (u32, u32) = (0, 18);
 const INSTALL: &str = "install restic 0.18 or later on the agent, or name it with --restic";
 /// The agent's variables that restic gets: those that find programs, certificates and proxies.
-const INHERITED: &str = "PATH SSL_CERT_FILE SSL_CERT_DIR HTTP_PROXY HTTPS_PROXY NO_PROXY http_proxy https_proxy no_proxy";
+const INHERITED: &str = "PATH SSL_CERT_FILE SSL_CERT_DIR HTTP_PROXY HTTPS_PROXY NO_PROXY \
+                         http_proxy https_proxy no_proxy";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Time for restic to remove its lock after SIGTERM.
 const STOP_GRACE: Duration = Duration::from_secs(3);
@@ -209,7 +210,8 @@ impl<'a> Restic<'a> {
             } else if waited > patience {
                 let other = if has_command { " and the service's command" } else { "" };
                 return fail(format!(
-                    "restic made no progress for {patience:?} (--backup-timeout); check {repository}{other}"
+                    "restic made no progress for {patience:?} (--backup-timeout); check \
+                     {repository}{other}"
                 ));
             }
             if process::usage(child.id()).is_some_and(|(_, it)| it.resident_bytes > config.memory) {

@@ -30,6 +30,7 @@ use crate::secrets::SecretValues;
 use crate::tests::harness::{Agent, DiskKind, Fixture, supervisor_command};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
+const PAUSE: Duration = Duration::from_millis(5);
 
 /// An agent with the volumes `data`, `wal`, `new-data` and `new-wal` of 4 MB each.
 struct Rig {
@@ -211,6 +212,6 @@ fn wait_until(condition: impl Fn() -> bool) {
     let started_at = Instant::now();
     while !condition() {
         assert!(started_at.elapsed() < TIMEOUT);
-        std::thread::sleep(Duration::from_millis(5));
+        std::thread::sleep(PAUSE);
     }
 }

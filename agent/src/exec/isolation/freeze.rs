@@ -120,7 +120,7 @@ impl Entry {
         Ok(())
     }
 
-    /// Lists the descendants of the supervisor, which adopts the task's orphans. Parents come first.
+    /// Lists the descendants of the supervisor, which adopts the task's orphans, parents first.
     fn family(&self) -> Vec<u32> {
         let supervisor = self.file.ancestors().nth(2).and_then(Claim::running);
         let mut found: Vec<u32> = supervisor.map(|it| it.pid).into_iter().collect();
