@@ -156,20 +156,34 @@ async fn run_job(
     let started = api.start_backup_job(body).send().await?;
     fixture.record.record_outcome(&Outcome::Accepted);
     let id = started.jobs.first().context("no job was started")?.job_id;
-    // A recovery is shorter, because it does not create a repository.
-    let share = if matches!(body, StartBackupJob::Backup { .. }) { 1 } else { 4 };
-    wait::sleep(Duration::from_millis(fixture.rng.random_range(0..KILL_AFTER_MAX_MS / share)))
-        .await;
+    // On a slow machine, a random time would rarely fall in the transfer of the data.
+    if fixture.rng.random_bool(0.5) {
+        watch(&api, id, |job| job.state == BackupJobState::Running && job.bytes > 0).await?;
+    } else {
+        // A recovery is shorter, because it does not create a repository.
+        let share = if matches!(body, StartBackupJob::Backup { .. }) { 1 } else { 4 };
+        let pause = fixture.rng.random_range(0..KILL_AFTER_MAX_MS / share);
+        wait::sleep(Duration::from_millis(pause)).await;
+    }
     fixture.cluster.terminate(&victims, &[Signal::KILL]).await?;
     victims.iter().try_for_each(|victim| fixture.start(*victim))?;
-    let job = wait::until("the job ends", JOB_DEADLINE, async || {
-        let job = api.backup_job(id).await.map_err(|error| error.to_string())?;
-        let job = job.ok_or("the job does not exist")?;
-        if job.ended_at.is_some() { Ok(job) } else { Err(format!("{job:?}")) }
-    })
-    .await?;
+    let job = watch(&api, id, |_| false).await?;
     ensure!(job.state == BackupJobState::Finished, "{} {}: {:?}", job.kind, job.state, job.reason);
     Ok((job, names))
+}
+
+/// Polls a job until it satisfies `condition` or has ended.
+async fn watch(
+    api: &client::Client,
+    id: u64,
+    condition: fn(&BackupJob) -> bool,
+) -> anyhow::Result<BackupJob> {
+    wait::until("the job advances", JOB_DEADLINE, async || {
+        let job = api.backup_job(id).await.map_err(|error| error.to_string())?;
+        let job = job.ok_or("the job does not exist")?;
+        if job.ended_at.is_some() || condition(&job) { Ok(job) } else { Err(format!("{job:?}")) }
+    })
+    .await
 }
 
 async fn tear_down(

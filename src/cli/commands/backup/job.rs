@@ -164,7 +164,8 @@ fn subject(job: &BackupJob) -> &str {
 pub(super) fn cells(job: &BackupJob) -> Vec<String> {
     let BackupJob { job_id, kind, state, role, .. } = job;
     let [agent, note, principal] = [&job.agent_id, &job.reason, &job.principal].map(cell);
-    let (backup, done) = (cell(&job.backup_id), size::format(job.bytes));
+    let (backup, done) =
+        (cell(&job.backup_id), cell(&(job.bytes > 0).then(|| size::format(job.bytes))));
     let (started, ended) = (time::date(job.started_at), time::date(job.ended_at));
     row![
         job_id,

@@ -115,6 +115,10 @@ impl Repository {
         let mut scan = flags.start(client, &body, false).await?.remove(0);
         job::follow(client, &mut scan, BackupJobState::Finished, Instant::now() + flags.timeout)
             .await?;
+        // The secrets are deleted after a failure, so advice must name the flag instead.
+        let secret = format!("the secret '{}'", stored[0]);
+        scan.value.reason =
+            scan.value.reason.take().map(|it| it.replace(&secret, "--password-file"));
         job::check(&scan, BackupJobState::Finished)
     }
 }

@@ -258,6 +258,7 @@ fn cells(volume: &Volume) -> Vec<String> {
     let state = match volume {
         Volume { unavailable: true, .. } => "unavailable",
         Volume { restorable_for: Some(_), .. } => "trash",
+        Volume { superseded: true, .. } => "superseded",
         Volume { incoming: true, .. } => "incoming",
         Volume { move_id: Some(_), .. } => "moving",
         Volume { confirmed: false, .. } => "pending",

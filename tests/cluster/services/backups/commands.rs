@@ -19,7 +19,6 @@ async fn only_a_complete_and_permitted_restore_changes_an_instance() {
     it.run(&format!("backup verify {id}"));
     assert!(it.json("backup list db-0")[0]["verified_at"].is_number());
     it.write("second");
-    it.run("volume export db-0-wal -f wal.tar");
 
     it.fails("service restore db-0", "old, and lacks all writes after");
     it.fails("service restore db-0 --backup 99 --yes", "no backup 99");
@@ -27,6 +26,8 @@ async fn only_a_complete_and_permitted_restore_changes_an_instance() {
     it.fails("service restore db-0 --from-file wal=db.yaml --yes", "keeps its volumes");
     assert_eq!(it.starts(), ["db-0"]);
     it.run(&format!("service restore db-0 --backup {id} --yes --wait"));
+    // The old volume is in the trash now.
+    it.run("volume export db-0-wal -f wal.tar");
     it.run("service restore db-0 --from-file wal=wal.tar --yes --wait");
     it.run("service clone db copy --wait");
     assert_eq!(it.starts(), ["db-0 first first", "db-0 first second", "copy-0 first first"]);
@@ -57,7 +58,9 @@ fn check_permissions(it: &Operator, id: &str) {
         ("view_roles", "roles", &[restore, clone, &verify, &cancel], "404"),
     ];
     for (action, object, lines, status) in cases {
-        let acls = json!({action: [{"principals": {"type": "ANY"}, object: {"type": "NONE"}}]});
+        let any = json!({"type": "ANY"});
+        let acls = json!({action: [{"principals": any, object: {"type": "NONE"}}],
+            "manage_acls": [{"principals": any, "acls": any}]});
         fs::write(it.path("acls.json"), acls.to_string()).unwrap();
         it.run("auth acls --set acls.json");
         for line in lines {

@@ -38,7 +38,9 @@ struct Operator {
 
 fn start_cluster(home: &TempDir, masters: u16, agents: u16) -> DevCluster {
     let allowed = format!("--agent-flag=backup-dirs={}", home.path().display());
-    DevCluster::start_with(masters, agents, &[&allowed, "--master-flag=audit-trail-mb=8"])
+    // A leader that loses its quorum disconnects the agents, and jobs are refused without them.
+    let timeout = format!("--master-flag=election-timeout={masters}s");
+    DevCluster::start_with(masters, agents, &[&allowed, &timeout, "--master-flag=audit-trail-mb=8"])
 }
 
 impl Operator {

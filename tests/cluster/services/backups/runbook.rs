@@ -16,7 +16,10 @@ impl Operator {
         for line in section.split("```sh\n").nth(1).unwrap().split("```").next().unwrap().lines() {
             match line.split_once(' ').unwrap() {
                 ("holdfast", rest @ "restore status") => {
-                    self.until(rest, |text| text.starts_with("once all agents are back")).await;
+                    self.until(rest, |text| {
+                        text.contains("restore finish") && !text.contains("agent ")
+                    })
+                    .await;
                 }
                 ("holdfast", rest) => {
                     self.run(rest);
@@ -87,6 +90,7 @@ async fn a_service_survives_the_loss_of_a_disk_an_agent_the_majority_and_the_clu
         if alive.any(|it| it == ["sleep", "600"]) { Err("it runs".to_owned()) } else { Ok(()) }
     };
     wait::until("the old task is stopped", DEADLINE, is_stopped).await.unwrap();
+    assert!(it.run("volume list").contains("superseded"));
     it.replay("The machine returns").await;
     assert_eq!(it.starts(), ["db-0 newer newer"]);
 
@@ -104,7 +108,10 @@ async fn a_service_survives_the_loss_of_a_disk_an_agent_the_majority_and_the_clu
     // This stops all masters, agents and tasks, and deletes their directories and the secrets' key.
     let mut definition = it.json("service inspect db")["definition"].take();
     it.dev = start_cluster(&it.home, 1, 1);
-    it.fails("service restore db --from /mnt/backups --password-file db.yaml", "password");
+    it.fails(
+        "service restore db --from /mnt/backups --password-file db.yaml",
+        "set --password-file",
+    );
     assert_eq!(it.run("secret list -o json").trim(), "[]");
     it.replay("The whole cluster is lost").await;
     assert_eq!(it.starts(), ["db-0 saved saved"]);
