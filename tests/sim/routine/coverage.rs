@@ -11,7 +11,7 @@ use resources::types::id::TaskId;
 use super::{Parameters, SERVICE, index_of, revision_of};
 
 /// The counters that the seeds of the corpus must reach together.
-pub(crate) const REQUIRED: [&str; 15] = [
+pub(crate) const REQUIRED: [&str; 20] = [
     "stops within the budget",
     "starts after a move",
     "starts after an update",
@@ -27,6 +27,11 @@ pub(crate) const REQUIRED: [&str; 15] = [
     "restores",
     "reconciliations",
     "choices of a copy",
+    "restore jobs FINISHED",
+    "recover jobs FINISHED",
+    "removals of backups",
+    "overlaps of move and backup",
+    "overlaps of update and switching job",
 ];
 
 #[derive(Debug)]

@@ -190,7 +190,7 @@ fn wrong_choice_can_be_corrected_once_the_instance_has_stopped() {
 }
 
 #[test]
-fn only_the_later_of_two_copies_on_an_agent_is_marked() {
+fn both_copies_on_the_agent_of_an_instance_are_marked() {
     let mut world = World::new(&[""]);
     world.deploy(&json!({"instances": 1}));
     let backup = world.state.clone();
@@ -199,8 +199,8 @@ fn only_the_later_of_two_copies_on_an_agent_is_marked() {
     let lost = world.restore(backup);
     world.rejoin(&lost, 0);
     let copies = world.state.restore_conflicts().remove(0);
-    let marks: Vec<_> = copies.iter().map(|it| (it.name.1.as_str(), it.has_instance)).collect();
-    assert_eq!(marks, [("db-0-data.2", true), ("db-0-data", false)]);
+    let marks: BTreeSet<_> = copies.iter().map(|it| (it.name.1.as_str(), it.has_instance)).collect();
+    assert_eq!(marks, BTreeSet::from([("db-0-data", true), ("db-0-data.2", true)]));
 }
 
 #[test]
