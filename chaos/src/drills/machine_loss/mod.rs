@@ -1,6 +1,6 @@
 //! Drill `machine-loss`: backs up a PostgreSQL instance to S3 under writes while the leader and the
-//! agents are killed, wipes its agent, and recovers it on another. `pg_amcheck` must pass, every row
-//! committed before the capture must be there, and the client must reconnect by name.
+//! agents are killed, wipes its agent, and recovers it on another. `pg_amcheck` must pass, every
+//! row committed before the capture must be there, and the client must reconnect by name.
 //!
 //! - `site.rs`: the agents that are wiped, and the S3 server
 

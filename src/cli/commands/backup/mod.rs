@@ -23,7 +23,8 @@ use crate::cli::mutation::Mutation;
 use crate::cli::output::{Output, row, time};
 use crate::exit::Failure;
 
-const COLUMNS: &str = "ID, INSTANCE, CAPTURED, AGE, SIZE, METHOD, PAUSE, VERIFIED | ROLE, ADDED, REPOSITORY, SNAPSHOT";
+const COLUMNS: &str = "ID, INSTANCE, CAPTURED, AGE, SIZE, METHOD, PAUSE, VERIFIED \
+                       | ROLE, ADDED, REPOSITORY, SNAPSHOT";
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]

@@ -75,7 +75,8 @@ impl Repository {
         let (service, role) = (name.to_owned(), Some(role.to_owned()));
         let body = StartBackupJob::Clone { name: service.clone(), service, role, backup_id: None };
         let jobs = flags.start(client, &body, false).await.inspect_err(|_| {
-            eprintln!("found the backups; after this error, go on with: holdfast service clone {name} {name}");
+            let next = format!("holdfast service clone {name} {name}");
+            eprintln!("found the backups; after this error, go on with: {next}");
         })?;
         flags.finish(client, output, jobs, true).await
     }
