@@ -236,17 +236,9 @@ fn volume(
         confirmed: agent.has_confirmed(&[reserved].into_iter().collect()),
         unavailable,
         protected: matches!(safeguard, Some(Safeguard::Protected)),
-<<<<<<< HEAD
         move_id: agent.move_of(reserved).map(|id| id.0),
         incoming: safeguard.is_none() && !superseded && agent.is_inactive_copy(reserved),
         superseded,
-=======
-        move_id: agent
-            .move_of(reserved)
-            .filter(|_| agent.superseded().all(|(_, it)| it != reserved))
-            .map(|id| id.0),
-        incoming: safeguard.is_none() && agent.is_inactive_copy(reserved),
->>>>>>> 6dbf05c2 (List a volume that a recovery has replaced as superseded)
         restorable_for: match safeguard {
             Some(Safeguard::Trashed { until, .. }) => Some(until.since(now).as_secs_f64()),
             Some(Safeguard::Protected) | None => None,

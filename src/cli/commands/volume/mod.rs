@@ -258,11 +258,7 @@ fn cells(volume: &Volume) -> Vec<String> {
     let state = match volume {
         Volume { unavailable: true, .. } => "unavailable",
         Volume { restorable_for: Some(_), .. } => "trash",
-<<<<<<< HEAD
         Volume { superseded: true, .. } => "superseded",
-=======
-        Volume { incoming: true, move_id: None, .. } => "superseded",
->>>>>>> 6dbf05c2 (List a volume that a recovery has replaced as superseded)
         Volume { incoming: true, .. } => "incoming",
         Volume { move_id: Some(_), .. } => "moving",
         Volume { confirmed: false, .. } => "pending",
