@@ -1,4 +1,4 @@
-//! The snapshots of backups. A listed backup exists and has what was the newest data at its capture,
+//! The snapshots of backups. A listed backup exists and has the newest data as of its capture,
 //! and an instance switches only to a directory that was filled from the chosen backup.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -199,7 +199,8 @@ fn both_copies_on_the_agent_of_an_instance_are_marked() {
     let lost = world.restore(backup);
     world.rejoin(&lost, 0);
     let copies = world.state.restore_conflicts().remove(0);
-    let marks: BTreeSet<_> = copies.iter().map(|it| (it.name.1.as_str(), it.has_instance)).collect();
+    let marks: BTreeSet<_> =
+        copies.iter().map(|it| (it.name.1.as_str(), it.has_instance)).collect();
     assert_eq!(marks, BTreeSet::from([("db-0-data", true), ("db-0-data.2", true)]));
 }
 

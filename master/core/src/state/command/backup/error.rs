@@ -80,7 +80,7 @@ pub enum JobError {
     AgentOutdated(AgentId),
     #[error("agent {0} cannot take the instance: {1}")]
     Unsuitable(AgentId, Message),
-    #[error("agent {} has too little free for {}; make room, or choose another with --to", .0, .1.human())]
+    #[error("agent {} has too little free for {}; make room, or use --to", .0, .1.human())]
     NoRoom(AgentId, Box<Resource>),
     #[error("with the new volumes, role {0} would have {1}:{2}; raise its quota limit of {3}")]
     Quota(Role, String, Scalar, Scalar),

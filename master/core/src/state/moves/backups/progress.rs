@@ -282,7 +282,7 @@ impl State {
         effects
     }
 
-    /// Fails the jobs of a restored state. One may have switched since, and repeating its pass would
+    /// Fails the jobs of a restored state. One may have switched since, and another pass would
     /// empty volumes that are in use. The restore's holds keep those volumes from being destroyed.
     pub(crate) fn end_restored_jobs(&mut self, now: Moment) -> Vec<Effect> {
         let ids: Vec<JobId> = self.running_jobs().map(|job| job.id).collect();
