@@ -92,6 +92,8 @@ impl Site {
             ("dns-listen", dns.to_string()),
             ("work-dir", work_dir.clone()),
             ("external-log-file", log.clone()),
+            // Cgroups would outlast the wipe, since this machine keeps running.
+            ("isolation", "posix/cpu,posix/mem".to_owned()),
             ("attributes", "drill:machine-loss".to_owned()),
             ("resources", format!("cpus:1;mem:512;disk:512;ports:[{0}-{0}]", self.port)),
         ];
@@ -135,9 +137,6 @@ impl Machine {
         fixture.cluster.terminate(&[Member::Agent(self.index)], &[Signal::KILL]).await?;
         let Ok(work_dir) = fs::canonicalize(fixture.work_dir(self.index)) else { return Ok(()) };
         process::kill_all_in(&work_dir, DEADLINE).await?;
-        // With isolation, this removes the cgroups of the killed tasks.
-        let mut clean_up = Command::new(&fixture.cluster.argv(Member::Agent(self.index))[0]);
-        clean_up.args(["stop-tasks", "--work-dir"]).arg(&work_dir).output().await?;
         disk::remove(&work_dir)?;
         Ok(())
     }
