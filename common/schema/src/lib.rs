@@ -4,7 +4,6 @@
 //! - `outcome.rs`: errors and dry runs, which many routes share
 //! - `servers.rs`, `agents.rs`, `inventory.rs`, `operations.rs`, `jobs/`, `services/`,
 //!   `security.rs`, `overview.rs`, `search.rs`, `diagnostics.rs`: one group of routes each
-//! - `secrets.rs`: secrets and their keys
 //! - `mesos/`: the responses of Mesos' endpoints, as far as clients read them
 //! - `calls.rs`: Holdfast's calls on `POST /api/v1`
 //! - `routes/`: the declaration of each route
@@ -45,7 +44,6 @@ mod outcome;
 mod overview;
 pub mod routes;
 mod search;
-mod secrets;
 mod security;
 mod servers;
 mod services;
@@ -63,7 +61,6 @@ pub use crate::overview::*;
 pub use crate::resource::*;
 pub use crate::routes::filters;
 pub use crate::search::*;
-pub use crate::secrets::*;
 pub use crate::security::*;
 pub use crate::servers::*;
 pub use crate::services::*;

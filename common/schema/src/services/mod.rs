@@ -2,9 +2,11 @@
 //!
 //! - `keys.rs`: the values of a definition's keys for processes, files and backups
 //! - `history.rs`: earlier definitions, and files with several services
+//! - `secrets.rs`: secrets and their keys
 
 mod history;
 mod keys;
+mod secrets;
 
 use std::collections::BTreeMap;
 
@@ -14,6 +16,7 @@ use utoipa::ToSchema;
 
 pub use self::history::*;
 pub use self::keys::*;
+pub use self::secrets::*;
 
 /// A service file in its canonical form. Requests may also use YAML and the file's short forms.
 /// Releases add keys, so end a Rust literal of it with `..Default::default()`.
