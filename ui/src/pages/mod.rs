@@ -3,7 +3,6 @@
 //! pages of one subject.
 
 mod agents;
-mod backups;
 mod doctor;
 mod drains;
 mod frameworks;

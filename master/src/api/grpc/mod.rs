@@ -2,8 +2,6 @@
 //!
 //! - `agent/`: agent sessions
 //! - `operator/`: a bidirectional stream for operator calls in bulk
-//! - `secrets.rs`: delivers the values of secrets to agents
 
 pub mod agent;
 pub(super) mod operator;
-pub(super) mod secrets;

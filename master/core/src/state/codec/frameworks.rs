@@ -129,7 +129,6 @@ impl FrameworkReader {
             | Row::Transaction(_)
             | Row::Key(_)
             | Row::Move(_)
-            | Row::Backup(_)
             | Row::Drain(_)
             | Row::Quota(_)
             | Row::Weight { .. }
@@ -139,7 +138,6 @@ impl FrameworkReader {
             | Row::Maintenance(_)
             | Row::Acls(_)
             | Row::Service(_)
-            | Row::Secret(_)
             | Row::Alarm(_)
             | Row::Guarded(_)
             | Row::Ownership(_)

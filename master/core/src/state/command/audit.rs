@@ -107,7 +107,6 @@ impl CommandKind {
         match self {
             Self::Service(command) => command.is_request(),
             Self::Move(command) => command.is_request(),
-            Self::Backup(command) => command.is_request(),
             Self::RegisterAgent(_)
             | Self::Operate { .. }
             | Self::Safeguard { .. }
@@ -123,7 +122,6 @@ impl CommandKind {
             | Self::Accept { .. }
             | Self::Kill { .. }
             | Self::SetRule(_)
-            | Self::Secret(_)
             | Self::MarkGone { .. }
             | Self::Deactivate { .. }
             | Self::Reactivate { .. }

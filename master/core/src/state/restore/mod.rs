@@ -104,8 +104,6 @@ impl State {
             // These permissions would extend to volumes that were grown or created since.
             let mut service = old.clone();
             service.shrinkable.clear();
-            // The instances may have been ready since, and must not found a second cluster.
-            service.cycle.forget_starts();
             if let Lifecycle::Deleting { deletes_volumes } = &mut service.lifecycle {
                 *deletes_volumes = false;
             }
@@ -137,7 +135,6 @@ impl State {
                 | CommandKind::EmptyTrash { .. }
                 | CommandKind::Service(_)
                 | CommandKind::Move(_)
-                | CommandKind::Backup(_)
                 | CommandKind::Restore(_)
         );
         if self.is_restore_open() && may_change_copies {

@@ -20,7 +20,6 @@ use thiserror::Error;
 
 use super::limits::{PENDING_ORDERS_MAX, TRANSACTION_OPERATIONS_MAX};
 use super::service::ServiceRefusal;
-use super::service::secret::{SecretId, SecretRefusal};
 use crate::state::command::Message;
 pub use crate::state::values::list;
 use crate::state::values::{IdempotencyKey, KeyQuota, SafeguardKind, TaskName};
@@ -271,14 +270,6 @@ pub enum Rejection {
         /// The detailed reason.
         refusal: ServiceRefusal,
     },
-    /// A command on a secret was rejected.
-    #[error("secret {id} {refusal}")]
-    Secret {
-        /// The secret.
-        id: SecretId,
-        /// The detailed reason.
-        refusal: SecretRefusal,
-    },
     /// The agent cannot be reactivated or drained.
     #[error("agent {agent_id} {refusal}")]
     Activation {
@@ -327,7 +318,6 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
-            | Self::Secret { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
             | Self::ClusterFormed { .. }
@@ -363,7 +353,6 @@ impl Rejection {
             | Self::Overloaded { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
-            | Self::Secret { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }

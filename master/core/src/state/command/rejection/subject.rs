@@ -55,7 +55,6 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
-            | Self::Secret { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -91,7 +90,6 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
-            | Self::Secret { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -131,7 +129,6 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
-            | Self::Secret { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -166,7 +163,6 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
-            | Self::Secret { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -204,7 +200,6 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
-            | Self::Secret { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -241,7 +236,6 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
-            | Self::Secret { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
