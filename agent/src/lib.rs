@@ -10,13 +10,17 @@
 //! - `driver`: the event loop
 //! - `emulated`: an agent without real disks or processes, for benchmarks and simulations
 //! - `session`: leader discovery and the gRPC stream to the leader
+//! - `secrets`: fetches the values of secrets from the leader
 //! - `storage`: the checkpoint, and the volumes with their limits, usage and archives
 //! - `exec`: the supervisor process of each executor, and the agent's side of it
 //! - `transfer`: copies volumes from and to other agents, for moves
+//! - `names`: the DNS server for the names of services
+//! - `backup`: stores and restores backups with restic
 //! - `http`, `metrics`: the HTTP API and the metrics
 //!
 //! The agent runs on Linux only. Tasks are ordinary processes unless `--isolation` is set.
 
+mod backup;
 pub mod config;
 mod core;
 mod driver;
@@ -24,6 +28,8 @@ mod emulated;
 mod exec;
 mod http;
 mod metrics;
+mod names;
+pub mod secrets;
 mod session;
 mod startup;
 mod storage;
@@ -280,7 +286,7 @@ async fn serve_orders(
         let config = config.clone();
         tokio::task::spawn_blocking(move || recovery::recover(&config, &progress)).await
     };
-    let recovered = recovered.map_err(|error| RunError::Corrupt(error.to_string()))??;
+    let mut recovered = recovered.map_err(|error| RunError::Corrupt(error.to_string()))??;
     let work_dir = config.work_dir.clone();
     if let Some(tokens) = &config.access.executor_tokens {
         let path = work_dir.join(config::token::KEY_FILE);
@@ -289,11 +295,14 @@ async fn serve_orders(
         // reached it.
         recovered.core.executors().for_each(|(name, row)| tokens.admit(name, &row.container));
     }
+    let names = std::mem::take(&mut recovered.dns).serve(&config);
+    let (names, _dns_jobs) = names.map_err(|source| RunError::io(&work_dir, source))?;
     let _image_gc = exec::image::start_gc(config.images.clone())
         .map_err(|source| RunError::io(&config.images.store_dir, source))?;
     let driver = Driver::start(recovered, SupervisorCommand::current_exe())
         .map_err(|source| RunError::io(&work_dir, source))?;
-    let handle = driver.handle();
+    let mut handle = driver.handle();
+    handle.names = names;
     driver_tx.send_replace(Some(handle.clone()));
 
     let mut session = {

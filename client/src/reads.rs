@@ -124,6 +124,16 @@ impl Client {
         self.filter(routes::list_moves(), filters).await
     }
 
+    /// Lists complete backups, oldest first.
+    pub async fn backups(&self, filters: Filters<'_>) -> Result<Vec<Backup>, Error> {
+        self.filter(routes::list_backups(), filters).await
+    }
+
+    /// Looks up one backup, restore or recovery job.
+    pub async fn backup_job(&self, id: u64) -> Result<Option<BackupJob>, Error> {
+        self.lookup(routes::get_backup_job(id)).await
+    }
+
     /// Lists purges.
     pub async fn purges(&self, filters: Filters<'_>) -> Result<Vec<PurgeStatus>, Error> {
         self.filter(routes::list_purges(), filters).await
@@ -141,6 +151,11 @@ impl Client {
         parameters: Filters<'_>,
     ) -> Result<SearchPage, Error> {
         self.call(routes::search(kind).query(parameters.iter().copied())).send().await
+    }
+
+    /// Lists secrets, without their values.
+    pub async fn secrets(&self) -> Result<Vec<SecretStatus>, Error> {
+        self.call(routes::list_secrets()).send().await
     }
 
     /// Lists services.
@@ -166,6 +181,11 @@ impl Client {
     /// Looks up one service.
     pub async fn service(&self, name: &str) -> Result<Option<ServiceStatus>, Error> {
         self.lookup(routes::get_service(name)).await
+    }
+
+    /// Lists the last definitions of a service, oldest first.
+    pub async fn service_history(&self, name: &str) -> Result<Vec<ServiceVersion>, Error> {
+        Ok(self.call(routes::get_service_history(name)).send().await?.versions)
     }
 
     /// Looks up one move.

@@ -35,9 +35,9 @@ pub(crate) use output::human::translate;
 pub(crate) use output::{Output, print};
 
 use self::commands::{
-    agent, apply, audit, auth, completion, context, debug, doctor, events, explain, framework,
-    import, init, maintenance, manual, operation, purge, quota, recover, reservation, restore,
-    role, server, service, snapshot, status, task, top, volume, weight,
+    agent, apply, audit, auth, backup, completion, context, debug, doctor, events, explain,
+    framework, import, init, maintenance, manual, operation, purge, quota, recover, reservation,
+    restore, role, secret, server, service, snapshot, status, task, top, volume, weight,
 };
 use client::target::Target;
 use watch::Watch;
@@ -99,6 +99,16 @@ enum Command {
     Service {
         #[command(subcommand)]
         command: service::Command,
+    },
+    /// Set, list and delete the secrets of services
+    Secret {
+        #[command(subcommand)]
+        command: secret::Command,
+    },
+    /// Create, list and verify backups of the volumes of services
+    Backup {
+        #[command(subcommand)]
+        command: backup::Command,
     },
     /// List, create, renew and delete reservations
     Reservation {
@@ -306,11 +316,13 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
         Command::Status(watch) => status::run(&mut client, output, &watch).await,
         Command::Top(top) => top::run(&mut client, &top).await,
         Command::Doctor => doctor::run(&mut client, output).await,
+        Command::Secret { command } => secret::run(&mut client, output, command).await,
         Command::Service { command } => service::run(&mut client, output, command).await,
         Command::Reservation { command } => {
             reservation::run(&mut client, output, principal, command).await
         }
         Command::Volume { command } => volume::run(&mut client, output, principal, command).await,
+        Command::Backup { command } => backup::run(&mut client, output, command).await,
         Command::Move { command } => volume::moves::run(&mut client, output, command).await,
         Command::Apply(apply) => apply::run(&mut client, output, apply).await,
         Command::Purge { command } => purge::run(&mut client, output, command).await,

@@ -35,6 +35,7 @@ mod volume_status;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use resources::cluster::capability::Features;
 use resources::cluster::message::{
     AgentMessage, Fence, Instruction, MasterMessage, Order, Registration,
 };
@@ -67,6 +68,7 @@ pub(crate) struct Core {
     nonce: u64,
     /// The protocol of the agent's port.
     scheme: Scheme,
+    features: Features,
     /// All resources with operations applied. Corresponds to `applied_seq` unless a batch is
     /// active.
     total: Resources,
@@ -115,6 +117,7 @@ impl Core {
         total: Resources,
         unavailable: BTreeMap<VolumeKey, UnavailableVolume>,
     ) -> Self {
+        let names = if settings.resolves_names { Features::RESOLVES_NAMES } else { Features::NONE };
         let (nonce, scheme) = (settings.nonce, settings.scheme);
         let tasks = Tasks::new(settings, durable.agent_id.clone(), durable.tasks);
         Self {
@@ -124,6 +127,7 @@ impl Core {
             masters: durable.masters,
             nonce,
             scheme,
+            features: Features::BUILT_IN.with(names),
             total,
             applied_seq: durable.applied_seq,
             failed_seq: durable.failed_seq,
@@ -175,6 +179,11 @@ impl Core {
             Event::Transfer(report) => {
                 if matches!(self.session, Session::Registered(_)) {
                     actions.push(Action::Send(AgentMessage::Transfer(report)));
+                }
+            }
+            Event::Backup(report) => {
+                if matches!(self.session, Session::Registered(_)) {
+                    actions.push(Action::Send(AgentMessage::Backup(report)));
                 }
             }
             Event::DiskFull(is_full) => self.is_disk_full = is_full,
@@ -329,6 +338,7 @@ impl Core {
             }
             MasterMessage::Orders(orders) => self.enqueue_orders(orders, actions),
             MasterMessage::Acknowledge { upto } => self.acknowledge(upto),
+            MasterMessage::Backups(work) => actions.push(Action::Backups(work)),
             MasterMessage::Transfers(transfers) => actions.push(Action::Transfers(transfers)),
             MasterMessage::SendTotal => {
                 self.is_total_requested = true;
@@ -448,6 +458,7 @@ impl Core {
             boot_counter: self.identity.boot_counter,
             process_nonce: Some(self.nonce),
             transfer_scheme: Some(self.scheme),
+            features: self.features,
             agent_id: self.agent_id.clone(),
             fence: self.fence.clone(),
             info: self.identity.info.clone(),

@@ -47,8 +47,8 @@ impl Core {
         }
         while let Some(instruction) = self.instructions.pop_front() {
             match instruction {
-                Instruction::Kill { framework_id, task_id, grace } => {
-                    self.tasks.kill(&TaskName { framework_id, task_id }, grace);
+                Instruction::Kill { framework_id, task_id, grace, stop } => {
+                    self.tasks.kill(&TaskName { framework_id, task_id }, grace, stop);
                 }
                 Instruction::ShutDownExecutor(name) => self.tasks.shut_down(&name),
                 Instruction::ShutDownFramework(id) => self.tasks.shut_down_framework(&id),

@@ -21,6 +21,7 @@ use super::reporting::{affects_monitors, ends_executor};
 use super::view::{ExecutorView, TaskView, View};
 use super::volume_monitor::{UnavailableVolumes, VolumeMonitor};
 use super::{abort, agent_info, volume_monitor};
+use crate::backup::{Backups, Inventory};
 use crate::core::Core;
 use crate::core::event::{Action, Event, Pause, VolumeKey, VolumeStep, Write};
 use crate::core::tasks::event::{Clock, RunnerAction, TaskEvent};
@@ -45,6 +46,7 @@ pub(super) struct EventLoop {
     pub(super) headroom: Headroom,
     pub(super) volumes: Volumes,
     pub(super) transfers: Transfers,
+    pub(super) backups: Backups,
     pub(super) guards: super::volume_locks::Guards,
     pub(super) stream: Option<Stream>,
     pub(super) is_registered: bool,
@@ -228,6 +230,7 @@ impl EventLoop {
         self.usage_monitor.set(self.core.total().volumes().cloned().collect());
         let live = self.core.executors().map(|(_, row)| row.container.clone());
         self.sandbox_gc.set(live.collect::<BTreeSet<String>>());
+        self.backups.observe(|| Inventory::of(&self.core));
         self.volume_monitor.set(self.core.recorded_volumes());
     }
 
@@ -272,6 +275,7 @@ impl EventLoop {
                 self.report_usage();
             }
             Action::Masters(masters) => drop(self.masters.send_replace(masters)),
+            Action::Backups(all) => self.backups.assign(all, Inventory::of(&self.core)),
             Action::Transfers(all) => self.transfers.assign(all, &self.core.recorded_volumes()),
             Action::Close { reason, pause } => {
                 self.signal(Signal::Close { reason, pause });

@@ -17,6 +17,8 @@ use super::{View, VolumeLock};
 use crate::core::event::{Event, Pause, VolumeKey};
 use crate::core::tasks::event::TaskEvent;
 use crate::core::volume_locks::Activity;
+use crate::names::Directory;
+use crate::secrets::Secrets;
 use crate::transfer::Transfers;
 
 /// Distinguishes a stream from earlier ones.
@@ -120,6 +122,10 @@ pub(crate) enum Input {
 pub(crate) struct Handle {
     /// `None` in an emulated agent.
     pub(crate) transfers: Option<Transfers>,
+    /// `None` in an emulated agent.
+    pub(crate) secrets: Option<Secrets>,
+    /// `None` if the agent has no DNS server.
+    pub(crate) names: Option<Arc<Directory>>,
     /// The name of the master that last accepted a stream.
     pub(crate) master_hostname: Arc<Mutex<Option<String>>>,
     pub(super) inputs: mpsc::Sender<Input>,
@@ -134,7 +140,15 @@ impl Handle {
         state: watch::Receiver<State>,
         masters: watch::Receiver<Vec<String>>,
     ) -> Self {
-        Self { transfers: None, master_hostname: Arc::default(), inputs, state, masters }
+        Self {
+            transfers: None,
+            secrets: None,
+            names: None,
+            master_hostname: Arc::default(),
+            inputs,
+            state,
+            masters,
+        }
     }
     /// Replaces the current stream. The core then registers on the new one.
     pub(crate) async fn opened(&self, stream: Stream) {

@@ -75,7 +75,9 @@ impl Runner {
             RunnerAction::Add { executor, tasks, .. } => {
                 self.processes.start(&executor, &[], &tasks)
             }
-            RunnerAction::Kill(name, task_id, _) => self.processes.terminate(&name, Some(&task_id)),
+            RunnerAction::Kill(name, task_id, ..) => {
+                self.processes.terminate(&name, Some(&task_id))
+            }
             RunnerAction::ShutDown(name) => self.processes.terminate(&name, None),
             RunnerAction::Destroy(name) => self.processes.destroy(&name),
             // There are no custom executors.

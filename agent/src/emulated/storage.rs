@@ -9,6 +9,7 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::time::{Instant, sleep_until};
 
+use resources::cluster::backup::{BackupWork, WorkStatus};
 use resources::cluster::message::{AgentInfo, Fence};
 use resources::cluster::transfer::{Transfer, TransferStatus};
 use resources::resource::Resource;
@@ -85,6 +86,8 @@ pub trait Directories: Send + Sync + 'static {
     fn assign(&self, transfers: &[Transfer]);
     /// Continues to copy the volumes of a transfer to this machine, and returns its status.
     fn copy(&self, transfer: &Transfer) -> TransferStatus;
+    /// Continues work on a repository, and returns its status.
+    fn work(&self, work: &BackupWork) -> WorkStatus;
 }
 
 /// A summary of a checkpoint, for a simulation's invariant checks.

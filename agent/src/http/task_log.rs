@@ -29,6 +29,8 @@ use super::api::bad_request;
 use super::{Server, plain, ready_driver, recovering};
 use crate::core::tasks::row::TaskName;
 use crate::driver::{Handle, View};
+use crate::exec::extras::log_prefix;
+use crate::exec::logs;
 use crate::exec::runner::plan::runs_directory;
 use crate::exec::runner::protocol::TASKS;
 
@@ -49,6 +51,7 @@ struct Query {
     /// The executor's container, or `latest`.
     container: ExecutorId,
     stream: &'static str,
+    sidecar: Option<String>,
     follow: bool,
     start: Start,
 }
@@ -93,6 +96,7 @@ impl Query {
                 Some("stderr") => "stderr",
                 Some(other) => return Err(format!("Expecting stdout or stderr, found '{other}'")),
             },
+            sidecar: take("sidecar"),
             follow: value("follow", take("follow"))?.unwrap_or(false),
             start: match (value("tail", take("tail"))?, take("position")) {
                 (None, None) => Start::Oldest,
@@ -127,6 +131,12 @@ async fn open(server: &Server, uri: &Uri, viewer: &Viewer<'_>) -> Result<Respons
     let (log, user) = locate(server, &view, &query).await?;
     if !viewer.may(Action::AccessSandbox, user.as_deref()) {
         return Err(access::forbidden("read this task's sandbox").into());
+    }
+    if let Some(name) = &query.sidecar
+        && (name.contains('/') || !log.sandbox.join(&log.name).exists())
+    {
+        let text = format!("Task {} has started no sidecar '{name}'", query.task.task_id);
+        return Err(plain(StatusCode::NOT_FOUND, text).into());
     }
     let (start, follow) = (query.start, query.follow);
     let reader = blocking(move || Reader::open(log, start, follow)).await.map_err(|error| {
@@ -172,7 +182,8 @@ async fn locate(
     );
     let sandbox =
         executor.map_or_else(|| runs.join(query.container.as_str()), |it| it.directory.clone());
-    let (in_group, name) = (format!("{TASKS}/{task_id}/"), query.stream);
+    let prefix = query.sidecar.as_deref().map(log_prefix).unwrap_or_default();
+    let (in_group, name) = (format!("{TASKS}/{task_id}/"), format!("{prefix}{}", query.stream));
     let find = move || {
         // Only the agent can create the `tasks` directory of a task group's executor.
         let is_agents = |found: fs::Metadata| found.uid() == rustix::process::geteuid().as_raw();
@@ -229,7 +240,7 @@ struct Log {
     sandbox: PathBuf,
     /// The task's directory in the sandbox: empty, or ending with a slash.
     folder: String,
-    name: &'static str,
+    name: String,
 }
 
 impl Log {
@@ -253,13 +264,7 @@ impl Log {
 
     /// Returns the numbers of the files, up to the current one.
     fn numbers(&self) -> io::Result<RangeInclusive<u64>> {
-        let number = |entry: fs::DirEntry| {
-            let name = entry.file_name().into_string().ok()?;
-            name.strip_prefix(self.name)?.strip_prefix('.')?.parse::<u32>().ok().map(u64::from)
-        };
-        let entries = fs::read_dir(self.sandbox.join(&self.folder))?;
-        let mut numbers: Vec<u64> = entries.flatten().filter_map(number).collect();
-        numbers.sort_unstable();
+        let numbers = logs::rotated(&self.sandbox.join(&self.folder), &self.name)?;
         let current = numbers.last().map_or(1, |newest| newest + 1);
         let rotated = numbers.iter().rev().zip((1..current).rev()).take_while(|(a, b)| *a == b);
         Ok(rotated.last().map_or(current, |(_, oldest)| oldest)..=current)
@@ -370,7 +375,11 @@ mod tests {
     }
 
     fn reader(sandbox: &TempDir, start: Start) -> io::Result<Reader> {
-        let log = Log { sandbox: sandbox.path().to_owned(), folder: String::new(), name: "stdout" };
+        let log = Log {
+            sandbox: sandbox.path().to_owned(),
+            folder: String::new(),
+            name: "stdout".to_owned(),
+        };
         Reader::open(log, start, true)
     }
 

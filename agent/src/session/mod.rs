@@ -23,6 +23,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use thiserror::Error;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
@@ -33,7 +34,7 @@ use tracing::debug;
 use proto::convert::agent as convert;
 use proto::holdfast::agent::agent_service_client::AgentServiceClient;
 use proto::holdfast::agent::{AgentEnvelope, MasterEnvelope};
-use resources::cluster::message::{MasterMessage, Retry};
+use resources::cluster::message::{Fence, MasterMessage, Retry};
 use resources::types::id::Term;
 
 use self::leader_finder::{AttemptOutcome, LeaderFinder, Timeouts};
@@ -42,6 +43,7 @@ pub use self::pool::{ConnectionPool, Transport};
 use crate::config::{Address, Config};
 use crate::core::event::Pause;
 use crate::driver::{Handle, Signal, Stream, StreamId};
+use crate::secrets::Link;
 
 /// Capacity of the queue of messages to the master.
 const OUTBOX_MAX: usize = 1_024;
@@ -158,7 +160,11 @@ impl Attempt<'_> {
         if let Some(header) = self.header {
             request.metadata_mut().insert("authorization", header.clone());
         }
-        let mut client = AgentServiceClient::new(channel)
+        let link = self.driver.secrets.as_ref().map(|_| Link::new(channel.clone()));
+        if let Some(link) = &link {
+            link.add_token(&mut request);
+        }
+        let mut client = AgentServiceClient::new(channel.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let response = match timeout(timeouts.response, client.session(request)).await {
@@ -167,16 +173,38 @@ impl Attempt<'_> {
             Ok(Ok(response)) => response,
         };
         finder.set_reconnect_delay(reconnect_delay(response.metadata()));
+        let channel = response.metadata().contains_key("holdfast-serves-names").then_some(channel);
         let accepts_usage = response.metadata().contains_key(convert::ACCEPTS_USAGE);
         let hostname = response.metadata().get(convert::MASTER_HOSTNAME);
         let hostname = hostname.and_then(|name| name.to_str().ok()).unwrap_or(&target.host);
         *self.driver.master_hostname.lock() = Some(hostname.to_owned());
+        self.set_link(link);
         let (signals, signals_rx) = mpsc::unbounded_channel();
         self.driver.opened(Stream { id: self.id, outbox, signals, accepts_usage }).await;
         let outcome =
-            self.forward_messages(response.into_inner(), signals_rx, target, finder).await;
+            self.forward_messages(response.into_inner(), signals_rx, channel, target, finder).await;
+        self.set_link(None);
         self.driver.closed(self.id).await;
         outcome
+    }
+
+    fn set_link(&self, link: Option<Link>) {
+        if let Some(secrets) = &self.driver.secrets {
+            secrets.set_link(link);
+        }
+    }
+
+    /// Follows the names of services until the result is dropped. An older master has no channel.
+    fn follow_names(&self, channel: Option<Channel>, agent_id: &str) -> Option<JoinSet<()>> {
+        let (names, header) = (self.driver.names.clone()?, self.header.cloned());
+        Some(JoinSet::from_iter([names.follow(channel?, header, agent_id.to_owned())]))
+    }
+
+    async fn deliver(&self, fence: Fence, message: MasterMessage) {
+        if let (Some(names), MasterMessage::Orders(_)) = (&self.driver.names, &message) {
+            names.invalidate();
+        }
+        self.driver.received(self.id, fence, message).await;
     }
 
     /// Forwards messages until the stream is lost. All arms are cancel-safe.
@@ -184,6 +212,7 @@ impl Attempt<'_> {
         &self,
         mut incoming: Streaming<MasterEnvelope>,
         mut signals: mpsc::UnboundedReceiver<Signal>,
+        names_channel: Option<Channel>,
         target: &Address,
         finder: &mut LeaderFinder,
     ) -> AttemptOutcome {
@@ -196,6 +225,7 @@ impl Attempt<'_> {
         // then, so that the core's signal decides the outcome and not the end of the stream.
         let mut is_finished = false;
         let mut term = Term::default();
+        let mut _names = None;
         loop {
             tokio::select! {
                 biased;
@@ -204,6 +234,7 @@ impl Attempt<'_> {
                         ping_timeout = Some(ping_interval.saturating_mul(MISSED_PINGS_MAX));
                         deadline = deadline_after(ping_timeout);
                         finder.registered(target, agent_id.as_str(), term);
+                        _names = self.follow_names(names_channel.clone(), agent_id.as_str());
                     }
                     Some(Signal::Close { reason, pause: Pause::Short }) => {
                         return AttemptOutcome::Lost(reason);
@@ -236,7 +267,7 @@ impl Attempt<'_> {
                                 deadline = deadline_after(ping_timeout);
                             }
                             (term, is_finished) = (fence.term, is_last(&message));
-                            self.driver.received(self.id, fence, message).await;
+                            self.deliver(fence, message).await;
                         }
                         Err(error) => return AttemptOutcome::Lost(error.to_string()),
                     }

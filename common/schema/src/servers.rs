@@ -32,6 +32,9 @@ pub struct Server {
     pub disk_stalled_seconds: Option<f64>,
     /// Whether the disk is full. Such a master leads only if no other can.
     pub disk_full: bool,
+    /// The error of its last scheduled backup of the state, if that failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshot_error: Option<String>,
     /// The 99th percentile latency of recent log writes, each with one fsync.
     pub fsync_p99_seconds: Option<f64>,
     /// The current minimum election timeout. A slow disk may have raised it.

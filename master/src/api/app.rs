@@ -21,6 +21,8 @@ use super::request::redirect::{self, LeaderLocation, LeaderWatch};
 use super::request::tickets::Tickets;
 use crate::auth::{Realm, Viewer};
 use crate::config::Config;
+use crate::diagnostics::SnapshotReport;
+use crate::keyring::Keyring;
 use crate::leader::{Consistency, Handle, ReadFailure, View};
 use crate::metrics::Counters;
 use crate::services::memory::Memory;
@@ -37,6 +39,7 @@ pub(crate) struct App {
     pub(super) services: ServiceReports,
     pub(super) audit_buffer: Arc<AuditBuffer>,
     pub(super) tickets: Tickets,
+    pub(super) snapshots: Arc<Mutex<SnapshotReport>>,
     pub(super) started: Instant,
 }
 
@@ -67,6 +70,7 @@ impl App {
             services: ServiceReports::default(),
             audit_buffer: Arc::default(),
             tickets: Tickets::default(),
+            snapshots: Arc::default(),
             started: Instant::now(),
         }
     }
@@ -99,6 +103,11 @@ impl App {
             })
         });
         described.collect()
+    }
+
+    /// Reads the keys for secrets.
+    pub(super) async fn keyring(&self) -> Keyring {
+        Keyring::load(self.config.secrets_key.as_ref()).await
     }
 
     /// Returns the caller's read permissions.

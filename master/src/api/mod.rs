@@ -61,8 +61,9 @@ use self::request::error::{ApiError, ErrorFormat};
 use self::request::redirect::LeaderLocation;
 use self::request::route::{self, Entry, MemberCall, Mesos, Target};
 use self::request::{ApiRequest, staleness};
-use self::services::drains;
+use self::services::backups;
 use self::services::write::Change;
+use self::services::{drains, secrets};
 use self::unversioned::{forms, read};
 use self::write::execute;
 
@@ -147,6 +148,7 @@ async fn admit(app: &App, request: &ApiRequest, entry: &'static Entry) -> Result
 }
 
 /// Calls the handler of a declared route. `id` is the parameter in its path.
+#[allow(clippy::too_many_lines, reason = "one arm for each route")]
 async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> Outcome {
     let reader = Reader { app, request };
     match route {
@@ -196,19 +198,35 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::StartDrain => drains::start(app, request).await,
         Route::GetDrain => reader.state(&|it| drains::show(app, it.view, request, id)).await,
         Route::CancelDrain => drains::cancel(app, request, id).await,
+        Route::ListBackups => reader.state(&|it| backups::list(app, it.view, request)).await,
+        Route::ListBackupHealth => reader.state(&|it| backups::health(app, it.view, request)).await,
+        Route::ListBackupJobs => reader.state(&|it| backups::jobs(app, it.view, request)).await,
+        Route::StartBackupJob => Box::pin(backups::start(app, request)).await,
+        Route::GetBackupJob => reader.state(&|it| backups::job(app, it.view, request, id)).await,
+        Route::CancelBackupJob => backups::cancel(app, request, id).await,
+        Route::CompleteUpload => backups::complete_upload(app, request, id).await,
         Route::ListPurges => reader.state(&|it| purges::list(app, &it.view.state, request)).await,
         Route::StartPurge => purges::start(app, request).await,
         Route::GetPurge => reader.state(&|it| purges::show(app, &it.view.state, request, id)).await,
         Route::CancelPurge => purges::cancel(app, request, id).await,
         Route::ListServices => services::read::call(app, request, None).await,
         Route::GetService => services::read::call(app, request, Some(id)).await,
-        Route::ApplyService => services::write::call(app, request, Change::Apply).await,
+        Route::ApplyService => services::definitions::apply(app, request).await,
+        Route::GetServiceHistory => services::definitions::history(app, request, id).await,
+        Route::RevertService => services::definitions::revert(app, request, id).await,
         Route::DeleteService => services::write::call(app, request, Change::Delete(id)).await,
         Route::ScaleService => services::write::call(app, request, Change::Scale(id)).await,
+        Route::StopService => services::write::call(app, request, Change::Stop(id)).await,
+        Route::StartService => services::write::call(app, request, Change::Start(id)).await,
         Route::RestartService => services::write::call(app, request, Change::Restart(id)).await,
         Route::ReplaceInstance => services::write::call(app, request, Change::Replace(id)).await,
         Route::GetAcls => reader.state(&|it| acls::show(app, it.view, request)).await,
         Route::SetAcls | Route::PostAcls => acls::write(app, request).await,
+        Route::ListSecrets => reader.state(&|it| secrets::list(app, it.view, request)).await,
+        Route::SetSecret => Box::pin(secrets::set(app, request)).await,
+        Route::DeleteSecret => Box::pin(secrets::delete(app, request, id)).await,
+        Route::GetSecretKeys => respond::json(request, &secrets::keys(app).await),
+        Route::RekeySecrets => Box::pin(secrets::rekey(app, request)).await,
         Route::CheckPermission => reader.state(&|_| acls::check_permission(app, request)).await,
         Route::ListAuditRecords => audit::list(app, request).await,
         Route::VerifyAuditLog => audit::verify(app, request).await,

@@ -8,7 +8,7 @@
 //! - `amounts.rs`, `roles.rs`, `quota.rs`: resources for the cluster, per role and per quota
 //! - `event_loop.rs`: the leader's messages, queues and allocation cycles
 //! - `volumes.rs`: the usage of volumes
-//! - `services.rs`: services and their instances
+//! - `services.rs`: services, their instances and their backups
 //! - `diagnostics.rs`: certificates, the agents' disks, crash loops and lost permissions
 
 mod agents;
@@ -46,6 +46,7 @@ pub(crate) fn samples(inputs: &MetricInputs, counters: &Counters) -> Vec<Sample>
     samples.extend(event_loop::samples(&inputs.counts));
     samples.extend(quota::samples(inputs));
     samples.extend(services::samples(&inputs.services));
+    samples.extend(services::backups(&inputs.backups));
     samples.extend(operations::samples(inputs, counters));
     samples.extend(volumes::samples(inputs));
     samples.extend(diagnostics::samples(inputs));

@@ -52,6 +52,8 @@ impl Budget {
     /// Records which tasks the agents have reported as healthy or ended.
     pub(super) fn record_reports(&mut self, applied: LogIndex, state: &State) {
         let Some(service) = state.service(SERVICE) else { return };
+        // A deletion needs no budget.
+        self.members.retain(|_, _| service.desired() > 0);
         for member in self.members.values_mut() {
             let Some(task) = state.task(&service.framework_id, &member.task_id) else { continue };
             let is_healthy = task.status().is_some_and(|it| it.healthy == Some(true));

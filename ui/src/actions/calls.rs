@@ -20,8 +20,11 @@ use crate::view::cell;
 pub(super) fn request(action: Action, params: &Params, body: &Value) -> Result<Request, Error> {
     Ok(match action {
         Action::Scale => routes::scale_service(params.get("service"), &decode(body)?).into(),
+        Action::Stop => routes::stop_service(params.get("service"), &decode(body)?).into(),
+        Action::Start => routes::start_service(params.get("service"), &decode(body)?).into(),
         Action::Restart => routes::restart_service(params.get("service"), &decode(body)?).into(),
         Action::Move => routes::start_move(&decode(body)?).into(),
+        Action::BackUp | Action::RestoreBackup => routes::start_backup_job(&decode(body)?).into(),
         Action::Evacuate => routes::start_drain(&decode(body)?).into(),
         Action::CancelDrain => routes::cancel_drain(params.get("agent")).into(),
         _ => match decode(body) {
@@ -39,6 +42,9 @@ pub(super) fn decode<T: DeserializeOwned>(body: &Value) -> Result<T, Error> {
 pub(super) async fn prefill(cx: &Context, action: Action, form: &mut Params) -> Result<(), Error> {
     let (name, value) = match action {
         Action::Create => ("path", "data".to_owned()),
+        Action::BackUp | Action::RestoreBackup => {
+            ("instance", format!("{}-0", form.get("service")))
+        }
         Action::Resize => ("size", volume(cx, form).await?.size.to_string()),
         Action::Scale => {
             let service = cx.api.get(routes::get_service(form.get("service"))).await?;
@@ -94,6 +100,9 @@ pub(super) async fn body(cx: &Context, action: Action, form: &mut Params) -> Res
             let invalid = |_| Error::invalid("Enter a whole number, 0 or more.").at("instances");
             json!(ScaleService { instances: form.get("instances").parse().map_err(invalid)? })
         }
+        Action::Stop | Action::Start => {
+            json!(InstanceChoice { instance: given(form, "instance").map(Into::into) })
+        }
         Action::Restart => {
             json!(RestartService { instance: given(form, "instance").map(Into::into) })
         }
@@ -103,6 +112,8 @@ pub(super) async fn body(cx: &Context, action: Action, form: &mut Params) -> Res
             let period = json!({"seconds": grace.as_secs(), "nanos": grace.subsec_nanos()});
             call(form, "DRAIN_AGENT", json!({"max_grace_period": period}))
         }
+        Action::BackUp => json!(StartBackupJob::Backup { instance: form.get("instance").into() }),
+        Action::RestoreBackup => restore_backup(form)?,
         Action::Evacuate => evacuate(form)?,
         Action::CancelDrain => json!({}),
         Action::Reactivate => call(form, "REACTIVATE_AGENT", json!({})),
@@ -291,6 +302,13 @@ async fn resize(cx: &Context, form: &Params) -> Result<Value, Error> {
     } else {
         after_reserving(form, disk_like(&volume, missing), Operation::grow(volume, addition))
     })
+}
+
+fn restore_backup(form: &Params) -> Result<Value, Error> {
+    let backup_id = given(form, "backup").map(str::parse).transpose();
+    let backup_id = backup_id.map_err(|_| Error::invalid("Enter a backup's id.").at("backup"))?;
+    let instance = form.get("instance").to_owned();
+    Ok(json!(StartBackupJob::Restore { instance, backup_id, upload: Vec::new(), to: None }))
 }
 
 fn evacuate(form: &Params) -> Result<Value, Error> {

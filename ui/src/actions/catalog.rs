@@ -15,7 +15,11 @@ pub(crate) enum Action {
     Destroy,
     Restore,
     Scale,
+    Stop,
+    Start,
     Restart,
+    BackUp,
+    RestoreBackup,
     Drain,
     Evacuate,
     CancelDrain,
@@ -188,6 +192,26 @@ static SPECS: &[Spec] = &[
         fields: &[text("instances", "Instances", "")],
     },
     Spec {
+        action: Action::Stop,
+        name: "stop",
+        label: "Stop",
+        title: "Stop service",
+        about: "Stops instances until you start them. They keep their resources and volumes.",
+        done: "Stop requested",
+        acl: "manage_services",
+        fields: &[text("instance", "Instance", "Leave empty for all instances.")],
+    },
+    Spec {
+        action: Action::Start,
+        name: "start",
+        label: "Start",
+        title: "Start service",
+        about: "Starts stopped instances, on the same agents.",
+        done: "Start requested",
+        acl: "manage_services",
+        fields: &[text("instance", "Instance", "Leave empty for all instances.")],
+    },
+    Spec {
         action: Action::Restart,
         name: "restart",
         label: "Restart",
@@ -196,6 +220,29 @@ static SPECS: &[Spec] = &[
         done: "Restart started",
         acl: "manage_services",
         fields: &[text("instance", "Instance", "Leave empty for all instances.")],
+    },
+    Spec {
+        action: Action::BackUp,
+        name: "back-up",
+        label: "Back up",
+        title: "Back up instance",
+        about: "Stores the instance's volumes in the target of the service file, while it runs.",
+        done: "Backup started",
+        acl: "backup_services",
+        fields: &[text("instance", "Instance", "")],
+    },
+    Spec {
+        action: Action::RestoreBackup,
+        name: "restore-backup",
+        label: "Restore",
+        title: "Restore instance",
+        about: "Restarts the instance on the data of a backup. Its volumes go to the trash.",
+        done: "Restore started",
+        acl: "restore_services",
+        fields: &[
+            text("instance", "Instance", ""),
+            text("backup", "Backup", "Its id. Leave empty for the instance's newest."),
+        ],
     },
     Spec {
         action: Action::Drain,
@@ -254,7 +301,11 @@ impl Action {
     }
 
     pub(super) fn class(self) -> &'static str {
-        if matches!(self, Self::Destroy | Self::Unreserve | Self::Drain) { "danger" } else { "" }
+        if matches!(self, Self::Destroy | Self::Unreserve | Self::Drain | Self::RestoreBackup) {
+            "danger"
+        } else {
+            ""
+        }
     }
 
     /// Returns the list that the action belongs to, and the entry that it changes.
@@ -263,7 +314,12 @@ impl Action {
             Self::Reserve => ("Reservations", &[]),
             Self::Unreserve => ("Reservations", &["agent", "reservation"]),
             Self::Create => ("Volumes", &[]),
-            Self::Scale | Self::Restart => ("Services", &["service"]),
+            Self::Scale
+            | Self::Stop
+            | Self::Start
+            | Self::Restart
+            | Self::BackUp
+            | Self::RestoreBackup => ("Services", &["service"]),
             Self::Drain | Self::Evacuate | Self::CancelDrain | Self::Reactivate => {
                 ("Agents", &["agent"])
             }

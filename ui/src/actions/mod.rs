@@ -127,6 +127,10 @@ async fn preview(cx: &Context, action: Action, params: &mut Params) -> Result<()
     if action == Action::Move {
         body = json!(StartMove { to: Some(decode::<MovePreview>(&answer)?.to), ..decode(&body)? });
     }
+    if action == Action::RestoreBackup {
+        // A backup that ends before the confirmation is not the one that was shown.
+        body["restore"]["backup_id"] = answer["jobs"][0]["backup_id"].clone();
+    }
     *params = normalized;
     params.0.extend([
         ("key".to_owned(), format!("ui-{:032x}", rand::random::<u128>())),
@@ -177,6 +181,12 @@ fn confirmation(action: Action, params: &Params) -> Form {
     changes.extend(service.iter().flat_map(|it| &it.differences).map(|it| ("note", it.clone())));
     for (name, target) in decode::<DrainPreview>(&answer).into_iter().flat_map(|it| it.targets) {
         changes.push(("note", format!("{name} would move to agent {}.", cell::suffix(&target))));
+    }
+    for job in decode::<schema::StartedBackupJobs>(&answer).into_iter().flat_map(|it| it.jobs) {
+        changes.extend(job.backup_id.zip(job.captured_at).map(|(id, at)| {
+            let (age, time) = (format::duration((format::now() - at).ceil()), format::utc(at));
+            ("note", format!("Backup {id} is {age} old, and lacks all writes after {time}."))
+        }));
     }
     let note = match (action, params.get("grace")) {
         (Action::Destroy, "none") => "The data is deleted at once and cannot be restored.".into(),

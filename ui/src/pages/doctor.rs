@@ -80,11 +80,15 @@ fn notice(finding: &Finding) -> Notice {
         (Subject::Services, _) => ("View services", url::page(&["services"])),
         (Subject::Service(name), _) => ("View service", url::page(&["services", name])),
     };
+    unlinked(finding).link(label, href)
+}
+
+pub(super) fn unlinked(finding: &Finding) -> Notice {
     let tone = match finding.severity {
         Severity::Problem => "bad",
         Severity::Warning => "warn",
         Severity::Note => "info",
     };
     let notice = Notice::new(tone, &format::capitalize(&finding.message));
-    notice.line(format::capitalize(&finding.advice)).link(label, href)
+    notice.line(format::capitalize(&finding.advice))
 }

@@ -3,6 +3,7 @@
 //! pages of one subject.
 
 mod agents;
+mod backups;
 mod doctor;
 mod drains;
 mod frameworks;

@@ -19,7 +19,7 @@ static SERVICES: List<ServiceStatus> = List {
     about: "Instances that keep their resources and volumes across restarts.",
     columns: &[
         ("Service", "name", |it| cell::pages(&["services"], &[&it.name])),
-        ("State", "state", |it| cell::state(it.state.as_str()).note(it.reason.text())),
+        ("State", "state", |it| cell::state(it.shown_state()).note(it.reason.text())),
         ("Ready", "-ready", readiness),
         ("Role", "role", |it| cell::role(&it.role)),
         ("Revision", "-revision", |it| field(&it.revision)),
@@ -40,7 +40,7 @@ static INSTANCES: List<(InstanceStatus, String, String)> = List {
             let task = it.task_id.as_ref().or(it.last_exit.as_ref().map(|exit| &exit.task_id));
             cell::link(&it.name, task.map(|id| url::page(&["tasks", framework, id])).text())
         }),
-        ("State", "state", |(it, ..)| cell::state(it.state.as_str()).note(it.reason.text())),
+        ("State", "state", |(it, ..)| cell::state(it.shown_state()).note(it.reason.text())),
         ("Agent", "host", |(it, ..)| cell::agent(&it.agent_id.text(), &it.host)),
         ("Ports", "", |(it, ..)| {
             cell::tags(it.ports.iter().map(|it| format!("{} {}", it.0, it.1)))
@@ -67,12 +67,23 @@ pub(super) async fn list(cx: &Context) -> Result<Page, Error> {
 
 pub(super) async fn detail(cx: &Context, name: &str) -> Result<Page, Error> {
     let service = cx.api.get(routes::get_service(name)).await?;
-    let mut page = Page::detail("Services", name, service.state.as_str());
-    for action in [Action::Scale, Action::Restart] {
+    let mut page = Page::detail("Services", name, service.shown_state());
+    let running = [Action::Restart, Action::Stop].into_iter().filter(|_| !service.stopped);
+    let has_stopped = service.stopped || service.instances.iter().any(|it| it.stopped);
+    let actions: Vec<Action> = [Action::Scale]
+        .into_iter()
+        .chain(running)
+        .chain(has_stopped.then_some(Action::Start))
+        .collect();
+    for action in actions {
+        page.buttons.push(action.button(cx, &[("service", name)], &service.role).await);
+    }
+    let has_policy = service.definition.backup.is_some();
+    for action in [Action::BackUp, Action::RestoreBackup].into_iter().filter(|_| has_policy) {
         page.buttons.push(action.button(cx, &[("service", name)], &service.role).await);
     }
     let framework = &service.framework_id;
-    if let Some(reason) = &service.reason {
+    if let Some(reason) = service.reason.as_ref().filter(|_| !service.stopped) {
         let offers = url::page(&["frameworks", framework, "offers"]);
         let (title, notice) = match service.state {
             ServiceState::Degraded | ServiceState::Halted => {
@@ -90,6 +101,7 @@ pub(super) async fn detail(cx: &Context, name: &str) -> Result<Page, Error> {
     let labelled = |path| cell::link("View all", url::query(path, &[("labels", &label)]));
     let facts = vec![
         ("Ready", readiness(&service)),
+        ("DNS name", field(&service.dns_name)),
         ("Role", cell::role(&service.role)),
         ("Revision", field(&service.revision)),
         ("Principal", field(&service.principal)),
@@ -98,9 +110,10 @@ pub(super) async fn detail(cx: &Context, name: &str) -> Result<Page, Error> {
         ("Volumes", labelled("/ui/volumes")),
     ];
     let definition =
-        format::shorten(&format!("{:#}", json!(service.definition)), DEFINITION_CHARS_MAX);
-    Ok(page
+        format::shorten(&format!("{:#}", service.definition.to_file()), DEFINITION_CHARS_MAX);
+    let page = page
         .section("", Body::facts(facts))
-        .section("Instances", INSTANCES.local(cx, instances, |it| json!(it.0))?)
-        .section("Definition", Body::Text(definition)))
+        .section("Instances", INSTANCES.local(cx, instances, |it| json!(it.0))?);
+    let backups = super::backups::of_service(cx, name, has_policy).await;
+    Ok(backups.into_iter().fold(page, Page::with).section("Definition", Body::Text(definition)))
 }

@@ -98,7 +98,7 @@ pub(crate) fn state(name: &str) -> Cell {
         "failed" | "error" | "lost" | "dropped" | "unreachable" | "unavailable" | "refused"
         | "inconsistent" | "halted" | "degraded" | "backoff" => "badge bad",
         "pending" | "disconnected" | "draining" | "trash" | "waiting" | "candidate" | "killing"
-        | "deleting" => "badge warn",
+        | "deleting" | "superseded" => "badge warn",
         "protected" | "moving" | "incoming" | "deploying" | "updating" | "staging" | "starting"
         | "copying" => "badge info",
         _ => "badge",

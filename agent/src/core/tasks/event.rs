@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use resources::cluster::message::StopNotice;
 use resources::cluster::transfer::Scheme;
 use resources::resource::Resource;
 use resources::task::{ExecutorName, StatusReason, TaskInfo, TaskState, TaskStatus};
@@ -26,6 +27,8 @@ pub(crate) struct Clock {
 /// The executor settings and the per-process nonce.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Settings {
+    /// Whether tasks resolve the names of services.
+    pub(crate) resolves_names: bool,
     /// A random number that makes container ids and status UUIDs unique.
     pub(crate) nonce: u64,
     /// The protocol of the agent's port.
@@ -179,7 +182,7 @@ pub(crate) enum RunnerAction {
         unshared: Vec<Resource>,
     },
     /// Kill a task, with an optional grace period.
-    Kill(ExecutorName, TaskId, Option<Duration>),
+    Kill(ExecutorName, TaskId, Option<Duration>, Option<StopNotice>),
     /// Kill all tasks, each with its grace period, then the executor.
     ShutDown(ExecutorName),
     /// Kill the executor and its tasks immediately.
@@ -226,8 +229,9 @@ impl fmt::Display for RunnerAction {
                 write!(f, "find {name} {} after {last_event}", row.container)
             }
             Self::Add { executor, tasks, .. } => write!(f, "add [{}] to {executor}", ids(tasks)),
-            Self::Kill(name, task_id, grace_period) => {
+            Self::Kill(name, task_id, grace_period, stop) => {
                 write!(f, "kill {task_id} of {name}")?;
+                stop.map_or(Ok(()), |stop| write!(f, " ({stop})"))?;
                 grace(f, grace_period.as_ref())
             }
             Self::ShutDown(name) => write!(f, "shut down {name}"),

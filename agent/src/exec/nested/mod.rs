@@ -29,6 +29,7 @@ pub use self::keeper::keep_nested;
 use self::keeper::{Keeper, Plan};
 use self::streams::Output;
 pub(crate) use self::streams::{Chunk, Input, Stream, Subscription, WindowSize};
+use super::isolation::enter::Streams;
 use super::isolation::entry::Entry;
 use super::runner::protocol::Program;
 use crate::config::logs::LogConfig;
@@ -252,4 +253,30 @@ impl Containers {
         self.all.lock().retain(|other, child| !other.starts_with(name) || child.is_running());
         Ok(())
     }
+}
+
+/// Runs a command of the agent's own inside a task. Cancelling this kills it.
+pub(crate) async fn run(
+    entry: Entry,
+    program: Program,
+    environment: BTreeMap<String, String>,
+    streams: Streams,
+) -> io::Result<Exit> {
+    let plan = Plan { entry, user: None, environment, program, has_terminal: false };
+    let (mut report, exit) = oneshot::channel();
+    // A task of its own reaps the keeper even after a cancellation.
+    tokio::spawn(async move {
+        let kill = tokio::sync::Notify::new();
+        let mut running = std::pin::pin!(async {
+            io::Result::Ok(Keeper::start(plan, streams).await?.run(mpsc::channel(1).1, &kill).await)
+        });
+        tokio::select! {
+            exit = &mut running => drop(report.send(exit)),
+            () = report.closed() => {
+                kill.notify_one();
+                drop(running.await);
+            }
+        }
+    });
+    exit.await.map_err(io::Error::other)?
 }

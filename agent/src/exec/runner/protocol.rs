@@ -23,16 +23,19 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use resources::cluster::message::StopNotice;
 use resources::task::{StatusReason, TaskState};
 
 use super::process;
 use crate::config::logs::LogConfig;
+use crate::exec::extras::{ProcessExtras, TaskExtras};
 use crate::exec::fetch::FilePlan;
 use crate::exec::image::ImagePlan;
 use crate::exec::isolation::host::Isolation;
 use crate::exec::isolation::limits::{Allocation, Limitation};
 use crate::exec::isolation::mounts::{MountPlan, Source};
 use crate::exec::isolation::rlimits::Rlimit;
+use crate::secrets::SecretValues;
 
 /// File names in a run directory.
 pub(crate) const CLAIM_FILE: &str = "proof";
@@ -62,6 +65,9 @@ pub(crate) enum JobOrder {
         task_id: String,
         /// Time between SIGTERM and SIGKILL; `None` uses the task's plan.
         grace: Option<Duration>,
+        /// The input of its stop command.
+        #[serde(default)]
+        stop: Option<StopNotice>,
     },
     /// Kill all tasks, each with its grace period, then exit.
     ShutDown,
@@ -72,6 +78,8 @@ pub(crate) enum JobOrder {
     Keep,
     /// The first message to a helper that starts a command in isolation.
     Enter,
+    /// The first message to a helper of `exec/helper.rs`.
+    Help,
 }
 
 /// The description of the executor that a supervisor runs.
@@ -104,6 +112,9 @@ pub(crate) struct Job {
     /// The grace period of the custom executor.
     #[serde(default)]
     pub(crate) executor_grace: Duration,
+    /// The values of the secrets that the plans name.
+    #[serde(default)]
+    pub(crate) secrets: SecretValues,
 }
 
 /// The settings of a DEFAULT executor, apart from its tasks.
@@ -141,6 +152,8 @@ pub(crate) struct ProcessPlan {
     /// Set if the process has an image.
     #[serde(default)]
     pub(crate) container: Option<ContainerPlan>,
+    #[serde(default)]
+    pub(crate) extras: ProcessExtras,
 }
 
 impl ProcessPlan {
@@ -217,6 +230,8 @@ pub(crate) struct TaskPlan {
     /// The task's check and health check.
     #[serde(default)]
     pub(crate) checks: Vec<CheckPlan>,
+    #[serde(default)]
+    pub(crate) extras: TaskExtras,
     /// The task's resources.
     #[serde(default)]
     pub(crate) allocation: Allocation,

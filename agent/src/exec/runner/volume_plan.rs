@@ -138,6 +138,12 @@ impl Layout {
         }
     }
 
+    /// Returns the directory of the volume that a path leads into, and the rest of the path.
+    pub(super) fn in_volume(&self, path: &Path) -> Option<(PathBuf, PathBuf)> {
+        let (Source::Path { base, beneath, .. }, _) = find(self.all(), path)? else { return None };
+        Some((base, beneath))
+    }
+
     fn resolve(&self, path: &Path) -> (Source, bool) {
         find(self.all(), path).unwrap_or_else(|| {
             let (base, beneath) = (self.sandbox.clone(), path.to_owned());
@@ -198,7 +204,7 @@ pub(crate) fn is_single_name(path: &Path) -> bool {
 }
 
 /// Removes `.` and repeated slashes, and refuses `..`.
-fn normalized(text: &str) -> Result<PathBuf, String> {
+pub(super) fn normalized(text: &str) -> Result<PathBuf, String> {
     let components = Path::new(text).components().filter(|it| *it != Component::CurDir);
     let path: PathBuf = components.collect();
     if text.contains('\0') || path.components().any(|it| it == Component::ParentDir) {

@@ -8,6 +8,7 @@
 //! - `create.rs`: CREATE, and the data left by earlier volumes
 //! - `adopt.rs`: takes over the directories of a Mesos agent
 //! - `enforcement.rs`: hard limits, and where the data of a volume is
+//! - `staging.rs`: btrfs subvolumes, and the places for the copies of backups
 //! - `stamp.rs`: identifies directories across reboots and restores
 //! - `trash.rs`: moves directories to the trash and empties it
 //! - `directory.rs`, `removal.rs`: directory operations on file descriptors
@@ -20,6 +21,7 @@ mod create;
 pub(crate) mod directory;
 pub(crate) mod enforcement;
 mod removal;
+pub(crate) mod staging;
 pub(crate) mod stamp;
 mod trash;
 

@@ -192,7 +192,7 @@ pub(crate) fn instruction(
         "kill" => {
             let TaskName { framework_id, task_id } = task(name);
             let grace = (!rest.is_empty()).then(|| seconds(rest));
-            Instruction::Kill { framework_id, task_id, grace }
+            Instruction::Kill { framework_id, task_id, grace, stop: None }
         }
         "acked" => {
             let name = task(name);

@@ -179,6 +179,32 @@ routes! {
         CancelDrain: DELETE "/api/v1/drains/{agent_id}", ReadWrite, Leader,
             cancel_drain(id: &str) -> DrainStatus | DrainStatus.describe(TOO_LATE);
     }
+    "backups" {
+        /// List complete backups, oldest first
+        ListBackups: GET "/api/v1/backups", ReadWrite, LeaderOrStale,
+            list_backups() -> Vec<Backup>.paged(filters::BACKUPS);
+        /// List the state of each instance's backups
+        ListBackupHealth: GET "/api/v1/backup-health", ReadWrite, LeaderOrStale,
+            list_backup_health() -> Vec<BackupHealth>.paged(filters::BACKUP_HEALTH);
+        /// List running and recently ended jobs
+        ListBackupJobs: GET "/api/v1/backup-jobs", ReadWrite, LeaderOrStale,
+            list_backup_jobs() -> Vec<BackupJob>.paged(filters::BACKUP_JOBS);
+        /// Back up, verify, restore, recover or clone
+        StartBackupJob: POST "/api/v1/backup-jobs", ReadWrite, Leader,
+            start_backup_job(body: StartBackupJob) -> StartedBackupJobs | StartedBackupJobs
+            .accepted()
+            .errors(&[404])
+            .query::<bool>("force", FORCE_STOP);
+        /// Read a job
+        GetBackupJob: GET "/api/v1/backup-jobs/{job_id}", ReadWrite, LeaderOrStale,
+            get_backup_job(id: u64) -> BackupJob;
+        /// Cancel a job
+        CancelBackupJob: POST "/api/v1/backup-jobs/{job_id}/cancel", ReadWrite, Leader,
+            cancel_backup_job(id: u64) -> BackupJob | BackupJob.describe(TOO_LATE);
+        /// Report that all new volumes of a job have been imported into
+        CompleteUpload: POST "/api/v1/backup-jobs/{job_id}/uploaded", ReadWrite, Leader,
+            complete_upload(id: u64) -> BackupJob | BackupJob;
+    }
     "purges" {
         /// List purges
         ListPurges: GET "/api/v1/purges", ReadWrite, LeaderOrStale,
@@ -205,6 +231,14 @@ routes! {
         /// Read a service
         GetService: GET "/api/v1/services/{name}", ReadWrite, LeaderOrStale,
             get_service(id: &str) -> ServiceStatus;
+        /// List the last definitions of a service
+        GetServiceHistory: GET "/api/v1/services/{name}/history", ReadWrite, LeaderOrStale,
+            get_service_history(id: &str) -> ServiceHistory;
+        /// Apply an earlier definition
+        RevertService: POST "/api/v1/services/{name}/revert", ReadWrite, Leader,
+            revert_service(id: &str, body: RevertService) -> ServiceResponse | ServiceResponse
+            .query::<bool>("allow_data_loss", "Confirms an update that gives up volume data.")
+            .query::<bool>("force", FORCE_STOP);
         /// Delete a service
         DeleteService: DELETE "/api/v1/services/{name}", ReadWrite, Leader,
             delete_service(id: &str) -> ServiceResponse | ServiceResponse
@@ -212,6 +246,16 @@ routes! {
         /// Scale a service
         ScaleService: POST "/api/v1/services/{name}/scale", ReadWrite, Leader,
             scale_service(id: &str, body: ScaleService) -> ServiceResponse | ServiceResponse;
+        /// Stop instances and keep their reservations
+        StopService: POST "/api/v1/services/{name}/stop", ReadWrite, Leader,
+            stop_service(id: &str, body: InstanceChoice) -> ServiceResponse | ServiceResponse
+            .query::<bool>("force", FORCE_STOP)
+            .or_no_body();
+        /// Start stopped instances
+        StartService: POST "/api/v1/services/{name}/start", ReadWrite, Leader,
+            start_service(id: &str, body: InstanceChoice) -> ServiceResponse | ServiceResponse
+            .query::<bool>("force", "Starts without waiting for `order` and `after`.")
+            .or_no_body();
         /// Restart instances
         RestartService: POST "/api/v1/services/{name}/restart", ReadWrite, Leader,
             restart_service(id: &str, body: RestartService) -> ServiceResponse | ServiceResponse
@@ -247,5 +291,25 @@ routes! {
         VerifyAuditLog: GET "/api/v1/audit/verify", ReadOnly, AnyMaster,
             verify_audit_log() -> Vec<VerifiedRange>
             .query::<u64>("upto", "Stops at this log index, so that masters can be compared.");
+    }
+    "secrets" {
+        /// List secrets, without their values
+        ListSecrets: GET "/api/v1/secrets", ReadWrite, LeaderOrStale,
+            list_secrets() -> Vec<SecretStatus>;
+        /// Create or change a secret
+        SetSecret: POST "/api/v1/secrets", ReadWrite, Leader,
+            set_secret(body: SetSecret) -> SecretResponse | SecretResponse
+            .query::<bool>("force", "Proceeds although the leader lacks the key of some secrets.");
+        /// Delete a secret
+        DeleteSecret: DELETE "/api/v1/secrets/{name}", ReadWrite, Leader,
+            delete_secret(id: &str) -> SecretResponse | SecretResponse
+            .requires::<String>("query", "role", "The secret's role.");
+        /// Check this master's keys for secrets
+        GetSecretKeys: GET "/api/v1/secret-keys", ReadOnly, AnyMaster,
+            get_secret_keys() -> SecretKeys;
+        /// Encrypt all secrets under the leader's first key
+        RekeySecrets: POST "/api/v1/secret-keys/rekey", ReadWrite, Leader,
+            rekey_secrets() -> RekeyResponse | RekeyResponse
+            .describe("A repeat continues with the values that are left, whatever its key.");
     }
 }

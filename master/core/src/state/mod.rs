@@ -15,7 +15,7 @@
 //! - `frameworks/`: subscriptions, ACCEPT and tasks
 //! - `cluster/`: quota, weights, maintenance, ACLs and membership changes
 //! - `services/`: definitions of services
-//! - `moves/`: jobs that move volumes between agents
+//! - `moves/`: jobs that move volumes between agents, and to and from backups
 //! - `restore/`: what waits after a restore or recovery of the masters
 //! - `codec/`: snapshot encoding
 #![deny(
@@ -86,6 +86,7 @@ use self::reservations::owner_guard::GuardedRoles;
 use self::reservations::ownership::purges::{Purge, PurgeId};
 use self::restore::RestorePhase;
 use self::services::Service;
+use self::services::secrets::Secrets;
 
 /// The highest feature level that this build supports.
 pub const LEVEL: u32 = level::DISRUPTION_BUDGET;
@@ -148,6 +149,7 @@ pub struct State {
     maintenance: Arc<Maintenance>,
     acls: Option<SharedStr>,
     services: PersistentMap<String, Arc<Service>>,
+    secrets: Secrets,
     guarded_roles: GuardedRoles,
     purges: PersistentMap<PurgeId, Purge>,
     member_operations: PersistentMap<ChangeId, MemberOperation>,
@@ -222,6 +224,7 @@ impl Default for State {
             maintenance: Arc::default(),
             acls: None,
             services: PersistentMap::default(),
+            secrets: Secrets::default(),
             guarded_roles: GuardedRoles::default(),
             purges: PersistentMap::default(),
             member_operations: PersistentMap::default(),
@@ -316,6 +319,7 @@ impl State {
             CommandKind::CancelPurge { purge_id } => Ok(self.cancel_purge(*purge_id)),
             CommandKind::Reclaim { agent_id, name } => Ok(self.reclaim(now, agent_id, name)),
             CommandKind::Move(change) => self.apply_move(now, command.principal.as_ref(), change),
+            CommandKind::Backup(job) => self.apply_backup(now, command.principal.as_ref(), job),
             CommandKind::Transact { transaction_id, members } => {
                 self.transact(now, command, transaction_id, members)
             }
@@ -328,7 +332,9 @@ impl State {
             CommandKind::Reconcile { agent_id, held, choices } => {
                 self.reconcile(now, command, agent_id, *held, choices)
             }
-            CommandKind::NewIncarnation { incarnation } => Ok(self.start_incarnation(*incarnation)),
+            CommandKind::NewIncarnation { incarnation } => {
+                Ok(self.start_incarnation(now, *incarnation))
+            }
             CommandKind::Restore(decision) => self.decide_restore(now, decision),
             CommandKind::RaiseLevel { level } => {
                 self.level = self.level.max(*level);
@@ -365,8 +371,11 @@ impl State {
             }
             CommandKind::SetRule(rule) => self.set_rule(now, rule),
             CommandKind::Service(change) => {
-                self.change_service(now, command.principal.as_ref(), change)
+                let outcome = self.change_service(now, command.principal.as_ref(), change)?;
+                self.drop_unpinned_secrets();
+                Ok(outcome)
             }
+            CommandKind::Secret(change) => Ok((self.change_secret(now, change)?, Vec::new())),
             CommandKind::MarkAway { agents } => Ok(self.mark_away(now, agents)),
             CommandKind::MarkPresent { agent_id, epoch } => Ok(self.mark_present(agent_id, *epoch)),
             CommandKind::MarkUnreachable { agent_id, expected } => {

@@ -78,6 +78,9 @@ pub(crate) async fn write(app: &App, request: &mut ApiRequest) -> Result<Respons
         // An older master would fail to parse these ACLs and deny everything.
         app.check_level(level::SERVICES)?;
     }
+    if permitted.is_ok() && acls.as_ref().is_some_and(Acls::overrides_a_fallback) {
+        app.check_level(level::SECRETS)?;
+    }
     let update = AclUpdate { text: acls.is_some().then(|| SharedStr::new(text)) };
     let view = app.view(request, Consistency::Stale).await?;
     let response = rules::set(app, request, Rule::Acls(update), permitted).await?;

@@ -2,6 +2,8 @@
 //!
 //! - `agent/`: agent sessions
 //! - `operator/`: a bidirectional stream for operator calls in bulk
+//! - `secrets.rs`: delivers the values of secrets to agents
 
 pub mod agent;
 pub(super) mod operator;
+pub(super) mod secrets;

@@ -1,9 +1,13 @@
 //! The TOML files of masters, agents and the operator.
 
+use ::master::state::services::ports::database_agent_ports;
 use toml_edit::{Array, DocumentMut, Key, value};
 
 use super::access::{Credential, OPERATOR};
 use super::inventory::{Host, Inventory, Kind, PEER_PORT_OFFSET, toml_error};
+
+/// A master's key file for secrets.
+pub(super) const SECRETS_KEY: &str = "secrets.key";
 
 /// The directories of a process on its host.
 pub(super) struct Paths {
@@ -18,6 +22,7 @@ pub(super) fn master(
     host: &Host,
     paths: &Paths,
     join: Option<Credential>,
+    has_secrets_key: bool,
 ) -> String {
     let mut config = DocumentMut::new();
     config["id"] = value(i64::from(inventory.masters[host]));
@@ -39,6 +44,9 @@ pub(super) fn master(
         ("credentials", "credentials.json"),
     ];
     secure(&mut config, paths, &files, &["http", "frameworks", "agents"]);
+    if has_secrets_key {
+        config["secrets-key"] = value(format!("{}/{SECRETS_KEY}", paths.files));
+    }
     with_header(Kind::Master, host, &config)
 }
 
@@ -51,6 +59,7 @@ pub(super) fn agent(inventory: &Inventory, host: &Host, paths: &Paths) -> String
     if !inventory.in_place {
         config["isolation"] = value("auto");
     }
+    config["default-ports"] = value(database_agent_ports());
     config["allowed-host-paths"] = value("none");
     let files = [("credential", "credential.json"), ("http-credentials", "credentials.json")];
     secure(&mut config, paths, &files, &["http-readonly", "http-readwrite", "http-executors"]);

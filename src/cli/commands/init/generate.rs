@@ -59,6 +59,7 @@ impl Generator {
             dir.write_once(&file, |_| Ok(pretty(&access::agent_credential(host))))?;
             agents.push(read_credential(dir, &file)?);
         }
+        write_secrets_key(dir, inventory)?;
         for (kind, host) in inventory.processes() {
             let folder = kind.folder(host);
             let peer = (kind == Kind::Master).then_some((&self.peers, "peer-ca", "peer"));
@@ -94,6 +95,22 @@ pub(super) fn archive(dir: &mut Directory, kind: Kind, host: &Host) -> Result<()
     // Fails, as intended, if the host still has another process.
     let _ = std::fs::remove_dir(dir.path(&format!("hosts/{host}")));
     Ok(())
+}
+
+fn key_file(host: &Host) -> String {
+    format!("{}/{}", Kind::Master.folder(host), configs::SECRETS_KEY)
+}
+
+/// Copies the key file for secrets to the masters that lack it. Only a new cluster gets a new key,
+/// because an existing one may have secrets under a key that is not in this directory.
+fn write_secrets_key(dir: &mut Directory, inventory: &Inventory) -> Result<(), Failure> {
+    let files: Vec<String> = inventory.masters.keys().map(key_file).collect();
+    let text = match files.iter().find(|file| dir.has(file)) {
+        Some(file) => dir.read(file)?,
+        None if dir.has(CONTEXT) => return Ok(()),
+        None => master::keyring::generate(),
+    };
+    files.iter().try_for_each(|file| dir.write_once(file, |_| Ok(text.clone())))
 }
 
 /// Writes the ACLs and accepted credentials of a process. They start as copies from another process
@@ -142,7 +159,13 @@ fn write_config(
         Kind::Master => dir.write_once(&file, |dir| {
             let joins = inventory.masters[host] as usize > inventory.initial_masters.len();
             let join = joins.then(|| read_credential(dir, &client_file(access::JOIN)));
-            Ok(configs::master(inventory, host, &paths, join.transpose()?))
+            Ok(configs::master(
+                inventory,
+                host,
+                &paths,
+                join.transpose()?,
+                dir.has(&key_file(host)),
+            ))
         }),
         Kind::Agent => {
             dir.write_once(&file, |_| Ok(configs::agent(inventory, host, &paths)))?;

@@ -26,7 +26,16 @@ pub(super) async fn list(client: &mut Client) -> Result<Listing, Failure> {
     let rows = all.services.iter().map(|it| {
         let (image, principal) = (cell(&it.definition.image), cell(&it.principal));
         let reason = human::list(&it.reason);
-        row![it.name, it.state, ready_count(it), it.role, reason, it.revision, image, principal]
+        row![
+            it.name,
+            it.shown_state(),
+            ready_count(it),
+            it.role,
+            reason,
+            it.revision,
+            image,
+            principal
+        ]
     });
     let columns = "NAME, STATE, READY, ROLE, REASON | REVISION, IMAGE, PRINCIPAL";
     Ok(Listing::new(columns, rows, all.json()["services"].take()))
@@ -63,9 +72,10 @@ pub(super) async fn inspect(
         service.kept_volumes.iter().map(|it| format!("{} on {}", it.id, shorten(&it.agent_id)));
     let fields = [
         ("name", service.name.clone()),
-        ("state", format!("{}, {} ready", service.state, ready_count(&service))),
+        ("state", format!("{}, {} ready", service.shown_state(), ready_count(&service))),
         ("reason", human::list(&service.reason)),
         ("role", service.role.clone()),
+        ("dns names", dns_names(&service)),
         ("revision", service.revision.to_string()),
         ("image", cell(&definition.image)),
         ("resources", join(resources.map(|(name, it)| format!("{name} {}", text(it))), ", ")),
@@ -83,13 +93,30 @@ pub(super) async fn inspect(
     Ok(shown)
 }
 
+/// Lists the DNS names of a service and of its first and last placed instance.
+fn dns_names(service: &ServiceStatus) -> String {
+    let mut names = service.instances.iter().filter_map(|it| it.dns_name.clone());
+    let range = join([names.next(), names.next_back()].into_iter().flatten(), " to ");
+    join(service.dns_name.iter().cloned().chain([range]).filter(|it| !it.is_empty()), ", ")
+}
+
 /// Renders the table of a service's instances.
 pub(super) fn instances(service: &ServiceStatus, output: Output) -> Result<String, Failure> {
     let rows = service.instances.iter().map(|it| {
         let [agent, host, task] = [&it.agent_id, &it.host, &it.task_id].map(cell);
         let [healthy, updated] = [it.healthy, it.up_to_date].map(yes_no);
         let ports = join(it.ports.iter().map(|(name, port)| format!("{name}={port}")), ",");
-        row![it.name, it.state, healthy, shorten(&agent), host, ports, updated, it.failures, task]
+        row![
+            it.name,
+            it.shown_state(),
+            healthy,
+            shorten(&agent),
+            host,
+            ports,
+            updated,
+            it.failures,
+            task
+        ]
     });
     let columns = "INSTANCE, STATE, HEALTHY, AGENT, HOST, PORTS | UPDATED, FAILURES, TASK";
     Listing::new(columns, rows, Value::Null).text(output, Screen::of_output())

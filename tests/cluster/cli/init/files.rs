@@ -65,6 +65,11 @@ fn later_commands_keep_keys_and_edits() {
         assert!(work.read(agent).contains(expected), "{expected}");
     }
     assert!(work.read("hosts/m2/master/acls.json").contains("alice"));
+    assert_eq!(
+        work.read("hosts/m2/master/secrets.key"),
+        work.read(&format!("{MASTER}/secrets.key"))
+    );
+    assert!(work.read("hosts/m2/master.toml").contains("/etc/holdfast/master/secrets.key"));
     assert_eq!(work.read("hosts/m2/master/credentials.json"), work.read(&credentials));
     assert!(["alice", "agent@m2"].iter().all(|name| work.read(&credentials).contains(name)));
 

@@ -16,7 +16,7 @@ use serde_json::{Map, Value};
 use thiserror::Error;
 
 use super::action::{
-    ALIASES, Action, ENDPOINT_PATHS, FORMERLY_IGNORED, FORMERLY_UNKNOWN, IGNORED_KEYS,
+    ALIASES, Action, ENDPOINT_PATHS, FALLBACKS, FORMERLY_IGNORED, FORMERLY_UNKNOWN, IGNORED_KEYS,
     OBSOLETE_KEYS, ObjectKind, PREREQUISITES,
 };
 
@@ -145,11 +145,18 @@ impl Acls {
         self.new_key
     }
 
+    /// Returns whether these ACLs have a key that masters of 0.2.0 cannot parse.
+    #[must_use]
+    pub fn overrides_a_fallback(&self) -> bool {
+        FALLBACKS.iter().any(|(action, _)| self.rules.contains_key(action))
+    }
+
     /// Returns whether `subject` may perform `action` on `object`. The first rule that matches both
     /// decides. `None` means an anonymous subject or any object, and matches only ANY and NONE.
     /// Without a matching rule, `permissive` and the action's prerequisites decide.
     #[must_use]
     pub fn may(&self, action: Action, subject: Option<&str>, object: Option<&str>) -> bool {
+        let action = self.deciding(action);
         let matches = |rule: &&Rule| rule.subjects.matches(subject) && rule.covers(action, object);
         if let Some(rule) = self.rules_of(action).iter().find(matches) {
             return rule.allows();
@@ -170,7 +177,15 @@ impl Acls {
         let decides = |rule: &&Rule| {
             rule.subjects.matches(subject) && (rule.objects.matches(None) || !rule.allows())
         };
-        self.rules_of(action).iter().find(decides).map_or(self.permissive, Rule::allows)
+        self.rules_of(self.deciding(action))
+            .iter()
+            .find(decides)
+            .map_or(self.permissive, Rule::allows)
+    }
+
+    fn deciding(&self, action: Action) -> Action {
+        let fallback = FALLBACKS.iter().find(|(of, _)| *of == action);
+        fallback.filter(|_| !self.rules.contains_key(&action)).map_or(action, |it| it.1)
     }
 
     fn rules_of(&self, action: Action) -> &[Rule] {

@@ -198,3 +198,24 @@ fn rules_that_the_previous_release_ignored_still_parse() {
     assert!(error.contains("'prune_images', rule 0"), "{error}");
     assert_eq!(Acls::parse(r#"{"kill_tasks":[]}"#).unwrap().new_key(), Some("kill_tasks"));
 }
+
+#[test]
+fn secrets_follow_services_unless_they_have_rules() {
+    let only = |name: &str| {
+        serde_json::json!([{"principals": {"values": [name]}, "roles": {"values": ["db"]}},
+            {"principals": {"type": "ANY"}, "roles": {"type": "NONE"}}])
+    };
+    let allowed = |lists: &serde_json::Value, role| {
+        let acls = Acls::parse(&lists.to_string()).unwrap();
+        ["ann", "bob"].map(|name| acls.may(Action::ManageSecret, Some(name), Some(role)))
+    };
+    for permissive in [true, false] {
+        let mut lists =
+            serde_json::json!({"permissive": permissive, "manage_services": only("ann")});
+        assert_eq!([allowed(&lists, "db"), allowed(&lists, "web")], [[true, false], [false; 2]]);
+        lists["manage_secrets"] = serde_json::json!([]);
+        assert_eq!(allowed(&lists, "db"), [permissive, false]);
+        lists["manage_secrets"] = only("bob");
+        assert_eq!(allowed(&lists, "db"), [false, true]);
+    }
+}

@@ -134,6 +134,10 @@ impl Reader {
                 self.finish_agent()?;
                 self.state.moves.insert(*job);
             }
+            Row::Backup(row) => {
+                self.finish_agent()?;
+                self.state.moves.backups.add_row(row).ok_or(out_of_place)?;
+            }
             Row::Drain(job) => {
                 self.finish_agent()?;
                 self.state.moves.drains.insert_mut(job.checkpoint_id.clone(), job);
@@ -157,6 +161,7 @@ impl Reader {
             | Row::Maintenance(_)
             | Row::Acls(_)
             | Row::Service(_)
+            | Row::Secret(_)
             | Row::Guarded(_)
             | Row::Purge(_)
             | Row::MemberOperation(_)) => {
@@ -224,6 +229,7 @@ impl Reader {
             }
             Row::Acls(text) => self.state.acls = Some(text),
             Row::Service(it) => self.state.services.insert_mut(it.name().to_owned(), it.into()),
+            Row::Secret(secret) => self.state.secrets.push(*secret),
             Row::Guarded(role) => self.state.guarded_roles.insert(role),
             Row::Purge(purge) => self.state.purges.insert_mut(purge.id, *purge),
             Row::MemberOperation(it) => self.state.member_operations.insert_mut(it.id, *it),
@@ -238,6 +244,7 @@ impl Reader {
             | Row::Transaction(_)
             | Row::Key(_)
             | Row::Move(_)
+            | Row::Backup(_)
             | Row::Drain(_)
             | Row::Framework(_)
             | Row::Task(_)

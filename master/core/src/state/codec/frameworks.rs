@@ -129,6 +129,7 @@ impl FrameworkReader {
             | Row::Transaction(_)
             | Row::Key(_)
             | Row::Move(_)
+            | Row::Backup(_)
             | Row::Drain(_)
             | Row::Quota(_)
             | Row::Weight { .. }
@@ -138,6 +139,7 @@ impl FrameworkReader {
             | Row::Maintenance(_)
             | Row::Acls(_)
             | Row::Service(_)
+            | Row::Secret(_)
             | Row::Alarm(_)
             | Row::Guarded(_)
             | Row::Ownership(_)

@@ -16,12 +16,13 @@
 //! Transaction*, by id
 //! Key*, oldest first
 //! Move*, the running ones first; Drain*, by work directory
+//! Backup*: the last id, the jobs, and each catalog with its backups
 //! per framework, by id:  Framework · Task* · CompletedTask (number, task)*
 //!     · Unacknowledged (record)*, by framework-assigned id
 //! the same for each retained removed framework, oldest first, with its number
 //! Tombstone (id, number)*, by id
 //! Quota*, Weight*, by role; Maintenance and Acls if set; Guarded*, by role
-//! Service*, by name
+//! Service*, by name; Secret*, the earlier versions first
 //! Purge*, MemberOperation*, by id
 //! per gone agent, oldest first:  Gone · GoneHeld (resource, count)*
 //! Forgotten (work directory, id, last order)*, by work directory
@@ -59,6 +60,7 @@ use super::cluster::maintenance::Maintenance;
 use super::cluster::members::MemberOperation;
 use super::frameworks::tasks::{Executor, Hold, Process, TaskRow};
 use super::moves::Move;
+use super::moves::backups::BackupRow;
 use super::moves::drains::DrainJob;
 use super::operations::OperationRecord;
 use super::operations::idempotency::KeyEntry;
@@ -67,6 +69,7 @@ use super::reservations::ownership::purges::Purge;
 use super::reservations::safeguards::{Safeguard, VolumeName};
 use super::restore::RestorePhase;
 use super::services::Service;
+use super::services::secrets::Secret;
 use super::{Alarm, LEVEL, LeaderRecord, State, StateSnapshot};
 
 pub use self::decode::from_chunks;
@@ -179,6 +182,7 @@ enum Row {
     Maintenance(Box<Maintenance>),
     Acls(SharedStr),
     Service(Box<Service>),
+    Secret(Box<Secret>),
     Forgotten {
         checkpoint_id: CheckpointId,
         forgotten: ForgottenAgent,
@@ -190,6 +194,7 @@ enum Row {
     MemberOperation(Box<MemberOperation>),
     Stopping(Box<StoppingRow>),
     Drain(Arc<DrainJob>),
+    Backup(BackupRow),
 }
 
 /// One hold of a stopping process. A process without holds has a single row with `hold: None`.
@@ -358,6 +363,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         .chain(keys)
         .chain(state.moves().map(|job| Row::Move(Box::new(job.clone()))))
         .chain(state.moves.drains.values().cloned().map(Row::Drain))
+        .chain(state.moves.backups.rows().map(Row::Backup))
         .chain(frameworks::rows(state))
         .chain(quotas)
         .chain(weights)
@@ -365,6 +371,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         .chain(state.acls.clone().map(Row::Acls))
         .chain(state.guarded_roles.iter().cloned().map(Row::Guarded))
         .chain(state.services().map(|service| Row::Service(Box::new(service.clone()))))
+        .chain(state.secrets.versions().map(|secret| Row::Secret(Box::new(secret.clone()))))
         .chain(state.purges().map(|purge| Row::Purge(Box::new(purge.clone()))))
         .chain(state.member_operations().map(|it| Row::MemberOperation(Box::new(it.clone()))))
         .chain(state.gone_agents().flat_map(gone_rows))

@@ -107,6 +107,7 @@ impl CommandKind {
         match self {
             Self::Service(command) => command.is_request(),
             Self::Move(command) => command.is_request(),
+            Self::Backup(command) => command.is_request(),
             Self::RegisterAgent(_)
             | Self::Operate { .. }
             | Self::Safeguard { .. }
@@ -122,6 +123,7 @@ impl CommandKind {
             | Self::Accept { .. }
             | Self::Kill { .. }
             | Self::SetRule(_)
+            | Self::Secret(_)
             | Self::MarkGone { .. }
             | Self::Deactivate { .. }
             | Self::Reactivate { .. }

@@ -48,6 +48,7 @@ impl fmt::Display for CommandKind {
             Self::CancelPurge { purge_id } => write!(f, "cancel-purge {purge_id}"),
             Self::Reclaim { agent_id, name } => write!(f, "reclaim {agent_id} {name}"),
             Self::Move(command) => command.fmt(f),
+            Self::Backup(command) => command.fmt(f),
             Self::Transact { transaction_id, members } => {
                 write!(f, "transact {transaction_id}")?;
                 members.iter().try_for_each(|Member { agent_id, operation_id, operation }| {
@@ -100,6 +101,7 @@ impl fmt::Display for CommandKind {
             Self::NewIncarnation { incarnation } => write!(f, "new-incarnation {incarnation}"),
             Self::SetRule(rule) => rule.fmt(f),
             Self::Service(command) => command.fmt(f),
+            Self::Secret(command) => command.fmt(f),
             Self::RecordRequests { requests, omitted } => {
                 write!(f, "record-requests")?;
                 requests.iter().try_for_each(|request| write!(f, " [{request}]"))?;

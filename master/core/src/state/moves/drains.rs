@@ -182,7 +182,9 @@ impl State {
             }
             // Budgets are per service. This keeps a faulty target from taking an instance of each,
             // and keeps the source's copy from being marked gone before the new one has worked.
-            let must_recover = job.expects_health && !job.request.overrides_budget;
+            let moved = self.service_of_subject(&last.request.subject);
+            let is_stopped = moved.is_some_and(|(service, index)| service.is_stopped(index));
+            let must_recover = job.expects_health && !is_stopped && !job.request.overrides_budget;
             if must_recover
                 && last.phase == Phase::Finished
                 && !self.is_available(&last.request.subject)

@@ -31,7 +31,7 @@ impl Agent {
     }
 
     fn is_retained(&self, lock: &Lock, part: &Part) -> bool {
-        lock.moved_to().is_some() && self.volume_named_like(&part.resource).is_some()
+        lock.keeps_volumes() && self.volume_named_like(&part.resource).is_some()
     }
 
     pub(super) fn volume_named_like(&self, volume: &Resource) -> Option<&Resource> {

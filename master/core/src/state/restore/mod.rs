@@ -104,6 +104,8 @@ impl State {
             // These permissions would extend to volumes that were grown or created since.
             let mut service = old.clone();
             service.shrinkable.clear();
+            // The instances may have been ready since, and must not found a second cluster.
+            service.cycle.forget_starts();
             if let Lifecycle::Deleting { deletes_volumes } = &mut service.lifecycle {
                 *deletes_volumes = false;
             }
@@ -135,6 +137,7 @@ impl State {
                 | CommandKind::EmptyTrash { .. }
                 | CommandKind::Service(_)
                 | CommandKind::Move(_)
+                | CommandKind::Backup(_)
                 | CommandKind::Restore(_)
         );
         if self.is_restore_open() && may_change_copies {

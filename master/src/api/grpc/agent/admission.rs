@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use http::StatusCode;
 use resources::cluster::message::Registration;
-use resources::types::id::Principal;
+use resources::types::id::{CheckpointId, Principal};
 use tonic::Status;
 
 use crate::api::request::audit_buffer::AuditBuffer;
@@ -72,11 +72,21 @@ impl Admission {
             let reason = "the masters have --require-agent-domain; start the agent with --domain";
             return Err(self.deny(source, principal, reason));
         }
+        self.check_owner(source, principal, &registration.checkpoint_id)
+    }
+
+    /// Checks that an agent does not belong to another principal.
+    pub(super) fn check_owner(
+        &self,
+        source: &SourceAddr,
+        principal: Option<&Principal>,
+        checkpoint_id: &CheckpointId,
+    ) -> Result<(), Status> {
         // With authentication switched off no agent could prove its principal.
         if !self.authenticator.has_credentials() {
             return Ok(());
         }
-        match self.handle.bound_principal(&registration.checkpoint_id) {
+        match self.handle.bound_principal(checkpoint_id) {
             Some((agent_id, bound)) if Some(&bound) != principal => {
                 let reason = format!(
                     "agent {agent_id} belongs to another principal; to move it, run: holdfast \

@@ -3,10 +3,12 @@
 //!
 //! - `admission.rs`: authentication and authorization
 //! - `frames.rs`: gRPC message framing, with a limit of 16 MiB per message
+//! - `names/`: the stream of DNS names beside a session
 //! - `queue.rs`: staggers reconnects after a failover
 
 mod admission;
 mod frames;
+pub(crate) mod names;
 mod queue;
 
 use std::pin::Pin;
@@ -34,6 +36,7 @@ use tonic::{Extensions, Status};
 use self::admission::Admission;
 use self::frames::{Inbound, Outbound};
 use self::queue::{ReconnectQueue, ReconnectSlot};
+use super::secrets::{SessionToken, Tokens};
 use crate::api::request::ClientCertified;
 use crate::api::request::audit_buffer::AuditBuffer;
 use crate::config::Config;
@@ -49,6 +52,8 @@ pub(crate) const LEADER: &str = "holdfast-leader";
 
 /// The metadata key for the agent's reconnect delay after it loses this session, in milliseconds.
 const RECONNECT_DELAY_KEY: &str = "holdfast-return-after-ms";
+/// The metadata key that tells an agent to open the stream of names.
+const SERVES_NAMES_KEY: &str = "holdfast-serves-names";
 
 /// `holdfast.agent.AgentService`, on which agents open their sessions.
 pub(crate) struct AgentGrpcService {
@@ -56,6 +61,7 @@ pub(crate) struct AgentGrpcService {
     admission: Arc<Admission>,
     queue: Arc<ReconnectQueue>,
     hostname: Option<HeaderValue>,
+    pub(crate) tokens: Tokens,
 }
 
 impl NamedService for AgentGrpcService {
@@ -67,11 +73,17 @@ impl AgentGrpcService {
         Self {
             admission: Arc::new(Admission::new(handle.clone(), config, audit_buffer)),
             handle,
+            tokens: Tokens::default(),
             queue: ReconnectQueue::new(config.agent_ping_timeout),
             hostname: HeaderValue::from_str(&config.description.hostname)
                 .ok()
                 .filter(|name| name != config.advertise.host()),
         }
+    }
+
+    /// Returns the service for names, which admits the same agents.
+    pub(crate) fn name_service(&self) -> names::NameGrpcService {
+        names::NameGrpcService::new(self.handle.clone(), Arc::clone(&self.admission))
     }
 
     /// Handles a call to the service.
@@ -83,6 +95,7 @@ impl AgentGrpcService {
     }
 
     async fn session(&self, request: Request<Incoming>) -> Result<Response<Body>, Status> {
+        let token = SessionToken::of(request.headers(), &self.tokens);
         let (head, body) = request.into_parts();
         let source = source(&head.extensions);
         let has_certificate = head.extensions.get::<ClientCertified>().is_some();
@@ -107,13 +120,14 @@ impl AgentGrpcService {
             .open_session(principal, source, reader)
             .await
             .ok_or_else(|| Status::unavailable("this master is stopping"))?;
-        let mut response = Response::new(Body::new(Outbound::new(messages, close_receiver)));
+        let mut response = Response::new(Body::new(Outbound::new(messages, close_receiver, token)));
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         let mut wait_ms = HeaderValue::from(wait_ms);
         // The value differs between responses, so keep it out of the HPACK table.
         wait_ms.set_sensitive(true);
         response.headers_mut().insert(RECONNECT_DELAY_KEY, wait_ms);
         response.headers_mut().insert(ACCEPTS_USAGE, HeaderValue::from_static("1"));
+        response.headers_mut().insert(SERVES_NAMES_KEY, HeaderValue::from_static("1"));
         if let Some(hostname) = &self.hostname {
             response.headers_mut().insert(MASTER_HOSTNAME, hostname.clone());
         }

@@ -5,8 +5,10 @@ use resources::operation::Operation;
 
 use crate::auth::Viewer;
 use crate::state::TaskName;
+use crate::state::command::backup::JobError;
 use crate::state::command::rejection::{QuotaRefusal, Rejection, list};
 use crate::state::command::service::ServiceRefusal;
+use crate::state::command::service::secret::SecretRefusal;
 use crate::state::operations::name;
 
 /// A rejection with the context needed to report it.
@@ -55,8 +57,12 @@ impl RejectionError {
             | Rejection::Activation { .. }
             | Rejection::Maintenance { .. }
             | Rejection::TransactionSize { .. } => StatusCode::BAD_REQUEST,
+            Rejection::Secret { refusal: SecretRefusal::Unknown, .. } => StatusCode::NOT_FOUND,
+            Rejection::Secret { .. } => StatusCode::CONFLICT,
             Rejection::Service { refusal, .. } => match refusal {
-                ServiceRefusal::Unknown | ServiceRefusal::UnknownInstance(_) => {
+                ServiceRefusal::Unknown
+                | ServiceRefusal::UnknownInstance(_)
+                | ServiceRefusal::Job(JobError::UnknownInstance(_) | JobError::UnknownBackup(_)) => {
                     StatusCode::NOT_FOUND
                 }
                 ServiceRefusal::Invalid(_) => StatusCode::BAD_REQUEST,
@@ -157,6 +163,7 @@ impl RejectionError {
             other @ (Rejection::VolumesGuarded { .. }
             | Rejection::SharesRemain { .. }
             | Rejection::Service { .. }
+            | Rejection::Secret { .. }
             | Rejection::Quota { .. }
             | Rejection::Activation { .. }
             | Rejection::Reconcile { .. }

@@ -95,6 +95,7 @@ pub(crate) async fn samples(app: &App) -> Vec<Sample> {
         raft: RaftStats::from_status(&status),
         counts: app.handle.counts(),
         certificates: app.certificates(),
+        snapshots: app.config.snapshots.snapshot_dir.as_ref().map(|_| app.snapshots.lock().clone()),
         services: app.services.counts.lock().clone(),
         ..MetricInputs::default()
     };
@@ -109,6 +110,7 @@ pub(crate) async fn samples(app: &App) -> Vec<Sample> {
             let offered = offers.iter().map(|offer| (&offer.role, &offer.resources));
             inputs.state = StateTotals::for_leader(&view.state, offered);
             inputs.diagnostics = diagnostics::collect(&view, &app.config.authorizer, None);
+            inputs.backups = diagnostics::backups(&view, None);
             inputs.volumes = view.fullest_volumes(metrics::VOLUMES_MAX, |_| true);
         } else {
             inputs.state = StateTotals::for_follower(&view.state);

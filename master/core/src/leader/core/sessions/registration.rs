@@ -219,8 +219,10 @@ impl Sessions {
             actions.push(live.ping(id, MasterMessage::Masters(self.masters.clone())));
         }
         let view = SessionView {
+            features: session.peer.as_ref().map(|peer| peer.features).unwrap_or_default(),
             transfer_scheme: session.peer.as_ref().and_then(|peer| peer.transfer_scheme),
             transfers: Vec::new(),
+            backups: Vec::new(),
             connected_at: now,
             address: session.address.clone(),
         };

@@ -20,6 +20,7 @@ use thiserror::Error;
 
 use super::limits::{PENDING_ORDERS_MAX, TRANSACTION_OPERATIONS_MAX};
 use super::service::ServiceRefusal;
+use super::service::secret::{SecretId, SecretRefusal};
 use crate::state::command::Message;
 pub use crate::state::values::list;
 use crate::state::values::{IdempotencyKey, KeyQuota, SafeguardKind, TaskName};
@@ -270,6 +271,14 @@ pub enum Rejection {
         /// The detailed reason.
         refusal: ServiceRefusal,
     },
+    /// A command on a secret was rejected.
+    #[error("secret {id} {refusal}")]
+    Secret {
+        /// The secret.
+        id: SecretId,
+        /// The detailed reason.
+        refusal: SecretRefusal,
+    },
     /// The agent cannot be reactivated or drained.
     #[error("agent {agent_id} {refusal}")]
     Activation {
@@ -318,6 +327,7 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Secret { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
             | Self::ClusterFormed { .. }
@@ -353,6 +363,7 @@ impl Rejection {
             | Self::Overloaded { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Secret { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }

@@ -55,6 +55,7 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Secret { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -90,6 +91,7 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Secret { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -129,6 +131,7 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Secret { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -163,6 +166,7 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Secret { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -200,6 +204,7 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Secret { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -236,6 +241,7 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Secret { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }

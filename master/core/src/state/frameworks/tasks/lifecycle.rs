@@ -68,10 +68,13 @@ impl State {
         let slot = framework.tasks.get_mut(&name.task_id)?;
         let task = Arc::make_mut(slot);
         let before = task.state;
+        let running_since =
+            task.status().filter(|it| it.state == TaskState::Running).map(|it| it.at);
         framework.unreachable_tasks -= usize::from(task.is_unreachable());
         change(task);
         framework.unreachable_tasks += usize::from(task.is_unreachable());
         let (task, mut effects) = (Arc::clone(slot), Vec::new());
+        self.note_instance_progress(&task, running_since);
         if task.state != before {
             effects.push(Effect::Change(Change::TaskUpdated(Arc::clone(&task))));
         }

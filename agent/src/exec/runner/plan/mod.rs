@@ -1,5 +1,7 @@
 //! Translates a framework's `TaskInfo` and `ExecutorInfo` into plans for a supervisor. Starts no
-//! process.
+//! process. `extras.rs` adds the parts that only the instances of services have.
+
+mod extras;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -164,6 +166,7 @@ pub(crate) fn job(context: &LaunchContext, launch: &ExecutorLaunch) -> Result<Jo
         isolation: context.isolation.clone(),
         allocation: allocation::of(context, resources, &BTreeMap::new()),
         logs: context.logs,
+        secrets: Default::default(),
         executor_grace: row.shutdown_grace.unwrap_or(context.shutdown_grace),
     })
 }
@@ -246,8 +249,9 @@ impl Planner<'_> {
         let container = wire.container.as_ref();
         let layout = self.layout(&task.resources, &directory)?;
         let layout = layout.with_container(container, parent.map(|parent| &parent.layout))?;
-        let mut process = self.process(command, container, &directory, layout)?;
+        let mut process = self.process(command, container, &directory, layout.clone())?;
         process.environment.entry("MESOS_TASK_ID".to_owned()).or_insert(task_id.to_owned());
+        let extras = self.add_extras(task, command, &layout, &mut process)?;
         for limit in parent.into_iter().flat_map(|parent| &parent.rlimits) {
             if process.rlimits.iter().all(|own| own.kind != limit.kind) {
                 process.rlimits.push(*limit);
@@ -271,6 +275,7 @@ impl Planner<'_> {
             time_max: wire.max_completion_time.as_ref().map(duration),
             reports_killing: has_capability(self.framework, Capability::TaskKillingState),
             checks,
+            extras,
             allocation,
         })
     }
@@ -315,6 +320,7 @@ impl Planner<'_> {
             volumes: layout.volumes,
             files: files.collect::<Result<_, _>>()?,
             mounts: layout.mounts,
+            extras: Default::default(),
             rlimits: container.into_iter().flat_map(Rlimit::of).collect(),
             container: image.map(|image| ContainerPlan {
                 image,

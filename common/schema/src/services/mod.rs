@@ -1,10 +1,22 @@
 //! Services: their definitions, their status and the calls that change them.
+//!
+//! - `keys.rs`: the values of a definition's keys for processes, files and backups
+//! - `history.rs`: earlier definitions, and files with several services
+//! - `secrets.rs`: secrets and their keys
+
+mod history;
+mod keys;
+mod secrets;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
 use utoipa::ToSchema;
+
+pub use self::history::*;
+pub use self::keys::*;
+pub use self::secrets::*;
 
 /// A service file in its canonical form. Requests may also use YAML and the file's short forms.
 /// Releases add keys, so end a Rust literal of it with `..Default::default()`.
@@ -23,7 +35,7 @@ pub struct ServiceDefinition {
     /// A container image.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// A shell command. Required without `image`.
+    /// A shell command. Required without `argv` and `image`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
     /// Environment variables.
@@ -59,6 +71,54 @@ pub struct ServiceDefinition {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1)]
     pub max_unavailable: Option<u32>,
+    /// A command that runs without a shell. A file writes it as a list under `command`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub argv: Vec<ServiceValue>,
+    /// Arguments for the command, or for the entry point of the image.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub args: Vec<ServiceValue>,
+    /// Variables from secrets and templates. A file writes them under `env`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub env_from: BTreeMap<String, ServiceValue>,
+    /// The fixed numbers of `ports`. A file writes `ports` as a mapping.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub port_numbers: BTreeMap<String, u16>,
+    /// The disks of `volumes` by name. A file writes `disk` in the volume.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub volume_disks: BTreeMap<String, String>,
+    /// Files to write before each start.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub files: Vec<ServiceFile>,
+    /// Steps that run in order before each start.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub init: Vec<ServiceProcess>,
+    /// Processes that run beside the command.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sidecars: Vec<ServiceProcess>,
+    /// The readiness check.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub ready: Option<ReadyCheck>,
+    /// How an instance is stopped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub stop: Option<ServiceStop>,
+    /// `serial`, or by default `parallel`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub order: Option<String>,
+    /// The services that must be ready before this one starts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub after: Vec<String>,
+    /// Limits such as `nofile`, each a number or `unlimited`, and the size `shm`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub limits: BTreeMap<String, String>,
+    /// Additional Linux capabilities, such as `IPC_LOCK`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub capabilities: Vec<String>,
+    /// Backups of the instances.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub backup: Option<ServiceBackup>,
 }
 
 /// A file to fetch.
@@ -178,6 +238,8 @@ pub struct ServiceList {
 pub struct ServiceStatus {
     /// The service's name.
     pub name: String,
+    /// The DNS name of its ready instances.
+    pub dns_name: Option<String>,
     /// Its role.
     pub role: String,
     /// The principal that its scheduler acts as.
@@ -190,6 +252,12 @@ pub struct ServiceStatus {
     pub state: ServiceState,
     /// The cause of a state other than `ready`.
     pub reason: Option<String>,
+    /// Whether an operator has stopped all instances, and their tasks have ended.
+    #[serde(default)]
+    pub stopped: bool,
+    /// Whether it is ready, apart from the instances that an operator has stopped.
+    #[serde(default)]
+    pub settled: bool,
     /// The number of instances wanted.
     pub desired: u32,
     /// The number of instances that run.
@@ -204,6 +272,14 @@ pub struct ServiceStatus {
     pub kept_volumes: Vec<KeptVolume>,
 }
 
+impl ServiceStatus {
+    /// Returns the state to display: `stopped`, or else `state`.
+    #[must_use]
+    pub const fn shown_state(&self) -> &'static str {
+        if self.stopped { "stopped" } else { self.state.as_str() }
+    }
+}
+
 string_enum! {
     /// The state of a service.
     ServiceState {
@@ -215,7 +291,7 @@ string_enum! {
         Updating = "updating",
         /// An update has stopped, because an instance fails on the new revision.
         Halted = "halted",
-        /// An instance fails or waits for its agent.
+        /// An instance fails, is stopped or waits for its agent.
         Degraded = "degraded",
         /// The service is being deleted.
         Deleting = "deleting",
@@ -235,7 +311,7 @@ string_enum! {
         Stopping = "stopping",
         /// It has failed repeatedly and restarts after a delay.
         Backoff = "backoff",
-        /// It waits for its agent, its previous task or its peers.
+        /// It waits for its agent, its previous task, other instances or an operator.
         Waiting = "waiting",
     } else Waiting
 }
@@ -249,7 +325,10 @@ pub struct InstanceStatus {
     pub index: u32,
     /// Its state.
     pub state: InstanceState,
-    /// Whether it runs and passes its health check.
+    /// Whether an operator has stopped it, and its task has ended.
+    #[serde(default)]
+    pub stopped: bool,
+    /// Whether it runs and passes its health and readiness checks.
     pub healthy: bool,
     /// Whether it is on the current revision.
     pub up_to_date: bool,
@@ -257,6 +336,8 @@ pub struct InstanceStatus {
     pub agent_id: Option<String>,
     /// The host at which its ports are reached.
     pub host: Option<String>,
+    /// Its DNS name, once it is placed.
+    pub dns_name: Option<String>,
     /// Its port numbers by name.
     pub ports: BTreeMap<String, u64>,
     /// Its current task.
@@ -274,6 +355,12 @@ pub struct InstanceStatus {
 impl InstanceStatus {
     /// The end of `reason` while the instance's agent has yet to find a new leader.
     pub const RECONNECTING: &str = "is reconnecting after a change of leader";
+
+    /// Returns the state to display: `stopped`, or else `state`.
+    #[must_use]
+    pub const fn shown_state(&self) -> &'static str {
+        if self.stopped { "stopped" } else { self.state.as_str() }
+    }
 }
 
 /// The last task of an instance that ended without being asked to.
@@ -313,6 +400,14 @@ pub struct ScaleService {
 #[serde(deny_unknown_fields)]
 pub struct RestartService {
     /// One instance, such as `cache-0`. By default all restart.
+    pub instance: Option<String>,
+}
+
+/// The instances to stop or start.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct InstanceChoice {
+    /// One instance, such as `cache-0`. The default is the whole service.
     pub instance: Option<String>,
 }
 

@@ -1,10 +1,15 @@
 //! Long-running jobs: moves, drains and purges.
+//!
+//! - `backups.rs`: backups, and the jobs that write and read them
+
+mod backups;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+pub use self::backups::*;
 use crate::resource::Resource;
 
 /// Moves either `volume` or `instance` to another agent.
@@ -51,6 +56,9 @@ pub struct MovePreview {
     pub from: String,
     /// The target agent.
     pub to: String,
+    /// The ports that would get other numbers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The status of a move.
@@ -135,6 +143,9 @@ pub struct DrainPreview {
     pub dry_run: bool,
     /// The target agent of each instance or volume that would move, for the first 64.
     pub targets: BTreeMap<String, String>,
+    /// The ports that would get other numbers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The latest drain of each agent.

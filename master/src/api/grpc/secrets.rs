@@ -1,0 +1,97 @@
+//! Gives an agent the values that one of its tasks or jobs needs. Agents may share a credential,
+//! so the caller is identified by the token of a session that the leader has accepted.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use http::HeaderMap;
+use parking_lot::Mutex;
+use proto::convert::agent::SESSION_TOKEN;
+use proto::holdfast::agent::secret_service_server::SecretService;
+use proto::holdfast::agent::secrets_request::Consumer;
+use proto::holdfast::agent::{SecretsRequest, SecretsResponse};
+use resources::cluster::transfer::MoveId;
+use resources::types::id::{AgentId, FrameworkId, TaskId};
+use sha2::{Digest as _, Sha256};
+use tonic::{Request, Response, Status};
+
+use crate::keyring::Keyring;
+use crate::leader::{Consistency, Handle};
+use crate::state::State;
+use crate::state::services::secrets::Secret;
+
+/// The agent of each accepted session, by the hash of its token. The time of a lookup then reveals
+/// nothing about a token.
+pub(crate) type Tokens = Arc<Mutex<BTreeMap<[u8; 32], AgentId>>>;
+
+fn token_hash(headers: &HeaderMap) -> Option<[u8; 32]> {
+    Some(Sha256::digest(headers.get(SESSION_TOKEN)?.as_bytes()).into())
+}
+
+/// The token of one session, which is valid from `admit` until this is dropped.
+pub(super) struct SessionToken {
+    hash: [u8; 32],
+    tokens: Tokens,
+}
+
+impl SessionToken {
+    pub(super) fn of(headers: &HeaderMap, tokens: &Tokens) -> Option<Self> {
+        Some(Self { hash: token_hash(headers)?, tokens: Arc::clone(tokens) })
+    }
+
+    pub(super) fn admit(&self, agent_id: &AgentId) {
+        self.tokens.lock().insert(self.hash, agent_id.clone());
+    }
+}
+
+impl Drop for SessionToken {
+    fn drop(&mut self) {
+        self.tokens.lock().remove(&self.hash);
+    }
+}
+
+/// `holdfast.agent.SecretService`.
+pub(crate) struct SecretGrpcService {
+    pub(crate) handle: Handle,
+    pub(crate) key_file: Option<PathBuf>,
+    pub(crate) tokens: Tokens,
+}
+
+#[tonic::async_trait]
+impl SecretService for SecretGrpcService {
+    async fn fetch(
+        &self,
+        request: Request<SecretsRequest>,
+    ) -> Result<Response<SecretsResponse>, Status> {
+        let (metadata, _, request) = request.into_parts();
+        let hash = token_hash(&metadata.into_headers());
+        let agent_id = hash.and_then(|hash| self.tokens.lock().get(&hash).cloned());
+        let agent_id = agent_id.ok_or_else(|| Status::unavailable("the caller has no session"))?;
+        let view = self.handle.view(Consistency::Linearizable).await;
+        let view = view.map_err(|_| Status::unavailable("this master does not lead"))?;
+        let secrets = needed(&view.state, &agent_id, request).ok_or_else(|| {
+            Status::failed_precondition("this is not a current instance or job of the agent")
+        })?;
+        let (keys, mut values) = (Keyring::load(self.key_file.as_ref()).await, BTreeMap::new());
+        for Secret { id, value, .. } in secrets {
+            let value = keys.decrypt(id, value).map_err(Status::failed_precondition)?;
+            values.insert(id.name.clone(), value.into());
+        }
+        Ok(Response::new(SecretsResponse { values }))
+    }
+}
+
+fn needed<'a>(
+    state: &'a State,
+    agent_id: &AgentId,
+    request: SecretsRequest,
+) -> Option<Vec<&'a Secret>> {
+    match request.consumer? {
+        Consumer::Task(task) => {
+            let framework_id = FrameworkId::parse(task.framework_id).ok()?;
+            state.secrets_of_task(agent_id, &framework_id, &TaskId::parse(task.task_id).ok()?)
+        }
+        Consumer::JobId(id) => state.secrets_of_job(agent_id, MoveId(id)),
+    }
+}

@@ -1,0 +1,103 @@
+//! Renders the launches of one pass over a service.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use minijinja::Value;
+use resources::types::id::AgentId;
+
+use super::{TemplateError, Variables, has_templates, member, members, reads};
+use crate::services::instance::{Context, Instance, host};
+use crate::services::memory::Memory;
+use crate::services::names;
+use crate::services::offers::Launch;
+use crate::state::services::Service;
+
+/// Maximum number of launches that one pass over a service renders, which bounds its time.
+pub(in crate::services) const LAUNCHES_MAX: usize = 16;
+
+/// The agent, host and ports of each placed instance, by index.
+pub(in crate::services) type Addresses<'a> =
+    BTreeMap<u32, (&'a AgentId, &'a str, BTreeMap<String, u64>)>;
+
+impl<'a> Context<'a> {
+    /// Returns the addresses of the desired instances.
+    pub(in crate::services) fn addresses(&self, instances: &[Instance<'a>]) -> Addresses<'a> {
+        let desired = instances.iter().filter(|it| it.tenant.index < self.service.desired());
+        let addresses = desired.filter_map(|it| {
+            let agent_id = &it.home?.agent_id;
+            // An instance on a gone agent stays a member until it is replaced.
+            let gone = || Some(&self.state.gone_agent(agent_id)?.info);
+            let info = it.agent.map(|agent| &agent.info).or_else(gone)?;
+            Some((it.tenant.index, (agent_id, host(info), it.layout.ports.clone())))
+        });
+        addresses.collect()
+    }
+
+    /// Replaces the templates of a launch by their text. The services in `hidden` are not read.
+    pub(in crate::services) fn render(
+        &self,
+        launch: &mut Launch,
+        addresses: &Addresses<'_>,
+        hidden: &BTreeSet<String>,
+    ) -> Result<(), String> {
+        let (service, definition) = (self.service, &launch.definition);
+        if !has_templates(definition) {
+            return Ok(());
+        }
+        let (agent_id, host, _) = addresses.get(&launch.index).ok_or("it has no address yet")?;
+        let uses_names = self.uses_names(agent_id);
+        let mut services = Vec::new();
+        for name in if reads(definition, "services") { &definition.after[..] } else { &[] } {
+            if hidden.contains(name) {
+                return Err(format!(
+                    "its templates read the service {name}, which its principal may not view"
+                ));
+            }
+            let all = self.state.service(name).map(|service| {
+                let other = Self { service, ..*self };
+                list(service, || other.addresses(&other.survey(&Memory::default())), uses_names)
+            });
+            services.push((name.as_str(), all.unwrap_or_else(|| members(0, Vec::new))));
+        }
+        let ports = Value::from_pairs(launch.ports.clone());
+        let first_host = addresses.values().next().map_or(*host, |(_, host, _)| *host);
+        let variables = Variables {
+            instances: service.desired(),
+            address: if uses_names {
+                names::service_name(service.name())
+            } else {
+                first_host.to_owned()
+            },
+            instance: member(service.name(), launch.index, host, ports, uses_names),
+            peers: list(service, || addresses.clone(), uses_names),
+            services: Value::from_pairs(services),
+            start: service.start_reason(launch.index).as_str(),
+        };
+        let rendered = super::render(definition, variables).map_err(|error| {
+            let TemplateError { path, line, message } = error;
+            format!("line {line} of the template in {}: {message}", path.join("."))
+        })?;
+        let plain = rendered.env.iter().filter_map(|(name, it)| Some((name, it.plain()?)));
+        launch.environment.extend(plain.map(|(name, text)| (name.clone(), text.to_owned())));
+        launch.definition = Arc::new(rendered);
+        Ok(())
+    }
+}
+
+fn list<'a>(
+    service: &Service,
+    addresses: impl FnOnce() -> Addresses<'a>,
+    uses_names: bool,
+) -> Value {
+    members(service.desired(), || {
+        let all = addresses().into_iter().map(|(index, (_, host, mut ports))| {
+            // An instance reserves a new port only at its turn in an update.
+            for (name, number) in &service.definition.fixed_ports {
+                ports.entry(name.clone()).or_insert(u64::from(*number));
+            }
+            member(service.name(), index, host, Value::from_pairs(ports), uses_names)
+        });
+        all.collect()
+    })
+}
