@@ -25,5 +25,5 @@ command: exec $(pg_config --bindir)/postgres -h $PGHOST -k '' --hba-file="$PWD/p
 ready: {command: pg_isready -q}
 stop: {signal: SIGINT}  # on SIGTERM, PostgreSQL would wait for its clients to leave
 resources: {cpus: 1, mem: 512MiB}
-ports: {main: any}  # or 5432
+ports: {main: any}  # on several machines: 5432
 volumes: [{name: data, size: 1GiB}]

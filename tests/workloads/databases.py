@@ -96,12 +96,19 @@ class Galera(Sql):
         return int(self.sql(host, "SHOW STATUS LIKE 'wsrep_cluster_size'").split()[1])
 
 
-class Patroni(Sql):
-    service, files, dependency = "patroni", ("etcd", "patroni"), "etcd"
+class Postgres(Sql):
+    service, files, dependency = "postgres", ("postgres",), None
 
     def sql(self, host, text):
         words = ["psql", "-XAt", "-h", host, "-U", "postgres", "-c", text]
         return output(*words, timeout=5, env=os.environ | {"PGPASSWORD": PASSWORD})
+
+    def size(self, _host):
+        return 1
+
+
+class Patroni(Postgres):
+    service, files, dependency = "patroni", ("etcd", "patroni"), "etcd"
 
     def size(self, host):
         members = request(host, 8008, "/cluster")["members"]
@@ -139,4 +146,4 @@ class Hdfs:
         return beans[0]["NumLiveDataNodes"]
 
 
-DATABASES = {"etcd": Etcd, "zookeeper": ZooKeeper, "galera": Galera, "patroni": Patroni, "hdfs": Hdfs}
+DATABASES = {it.__name__.lower(): it for it in (Etcd, ZooKeeper, Galera, Postgres, Patroni, Hdfs)}

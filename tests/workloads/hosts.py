@@ -112,3 +112,26 @@ def kill_leader():
     crash([old])
     until(lambda: require(leader() != old, "no new leader"))
     boot(old)
+
+
+def restore_masters(snapshot=None):
+    """Replaces all masters by a snapshot, by default a new one, and accepts what the agents have."""
+    if not snapshot:
+        snapshot = "masters.snap"
+        holdfast(f"snapshot save {snapshot}")
+    crash(MASTERS)
+    peers = ",".join(f"{number}={host}:6050" for number, host in enumerate(MASTERS, 1))
+    for number, host in enumerate(MASTERS, 1):
+        shell(f"rm -r cluster/data/{host}/master")
+        holdfast(f"snapshot restore {snapshot} --id {number} --peers {peers} --work-dir cluster/data/{host}/master")
+        boot(host)
+
+    def reconcile():
+        held = query("restore status")["agents"]
+        for agent in held:
+            if agent["state"] == "unreconciled":
+                holdfast(f"agent reconcile {agent['agent_id']} --accept --yes")
+        require(not held, f"agents are held: {held}")
+
+    until(reconcile)
+    holdfast("restore finish --yes")

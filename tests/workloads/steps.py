@@ -1,5 +1,6 @@
 """The steps of `run`. After each, every member must have every key that was ever acknowledged."""
 
+import importlib
 import itertools
 import os
 import re
@@ -42,7 +43,8 @@ def move_each(service):
 
 class Trial:
     def __init__(self, database):
-        self.database, self.service, self.count = database, database.service, 3
+        self.database, self.service = database, database.service
+        self.count = 1 if self.service == "postgres" else 3
         self.file = Path(database.files[-1] + ".yaml")
         # Each acknowledged key with its time.
         self.written = []
@@ -58,7 +60,7 @@ class Trial:
                 self.database.write(self.member(index), key)
                 self.written.append((key, time.monotonic()))
             except Failed as error:
-                index, self.last_error = (index + 1) % 5, error
+                index, self.last_error = (index + 1) % self.count, error
             time.sleep(0.4)
 
     def check(self):
@@ -138,6 +140,9 @@ class Trial:
         for host in hosts.MASTERS + hosts.AGENTS:
             hosts.boot(host)
 
+    def masters(self):
+        hosts.restore_masters()
+
     def dependency(self):
         move_each(self.database.dependency)
 
@@ -147,7 +152,10 @@ class Trial:
 
     def run(self, step):
         start = time.monotonic()
-        getattr(self, step)()
+        if hasattr(self, step):
+            getattr(self, step)()
+        else:
+            importlib.import_module(step).run(self)
         self.check()
         times = [start] + [at for _, at in self.written if at > start]
         gap = max(later - earlier for earlier, later in itertools.pairwise(times))
@@ -164,7 +172,7 @@ def show(line):
 def main(folder, name, *steps):
     os.chdir(folder)
     trial = Trial(DATABASES[name]())
-    usual = ["update", "move", "replace", "scale", "delete", "drain", "crash", "stop"]
+    usual = ["update", "move", "replace", "scale", "delete", "drain", "masters", "crash", "stop"]
     usual += ["dependency"] if trial.database.dependency else []
     try:
         hosts.create()
