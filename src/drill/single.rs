@@ -129,14 +129,17 @@ fn process(drill: Drill) -> Option<Process> {
         ),
         _ => return None,
     };
-    let example = match drill {
+    Some(Process { name, about, example: example(drill) })
+}
+
+fn example(drill: Drill) -> &'static str {
+    match drill {
         Drill::LeaderKill | Drill::MachineLoss => "--rounds 3",
         Drill::FrameworkFailover => "--rounds 3 --tasks 10",
         Drill::ReplaceMembers => "--rounds 1",
         Drill::QuietLeader => "--for 30mins",
         _ => "--rounds 50",
-    };
-    Some(Process { name, about, example })
+    }
 }
 
 /// Builds the definition of a drill's own command.

@@ -316,7 +316,7 @@ fn recovery_keeps_spread_and_protection_and_is_exempt_from_quota() {
 
 #[test]
 fn failed_clone_waits_for_its_data_unless_it_is_replaced() {
-    let remedies: [fn(&mut World) -> Result<(), String>; 2] =
+    let remedies: [fn(&mut World) -> _; 2] =
         [|it| it.start_job(RESTORE), |it| it.replace("db-0", false)];
     for remedy in remedies {
         let mut world = single();

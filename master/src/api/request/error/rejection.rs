@@ -62,9 +62,8 @@ impl RejectionError {
             Rejection::Service { refusal, .. } => match refusal {
                 ServiceRefusal::Unknown
                 | ServiceRefusal::UnknownInstance(_)
-                | ServiceRefusal::Job(JobError::UnknownInstance(_) | JobError::UnknownBackup(_)) => {
-                    StatusCode::NOT_FOUND
-                }
+                | ServiceRefusal::Job(JobError::UnknownInstance(_))
+                | ServiceRefusal::Job(JobError::UnknownBackup(_)) => StatusCode::NOT_FOUND,
                 ServiceRefusal::Invalid(_) => StatusCode::BAD_REQUEST,
                 _ => StatusCode::CONFLICT,
             },
