@@ -115,6 +115,7 @@ def services():
     task = {"framework_id": service["framework_id"], "task_id": service["instances"][0]["task_id"]}
     change("kill_task", task)
     change("scale_service", {"instances": 2}, name="idle")
+    change("edit_service", call("get_service_file", name="idle"), name="idle")
     call("get_service_history", name="idle")
     change("revert_service", {"version": 1}, name="idle")
     change("restart_service", {}, name="idle")

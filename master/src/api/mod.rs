@@ -212,6 +212,8 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::ListServices => services::read::call(app, request, None).await,
         Route::GetService => services::read::call(app, request, Some(id)).await,
         Route::ApplyService => services::definitions::apply(app, request).await,
+        Route::GetServiceFile => services::definitions::show(app, request, id).await,
+        Route::EditService => services::definitions::edit(app, request, id).await,
         Route::GetServiceHistory => services::definitions::history(app, request, id).await,
         Route::RevertService => services::definitions::revert(app, request, id).await,
         Route::DeleteService => services::write::call(app, request, Change::Delete(id)).await,

@@ -231,6 +231,14 @@ routes! {
         /// Read a service
         GetService: GET "/api/v1/services/{name}", ReadWrite, LeaderOrStale,
             get_service(id: &str) -> ServiceStatus;
+        /// Read a service's definition as YAML
+        GetServiceFile: GET "/api/v1/services/{name}/file", ReadWrite, LeaderOrStale,
+            get_service_file(id: &str) -> ServiceText;
+        /// Apply an edit, unless the definition has changed since it was read
+        EditService: POST "/api/v1/services/{name}/file", ReadWrite, Leader,
+            edit_service(id: &str, body: ServiceText) -> ServiceResponse | ServiceResponse
+            .query::<bool>("allow_data_loss", "Confirms an update that gives up volume data.")
+            .query::<bool>("force", FORCE_STOP);
         /// List the last definitions of a service
         GetServiceHistory: GET "/api/v1/services/{name}/history", ReadWrite, LeaderOrStale,
             get_service_history(id: &str) -> ServiceHistory;

@@ -1,4 +1,4 @@
-//! The history of a service, and the result of a file with several services.
+//! The history and edits of a service, and the result of a file with several services.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -25,6 +25,15 @@ pub struct ServiceVersion {
     pub principal: Option<String>,
     /// The differences from the version before it in the list, without values that may be secret.
     pub differences: Vec<String>,
+}
+
+/// A service's file, or an edit of it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct ServiceText {
+    /// The definition in YAML.
+    pub text: String,
+    /// Identifies the definition that was read. An edit sends it back unchanged.
+    pub digest: String,
 }
 
 /// Applies an earlier definition again.

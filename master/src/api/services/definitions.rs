@@ -1,8 +1,9 @@
-//! The endpoints that apply a file, show a service's history, and revert to a version in it.
+//! The endpoints that apply, show and edit a file, show a service's history, and revert to a version
+//! in it.
 
 use axum::response::Response;
 use resources::types::truncate;
-use schema::{RevertService, ServiceHistory, ServiceResponses, ServiceVersion};
+use schema::{RevertService, ServiceHistory, ServiceResponses, ServiceText, ServiceVersion};
 use sha2::{Digest as _, Sha256};
 
 use super::write::{execute, json, prepare, simulate};
@@ -29,7 +30,7 @@ pub(crate) async fn apply(app: &App, request: &mut ApiRequest) -> Result<Respons
     let view = app.view(request, Consistency::Linearizable).await?;
     let result = match &documents[..] {
         [document] => {
-            let command = check(app, request, &view.state, document)?;
+            let command = check(app, request, &view.state, document, None)?;
             ServiceResponses::One(execute(app, request, &view, options, command).await?)
         }
         several => apply_several(app, request, &view, options, several).await?,
@@ -48,7 +49,7 @@ async fn apply_several(
     let (mut state, mut commands, mut services) =
         (State::clone(&view.state), Vec::new(), Vec::new());
     for document in documents {
-        let command = check(app, request, &state, document)?;
+        let command = check(app, request, &state, document, None)?;
         services.push(simulate(app, request, view, &mut state, command.clone())?);
         commands.push(command);
         tokio::task::yield_now().await;
@@ -74,10 +75,11 @@ fn check(
     request: &ApiRequest,
     state: &State,
     document: &Document,
+    based_on: Option<String>,
 ) -> Result<ServiceCommand, ApiError> {
     let definition = Box::new(document.definition.clone());
-    let action =
-        ServiceAction::Apply { definition, allows_data_loss: request.flag("allow_data_loss")? };
+    let allows_data_loss = request.flag("allow_data_loss")?;
+    let action = ServiceAction::Apply { definition, allows_data_loss, based_on };
     let command = prepare(app, request, state, document.definition.name.clone(), action)?;
     try_templates(app, request, state, document)?;
     if app.handle.is_disk_full() { Err(ApiError::DiskFull) } else { Ok(command) }
@@ -105,6 +107,48 @@ fn find<'a>(
     service.ok_or_else(|| {
         ApiError::NotFound(format!("Service '{}' does not exist", truncate::text(name)))
     })
+}
+
+pub(crate) async fn show(
+    app: &App,
+    request: &ApiRequest,
+    name: &str,
+) -> Result<Response, ApiError> {
+    let consistency = request.consistency()?;
+    let view = app.view(request, consistency).await?;
+    let service = find(app, request, &view, name)?;
+    let (text, digest) = (file::to_yaml(&service.definition), service.definition_digest());
+    let mut response = respond::json(request, &ServiceText { text, digest })?;
+    staleness::add_headers(&app.handle, consistency, view.applied, &mut response);
+    Ok(response)
+}
+
+pub(crate) async fn edit(
+    app: &App,
+    request: &mut ApiRequest,
+    name: &str,
+) -> Result<Response, ApiError> {
+    let options = Options::for_cluster(request)?;
+    let ServiceText { text, digest } = json(&request.bytes().await?)?;
+    if digest.len() != 2 * Sha256::output_size() {
+        return Err(ApiError::bad_request("Expecting the 'digest' that was read with the file"));
+    }
+    let view = app.view(request, Consistency::Linearizable).await?;
+    find(app, request, &view, name)?;
+    let documents = file::parse_all(&text).map_err(|it| ApiError::bad_request(it.to_string()))?;
+    let command = match &documents[..] {
+        [document] if document.definition.name == name => {
+            check(app, request, &view.state, document, Some(digest))?
+        }
+        _ => {
+            return Err(ApiError::bad_request(format!(
+                "An edit must define only the service '{name}'; create others with `holdfast \
+                 service apply`"
+            )));
+        }
+    };
+    let result = execute(app, request, &view, options, command).await?;
+    respond::json(request, &result)
 }
 
 pub(crate) async fn history(
@@ -144,7 +188,7 @@ pub(crate) async fn revert(
                 "Service '{name}' has no version {version}; see `holdfast service history {name}`"
             ))
         })?;
-    let command = check(app, request, &view.state, &definition.into())?;
+    let command = check(app, request, &view.state, &definition.into(), None)?;
     let result = execute(app, request, &view, options, command).await?;
     respond::json(request, &result)
 }

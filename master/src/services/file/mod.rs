@@ -27,6 +27,7 @@ mod tree;
 mod units;
 mod write;
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 pub use self::compare::differences;
@@ -81,6 +82,17 @@ pub fn parse(text: &str) -> Result<Definition, InvalidFile> {
         return Err(InvalidFile::at(second.line, "expected one service, found a second document"));
     }
     definition(&mut roots[0])
+}
+
+/// Returns a file that [`parse`] reads as the same definition, with its keys in the usual order.
+#[must_use]
+pub fn to_yaml(definition: &Definition) -> String {
+    let file = render(definition).to_file();
+    let entries = keys::KEYS.iter().filter_map(|key| Some(BTreeMap::from([(key, file.get(key)?)])));
+    let yaml: Result<String, _> = entries.map(|entry| serde_saphyr::to_string(&entry)).collect();
+    // Indentation can take a large definition over the size limit. JSON needs none, and is YAML too.
+    let is_exact = |text: &String| parse(text).is_ok_and(|read| read == *definition);
+    yaml.ok().filter(is_exact).unwrap_or_else(|| file.to_string())
 }
 
 fn roots(text: &str) -> Result<Vec<Node>, InvalidFile> {

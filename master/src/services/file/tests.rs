@@ -185,6 +185,23 @@ fn other_spellings_give_the_same_definition() {
 }
 
 #[test]
+fn yaml_of_a_definition_reads_back() {
+    let with_value = |value: &str| format!("{CACHE}env: {}", json!({"A": value, "null": value}));
+    let long = "two  spaces ".repeat(20);
+    let values =
+        ["null", "~", " a\n\tb \n\n", "a\r\nb", "\n", "# a: b", "\u{1b}é", "a\n---\nb", &long];
+    let files = [CACHE, EVERY_KEY, DATABASE].map(str::to_owned);
+    for text in files.into_iter().chain(values.map(with_value)) {
+        let definition = parse(&text).unwrap();
+        let yaml = to_yaml(&definition);
+        assert!(yaml.starts_with("name: ") && !yaml.contains('\r'), "{yaml}");
+        assert_eq!(parse(&yaml), Ok(definition));
+    }
+    let large = parse(&with_value(&"a\n".repeat(10_000))).unwrap();
+    assert_eq!(parse(&to_yaml(&large)), Ok(large));
+}
+
+#[test]
 fn sizes_are_binary_in_every_spelling() {
     for text in ["1GiB", "1 GiB", "1Gi", "1G", "1gb", "1024", "1024m", "1048576KB", "1.024e3MiB"] {
         assert_eq!(units::size(text).map(|size| size.milli()), Ok(1_024_000), "{text}");

@@ -227,7 +227,7 @@ fn after_waits_for_the_other_service_and_refuses_a_cycle() {
         world.try_apply(CommandKind::Service(Box::new(ServiceCommand {
             name: name.to_owned(),
             authorized_role: None,
-            action: ServiceAction::Apply { definition, allows_data_loss: false },
+            action: ServiceAction::Apply { definition, allows_data_loss: false, based_on: None },
             overrides_budget: false,
         })))
     };

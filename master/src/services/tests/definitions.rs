@@ -68,3 +68,29 @@ fn history_starts_with_the_definition_of_an_earlier_level_and_is_bounded() {
         assert_eq!(numbers(&world), Vec::from_iter(kept));
     }
 }
+
+#[test]
+fn an_edit_applies_only_to_the_definition_that_it_is_based_on() {
+    let digest = |world: &World| world.state.service("db").unwrap().definition_digest();
+    let edit = |digest: &str| ServiceAction::Apply {
+        definition: Box::new(
+            crate::services::file::parse(&file(&json!({"command": "b"}))).unwrap(),
+        ),
+        allows_data_loss: false,
+        based_on: Some(digest.to_owned()),
+    };
+    let mut world = current(&["", ""]);
+    world.deploy(&json!({"instances": 2}));
+    let before_scaling = digest(&world);
+    world.request(ServiceAction::Scale { instances: 1 }).unwrap();
+    assert!(world.request(edit(&before_scaling)).unwrap_err().contains("older revision"));
+
+    let newest = digest(&world);
+    world.request(ServiceAction::Restart { instance: None }).unwrap();
+    world.request(edit(&newest)).unwrap();
+    assert!(world.request(edit(&newest)).unwrap_err().contains("older revision"));
+
+    let before_deletion = digest(&world);
+    world.request(ServiceAction::Delete { deletes_volumes: false }).unwrap();
+    assert!(world.request(edit(&before_deletion)).unwrap_err().contains("does not exist"));
+}

@@ -151,7 +151,7 @@ impl World {
 
     fn define(&mut self, changes: &Value, allows_data_loss: bool) -> Result<(), String> {
         let definition = Box::new(super::file::parse(&file(changes)).unwrap());
-        self.request(ServiceAction::Apply { definition, allows_data_loss })
+        self.request(ServiceAction::Apply { definition, allows_data_loss, based_on: None })
     }
 
     fn deploy(&mut self, changes: &Value) {

@@ -48,6 +48,8 @@ pub const DOMAINS: u32 = MESOS_IMPORT;
 pub const DISRUPTION_BUDGET: u32 = 14;
 /// The keys of a service for clustered databases and backups, and its history.
 pub const DATABASE_KEYS: u32 = DISRUPTION_BUDGET;
+/// Edits that apply only to the definition that they are based on.
+pub const GUARDED_EDITS: u32 = DISRUPTION_BUDGET;
 /// Readiness, ordered starts with their reasons, and stopped instances.
 pub const LIFE_CYCLE: u32 = DISRUPTION_BUDGET;
 /// Moves keep port numbers and obey a volume's choice of disk, and new services get hostnames.

@@ -7,9 +7,11 @@ use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::definition::Definition;
+use super::record::Lifecycle;
 use super::{RECORD_BYTES_MAX, Service};
 use crate::state::command::level;
-use crate::state::values::encoded_bytes;
+use crate::state::command::service::ServiceRefusal;
+use crate::state::values::{digest, encoded_bytes};
 use crate::state::{Moment, State};
 
 /// Maximum number of versions of one service.
@@ -34,6 +36,25 @@ impl Service {
     fn as_version(&self, number: u64, applied_at: Option<Timestamp>) -> ServiceVersion {
         let (principal, definition) = (self.principal.clone(), Arc::clone(&self.definition));
         ServiceVersion { number, revision: self.revision, applied_at, principal, definition }
+    }
+
+    /// Identifies the current definition. The numbers of revisions and versions cannot: scaling
+    /// changes neither, and both start again in a new service of the same name.
+    #[must_use]
+    pub fn definition_digest(&self) -> String {
+        digest(&*self.definition).map(|byte| format!("{byte:02x}")).concat()
+    }
+
+    /// Refuses an edit that would undo a change or a deletion that its author has not seen.
+    pub(super) fn check_edit(&self, based_on: &str) -> Result<(), ServiceRefusal> {
+        if self.lifecycle != Lifecycle::Active {
+            return Err(ServiceRefusal::Unknown);
+        }
+        if self.definition_digest() == based_on {
+            Ok(())
+        } else {
+            Err(ServiceRefusal::OutdatedEdit)
+        }
     }
 
     /// Returns the versions from the oldest to the current one.

@@ -209,7 +209,10 @@ impl State {
             return Err(ServiceRefusal::Busy(Code::ConcurrentChange.into()));
         }
         let mut revised = match (&command.action, old) {
-            (ServiceAction::Apply { definition, allows_data_loss }, _) => {
+            (ServiceAction::Apply { definition, allows_data_loss, based_on }, _) => {
+                if let Some(digest) = based_on {
+                    old.ok_or(ServiceRefusal::Unknown)?.check_edit(digest)?;
+                }
                 apply::check(definition)?;
                 self.check_after(definition)?;
                 match old {

@@ -46,6 +46,9 @@ pub enum ServiceAction {
         definition: Box<Definition>,
         /// Whether volumes may be shrunk or moved to the trash.
         allows_data_loss: bool,
+        /// For an edit, the digest that the service's definition must still have.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        based_on: Option<String>,
     },
     /// Change the number of instances.
     Scale {
@@ -175,6 +178,9 @@ impl ServiceCommand {
     /// Returns the feature level that introduced everything in this command.
     pub(super) fn required_level(&self) -> u32 {
         let needed = match &self.action {
+            ServiceAction::Apply { definition, based_on: Some(_), .. } => {
+                definition.required_level().max(level::GUARDED_EDITS)
+            }
             ServiceAction::Apply { definition, .. } => definition.required_level(),
             ServiceAction::Suspend { .. } | ServiceAction::Resume { .. } => level::LIFE_CYCLE,
             ServiceAction::CancelRestart { .. }
@@ -196,7 +202,7 @@ impl fmt::Display for ServiceCommand {
         let name = &self.name;
         let flag = |is_set: &bool, text| if *is_set { text } else { "" };
         match &self.action {
-            ServiceAction::Apply { definition, allows_data_loss } => {
+            ServiceAction::Apply { definition, allows_data_loss, .. } => {
                 let loss = flag(allows_data_loss, " allowing data loss");
                 write!(f, "apply-service {name} in role {}{loss}", definition.role)
             }

@@ -58,6 +58,9 @@ pub enum ServiceRefusal {
     /// The disruption budget does not allow another stop now.
     #[error("must wait for {0}")]
     Budget(Blocked),
+    /// An edit is based on a definition that the service no longer has.
+    #[error("has changed: this edit is based on an older revision of its definition")]
+    OutdatedEdit,
 }
 
 /// The instances that a voluntary stop waits for.
@@ -116,6 +119,7 @@ impl ServiceRefusal {
             Self::OtherReserver { .. } => "the principal of the reservation",
             Self::MayStillRun { .. } => "an instance that is known to have stopped",
             Self::OwnsFramework => "a framework that belongs to no service",
+            Self::OutdatedEdit => "an edit of the current definition",
             Self::Job(_) => "a job that can run",
             Self::Budget(_) => "fewer unavailable instances",
             Self::Busy(_) => "a service with no other change in progress",
@@ -133,6 +137,7 @@ impl ServiceRefusal {
             Self::OtherReserver { .. } => "Apply it as the principal who created the service",
             Self::MayStillRun { .. } => "Bring the agent back, or make sure that it stays off",
             Self::OwnsFramework => "Use `holdfast service delete`, which keeps the volumes",
+            Self::OutdatedEdit => "Merge your changes with the current definition",
             Self::Job(_) => "See `holdfast backup list` and `holdfast backup jobs`",
             Self::Budget(_) => "Wait until they are healthy, or override the budget with --force",
             Self::Busy(_) => "Check `holdfast service inspect` and try again",

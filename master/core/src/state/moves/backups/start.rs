@@ -310,7 +310,7 @@ impl<'a> Draft<'a> {
         let command = ServiceCommand {
             name: name.clone(),
             authorized_role: old.map(|it| it.definition.role.clone()),
-            action: ServiceAction::Apply { definition, allows_data_loss: false },
+            action: ServiceAction::Apply { definition, allows_data_loss: false, based_on: None },
             overrides_budget: false,
         };
         self.effects.extend(self.state.change_service(self.now, self.principal, &command)?.1);
