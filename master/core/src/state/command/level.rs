@@ -52,6 +52,8 @@ pub const DATABASE_KEYS: u32 = DISRUPTION_BUDGET;
 pub const GUARDED_EDITS: u32 = DISRUPTION_BUDGET;
 /// Readiness, ordered starts with their reasons, and stopped instances.
 pub const LIFE_CYCLE: u32 = DISRUPTION_BUDGET;
+/// Instances that their agent restarts while it has no leader.
+pub const RESTARTS_IN_PLACE: u32 = DISRUPTION_BUDGET;
 /// Moves keep port numbers and obey a volume's choice of disk, and new services get hostnames.
 pub const STABLE_ADDRESSES: u32 = DISRUPTION_BUDGET;
 /// Jobs that write and read backups.
