@@ -57,7 +57,7 @@ struct Cli {
 }
 
 /// The top-level commands. `master`, `agent`, `dev`, `drill`, `bench` and `stop-tasks` parse their
-/// flags elsewhere and appear here so that `--help` lists them.
+/// flags elsewhere and appear here so that `--help` lists them. `drill live` is parsed here.
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run one master of a cluster (see: holdfast master --help)
@@ -73,9 +73,11 @@ enum Command {
     /// Run a local cluster of separate processes (see: holdfast dev --help)
     #[command(disable_help_flag = true)]
     Dev,
-    /// Inject faults into a local cluster and check its invariants (see: holdfast drill --help)
-    #[command(disable_help_flag = true)]
-    Drill,
+    /// Inject faults into a cluster and check its invariants (see: holdfast drill --help)
+    Drill {
+        #[command(subcommand)]
+        command: commands::drill::Command,
+    },
     /// Benchmark a cluster (see: holdfast bench --help)
     #[command(disable_help_flag = true)]
     Bench,
@@ -306,8 +308,8 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
     let (mut client, principal) = client?;
     let principal = principal.as_deref();
     match cli.command {
-        Command::Master | Command::Dev | Command::Drill | Command::Bench | Command::StopTasks => {
-            let text = "master, dev, drill, bench and stop-tasks have their own flags: put the \
+        Command::Master | Command::Dev | Command::Bench | Command::StopTasks => {
+            let text = "master, dev, bench and stop-tasks have their own flags: put the \
                  command before any flag";
             Err(Failure::Usage(text.to_owned()))
         }
@@ -315,6 +317,9 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
         Command::Init(init) => init::run(output, init, &matches),
         Command::Status(watch) => status::run(&mut client, output, &watch).await,
         Command::Top(top) => top::run(&mut client, &top).await,
+        Command::Drill { command } => {
+            commands::drill::run(&mut client, output, principal, command).await
+        }
         Command::Doctor => doctor::run(&mut client, output).await,
         Command::Secret { command } => secret::run(&mut client, output, command).await,
         Command::Service { command } => service::run(&mut client, output, command).await,

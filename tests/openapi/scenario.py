@@ -160,6 +160,8 @@ def administration(agent):
     }.items():
         call(operation, body, {"dry_run": "true"})
     change("promote_server", {"id": 1})
+    change("step_drill", {"id": 1, "action": "end"})
+    call("get_drill")
     change("post_acls", None)
     rule = {"principals": {"values": ["ops"]}, "acls": {"type": "ANY"}}
     change("set_acls", {"permissive": True, "manage_acls": [rule]})

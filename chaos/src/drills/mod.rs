@@ -5,6 +5,7 @@
 //!   `masters_wiped`, `large_state`, `dropped_packets`
 //! - On agents: `agent_kill`, `agent_reboot`, `agent_partition`, `stale_checkpoint`, `lost_answers`
 //! - On both: `disk_full`, `storm`, `service_failover`, `volume_move`, `machine_loss`
+//! - On any cluster, through its API: `live`
 //! - Shared: `workload` (calls), `fixture` (setup and checks), `links` (virtual network), `outcome`
 //!   (reports), `postgres` (a database under load), `cleanup`
 
@@ -19,6 +20,7 @@ pub mod framework_failover;
 pub mod large_state;
 pub mod leader_kill;
 mod links;
+pub mod live;
 pub mod lost_answers;
 pub mod machine_loss;
 pub mod masters_wiped;

@@ -5,12 +5,14 @@
 //! - `configs.rs`: builds the rustls configurations
 //! - `renewal.rs`: reloads changed files and warns before expiry
 //! - `stream.rs`: one stream type for plain and TLS connections
+//! - `silence.rs`: stalls all streams for a failover drill
 //! - `handshake_error.rs`: readable, rate-limited handshake errors
 
 mod configs;
 mod files;
 mod handshake_error;
 mod renewal;
+pub mod silence;
 mod stream;
 
 use std::io;

@@ -172,6 +172,8 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::RemoveServer => servers::change(app, request, MemberCall::Remove).await,
         Route::ReplaceServer => servers::change(app, request, MemberCall::Replace).await,
         Route::TransferLeader => servers::change(app, request, MemberCall::TransferLeader).await,
+        Route::GetDrill => reader.state(&|it| write::drills::show(app, it.view, request)).await,
+        Route::StepDrill => Box::pin(write::drills::step(app, request)).await,
         Route::ListAgents => reader.state(&|it| agents::agents(app, it.view, request)).await,
         Route::GetAgent => agents::agent(app, request, request.consistency()?, id).await,
         Route::ReconcileAgent => reconcile::call(app, request, id).await,

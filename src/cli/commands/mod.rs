@@ -11,6 +11,7 @@ pub(super) mod completion;
 pub(super) mod context;
 pub(super) mod debug;
 pub(super) mod doctor;
+pub(super) mod drill;
 pub(super) mod events;
 pub(super) mod explain;
 pub(super) mod framework;

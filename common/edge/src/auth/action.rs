@@ -116,6 +116,8 @@ actions! {
     ReactivateAgent "reactivate_agents" "agents" Whole;
     /// Change the Raft membership (Holdfast extension).
     ManageServers "manage_servers" "servers" Whole;
+    /// Cause failovers with a live drill (Holdfast extension). Only a rule grants it.
+    RunDrill "run_drills" "servers" Whole;
     /// Replace the ACLs (Holdfast extension).
     ManageAcls "manage_acls" "acls" Whole;
     /// Enable or disable the role guard of a role (Holdfast extension).

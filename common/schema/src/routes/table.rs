@@ -82,6 +82,12 @@ routes! {
         /// Transfer leadership
         TransferLeader: POST "/api/v1/servers/transfer-leader", ReadWrite, Leader,
             transfer_leader(body: TransferLeader) -> Vec<Member> | DryRun.changes_members();
+        /// Read the running live drill
+        GetDrill: GET "/api/v1/drill", ReadWrite, LeaderOrStale, get_drill() -> DrillStatus;
+        /// Start, renew or end a live drill, or inject one of its faults
+        StepDrill: POST "/api/v1/drill", ReadWrite, Leader,
+            step_drill(body: DrillRequest) -> Empty | DryRun
+            .describe("Keys are ignored. A repeated fault is refused because its term is over.");
     }
     "agents" {
         /// List agents

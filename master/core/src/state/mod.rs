@@ -63,6 +63,7 @@ pub use self::agents::gc::ForgottenAgent;
 pub use self::agents::gone::GoneAgent;
 pub use self::agents::presence::{Away, Presence};
 pub use self::agents::{Agent, AgentStatus};
+use self::cluster::drills::Drill;
 pub use self::cluster::maintenance::Maintenance;
 use self::cluster::members::{ChangeId, MemberOperation};
 pub use self::cluster::rules::Rule;
@@ -154,6 +155,7 @@ pub struct State {
     purges: PersistentMap<PurgeId, Purge>,
     member_operations: PersistentMap<ChangeId, MemberOperation>,
     member_change_count: u64,
+    drill: Option<Drill>,
 }
 
 /// The record that a leader writes at the start of its term.
@@ -229,6 +231,7 @@ impl Default for State {
             purges: PersistentMap::default(),
             member_operations: PersistentMap::default(),
             member_change_count: 0,
+            drill: None,
         }
     }
 }
@@ -316,6 +319,7 @@ impl State {
             CommandKind::Purge { scope } => {
                 Ok(self.start_purge(now, command.principal.as_ref(), scope))
             }
+            CommandKind::Drill(step) => self.apply_drill(now, command.principal.as_ref(), *step),
             CommandKind::CancelPurge { purge_id } => Ok(self.cancel_purge(*purge_id)),
             CommandKind::Reclaim { agent_id, name } => Ok(self.reclaim(now, agent_id, name)),
             CommandKind::Move(change) => self.apply_move(now, command.principal.as_ref(), change),

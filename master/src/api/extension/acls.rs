@@ -78,7 +78,7 @@ pub(crate) async fn write(app: &App, request: &mut ApiRequest) -> Result<Respons
         // An older master would fail to parse these ACLs and deny everything.
         app.check_level(level::SERVICES)?;
     }
-    if permitted.is_ok() && acls.as_ref().is_some_and(Acls::overrides_a_fallback) {
+    if permitted.is_ok() && acls.as_ref().is_some_and(Acls::has_key_unknown_to_0_2) {
         app.check_level(level::SECRETS)?;
     }
     let update = AclUpdate { text: acls.is_some().then(|| SharedStr::new(text)) };

@@ -161,6 +161,8 @@ async fn accept(
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok((stream, peer)) => {
+                    // An isolated master closes no socket, so new ones wait in the backlog.
+                    tls::silence::ended().await;
                     let connection = Connection {
                         tls: tls.clone(),
                         service: service.clone(),

@@ -147,8 +147,9 @@ impl Acls {
 
     /// Returns whether these ACLs have a key that masters of 0.2.0 cannot parse.
     #[must_use]
-    pub fn overrides_a_fallback(&self) -> bool {
-        FALLBACKS.iter().any(|(action, _)| self.rules.contains_key(action))
+    pub fn has_key_unknown_to_0_2(&self) -> bool {
+        self.rules.contains_key(&Action::RunDrill)
+            || FALLBACKS.iter().any(|(action, _)| self.rules.contains_key(action))
     }
 
     /// Returns whether `subject` may perform `action` on `object`. The first rule that matches both
@@ -162,7 +163,9 @@ impl Acls {
             return rule.allows();
         }
         let prerequisites = PREREQUISITES.iter().filter(|(of, _)| *of == action);
+        // ACLs that were written before drills existed must not let everyone cause failovers.
         self.permissive
+            && action != Action::RunDrill
             && prerequisites.flat_map(|(_, others)| others.iter()).all(|other| {
                 if object.is_some() && other.object_key() == action.object_key() {
                     self.may(*other, subject, object)

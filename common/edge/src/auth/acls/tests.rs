@@ -161,6 +161,16 @@ fn parse_errors_name_the_rule() {
 }
 
 #[test]
+fn only_its_own_rule_grants_a_drill() {
+    let rule = r#"[{"principals":{"values":["ops"]},"servers":{"type":"ANY"}}]"#;
+    for (key, may) in [("manage_servers", false), ("run_drills", true)] {
+        let acls = format!(r#"{{"permissive":true,"{key}":{rule}}}"#);
+        check(&acls, Action::RunDrill, &[(Some("ops"), None, may), (Some("mia"), None, false)]);
+        assert_eq!(Acls::parse(&acls).unwrap().has_key_unknown_to_0_2(), may);
+    }
+}
+
+#[test]
 fn every_action_of_mesos_is_known() {
     for action in Action::ALL {
         let text = format!(

@@ -420,6 +420,7 @@ fn verb(action: Action) -> &'static str {
         | Action::DeactivateAgent
         | Action::ReactivateAgent
         | Action::ManageServers
+        | Action::RunDrill
         | Action::GuardRole
         | Action::LaunchNestedAsUser
         | Action::LaunchNested

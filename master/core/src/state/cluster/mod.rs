@@ -7,10 +7,12 @@
 //! - `maintenance.rs`: the maintenance schedule and machines that are down
 //! - `acls.rs`: replicated access control lists
 //! - `members.rs`: the queue and history of Raft membership changes
+//! - `drills.rs`: the lease of the live drill
 //! - `audit_diff.rs`: the values before and after a command, for the audit log
 
 pub mod acls;
 mod audit_diff;
+pub mod drills;
 pub mod maintenance;
 pub mod members;
 pub mod quota;

@@ -269,6 +269,7 @@ impl Reader {
             keys,
             level: head.level,
             restore: head.restore,
+            drill: head.drill,
             cluster_id: head.cluster_id,
             incarnation: head.incarnation,
             is_restored: head.is_restored,

@@ -56,6 +56,7 @@ use super::agents::gone::GoneAgent;
 use super::agents::presence::Presence;
 use super::agents::reconcile::DiskState;
 use super::agents::{Agent, AgentStatus};
+use super::cluster::drills::Drill;
 use super::cluster::maintenance::Maintenance;
 use super::cluster::members::MemberOperation;
 use super::frameworks::tasks::{Executor, Hold, Process, TaskRow};
@@ -216,6 +217,8 @@ struct Head {
     is_restored: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     restore: Option<RestorePhase>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    drill: Option<Drill>,
     clock: Timestamp,
     leader: Option<LeaderRecord>,
     masters: BTreeMap<MasterId, String>,
@@ -329,6 +332,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         incarnation: state.incarnation,
         is_restored: state.is_restored,
         restore: state.restore,
+        drill: state.drill.clone(),
         clock: state.clock,
         leader: state.leader.clone(),
         masters: state.masters.clone(),

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{CommandKind, SourceAddr};
 use crate::state::command::Message;
+use crate::state::values::DrillStep;
 
 /// A request that the API layer answered without a command. Identical ones are merged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,6 +109,7 @@ impl CommandKind {
             Self::Service(command) => command.is_request(),
             Self::Move(command) => command.is_request(),
             Self::Backup(command) => command.is_request(),
+            Self::Drill(command) => !matches!(command.step, DrillStep::Renew | DrillStep::Expire),
             Self::RegisterAgent(_)
             | Self::Operate { .. }
             | Self::Safeguard { .. }

@@ -45,6 +45,7 @@ impl fmt::Display for CommandKind {
             Self::EndMemberChange { change_id, outcome: Err(error) } => {
                 write!(f, "end-member-change {change_id}: {error}")
             }
+            Self::Drill(command) => command.fmt(f),
             Self::CancelPurge { purge_id } => write!(f, "cancel-purge {purge_id}"),
             Self::Reclaim { agent_id, name } => write!(f, "reclaim {agent_id} {name}"),
             Self::Move(command) => command.fmt(f),

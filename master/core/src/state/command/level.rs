@@ -56,6 +56,8 @@ pub const LIFE_CYCLE: u32 = DISRUPTION_BUDGET;
 pub const RESTARTS_IN_PLACE: u32 = DISRUPTION_BUDGET;
 /// Moves keep port numbers and obey a volume's choice of disk, and new services get hostnames.
 pub const STABLE_ADDRESSES: u32 = DISRUPTION_BUDGET;
+/// The lease of a live drill.
+pub const LIVE_DRILLS: u32 = DISRUPTION_BUDGET;
 /// Jobs that write and read backups.
 pub const BACKUP_JOBS: u32 = DISRUPTION_BUDGET;
 /// A service's volumes grow for any principal that applies it.

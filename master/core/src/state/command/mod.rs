@@ -64,8 +64,8 @@ use self::service::ServiceCommand;
 use self::service::secret::SecretCommand;
 pub use super::values::IdempotencyKey;
 use crate::state::values::{
-    Away, ChangeId, Choice, DiskState, Member, Outcome, PurgeId, Rule, SafeguardAction, Scope,
-    TransactionId, VolumeName,
+    Away, ChangeId, Choice, DiskState, DrillCommand, Member, Outcome, PurgeId, Rule,
+    SafeguardAction, Scope, TransactionId, VolumeName,
 };
 
 /// The origin of a command: the caller's `address:port`, or the name of an internal component.
@@ -403,6 +403,8 @@ pub enum CommandKind {
         /// Success, or the error.
         outcome: Outcome,
     },
+    /// Start, continue or end a live drill.
+    Drill(DrillCommand),
     /// Add denied requests and dry runs to the audit log.
     RecordRequests {
         /// The requests, with identical ones merged.
@@ -447,6 +449,7 @@ impl CommandKind {
             | Self::Reclaim { .. } => level::OWNERSHIP,
             Self::ChangeMembers(_) | Self::EndMemberChange { .. } => level::MEMBERS,
             Self::Secret(_) => level::SECRETS,
+            Self::Drill(_) => level::LIVE_DRILLS,
             Self::Restore(_) => level::RESTORE_HOLDS,
             Self::BindAgent { .. } | Self::SetAgentPrincipal { .. } => level::HARDENING,
             _ => level::FIRST,

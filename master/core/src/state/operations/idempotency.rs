@@ -284,6 +284,7 @@ fn body_digest(command: &Command) -> [u8; 32] {
         | CommandKind::EmptyTrash { .. }
         | CommandKind::Renew { .. }
         | CommandKind::Purge { .. }
+        | CommandKind::Drill(_)
         | CommandKind::CancelPurge { .. }
         | CommandKind::Restore(_)
         | CommandKind::ChangeMembers(_)

@@ -3,17 +3,20 @@
 //!
 //! - `agents.rs`: presence, activation and reconciliation
 //! - `operations.rs`: operations, transactions, membership changes and tasks
+//! - `drills.rs`: the steps of live drills
 //! - `keys.rs`: idempotency keys
 //! - `reservations.rs`: safeguards, leases and purges
 //! - `rules.rs`: cluster-wide settings
 
 mod agents;
+mod drills;
 mod keys;
 mod operations;
 mod reservations;
 mod rules;
 
 pub use self::agents::*;
+pub use self::drills::*;
 pub use self::keys::*;
 pub use self::operations::*;
 pub use self::reservations::*;

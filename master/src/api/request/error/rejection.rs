@@ -58,7 +58,7 @@ impl RejectionError {
             | Rejection::Maintenance { .. }
             | Rejection::TransactionSize { .. } => StatusCode::BAD_REQUEST,
             Rejection::Secret { refusal: SecretRefusal::Unknown, .. } => StatusCode::NOT_FOUND,
-            Rejection::Secret { .. } => StatusCode::CONFLICT,
+            Rejection::Drill { .. } | Rejection::Secret { .. } => StatusCode::CONFLICT,
             Rejection::Service { refusal, .. } => match refusal {
                 ServiceRefusal::Unknown
                 | ServiceRefusal::UnknownInstance(_)
@@ -163,6 +163,7 @@ impl RejectionError {
             | Rejection::SharesRemain { .. }
             | Rejection::Service { .. }
             | Rejection::Secret { .. }
+            | Rejection::Drill { .. }
             | Rejection::Quota { .. }
             | Rejection::Activation { .. }
             | Rejection::Reconcile { .. }

@@ -23,7 +23,7 @@ use super::service::ServiceRefusal;
 use super::service::secret::{SecretId, SecretRefusal};
 use crate::state::command::Message;
 pub use crate::state::values::list;
-use crate::state::values::{IdempotencyKey, KeyQuota, SafeguardKind, TaskName};
+use crate::state::values::{DrillRefusal, IdempotencyKey, KeyQuota, SafeguardKind, TaskName};
 
 pub(crate) use self::subject::{AlarmAction, InUse};
 
@@ -279,6 +279,12 @@ pub enum Rejection {
         /// The detailed reason.
         refusal: SecretRefusal,
     },
+    /// A live drill may not start or go on.
+    #[error("{refusal}")]
+    Drill {
+        /// The detailed reason.
+        refusal: DrillRefusal,
+    },
     /// The agent cannot be reactivated or drained.
     #[error("agent {agent_id} {refusal}")]
     Activation {
@@ -328,6 +334,7 @@ impl Rejection {
             | Self::KeyReused { .. }
             | Self::Service { .. }
             | Self::Secret { .. }
+            | Self::Drill { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
             | Self::ClusterFormed { .. }
@@ -364,6 +371,7 @@ impl Rejection {
             | Self::KeyReused { .. }
             | Self::Service { .. }
             | Self::Secret { .. }
+            | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }

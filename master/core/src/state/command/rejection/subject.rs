@@ -56,6 +56,7 @@ impl Rejection {
             | Self::KeyReused { .. }
             | Self::Service { .. }
             | Self::Secret { .. }
+            | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -92,6 +93,7 @@ impl Rejection {
             | Self::KeyReused { .. }
             | Self::Service { .. }
             | Self::Secret { .. }
+            | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -132,6 +134,7 @@ impl Rejection {
             | Self::KeyReused { .. }
             | Self::Service { .. }
             | Self::Secret { .. }
+            | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -167,6 +170,7 @@ impl Rejection {
             | Self::KeyReused { .. }
             | Self::Service { .. }
             | Self::Secret { .. }
+            | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -205,6 +209,7 @@ impl Rejection {
             | Self::KeyReused { .. }
             | Self::Service { .. }
             | Self::Secret { .. }
+            | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -242,6 +247,7 @@ impl Rejection {
             | Self::KeyReused { .. }
             | Self::Service { .. }
             | Self::Secret { .. }
+            | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }

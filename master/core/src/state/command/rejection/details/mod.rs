@@ -26,6 +26,7 @@ impl Rejection {
                 format!("{} on agent {agent_id}", names(volumes).join(", "))
             }
             Self::Framework { framework_id, .. } => format!("framework {framework_id}"),
+            Self::Drill { .. } => "the drill".to_owned(),
             Self::Secret { id, .. } => format!("secret {id}"),
             Self::Service { name, .. } => format!("service {name}"),
             Self::Quota { role, .. } => format!("quota of role {role}"),
@@ -69,6 +70,7 @@ impl Rejection {
             Self::VolumesGuarded { guard, .. } => vec![format!("a volume that is not {guard}")],
             Self::Framework { refusal, .. } => vec![refusal.wanted().to_owned()],
             Self::Quota { refusal, .. } => vec![refusal.wanted()],
+            Self::Drill { .. } => vec!["one drill on a healthy cluster".to_owned()],
             Self::Secret { refusal, .. } => vec![refusal.wanted().to_owned()],
             Self::Service { refusal, .. } => vec![refusal.wanted().to_owned()],
             Self::Activation { refusal, .. } => vec![refusal.wanted().to_owned()],
@@ -127,6 +129,7 @@ impl Rejection {
             Self::UnknownAgent { .. }
             | Self::Service { .. }
             | Self::Secret { .. }
+            | Self::Drill { .. }
             | Self::Framework { .. }
             | Self::Maintenance { .. }
             | Self::Invalid { .. }
@@ -149,7 +152,7 @@ impl Rejection {
             Self::VolumesInUse { tasks, .. } => tasks.iter().map(task_label).collect(),
             Self::VolumesGuarded { volumes, .. } => names(volumes),
             Self::Framework { framework_id, .. } => vec![format!("framework {framework_id}")],
-            Self::Secret { .. } => Vec::new(),
+            Self::Drill { .. } | Self::Secret { .. } => Vec::new(),
             Self::Service { name, .. } => vec![format!("service {name}")],
             Self::Quota { role, .. } => vec![format!("role {role}")],
             Self::Maintenance { refusal } => vec![refusal.object()],
@@ -209,6 +212,7 @@ impl Rejection {
             Self::VolumesGuarded { guard, .. } => safeguard_hint(*guard),
             Self::Framework { refusal, .. } => refusal.hint(),
             Self::Quota { refusal, .. } => refusal.hint(),
+            Self::Drill { refusal } => refusal.hint(),
             Self::Secret { refusal, .. } => refusal.hint(),
             Self::Service { refusal, .. } => refusal.hint(),
             Self::Activation { refusal, .. } => refusal.hint(),
