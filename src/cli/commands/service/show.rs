@@ -22,13 +22,19 @@ const EXPLAINED_MAX: usize = 5;
 type Logs = BTreeMap<String, Result<Vec<String>, Failure>>;
 
 pub(super) async fn list(client: &mut Client) -> Result<Listing, Failure> {
-    let all = client.get(routes::list_services()).await?;
+    let read = async |client: &mut Client| client.get(routes::list_services()).await;
+    let (all, is_stale) = client.read_or_stale(read).await;
+    let (all, mark) = (all?, if is_stale { " (stale)" } else { "" });
+    let mut json = all.json()["services"].take();
+    for service in json.as_array_mut().into_iter().flatten().filter(|_| is_stale) {
+        service["stale"] = json!(true);
+    }
     let rows = all.services.iter().map(|it| {
         let (image, principal) = (cell(&it.definition.image), cell(&it.principal));
         let reason = human::list(&it.reason);
         row![
             it.name,
-            it.shown_state(),
+            format!("{}{mark}", it.shown_state()),
             ready_count(it),
             it.role,
             reason,
@@ -38,7 +44,7 @@ pub(super) async fn list(client: &mut Client) -> Result<Listing, Failure> {
         ]
     });
     let columns = "NAME, STATE, READY, ROLE, REASON | REVISION, IMAGE, PRINCIPAL";
-    Ok(Listing::new(columns, rows, all.json()["services"].take()))
+    Ok(Listing::new(columns, rows, json))
 }
 
 /// Returns `2/3` if two of three instances are ready.
@@ -86,11 +92,20 @@ pub(super) async fn inspect(
     let fields: Vec<_> = fields.map(|(name, value)| [name.to_owned(), value]).collect();
     let mut shown = table::render_fields(&fields, Screen::of_output());
     shown = format!("{shown}\n{}", instances(&service, output)?);
-    let problems = problems(&service, &logs);
+    let mut problems = problems(&service, &logs);
+    problems.extend(service.instances.iter().filter_map(restart_in_place).take(EXPLAINED_MAX));
     if !problems.is_empty() {
         shown = format!("{shown}\n{}\n", problems.join("\n"));
     }
     Ok(shown)
+}
+
+/// Describes the crash of a task that still runs, because its agent has restarted it.
+fn restart_in_place(instance: &InstanceStatus) -> Option<String> {
+    let exit =
+        instance.last_exit.as_ref().filter(|it| Some(&it.task_id) == instance.task_id.as_ref())?;
+    let (name, message) = (&instance.name, escape::line(&exit.message));
+    Some(format!("{name}: crashed while its agent had no leader, and was restarted: {message}"))
 }
 
 /// Lists the DNS names of a service and of its first and last placed instance.

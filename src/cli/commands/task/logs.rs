@@ -9,7 +9,7 @@ use client::query;
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use schema::mesos::Task;
 
-use super::find::{Selector, fetch};
+use super::find::{Locator, fetch};
 use crate::cli::client::Client;
 use crate::cli::client::agent::AgentClient;
 use crate::cli::output::{Pipe, cell};
@@ -27,7 +27,7 @@ const LAST_LINES_BYTES_MAX: usize = 16 << 10;
 #[derive(Debug, Args)]
 pub(crate) struct Logs {
     #[command(flatten)]
-    task: Selector,
+    task: Locator,
     /// Keep printing new output until the task ends
     #[arg(short, long)]
     follow: bool,
@@ -156,8 +156,7 @@ fn position(response: &Response) -> Option<Position> {
 /// Runs `task logs`.
 pub(super) async fn run(client: &mut Client, logs: Logs) -> Result<(), Failure> {
     let Logs { task, follow, stderr, sidecar, tail, previous } = logs;
-    let task = if previous { task.find_ended(client).await? } else { task.find(client).await? };
-    let agent = client.agent(&task.slave_id).await?;
+    let (task, agent) = task.locate(client, previous).await.0?;
     let stream = if stderr { Stream::Stderr } else { Stream::Stdout };
     LogQuery { sidecar: sidecar.as_deref(), stream, follow, tail }
         .print(&agent, &task, Stream::Stdout)
