@@ -82,6 +82,7 @@ impl Core {
 
     /// Checkpoints all task changes, then emits the actions and messages that depend on them.
     pub(super) fn flush_tasks(&mut self, actions: &mut Vec<Action>) {
+        self.resolve_crashes();
         let out = self.tasks.flush();
         if !out.writes.is_empty() {
             let writes = out.writes.into_iter().map(Write::Tasks).collect();

@@ -394,6 +394,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
             // No custom executors, and nothing survives the process.
             RunnerAction::ExecutorCommand(..)
             | RunnerAction::Recover(..)
+            | RunnerAction::ResolveCrash(..)
             | RunnerAction::Retired => {}
         }
     }

@@ -172,7 +172,9 @@ impl EmulatedStorage {
         let unavailable = recovery::find_unavailable(check, &durable, &total, &progress);
         recovery::decode_launch_facts(&mut durable);
         let identity = Identity { checkpoint_id, boot_counter, info };
-        let settings = recovery::settings(config, seed);
+        let mut settings = recovery::settings(config, seed);
+        // Short enough that restarts in place race with acknowledgements and kills.
+        settings.leader_timeout = std::time::Duration::from_millis(seed % 100);
         let core = Core::new(identity, settings, durable, total, unavailable);
         Ok((Self { checkpoint, directories, steps: Vec::new() }, core))
     }

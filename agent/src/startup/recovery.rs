@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use edge::version::MESOS_VERSION;
 use rand::Rng as _;
@@ -35,6 +35,9 @@ use crate::startup::{detect, disks, duplicate, mesos, reconfiguration};
 use crate::storage::checkpoint;
 use crate::storage::checkpoint::{Checkpoint, StartRecord, Stored};
 use crate::storage::volumes::{Volumes, enforcement, root_of};
+
+/// Longer than a failover, so that a new leader normally restarts what has crashed meanwhile.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The recovered state that the driver starts from.
 #[derive(Debug)]
@@ -306,6 +309,7 @@ fn probe_isolation(
 pub(crate) fn settings(config: &Config, nonce: u64) -> Settings {
     let serves_https = config.identity.as_ref().is_some_and(|identity| identity.serves_https);
     Settings {
+        leader_timeout: LEADER_TIMEOUT,
         nonce,
         resolves_names: false,
         scheme: if serves_https { Scheme::Https } else { Scheme::Http },

@@ -62,6 +62,8 @@ pub struct Launch {
     pub environment: BTreeMap<String, String>,
     /// Volumes with a longer path: the name in the sandbox, and the path to mount it at.
     pub mounts: Vec<(String, String)>,
+    /// The same launch for `start == "restart"`, if its templates give another text then.
+    pub once_ready: Option<Box<Self>>,
 }
 
 /// The offers of one agent and role, and the call that is being built from them.
@@ -149,7 +151,10 @@ pub(super) fn assign<'a>(
             }
             false
         });
-        call.launches.iter_mut().for_each(|launch| launch.environment.extend(peers.clone()));
+        for launch in &mut call.launches {
+            launch.environment.extend(peers.clone());
+            launch.once_ready.iter_mut().for_each(|it| it.environment.extend(peers.clone()));
+        }
         if call.indexes.is_empty() { declined.extend(call.offer_ids) } else { calls.push(call) }
     }
     (calls, declined)
@@ -289,7 +294,8 @@ fn instances_per_call(definition: &Definition) -> usize {
     // The commands of the checks repeat the rendered environment.
     let rendered = if has_templates(definition) { 2 * OUTPUT_BYTES_MAX as u64 } else { 0 };
     let own = encoded_bytes(definition) + rendered + u64::from(peers) * ports * PEER_BYTES;
-    let count = COMMAND_BYTES_MAX / 2 / (own + resources * RESOURCE_BYTES);
+    let copies = 1 + u64::from(super::template::reads(definition, "start"));
+    let count = COMMAND_BYTES_MAX / 2 / (copies * own + resources * RESOURCE_BYTES);
     usize::try_from(count).unwrap_or(usize::MAX).max(1)
 }
 
@@ -327,5 +333,5 @@ fn launch(
     let mounts = definition.volumes.iter().map(|it| (it.sandbox_name(), it.path.clone()));
     let mounts = mounts.filter(|(name, path)| name != path).collect();
     let task_id = task_id(&name, instance.revision, number);
-    Launch { task_id, index, definition, resources, ports, environment, mounts }
+    Launch { task_id, index, definition, resources, ports, environment, mounts, once_ready: None }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use proto::convert::task::Restarts;
 use resources::resource::value::Scalar;
 use resources::task::TaskState;
 use resources::types::id::{AgentId, VolumeId};
@@ -272,13 +273,22 @@ fn describe(context: &Context<'_>, it: &Instance<'_>, reason: Option<String>) ->
         reason,
         // Clients judge an update by this count, so it leaves out earlier revisions.
         failures: if it.revision == context.service.revision { it.history.failures } else { 0 },
-        last_exit: it.history.last_exit.as_ref().map(|task| InstanceExit {
-            task_id: task.task_id.to_string(),
-            agent_id: task.agent_id.to_string(),
-            state: task.state.to_string(),
-            message: task.status().and_then(|it| it.message).unwrap_or_default().to_owned(),
-        }),
+        last_exit: last_exit(it),
     }
+}
+
+/// Returns the crash after which its agent restarted the live task, or else the last failed task.
+fn last_exit(instance: &Instance<'_>) -> Option<InstanceExit> {
+    let in_place = instance
+        .task
+        .and_then(|task| Restarts::of(task.status()?.wire).map(|it| (task, it.state, it.message)));
+    let (task, state, message) = in_place.or_else(|| {
+        let task = instance.history.last_exit.as_deref()?;
+        let message = task.status().and_then(|it| it.message).unwrap_or_default();
+        Some((task, task.state, message.to_owned()))
+    })?;
+    let (task_id, agent_id) = (task.task_id.to_string(), task.agent_id.to_string());
+    Some(InstanceExit { task_id, agent_id, state: state.to_string(), message })
 }
 
 fn kept_volumes(context: &Context<'_>, instances: &[Instance<'_>]) -> Vec<KeptVolume> {

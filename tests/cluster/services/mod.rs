@@ -11,6 +11,7 @@
 //! - `examples.rs`: the files in `examples/`
 //! - `hosts.rs`: overlapping drains and updates on separate hosts
 //! - `names.rs`: DNS names on separate hosts
+//! - `quorum.rs`: restarts, logs and exec without a quorum
 //! - `readme.rs`: the README's example
 
 mod access;
@@ -23,5 +24,6 @@ mod examples;
 mod hosts;
 mod lifecycle;
 mod names;
+mod quorum;
 mod readme;
 mod secrets;

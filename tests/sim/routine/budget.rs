@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use master::state::State;
+use resources::task::TaskState;
 use resources::types::id::{LogIndex, TaskId};
 use resources::types::time::Timestamp;
 
@@ -59,6 +60,12 @@ impl Budget {
             let is_healthy = task.status().is_some_and(|it| it.healthy == Some(true));
             if task.is_ended() && member.healthy_at.take().is_some() {
                 member.down_from = Some(applied);
+            } else if task.kill.is_none()
+                && (task.state == TaskState::Killing
+                    || task.state == TaskState::Running && !is_healthy)
+            {
+                // It is starting or has crashed, and may have been restarted in place since.
+                member.serving_at = None;
             } else if is_healthy && task.kill.is_none() {
                 member.serving_at = Some(applied);
             }

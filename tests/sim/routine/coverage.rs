@@ -11,12 +11,13 @@ use resources::types::id::TaskId;
 use super::{Parameters, SERVICE, index_of, revision_of};
 
 /// The counters that the seeds of the corpus must reach together.
-pub(crate) const REQUIRED: [&str; 20] = [
+pub(crate) const REQUIRED: [&str; 21] = [
     "stops within the budget",
     "starts after a move",
     "starts after an update",
     "stops for a restart",
     "starts of the added instance",
+    "restarts in place",
     "scale-downs",
     "resizes",
     "failed resizes",

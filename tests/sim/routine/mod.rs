@@ -36,6 +36,8 @@ pub(crate) const FIRST_SEED: u64 = 1_000_000;
 pub(crate) const FIRST_STOP_SEED: u64 = 1_000_450;
 /// From this seed on, the service has backups.
 pub(crate) const FIRST_BACKUP_SEED: u64 = 2_000_000;
+/// From this seed on, instances crash often, and their agents may restart them.
+pub(crate) const FIRST_CRASH_SEED: u64 = 3_000_000;
 const SERVICE: &str = "db";
 
 /// The parameters that a seed selects.

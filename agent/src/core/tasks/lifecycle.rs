@@ -176,9 +176,10 @@ impl Tasks {
             match kind {
                 SupervisorEventKind::Accepted(tasks) => self.mark_delivered(name, &tasks),
                 SupervisorEventKind::Status(status) => {
-                    let framework_id = name.framework_id.clone();
-                    let task = TaskName { framework_id, task_id: status.task_id.clone() };
-                    self.queue_status(&task, *status);
+                    self.on_supervisor_status(name, *status, None)
+                }
+                SupervisorEventKind::Crashed(status, crash) => {
+                    self.on_supervisor_status(name, *status, Some(crash));
                 }
                 SupervisorEventKind::Exceeded(reason, message, wire) => {
                     for task in self.tasks_of(name, is_live) {

@@ -53,7 +53,7 @@ use crate::config::fetcher::FetcherConfig;
 use crate::core::Core;
 use crate::core::event::VolumeKey;
 use crate::core::tasks::event::{ExecutorCommand, ExecutorLaunch, RunnerAction, TaskEvent};
-use crate::core::tasks::row::{ExecutorKind, ExecutorRow};
+use crate::core::tasks::row::{CrashOutcome, ExecutorKind, ExecutorRow};
 use crate::exec::isolation::entry::Entry;
 use crate::exec::isolation::host::Isolation;
 use crate::secrets::Secrets;
@@ -134,6 +134,12 @@ impl Runner {
                     &name,
                     JobOrder::Kill { task_id: task_id.to_string(), grace, stop },
                 );
+            }
+            RunnerAction::ResolveCrash(name, number, outcome) => {
+                if outcome == CrashOutcome::Restart {
+                    warn!(task = %name, number, "no leader answers; restarting a crashed instance");
+                }
+                self.send_order(&name, JobOrder::ResolveCrash(number, outcome));
             }
             RunnerAction::ShutDown(name) => {
                 self.thaw(&name, None, core);

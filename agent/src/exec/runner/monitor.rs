@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tracing::{debug, error, info, warn};
 
+use proto::convert::task::Restarts;
 use proto::mesos::v1;
 use resources::task::{ExecutorName, StatusReason, StatusSource, TaskState, TaskStatus};
 use resources::types::id::TaskId;
@@ -23,7 +24,7 @@ use resources::types::time::Timestamp;
 
 use super::events::EventSender;
 use super::protocol::{
-    Claim, Job, JobOrder, Probe, ProbeResult, Record, SOCKET, SUPERVISOR_VERSION,
+    Claim, Job, JobOrder, PastCrash, Probe, ProbeResult, Record, SOCKET, SUPERVISOR_VERSION,
     SupervisorIdentity, TaskPlan, encode_frame, events_after,
 };
 use super::{SupervisorCommand, gc, launch_failure, process, protocol};
@@ -291,10 +292,13 @@ impl ExecutorMonitor {
                     let ids = tasks.into_iter().filter_map(|id| TaskId::parse(id).ok());
                     SupervisorEventKind::Accepted(ids.collect())
                 }
-                kind @ protocol::EventKind::Status { .. } => match self.status(at, kind) {
-                    Some(status) => SupervisorEventKind::Status(Box::new(status)),
-                    None => continue,
-                },
+                kind @ protocol::EventKind::Status { crash, .. } => {
+                    match (self.status(at, kind).map(Box::new), crash) {
+                        (Some(status), Some(crash)) => SupervisorEventKind::Crashed(status, crash),
+                        (Some(status), None) => SupervisorEventKind::Status(status),
+                        (None, _) => continue,
+                    }
+                }
             };
             events.push(SupervisorEvent { number, kind });
         }
@@ -321,6 +325,8 @@ impl ExecutorMonitor {
             is_unchecked,
             nested,
             limitation,
+            restarted,
+            ..
         } = kind
         else {
             return None;
@@ -334,6 +340,7 @@ impl ExecutorMonitor {
             if limitation.is_some() { StatusSource::Agent } else { StatusSource::Executor };
         let wire = v1::TaskStatus {
             container_status: Some(container),
+            labels: restarted.map(|it| restart_labels(*it)),
             check_status: result.map(|result| check_status(&result, is_unchecked)),
             limitation: limitation.map(|limitation| limitation.to_wire()),
             ..Default::default()
@@ -371,6 +378,10 @@ pub(super) fn container_status(
         executor_pid: pid,
         container_id: Some(v1::ContainerId { value: container.to_owned(), parent: None }),
     }
+}
+
+fn restart_labels(PastCrash { number, state, message, at }: PastCrash) -> v1::Labels {
+    Restarts { count: number, state, message, at }.into_labels()
 }
 
 fn check_status(result: &ProbeResult, is_unchecked: bool) -> v1::CheckStatusInfo {

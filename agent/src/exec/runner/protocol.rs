@@ -25,9 +25,11 @@ use serde::{Deserialize, Serialize};
 
 use resources::cluster::message::StopNotice;
 use resources::task::{StatusReason, TaskState};
+use resources::types::time::Timestamp;
 
 use super::process;
 use crate::config::logs::LogConfig;
+use crate::core::tasks::row::{Crash, CrashOutcome};
 use crate::exec::extras::{ProcessExtras, TaskExtras};
 use crate::exec::fetch::FilePlan;
 use crate::exec::image::ImagePlan;
@@ -80,6 +82,9 @@ pub(crate) enum JobOrder {
     Enter,
     /// The first message to a helper of `exec/helper.rs`.
     Help,
+    /// End or restart the instance that waits after the crash with this number. Only a supervisor
+    /// that has reported a crash gets this.
+    ResolveCrash(u32, CrashOutcome),
 }
 
 /// The description of the executor that a supervisor runs.
@@ -115,6 +120,9 @@ pub(crate) struct Job {
     /// The values of the secrets that the plans name.
     #[serde(default)]
     pub(crate) secrets: SecretValues,
+    /// Set for an instance that may restart in place: its plan once it has been ready.
+    #[serde(default)]
+    pub(crate) restart: Option<TaskPlan>,
 }
 
 /// The settings of a DEFAULT executor, apart from its tasks.
@@ -335,6 +343,12 @@ pub(crate) enum EventKind {
         /// The breach that ended it.
         #[serde(default)]
         limitation: Option<Limitation>,
+        /// Set if the task now waits for [`JobOrder::ResolveCrash`].
+        #[serde(default)]
+        crash: Option<Crash>,
+        /// The crash before the task's last restart in place.
+        #[serde(default)]
+        restarted: Option<Box<PastCrash>>,
     },
     /// Nothing could be started, for this reason. Always the last event.
     Failed(String),
@@ -342,6 +356,15 @@ pub(crate) enum EventKind {
     Ended(i32),
     /// The custom executor was killed for this breach. `Ended` follows.
     Exceeded(Limitation),
+}
+
+/// The terminal status that a restart in place has replaced.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct PastCrash {
+    pub(crate) number: u32,
+    pub(crate) state: TaskState,
+    pub(crate) message: String,
+    pub(crate) at: Timestamp,
 }
 
 /// The identity of the supervisor that claimed a run.

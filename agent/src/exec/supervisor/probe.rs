@@ -18,7 +18,7 @@ use super::port_probe::{Addresses, probe_port};
 use super::process::{Exit, signal_group, watch};
 use crate::exec::isolation::entry::{Confinement, Entry, Exec};
 use crate::exec::runner::SupervisorCommand;
-use crate::exec::runner::protocol::{CheckPlan, Probe, ProbeResult, Program};
+use crate::exec::runner::protocol::{CheckPlan, Probe, ProbeResult, Program, TaskPlan};
 
 /// The HTTP status codes that count as healthy by default.
 const HEALTHY_STATUSES: std::ops::Range<u32> = 200..400;
@@ -130,6 +130,30 @@ impl Probes {
     /// Returns the task's health, if a health check has reported it.
     pub(super) fn health(&self) -> Option<bool> {
         self.checks.iter().find_map(|check| check.is_healthy)
+    }
+
+    /// Returns whether all checks pass.
+    pub(super) fn all_pass(&self) -> bool {
+        self.checks.iter().all(|check| {
+            let is_ready = check.last.as_ref().is_some_and(|it| is_success(&check.plan.probe, it));
+            is_ready || check.is_healthy == Some(true)
+        })
+    }
+
+    /// Returns the checks for the task's next run. A port probe cannot be interrupted, so the result
+    /// of one that still runs is awaited and discarded.
+    pub(super) fn renewed(&self, plan: &TaskPlan) -> Self {
+        let mut new = Self::new(&plan.checks, &plan.process.environment);
+        for (new, old) in new.checks.iter_mut().zip(&self.checks) {
+            new.is_running = old.is_running && !matches!(old.plan.probe, Probe::Command(..));
+            new.is_void = new.is_running;
+        }
+        new
+    }
+
+    /// Notes the end of a probe whose task does not run.
+    pub(super) fn discard(&mut self, index: usize) {
+        (self.checks[index].is_running, self.checks[index].is_void) = (false, false);
     }
 
     /// Describes the last result of a failing health check, or else readiness check.

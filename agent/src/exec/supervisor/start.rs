@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use resources::task::{StatusReason, TaskState};
 
+use super::instance::restart::Restarts;
 use super::launch::Request;
 use super::prepare::{Prepared, Slot};
 use super::tasks::{ProcessSet, Running};
@@ -15,6 +16,9 @@ use crate::exec::runner::protocol::{EventKind, Job, ProcessPlan};
 impl ProcessSet {
     /// Starts the job, whose tasks must already be accepted.
     pub(super) fn begin(&mut self, job: &Job) -> Vec<EventKind> {
+        if let Some(task) = self.tasks.first_mut() {
+            task.restarts = job.restart.clone().map(Restarts::new);
+        }
         let total = self.total();
         if let Err(reason) = self.launcher.open(job, &total.limits) {
             self.final_event = Some(EventKind::Failed(reason));
@@ -102,7 +106,7 @@ impl ProcessSet {
     }
 
     /// Starts the tasks of a group if all are prepared.
-    fn start_group(&mut self, group: usize) -> Vec<EventKind> {
+    pub(super) fn start_group(&mut self, group: usize) -> Vec<EventKind> {
         let members = self.members(group);
         if members.iter().any(|index| self.tasks[*index].prepared.is_none()) {
             return Vec::new();
@@ -143,6 +147,7 @@ impl ProcessSet {
                 let timeout_at = task.plan.time_max.and_then(|max| now.checked_add(max));
                 task.running = Some(Running::new(process, timeout_at));
                 task.probes.start(now);
+                task.restarts.iter_mut().for_each(|it| it.run.started_at = Some(now));
                 vec![task.running_status(None)]
             }
             Err(reason) => self.fail(index, reason),
@@ -154,6 +159,9 @@ impl ProcessSet {
         let code = Some(StatusReason::ContainerLaunchFailed);
         let mut events = vec![self.end_unstarted(index, TaskState::Failed, code, reason)];
         self.clean_up();
+        if let Some(crash) = self.tasks[index].withhold_end(&events[0]) {
+            return vec![crash];
+        }
         events.extend(self.kill_group(self.tasks[index].group));
         events
     }

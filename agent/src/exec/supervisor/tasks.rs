@@ -12,6 +12,7 @@ use super::Input;
 use super::event_log::EventLog;
 use super::exit_text::describe_exit;
 use super::instance::Instance;
+use super::instance::restart::Restarts;
 use super::launch::{Launcher, Process};
 use super::prepare::{Preparations, Prepared};
 use super::probe::{Finding, ProbeOutcome, Probes};
@@ -60,6 +61,8 @@ pub(super) struct Task {
     /// Set from the end of the command until that of the sidecars.
     pub(super) ending: Option<Ending>,
     pub(super) instance: Instance,
+    /// Set for an instance that may restart in place.
+    pub(super) restarts: Option<Restarts>,
     pub(super) has_ended: bool,
     /// Likely mistakes, which each `TASK_RUNNING` repeats because the masters keep only the last.
     pub(super) warnings: Vec<String>,
@@ -136,6 +139,7 @@ impl ProcessSet {
                 probes: Probes::new(&plan.checks, &plan.process.environment),
                 ending: None,
                 instance: Instance::default(),
+                restarts: None,
                 has_ended: false,
                 warnings: Vec::new(),
             };
@@ -174,6 +178,7 @@ impl ProcessSet {
         match order {
             JobOrder::Begin(_) | JobOrder::Keep | JobOrder::Enter | JobOrder::Help => Vec::new(),
             JobOrder::Add(_) => self.prepare_group(self.group_count.saturating_sub(1)),
+            JobOrder::ResolveCrash(number, outcome) => self.resolve_crash(number, outcome),
             JobOrder::Kill { task_id, grace, stop } => {
                 // An ended task may have had the same id.
                 let position = self.tasks.iter().rposition(|task| task.plan.task_id == task_id);
@@ -219,6 +224,12 @@ impl ProcessSet {
         let grace = grace.unwrap_or(task.plan.kill_grace);
         if task.has_ended {
             return Vec::new();
+        }
+        if cause == Cause::Requested
+            && let Some(end) = task.forbid_restarts()
+        {
+            self.end_if_done();
+            return vec![end];
         }
         if task.ending.is_some() {
             task.instance.stop_sidecars(grace);
@@ -318,6 +329,7 @@ impl ProcessSet {
             self.end_if_done();
             return events;
         }
+        task.note_exit();
         let left = kill_at.map(|at| at.saturating_duration_since(Instant::now()));
         task.instance.stop_sidecars(left.unwrap_or(task.plan.kill_grace));
         task.ending = Some(Ending(status, cause));
@@ -346,6 +358,9 @@ impl ProcessSet {
                 status(TaskState::Killed, None)
             }
         }];
+        if let Some(crash) = self.tasks[index].withhold_end(&events[0]) {
+            return vec![crash];
+        }
         if !is_finished {
             events.extend(self.kill_group(self.tasks[index].group));
         }
@@ -379,12 +394,14 @@ impl ProcessSet {
     ) -> Vec<EventKind> {
         let (task, now) = (&mut self.tasks[index], Instant::now());
         let Some(running) = task.running.as_ref().filter(|running| running.cause.is_none()) else {
+            task.probes.discard(check);
             return Vec::new();
         };
         if running.process.entry.thaw_unless_held() {
             task.probes.pause(now);
         }
         let Some(outcome) = task.probes.evaluate(check, result, now) else { return Vec::new() };
+        task.note_readiness();
         let reason = match outcome {
             ProbeOutcome::Changed => StatusReason::TaskCheckStatusUpdated,
             ProbeOutcome::Health | ProbeOutcome::FailedTooOften => {
@@ -536,6 +553,8 @@ impl Task {
             is_unchecked: self.probes.is_unchecked(),
             nested: self.nested.clone(),
             limitation: None,
+            crash: None,
+            restarted: self.restarts.as_ref().and_then(|it| it.last.clone()),
         }
     }
 

@@ -12,6 +12,7 @@ use crate::services::memory::Memory;
 use crate::services::names;
 use crate::services::offers::Launch;
 use crate::state::services::Service;
+use crate::state::services::cycle::StartReason;
 
 /// Maximum number of launches that one pass over a service renders, which bounds its time.
 pub(in crate::services) const LAUNCHES_MAX: usize = 16;
@@ -37,6 +38,24 @@ impl<'a> Context<'a> {
     /// Replaces the templates of a launch by their text. The services in `hidden` are not read.
     pub(in crate::services) fn render(
         &self,
+        launch: &mut Launch,
+        addresses: &Addresses<'_>,
+        hidden: &BTreeSet<String>,
+    ) -> Result<(), String> {
+        let start = self.service.start_reason(launch.index);
+        let may_differ = start != StartReason::Restart && reads(&launch.definition, "start");
+        let later = may_differ.then(|| Box::new(launch.clone()));
+        self.render_for(start, launch, addresses, hidden)?;
+        if let Some(mut later) = later {
+            self.render_for(StartReason::Restart, &mut later, addresses, hidden)?;
+            launch.once_ready = (later.definition != launch.definition).then_some(later);
+        }
+        Ok(())
+    }
+
+    fn render_for(
+        &self,
+        start: StartReason,
         launch: &mut Launch,
         addresses: &Addresses<'_>,
         hidden: &BTreeSet<String>,
@@ -72,7 +91,7 @@ impl<'a> Context<'a> {
             instance: member(service.name(), launch.index, host, ports, uses_names),
             peers: list(service, || addresses.clone(), uses_names),
             services: Value::from_pairs(services),
-            start: service.start_reason(launch.index).as_str(),
+            start: start.as_str(),
         };
         let rendered = super::render(definition, variables).map_err(|error| {
             let TemplateError { path, line, message } = error;

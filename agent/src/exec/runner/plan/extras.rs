@@ -2,15 +2,15 @@
 
 use std::path::Path;
 
-use proto::holdfast::task::{self as wire, Extras, file};
+use proto::holdfast::task::{self as wire, Extras, Restartable, file};
 use proto::mesos::v1;
 use resources::task::TaskInfo;
 
-use super::{Planner, environment, program};
+use super::{Planner, decode, environment, program};
 use crate::exec::extras::{Companion, ConfigFile, Content, ProcessExtras, TaskExtras, log_prefix};
 use crate::exec::image::parse_signal;
 use crate::exec::isolation::capabilities::Capabilities;
-use crate::exec::runner::protocol::ProcessPlan;
+use crate::exec::runner::protocol::{Probe, ProcessPlan, TaskPlan};
 use crate::exec::runner::script;
 use crate::exec::runner::volume_plan::{Layout, is_single_name, normalized};
 
@@ -66,6 +66,28 @@ impl Planner<'_> {
             sidecars,
             stop_command: stop_command.as_ref().map(program).transpose()?,
         })
+    }
+
+    /// Returns the plan for a restart in place after the task has been ready, if it may restart.
+    pub(super) fn restart_plan(&self, task: &TaskInfo) -> Result<Option<TaskPlan>, String> {
+        let Some(later) = decode::<Restartable>(&task.wire)?.once_ready else { return Ok(None) };
+        let wire = if later.is_empty() { task.wire.clone() } else { later.to_vec().into() };
+        let mut plan = self.task(&TaskInfo { wire, ..task.clone() }, None)?;
+        let companions = plan.extras.init.iter_mut().chain(&mut plan.extras.sidecars);
+        let processes = companions.map(|it| &mut it.process).chain([&mut plan.process]);
+        let of_checks = plan.checks.iter_mut().filter_map(|check| match &mut check.probe {
+            Probe::Command(_, environment) => Some(environment),
+            Probe::Tcp(_) | Probe::Http { .. } => None,
+        });
+        for environment in processes.map(|it| &mut it.environment).chain(of_checks) {
+            // Any other value was set by a service file of an earlier release.
+            if let Some(start) = environment.get_mut("HOLDFAST_START")
+                && matches!(start.as_str(), "bootstrap" | "join" | "replace")
+            {
+                "restart".clone_into(start);
+            }
+        }
+        Ok(Some(plan))
     }
 
     fn companion(

@@ -152,6 +152,7 @@ pub(crate) fn job(context: &LaunchContext, launch: &ExecutorLaunch) -> Result<Jo
         (Some(info), ExecutorKind::Default) => Some(planner.group(info)?),
         _ => None,
     };
+    let restart = tasks.first().map_or(Ok(None), |task| planner.restart_plan(task))?;
     let tasks = tasks.iter().map(|task| planner.task(task, parent.as_ref()));
     let tasks = tasks.collect::<Result<_, _>>()?;
     let resources = row.info.as_ref().map_or(&[][..], |info| &info.resources[..]);
@@ -167,6 +168,7 @@ pub(crate) fn job(context: &LaunchContext, launch: &ExecutorLaunch) -> Result<Jo
         allocation: allocation::of(context, resources, &BTreeMap::new()),
         logs: context.logs,
         secrets: Default::default(),
+        restart,
         executor_grace: row.shutdown_grace.unwrap_or(context.shutdown_grace),
     })
 }

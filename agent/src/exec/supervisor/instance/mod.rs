@@ -5,9 +5,11 @@
 //! and stop after it. Each process has a cgroup of its own below the executor's.
 //!
 //! - `files.rs`: files and secrets
+//! - `restart.rs`: restarts in place after a crash
 //! - `sidecars.rs`: starts, restarts and stops sidecars
 
 pub(super) mod files;
+pub(super) mod restart;
 mod sidecars;
 
 use std::collections::BTreeMap;
@@ -56,6 +58,10 @@ impl Task {
     pub(super) fn set_up(&mut self, launcher: &mut Launcher) -> Result<(), String> {
         let Some(prepared) = &self.prepared else { return Ok(()) };
         let (plan, extras) = (&self.plan.process, &self.plan.extras);
+        if let Some(restarts) = &mut self.restarts {
+            let reset = restarts.begin_run(plan, prepared);
+            reset.map_err(|error| format!("cannot prepare the sandbox: {error}"))?;
+        }
         let sidecars =
             extras.sidecars.iter().zip(prepared.companions.iter().skip(extras.init.len()));
         self.instance.sidecars = sidecars.map(|(plan, it)| Sidecar::new(plan, it)).collect();

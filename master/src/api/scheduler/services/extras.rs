@@ -3,15 +3,17 @@
 
 use std::collections::BTreeMap;
 
-use proto::holdfast::task::{Companion, Extras, File, file};
+use prost::Message as _;
+use proto::holdfast::task::{Companion, Extended, Extras, File, Restartable, file};
 use proto::mesos::v1;
 
 use super::wire;
 use crate::api::app::App;
 use crate::api::scheduler::accept::may_run;
 use crate::leader::types::scheduler::SchedulerRequest;
-use crate::services::offers::Launch;
+use crate::services::offers::{Acceptance, Launch};
 use crate::state::command::accept::Step;
+use crate::state::command::level;
 use crate::state::services::Service;
 use crate::state::services::definition::{Content, Process};
 
@@ -19,12 +21,17 @@ use crate::state::services::definition::{Content, Process};
 pub(super) fn attach(
     app: &App,
     service: &Service,
-    launches: &[Launch],
+    feature_level: u32,
+    call: &Acceptance,
     mut request: SchedulerRequest,
 ) -> Result<SchedulerRequest, String> {
     let SchedulerRequest::Accept { steps, .. } = &mut request else { return Ok(request) };
     let Some(Step::Launch { tasks }) = steps.last_mut() else { return Ok(request) };
-    for (launched, launch) in tasks.iter_mut().zip(launches) {
+    for (launched, launch) in tasks.iter_mut().zip(&call.launches) {
+        if feature_level >= level::RESTARTS_IN_PLACE {
+            let appended = restartable(call, launch).encode_to_vec();
+            launched.task.wire = [launched.task.wire.as_bytes(), &appended].concat().into();
+        }
         let Some(extras) = of(launch) else { continue };
         for user in launch.definition.acl_users() {
             may_run(
@@ -37,6 +44,14 @@ pub(super) fn attach(
         launched.task.wire = extras.appended_to(&launched.task.wire);
     }
     Ok(request)
+}
+
+fn restartable(call: &Acceptance, launch: &Launch) -> Restartable {
+    let once_ready = launch.once_ready.as_ref().map(|later| {
+        let task = v1::TaskInfo { resources: Vec::new(), ..wire::task_info(call, later) };
+        [task.encode_to_vec(), Extended { extras: of(later) }.encode_to_vec()].concat()
+    });
+    Restartable { once_ready: Some(once_ready.unwrap_or_default().into()) }
 }
 
 /// Returns the extras of a launch, unless its Mesos task says everything.

@@ -182,7 +182,8 @@ impl<'a> Executor<'a> {
         let place = call.offer_ids.is_empty().then(|| (call.agent_id.clone(), call.role.clone()));
         let validated = validate_accept(self.app, state, framework_id, wire::accept(&call), place);
         let validated = validated.await.map_err(|invalid| invalid.to_string());
-        let attach = |request| extras::attach(self.app, self.service, &call.launches, request);
+        let attach =
+            |request| extras::attach(self.app, self.service, self.state.level(), &call, request);
         let error = match validated.and_then(attach) {
             Err(error) => error,
             Ok(_) if is_disk_full => "the disks of the masters are full".to_owned(),

@@ -77,7 +77,7 @@ pub(super) fn accept(call: &Acceptance) -> call::Accept {
     }
 }
 
-fn task_info(call: &Acceptance, launch: &Launch) -> v1::TaskInfo {
+pub(super) fn task_info(call: &Acceptance, launch: &Launch) -> v1::TaskInfo {
     // No `..`, so that a new key must be passed on or listed as one that the scheduler handles.
     let Definition {
         name,
