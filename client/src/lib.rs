@@ -10,6 +10,7 @@
 //!
 //! - `request.rs`, `response.rs`, `error.rs`: the messages, and the reasons for a failure
 //! - `transport.rs`: one attempt at one address
+//! - `successor.rs`: detects that a silent leader has been replaced
 //! - `leader.rs`: leader discovery and retries
 //! - `call.rs`: typed calls and their replies
 //! - `reads.rs`, `writes.rs`: shorthands for common routes
@@ -20,6 +21,7 @@ mod leader;
 mod reads;
 mod request;
 mod response;
+mod successor;
 #[cfg(test)]
 mod tests;
 mod transport;

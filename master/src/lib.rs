@@ -147,6 +147,7 @@ async fn serve(mut config: Config, ui: Option<api::WebUi>) -> Result<(), RunErro
     api::apply_acls(&config.authorizer, handle.acls().borrow().as_ref());
     background.spawn(acl_sync::watch_acls(handle.clone(), config.authorizer.clone()));
     background.spawn(handle.clone().run_membership_worker());
+    background.spawn(process::hints::run(handle.clone(), config.identities.public.clone()));
     let service = service(&handle, &config).with_ui(ui);
     background.spawn(service.watch_keys());
     background.spawn(service.watch_elections());

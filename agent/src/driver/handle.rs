@@ -13,6 +13,7 @@ use resources::cluster::usage::HostCondition;
 use resources::task::{ExecutorName, TaskStatus};
 use resources::types::id::{AgentId, TaskId};
 
+use super::hints::Hints;
 use super::{View, VolumeLock};
 use crate::core::event::{Event, Pause, VolumeKey};
 use crate::core::tasks::event::TaskEvent;
@@ -128,6 +129,7 @@ pub(crate) struct Handle {
     pub(crate) names: Option<Arc<Directory>>,
     /// The name of the master that last accepted a stream.
     pub(crate) master_hostname: Arc<Mutex<Option<String>>>,
+    pub(crate) hints: Arc<Hints>,
     pub(super) inputs: mpsc::Sender<Input>,
     pub(super) state: watch::Receiver<State>,
     pub(super) masters: watch::Receiver<Vec<String>>,
@@ -145,6 +147,7 @@ impl Handle {
             secrets: None,
             names: None,
             master_hostname: Arc::default(),
+            hints: Arc::default(),
             inputs,
             state,
             masters,

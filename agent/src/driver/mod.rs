@@ -11,6 +11,7 @@
 //! - `agent_info.rs`: the `AgentInfo` message for executors and the HTTP API
 //! - `reporting.rs`, `counters.rs`: log and count checkpointed changes
 //! - `volume_locks.rs`: locks volumes for copies, and rolls back interrupted imports
+//! - `hints.rs`: hints that another master leads
 //! - `host_monitor.rs`: measures the disks and checks the certificate
 //! - `volume_monitor.rs`: checks the volumes periodically
 //!
@@ -20,6 +21,7 @@ mod agent_info;
 mod counters;
 mod event_loop;
 mod handle;
+mod hints;
 mod host_monitor;
 mod reporting;
 mod view;

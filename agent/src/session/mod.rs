@@ -1,6 +1,6 @@
 //! Maintains one gRPC stream to the leading master. It searches again when the stream ends, pings
-//! stop, or the core closes it. The core learns of a stream only after a leader has accepted it, so
-//! a search builds no registrations.
+//! stop, the core closes it, or a hint leads to a newer leader. The core learns of a stream only
+//! after a leader has accepted it, so a search builds no registrations.
 //!
 //! - `leader_finder/`: which master to try next, and when
 //! - `foreign_masters.rs`: masters of another cluster
@@ -91,8 +91,16 @@ pub(crate) async fn run(
         let target = finder.target();
         let id = StreamId(stream_count);
         let attempt = Attempt { driver: &driver, pool, header: header.as_ref(), id };
+        // Boxed because lookups are rare, and the future is large.
+        let look_up = |master| Box::pin(attempt.look_up(master));
         let outcome = tokio::select! {
             outcome = attempt.run(&target, &mut finder) => outcome,
+            leader = driver.hints.successor(Some(&target), look_up) => {
+                attempt.close().await;
+                pool.evict_address(&target);
+                finder.follow(leader);
+                continue;
+            }
             () = stopped(&mut stop) => {
                 driver.closed(StreamId(stream_count)).await;
                 return Ok(());
@@ -104,6 +112,7 @@ pub(crate) async fn run(
         }
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
+            leader = driver.hints.successor(None, look_up) => finder.follow(leader),
             () = stopped(&mut stop) => return Ok(()),
         }
     }
@@ -140,7 +149,10 @@ impl Attempt<'_> {
         match outcome {
             // The agent returns to the same master, so keep the connection.
             AttemptOutcome::RetryLater(..) => {}
-            AttemptOutcome::NotLeader(_) => self.pool.evict_later(&connection),
+            // A fleet that starts at once would otherwise hold two connections for each agent.
+            AttemptOutcome::NotLeader(_) if !finder.is_first() => {
+                self.pool.evict_later(&connection)
+            }
             _ => self.pool.evict(&connection),
         }
         outcome
@@ -156,10 +168,7 @@ impl Attempt<'_> {
     ) -> AttemptOutcome {
         let (outbox, outbox_rx) = mpsc::channel(OUTBOX_MAX);
         let outgoing = ReceiverStream::new(outbox_rx).map(|message| AgentEnvelope::from(&message));
-        let mut request = Request::new(outgoing);
-        if let Some(header) = self.header {
-            request.metadata_mut().insert("authorization", header.clone());
-        }
+        let mut request = self.request(outgoing);
         let link = self.driver.secrets.as_ref().map(|_| Link::new(channel.clone()));
         if let Some(link) = &link {
             link.add_token(&mut request);
@@ -183,9 +192,32 @@ impl Attempt<'_> {
         self.driver.opened(Stream { id: self.id, outbox, signals, accepts_usage }).await;
         let outcome =
             self.forward_messages(response.into_inner(), signals_rx, channel, target, finder).await;
+        self.close().await;
+        outcome
+    }
+
+    async fn close(&self) {
         self.set_link(None);
         self.driver.closed(self.id).await;
-        outcome
+    }
+
+    fn request<T>(&self, messages: T) -> Request<T> {
+        let mut request = Request::new(messages);
+        if let Some(header) = self.header {
+            request.metadata_mut().insert("authorization", header.clone());
+        }
+        request
+    }
+
+    /// Returns the term that a master leads, from a session without messages. The connection stays
+    /// open for the registration that may follow.
+    async fn look_up(&self, master: Address) -> Option<Term> {
+        let (connection, channel) = self.pool.get(&master, Timeouts::MAX).await.ok()?;
+        self.pool.evict_later(&connection);
+        let mut client = AgentServiceClient::new(channel);
+        let call = client.session(self.request(futures::stream::empty::<AgentEnvelope>()));
+        let response = timeout(Timeouts::MAX.response, call).await.ok()?.ok()?;
+        response.metadata().get(convert::TERM)?.to_str().ok()?.parse().ok().map(Term)
     }
 
     fn set_link(&self, link: Option<Link>) {
@@ -204,6 +236,7 @@ impl Attempt<'_> {
         if let (Some(names), MasterMessage::Orders(_)) = (&self.driver.names, &message) {
             names.invalidate();
         }
+        self.driver.hints.set_term(fence.term);
         self.driver.received(self.id, fence, message).await;
     }
 

@@ -43,6 +43,9 @@ pub(crate) mod zk;
 use std::sync::Arc;
 
 use axum::response::Response;
+use http::HeaderName;
+use proto::convert::agent::TERM;
+use resources::types::id::Term;
 use schema::routes::{Realm, Route, ServedBy};
 
 use crate::auth;
@@ -86,7 +89,7 @@ async fn handle_request(app: &App, mut request: ApiRequest) -> Response {
 
 /// Converts the outcome into a response and counts it in the metrics.
 fn finish(app: &App, error_format: ErrorFormat, outcome: Outcome) -> Response {
-    let response = outcome.unwrap_or_else(|failure| {
+    let mut response = outcome.unwrap_or_else(|failure| {
         if let ApiError::Internal(reason) = &failure {
             tracing::error!(reason, "request failed with an internal error");
         }
@@ -94,6 +97,9 @@ fn finish(app: &App, error_format: ErrorFormat, outcome: Outcome) -> Response {
         tracing::debug!(status, failure = ?failure.without_input(), "request refused");
         failure.into_response(error_format)
     });
+    if let Some(term) = app.leader_watch.term() {
+        response.headers_mut().insert(const { HeaderName::from_static(TERM) }, term.0.into());
+    }
     app.counters.count(response.status());
     response
 }
@@ -244,14 +250,7 @@ async fn serve_mesos(app: &App, request: &mut ApiRequest, endpoint: Mesos) -> Ou
         Mesos::Version => read::version(request),
         Mesos::Flags => read::flags(app, request),
         Mesos::MetricsSnapshot => read::metrics_snapshot(app, request).await,
-        Mesos::Redirect => {
-            let leader = match app.locate_leader(None).await {
-                LeaderLocation::Local(_) => app.config.advertise.to_string(),
-                LeaderLocation::Remote(advertise) => advertise,
-                LeaderLocation::Unknown => return Err(ApiError::NoLeader),
-            };
-            Err(ApiError::Redirect { location: format!("//{leader}") })
-        }
+        Mesos::Redirect => redirect(app, request).await,
         Mesos::Logging => process::toggle(app, request),
         Mesos::Files(endpoint) => process::files(app, request, endpoint).await,
         Mesos::Slaves => reader.with_offers(&|it| read::slaves(it, request)).await,
@@ -283,6 +282,20 @@ async fn serve_mesos(app: &App, request: &mut ApiRequest, endpoint: Mesos) -> Ou
         }
         Mesos::Machine(mode) => maintenance::write_machines(app, request, mode).await,
     }
+}
+
+/// Redirects to the leader. With `after_term`, it first waits for the leader of a later term.
+async fn redirect(app: &App, request: &ApiRequest) -> Outcome {
+    if let Some(text) = request.query().ok().and_then(|query| query.get("after_term")) {
+        let malformed = |error| ApiError::bad_request(format!("Malformed 'after_term': {error}"));
+        app.leader_watch.wait_for_term_after(Term(text.parse().map_err(malformed)?)).await?;
+    }
+    let leader = match app.locate_leader(None).await {
+        LeaderLocation::Local(_) => app.config.advertise.to_string(),
+        LeaderLocation::Remote(advertise) => advertise,
+        LeaderLocation::Unknown => return Err(ApiError::NoLeader),
+    };
+    Err(ApiError::Redirect { location: format!("//{leader}") })
 }
 
 /// Renders the state at the requested consistency.

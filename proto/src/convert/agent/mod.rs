@@ -33,6 +33,10 @@ pub const PROTOCOL_VERSION: u32 = 1;
 pub const ACCEPTS_USAGE: &str = "holdfast-accepts-usage";
 /// The response metadata with the leader's `--hostname`, if that is not its advertised host.
 pub const MASTER_HOSTNAME: &str = "holdfast-hostname";
+/// The metadata key and HTTP header with the term of a master's leader.
+pub const TERM: &str = "holdfast-term";
+/// The path on an agent's port at which a new leader announces itself.
+pub const LEADER_HINT_PATH: &str = "/leader-hint";
 /// The request metadata that links a request for secrets to the session of its agent.
 pub const SESSION_TOKEN: &str = "holdfast-session";
 

@@ -22,11 +22,11 @@ use futures::Stream;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Request, Response};
 use hyper::body::{Body as _, Incoming};
-use proto::convert::agent::{ACCEPTS_USAGE, MASTER_HOSTNAME};
+use proto::convert::agent::{ACCEPTS_USAGE, MASTER_HOSTNAME, TERM};
 use proto::holdfast::agent::AgentEnvelope;
 use proto::holdfast::agent::agent_service_server::SERVICE_NAME;
 use resources::cluster::message::AgentMessage;
-use resources::types::id::Principal;
+use resources::types::id::{Principal, Term};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -102,7 +102,7 @@ impl AgentGrpcService {
         let header = authorization(&MetadataMap::from_headers(head.headers))?;
         let principal =
             self.admission.authenticate(&source, has_certificate, header.as_deref()).await?;
-        self.check_leader().await?;
+        let term = self.check_leader().await?;
         let (close_status, close_receiver) = oneshot::channel();
         let slot = self.queue.join();
         let wait_ms = slot.wait_ms();
@@ -126,6 +126,7 @@ impl AgentGrpcService {
         // The value differs between responses, so keep it out of the HPACK table.
         wait_ms.set_sensitive(true);
         response.headers_mut().insert(RECONNECT_DELAY_KEY, wait_ms);
+        response.headers_mut().insert(TERM, term.0.into());
         response.headers_mut().insert(ACCEPTS_USAGE, HeaderValue::from_static("1"));
         response.headers_mut().insert(SERVES_NAMES_KEY, HeaderValue::from_static("1"));
         if let Some(hostname) = &self.hostname {
@@ -134,15 +135,15 @@ impl AgentGrpcService {
         Ok(response)
     }
 
-    /// Succeeds if this master is the leader. During an election it waits briefly, so that many
+    /// Returns the term that this master leads. During an election it waits briefly, so that many
     /// retrying agents do not take CPU from the election.
-    async fn check_leader(&self) -> Result<(), Status> {
+    async fn check_leader(&self) -> Result<Term, Status> {
         let mut changes = self.handle.leadership_changes();
         let leader_known = changes.wait_for(|leadership| *leadership != Leadership::Unknown);
         // A timeout or shutdown is handled by the match below.
         drop(timeout(LEADER_WAIT_MAX, leader_known).await);
         match self.handle.leadership() {
-            Leadership::Leading { .. } => Ok(()),
+            Leadership::Leading { term } => Ok(term),
             Leadership::Unknown => Err(Status::unavailable("no leader elected")),
             Leadership::Following { master_id, advertise, .. } => {
                 let mut status =
