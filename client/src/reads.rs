@@ -188,6 +188,17 @@ impl Client {
         Ok(self.call(routes::get_service_history(name)).send().await?.versions)
     }
 
+    /// Lists the recent events of a service, oldest first.
+    pub async fn service_events(&self, name: &str) -> Result<Vec<ServiceEvent>, Error> {
+        Ok(self.call(routes::get_service_events(name)).send().await?.events)
+    }
+
+    /// Lists the usage of the instances of one service, or of all. Earlier releases have none.
+    pub async fn service_usage(&self, name: Option<&str>) -> Result<Vec<InstanceUsage>, Error> {
+        let usage = routes::get_service_usage().query(name.map(|name| ("service", name)));
+        Ok(self.lookup(usage).await?.unwrap_or_default().instances)
+    }
+
     /// Looks up one move.
     pub async fn move_status(&self, id: u64) -> Result<Option<MoveStatus>, Error> {
         self.lookup(routes::get_move(id)).await

@@ -25,7 +25,7 @@ const LAYERS: [(&str, &str); 12] = [
     (
         "master/core/src/state",
         "values command agents operations frameworks reservations cluster services moves restore \
-         queries codec",
+         events queries codec",
     ),
     (
         "raft/src",

@@ -18,6 +18,7 @@ use resources::types::time::Timestamp;
 use super::counters::Counters;
 use super::handle::{ExecutorCallError, Input, Signal, State, Stream, StreamId, Subscription};
 use super::reporting::{affects_monitors, ends_executor};
+use super::task_monitor::TaskMonitor;
 use super::view::{ExecutorView, TaskView, View};
 use super::volume_monitor::{UnavailableVolumes, VolumeMonitor};
 use super::{abort, agent_info, volume_monitor};
@@ -64,6 +65,7 @@ pub(super) struct EventLoop {
     pub(super) usage_monitor: UsageMonitor,
     pub(super) usage: watch::Receiver<Usage>,
     pub(super) host: Option<HostCondition>,
+    pub(super) task_monitor: TaskMonitor,
     pub(super) sandbox_gc: SandboxGc,
     pub(super) volume_monitor: VolumeMonitor,
     /// Tasks whose terminal state has been logged.
@@ -231,6 +233,7 @@ impl EventLoop {
         let live = self.core.executors().map(|(_, row)| row.container.clone());
         self.sandbox_gc.set(live.collect::<BTreeSet<String>>());
         self.backups.observe(|| Inventory::of(&self.core));
+        self.update_task_monitor();
         self.volume_monitor.set(self.core.recorded_volumes());
     }
 
@@ -342,7 +345,8 @@ impl EventLoop {
             if let Some((_, percent)) = work_dir.filter(|_| self.headroom.is_full()) {
                 *percent = Some(100);
             }
-            let report = usage::report(&self.usage.borrow(), host);
+            let tasks = self.task_monitor.usage.borrow().clone();
+            let report = usage::report(&self.usage.borrow(), host, tasks);
             drop(stream.outbox.try_send(AgentMessage::Usage(report)));
         }
     }

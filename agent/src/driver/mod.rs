@@ -13,6 +13,7 @@
 //! - `volume_locks.rs`: locks volumes for copies, and rolls back interrupted imports
 //! - `hints.rs`: hints that another master leads
 //! - `host_monitor.rs`: measures the disks and checks the certificate
+//! - `task_monitor.rs`: measures the CPU and memory use of instances
 //! - `volume_monitor.rs`: checks the volumes periodically
 //!
 //! At most 1,024 inputs are queued. A storage failure aborts the process.
@@ -24,6 +25,7 @@ mod handle;
 mod hints;
 mod host_monitor;
 mod reporting;
+mod task_monitor;
 mod view;
 mod volume_locks;
 pub(crate) mod volume_monitor;
@@ -123,6 +125,7 @@ impl Driver {
             usage_monitor,
             usage,
             host: None,
+            task_monitor: task_monitor::start(handle.inputs.clone())?,
             sandbox_gc,
             volume_monitor: monitor,
             logged_ends: BTreeSet::new(),

@@ -1,4 +1,4 @@
-//! Metrics of services and their instances. They have no label per service, to bound cardinality.
+//! Totals of services and their instances.
 
 use schema::BackupHealth;
 

@@ -25,6 +25,7 @@
 //! - `template/`: renders the templates of a definition
 //! - `plan.rs`: one pass: updates, kills, releases and the demand for offers
 //! - `status.rs`: the state of a service and its instances, for users
+//! - `events.rs`: the sentences of events
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -33,6 +34,7 @@
     clippy::match_wildcard_for_single_variants
 )]
 
+pub mod events;
 #[allow(
     clippy::float_arithmetic,
     clippy::wildcard_enum_match_arm,

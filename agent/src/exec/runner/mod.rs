@@ -28,7 +28,7 @@ pub(crate) mod protocol;
 pub(super) mod script;
 pub(crate) mod shutdown;
 pub(super) mod volume;
-pub(super) mod volume_plan;
+pub(crate) mod volume_plan;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

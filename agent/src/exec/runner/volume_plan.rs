@@ -190,8 +190,8 @@ pub(super) fn persistent(
     }))
 }
 
-fn is_of_service(volume: &Resource) -> bool {
-    volume
+pub(crate) fn is_of_service(resource: &Resource) -> bool {
+    resource
         .reservations
         .iter()
         .flat_map(|it| it.labels.as_slice())

@@ -248,6 +248,21 @@ routes! {
         /// List the last definitions of a service
         GetServiceHistory: GET "/api/v1/services/{name}/history", ReadWrite, LeaderOrStale,
             get_service_history(id: &str) -> ServiceHistory;
+        /// List the recent events of a service
+        GetServiceEvents: GET "/api/v1/services/{name}/events", ReadWrite, LeaderOrStale,
+            get_service_events(id: &str) -> ServiceEvents;
+        /// Read the usage of instances
+        GetServiceUsage: GET "/api/v1/service-usage", ReadWrite, LeaderOrStale,
+            get_service_usage() -> ServiceUsage
+            .query::<String>("service", "Only this service.")
+            .query::<String>("role", "Only this role.")
+            .query::<u32>("top", "Only this many instances, those that use the most CPU first.");
+        /// List instances for Prometheus' service discovery
+        GetServiceTargets: GET "/api/v1/service-targets", ReadOnly, LeaderOrStale,
+            get_service_targets() -> TargetGroups
+            .query::<String>("service", "Only this service.")
+            .query::<String>("role", "Only this role.")
+            .query::<String>("port", "Only the ports of this name.");
         /// Apply an earlier definition
         RevertService: POST "/api/v1/services/{name}/revert", ReadWrite, Leader,
             revert_service(id: &str, body: RevertService) -> ServiceResponse | ServiceResponse

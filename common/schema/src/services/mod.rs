@@ -2,8 +2,10 @@
 //!
 //! - `keys.rs`: the values of a definition's keys for processes, files and backups
 //! - `history.rs`: earlier definitions, and files with several services
+//! - `activity.rs`: usage, events and targets for Prometheus
 //! - `secrets.rs`: secrets and their keys
 
+mod activity;
 mod history;
 mod keys;
 mod secrets;
@@ -14,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Number;
 use utoipa::ToSchema;
 
+pub use self::activity::*;
 pub use self::history::*;
 pub use self::keys::*;
 pub use self::secrets::*;

@@ -17,6 +17,7 @@
 //! - `services/`: definitions of services
 //! - `moves/`: jobs that move volumes between agents, and to and from backups
 //! - `restore/`: what waits after a restore or recovery of the masters
+//! - `events/`: the recent events of services
 //! - `codec/`: snapshot encoding
 #![deny(
     clippy::disallowed_types,
@@ -30,6 +31,7 @@ pub mod agents;
 pub mod cluster;
 pub mod codec;
 pub mod command;
+pub mod events;
 pub mod frameworks;
 pub mod moves;
 pub mod operations;
@@ -75,6 +77,7 @@ pub use self::command::rejection::{ActivationRefusal, RegistrationRefusal, Rejec
 pub use self::command::{
     Change, Code, Command, CommandKind, Effect, Message, Response, SourceAddr, SyncStatus,
 };
+use self::events::EventLog;
 pub use self::frameworks::apply_accept::VoidAccept;
 pub use self::frameworks::tasks::{KillRequest, Task, TaskName};
 pub use self::frameworks::{Connection, Framework};
@@ -150,6 +153,7 @@ pub struct State {
     maintenance: Arc<Maintenance>,
     acls: Option<SharedStr>,
     services: PersistentMap<String, Arc<Service>>,
+    events: PersistentMap<String, Arc<EventLog>>,
     secrets: Secrets,
     guarded_roles: GuardedRoles,
     purges: PersistentMap<PurgeId, Purge>,
@@ -226,6 +230,7 @@ impl Default for State {
             maintenance: Arc::default(),
             acls: None,
             services: PersistentMap::default(),
+            events: PersistentMap::default(),
             secrets: Secrets::default(),
             guarded_roles: GuardedRoles::default(),
             purges: PersistentMap::default(),
@@ -278,6 +283,7 @@ impl State {
         match versions.and_then(|()| self.dispatch(now, command)) {
             Ok((response, mut effects)) => {
                 effects.extend(self.review_restore(&command.kind));
+                self.log_result(now, command, &response, &effects);
                 let diff = old.map(|old| self.diff_since(&old, &command.kind));
                 (diff.map_or(response, Response::Amended).at_level(self.level), effects)
             }

@@ -97,7 +97,7 @@ pub(super) fn try_templates(
     document.try_templates(&find).map_err(|it| ApiError::bad_request(it.to_string()))
 }
 
-fn find<'a>(
+pub(super) fn find<'a>(
     app: &App,
     request: &ApiRequest,
     view: &'a View,

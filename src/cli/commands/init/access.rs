@@ -70,6 +70,8 @@ pub(super) fn acls(kind: Kind) -> Value {
                 vec![rule(only(clients(kind)), json!({"type": "NONE"})), rule(any(), any())]
             }
             (Kind::Master, Action::ManageServers) => vec![operator, rule(only(&[JOIN]), any())],
+            // For the metrics of instances, and for service discovery.
+            (Kind::Master, Action::ViewRole) => vec![operator, rule(only(&[MONITOR]), any())],
             (_, Action::GetEndpoint) => {
                 vec![operator, rule(only(&[MONITOR]), only(&["/metrics/snapshot"]))]
             }

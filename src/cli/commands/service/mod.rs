@@ -1,11 +1,13 @@
 //! `holdfast service apply|list|inspect|scale|restart|replace|delete`.
 //!
+//! - `activity.rs`: events and usage
 //! - `change.rs`: the flags of the mutating subcommands, their call and its result
 //! - `file.rs`: reads and checks a definition file
 //! - `history.rs`: earlier definitions
 //! - `show.rs`: the list, and the details of one service
 //! - `wait.rs`: `--wait`
 
+pub(super) mod activity;
 mod change;
 mod file;
 mod history;
@@ -63,7 +65,7 @@ pub(crate) enum Command {
     /// List the services
     #[command(after_help = "Example: holdfast service list")]
     List(ListFlags),
-    /// Show a service's instances, and why any of them is not running
+    /// Show a service's instances, their usage, and why any of them is not running
     #[command(after_help = "Example: holdfast service inspect cache")]
     Inspect {
         /// Name of the service or of one of its instances
@@ -71,6 +73,15 @@ pub(crate) enum Command {
         service: String,
         #[command(flatten)]
         watch: Watch,
+    },
+    /// List what happened to a service and why: starts, crashes, stops, moves and backups
+    #[command(after_help = "Example: holdfast service events cache")]
+    Events {
+        /// Name of the service or of one instance
+        #[arg(value_parser = name, value_name = "NAME")]
+        service: String,
+        #[command(flatten)]
+        view: ListFlags,
     },
     /// List the last definitions of a service, and what each changed
     #[command(after_help = "Example: holdfast service history cache")]
@@ -186,6 +197,10 @@ pub(crate) async fn run(
         Command::Clone(command) => return command.run(client, output).await,
         Command::Move(command) => return command.run(client, output).await,
         Command::Revert(command) => return command.run(client, output).await,
+        Command::Events { service, view } => {
+            let fetch = async |client: &mut Client| activity::events(client, &service).await;
+            return view.show(client, output, fetch).await;
+        }
         Command::History { service, view } => {
             let fetch = async |client: &mut Client| history::list(client, &service).await;
             return view.show(client, output, fetch).await;

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use ::client::Reply;
 use schema::{InstanceExit, InstanceStatus, ServiceStatus, routes};
 use serde_json::{Value, json};
 
-use super::service_of;
+use super::{activity, service_of};
 use crate::cli::client::Client;
 use crate::cli::commands::task::logs::{Stream, last_lines};
 use crate::cli::listing::Listing;
@@ -52,23 +53,34 @@ pub(super) fn ready_count(service: &ServiceStatus) -> String {
     format!("{}/{}", service.ready, service.desired)
 }
 
-/// Fetches a service, by its name or that of an instance, and renders it.
-pub(super) async fn inspect(
-    client: &mut Client,
-    output: Output,
-    name: &str,
-) -> Result<String, Failure> {
+/// Fetches a service by its name or that of an instance.
+pub(super) async fn find(client: &mut Client, name: &str) -> Result<Reply<ServiceStatus>, Failure> {
     let mut service = client.find(routes::get_service(name)).await?;
     if let (None, Some(owner)) = (&service, service_of(name)) {
         service = client.find(routes::get_service(owner)).await?;
         service = service.filter(|service| service.instances.iter().any(|it| it.name == name));
     }
-    let service = service.ok_or_else(|| {
+    service.ok_or_else(|| {
         Failure::Refused(format!("no service matches '{name}'; see: holdfast service list"))
-    })?;
+    })
+}
+
+/// Renders a service with its instances.
+pub(super) async fn inspect(
+    client: &mut Client,
+    output: Output,
+    name: &str,
+) -> Result<String, Failure> {
+    let service = find(client, name).await?;
+    let usage = activity::usage(client, ("service", &service.name)).await?;
     let logs = logs(client, &service).await;
     if output.is_data() {
-        return output.data(&with_logs(&service, service.json(), &logs));
+        let mut json = with_logs(&service, service.json(), &logs);
+        for (index, instance) in service.instances.iter().enumerate() {
+            json["instances"][index]["usage"] =
+                json!(usage.iter().find(|it| it.name == instance.name));
+        }
+        return output.data(&json);
     }
     let definition = &service.definition;
     let resources = json!(definition.resources);
@@ -92,6 +104,9 @@ pub(super) async fn inspect(
     let fields: Vec<_> = fields.map(|(name, value)| [name.to_owned(), value]).collect();
     let mut shown = table::render_fields(&fields, Screen::of_output());
     shown = format!("{shown}\n{}", instances(&service, output)?);
+    if let Some(table) = activity::usage_table(&usage) {
+        shown = format!("{shown}\n{}", table.text(output, Screen::of_output())?);
+    }
     let mut problems = problems(&service, &logs);
     problems.extend(service.instances.iter().filter_map(restart_in_place).take(EXPLAINED_MAX));
     if !problems.is_empty() {

@@ -161,6 +161,7 @@ impl Reader {
             | Row::Maintenance(_)
             | Row::Acls(_)
             | Row::Service(_)
+            | Row::Events(_)
             | Row::Secret(_)
             | Row::Guarded(_)
             | Row::Purge(_)
@@ -229,6 +230,7 @@ impl Reader {
             }
             Row::Acls(text) => self.state.acls = Some(text),
             Row::Service(it) => self.state.services.insert_mut(it.name().to_owned(), it.into()),
+            Row::Events(log) => self.state.events.insert_mut(log.service.clone(), log),
             Row::Secret(secret) => self.state.secrets.push(*secret),
             Row::Guarded(role) => self.state.guarded_roles.insert(role),
             Row::Purge(purge) => self.state.purges.insert_mut(purge.id, *purge),

@@ -22,7 +22,7 @@
 //! the same for each retained removed framework, oldest first, with its number
 //! Tombstone (id, number)*, by id
 //! Quota*, Weight*, by role; Maintenance and Acls if set; Guarded*, by role
-//! Service*, by name; Secret*, the earlier versions first
+//! Service*, Events*, by name; Secret*, the earlier versions first
 //! Purge*, MemberOperation*, by id
 //! per gone agent, oldest first:  Gone · GoneHeld (resource, count)*
 //! Forgotten (work directory, id, last order)*, by work directory
@@ -59,6 +59,7 @@ use super::agents::{Agent, AgentStatus};
 use super::cluster::drills::Drill;
 use super::cluster::maintenance::Maintenance;
 use super::cluster::members::MemberOperation;
+use super::events::EventLog;
 use super::frameworks::tasks::{Executor, Hold, Process, TaskRow};
 use super::moves::Move;
 use super::moves::backups::BackupRow;
@@ -183,6 +184,7 @@ enum Row {
     Maintenance(Box<Maintenance>),
     Acls(SharedStr),
     Service(Box<Service>),
+    Events(Arc<EventLog>),
     Secret(Box<Secret>),
     Forgotten {
         checkpoint_id: CheckpointId,
@@ -375,6 +377,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         .chain(state.acls.clone().map(Row::Acls))
         .chain(state.guarded_roles.iter().cloned().map(Row::Guarded))
         .chain(state.services().map(|service| Row::Service(Box::new(service.clone()))))
+        .chain(state.events.values().cloned().map(Row::Events))
         .chain(state.secrets.versions().map(|secret| Row::Secret(Box::new(secret.clone()))))
         .chain(state.purges().map(|purge| Row::Purge(Box::new(purge.clone()))))
         .chain(state.member_operations().map(|it| Row::MemberOperation(Box::new(it.clone()))))

@@ -253,6 +253,9 @@ impl State {
         if !self.has_budget() {
             return Ok(self.drain(now, &agent, request.max_grace, request.mark_gone));
         }
+        if self.running_drain(&agent).is_none() {
+            self.log_drain(now, principal, agent_id, &DrainPhase::Moving);
+        }
         let mut job = self.running_drain(&agent).cloned().unwrap_or_else(|| DrainJob {
             checkpoint_id: agent.checkpoint_id.clone(),
             request,
@@ -348,6 +351,9 @@ impl State {
 
     /// Ends a running drain and cancels its move. Instances that have moved stay where they are.
     fn abandon_drain(&mut self, now: Moment, agent: &Agent, phase: DrainPhase) -> Vec<Effect> {
+        if self.running_drain(agent).is_some() {
+            self.log_drain(now, None, &agent.id, &phase);
+        }
         let last = self.running_drain(agent).and_then(|job| job.moves.last().copied());
         let mut effects = self.end_drain(agent, phase);
         effects

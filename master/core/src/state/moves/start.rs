@@ -140,7 +140,7 @@ impl State {
             agent.bump_version(now.index);
             effects.push(Effect::CapacityChanged(agent_id.clone()));
         }
-        draft.moves.insert(Move {
+        let job = Move {
             id,
             request: request.clone(),
             principal: principal.cloned(),
@@ -156,7 +156,9 @@ impl State {
             stopped_at: None,
             ended_at: None,
             copied_at: None,
-        });
+        };
+        draft.log_move(now, &job, &job.phase);
+        draft.moves.insert(job);
         *self = draft;
         Ok((Response::MoveStarted { move_id: id }, dedup_capacity_changes(effects)))
     }

@@ -64,7 +64,7 @@ impl Service {
     }
 
     /// Returns whether a task's last status shows each of its checks as passed.
-    pub(super) fn passes_checks(&self, task: &Task) -> bool {
+    pub(crate) fn passes_checks(&self, task: &Task) -> bool {
         let (healthy, ready) = (
             task.status().and_then(|status| status.healthy),
             task.status().and_then(|it| it.passes_check()),

@@ -131,6 +131,7 @@ impl State {
         }
         if record.as_ref().is_none_or(|record| record.lifecycle == Lifecycle::Deleted) {
             effects.extend(self.remove_framework(now, &service.framework_id, None).1);
+            self.events.remove_mut(name);
         }
         match record {
             Some(record) => self.services.insert_mut(name.to_owned(), Arc::new(record)),

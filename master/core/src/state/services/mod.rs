@@ -138,6 +138,7 @@ impl State {
         }
         let outcome = ServiceOutcome { change, revision: service.revision, differences };
         self.services.insert_mut(name.clone(), Arc::new(service));
+        self.log_request(now, principal, command, &outcome);
         effects.extend(self.review_moves_of_service(now, name));
         effects.extend(self.review_jobs_of_service(now, name, &command.action));
         if change == ServiceChange::Deleted {

@@ -28,7 +28,7 @@ use crate::api::request::error::ApiError;
 use crate::api::request::redirect::LeaderLocation;
 use crate::diagnostics;
 use crate::leader::Consistency;
-use crate::metrics::{self, MetricInputs, RaftStats, Sample, StateTotals};
+use crate::metrics::{self, MetricInputs, RaftStats, Sample, StateTotals, usage};
 
 pub(crate) use self::frameworks::frameworks;
 pub(crate) use self::state::state;
@@ -141,7 +141,15 @@ fn authorize_metrics(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
 pub(crate) async fn metrics(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
     const TEXT: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
     authorize_metrics(app, request)?;
-    let mut response = Response::new(Body::from(metrics::prometheus(&samples(app).await)));
+    let mut samples = samples(app).await;
+    let is_leader = matches!(app.leader_watch.leader_location(), LeaderLocation::Local(_));
+    if is_leader && let Ok(view) = app.handle.view(Consistency::Stale).await {
+        let viewer = app.viewer(request);
+        let visible =
+            usage::of_instances(&view, |it| viewer.can_view_role(it.definition.role.as_str()));
+        samples.extend(usage::instance_samples(&visible));
+    }
+    let mut response = Response::new(Body::from(metrics::prometheus(&samples)));
     response.headers_mut().insert(CONTENT_TYPE, TEXT);
     Ok(response)
 }

@@ -18,7 +18,9 @@ impl State {
         incarnation: Incarnation,
     ) -> (Response, Vec<Effect>) {
         self.incarnation = self.incarnation.max(incarnation);
-        self.is_restored = false;
+        if std::mem::take(&mut self.is_restored) {
+            self.log_restore(now);
+        }
         let mut effects = self.end_restored_drains();
         effects.extend(self.end_restored_jobs(now));
         (Response::Done, effects)

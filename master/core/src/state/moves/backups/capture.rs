@@ -135,7 +135,8 @@ impl State {
                 self.advance_job(now, id)
             }
             Err(error) => {
-                catalog.record_failure(now, Some(error));
+                catalog.record_failure(now, Some(error.clone()));
+                self.log_missed_backup(now, instance, error);
                 Vec::new()
             }
         }

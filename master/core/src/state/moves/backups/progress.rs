@@ -255,6 +255,7 @@ impl State {
     }
 
     pub(super) fn end_job(&mut self, now: Moment, job: Job, phase: JobPhase) {
+        self.log_job(now, &job, &phase);
         self.moves.backups.insert(Job { phase, work: None, ended_at: Some(now.wall), ..job });
     }
 

@@ -132,8 +132,9 @@ impl<'a> Draft<'a> {
     }
 
     pub(super) fn store(&mut self, job: Job) -> JobId {
-        let id = job.id;
-        self.state.moves.backups.insert(Job { principal: self.principal.cloned(), ..job });
+        let (id, job) = (job.id, Job { principal: self.principal.cloned(), ..job });
+        self.state.log_job(self.now, &job, &job.phase);
+        self.state.moves.backups.insert(job);
         id
     }
 
