@@ -29,7 +29,7 @@ def from_backup(trial):
     trial.check()
 
 
-def run(trial):
+def configure(trial):
     Path("s3/backups").mkdir(parents=True)
     Path("key").write_text(KEY)
     subprocess.Popen(["rclone", "serve", "s3", "-q", "--config=", f"--addr={SERVER}", f"--auth-key={KEY},{KEY}", "s3"])
@@ -38,6 +38,9 @@ def run(trial):
     trial.file.write_text(f"{trial.file.read_text()}backup: {{to: '{TARGET}', every: 1h, max_pause: 30s, {secrets}}}")
     holdfast(f"service apply -f {trial.file} {WAIT}")
 
+
+def run(trial):
+    configure(trial)
     holdfast("backup create postgres-0")
     trial.run("move")
     until(lambda: require(query("backup list postgres"), "no backup"))

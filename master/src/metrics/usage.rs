@@ -1,6 +1,7 @@
 //! The usage of single volumes and of the instances of services.
 
 use resources::cluster::usage::{bytes_of, size_bytes};
+use resources::resource::value::Scalar;
 use schema::InstanceUsage;
 
 use super::inputs::MetricInputs;
@@ -113,7 +114,7 @@ fn measure(
         healthy: task.is_some_and(|it| service.is_passing(it))
             && agent.is_some_and(|it| it.presence.is_present()),
         cpus_used: processes.map(|it| count(it.milli_cpus) / 1_000.0),
-        cpus: amount("cpus").map_or(0.0, |it| it.to_f64()),
+        cpus: amount("cpus").map_or(0.0, Scalar::to_f64),
         mem_used_bytes: processes.map(|it| it.memory_bytes),
         mem_bytes: amount("mem").map_or(0, bytes_of),
         disk_used_bytes,

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use super::file;
 use crate::state::command::Message;
-use crate::state::events::{EventKind, Failure, Progress, RequestKind, StopCause};
+use crate::state::events::{EventKind, Progress, RequestKind, StopCause};
 use crate::state::moves::backups::JobKind;
 use crate::state::services::ServiceVersion;
 use crate::state::services::cycle::StartReason;
@@ -40,12 +40,14 @@ pub fn sentence(kind: &EventKind, versions: &[ServiceVersion]) -> String {
         EventKind::Restarted(agent, count) => {
             format!("restart {count} after a failure, on agent {agent}")
         }
+        EventKind::RestartedInPlace(agent, count) => {
+            format!("restart {count} by agent {agent}, which had no leader")
+        }
         EventKind::Ready => "its checks pass".to_owned(),
         EventKind::Warning(None) => "a check fails".to_owned(),
         EventKind::Stopped(cause, detail) => {
             with_detail(cause.map_or("on request", stop_cause), detail.as_ref())
         }
-        EventKind::Failed(Failure::Memory, detail) => with_detail("out of memory", detail.as_ref()),
         EventKind::Warning(Some(detail)) | EventKind::Failed(_, Some(detail)) => detail.to_string(),
         EventKind::Failed(_, None) => "its task ended without being asked to".to_owned(),
         EventKind::AgentLost(agent) => format!("agent {agent} does not respond"),

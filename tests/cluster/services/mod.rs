@@ -3,6 +3,7 @@
 //! - `lifecycle.rs`: placement, restarts, rolling updates and deletion
 //! - `cli.rs`: `holdfast service`
 //! - `access.rs`: the view of a team, and values that must stay private
+//! - `activity.rs`: usage, events and targets for Prometheus
 //! - `secrets.rs`: the delivery, confidentiality and keys of secrets
 //! - `bad_input.rs`: invalid definitions
 //! - `cycle.rs`: the order of starts and stops, and their reasons
@@ -15,6 +16,7 @@
 //! - `readme.rs`: the README's example
 
 mod access;
+mod activity;
 mod backups;
 mod bad_input;
 mod cli;

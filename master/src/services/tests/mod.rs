@@ -6,6 +6,7 @@
 //! - `budget.rs`: the disruption budget, drains and resizes
 //! - `cycle.rs`: readiness, order, and stopped instances
 //! - `definitions.rs`: templates at a start, and the history
+//! - `events.rs`: events and restart counts
 //! - `overlaps.rs`: operations during moves and after failures
 //! - `secrets.rs`: secrets, and the updates that they start
 //! - `restores.rs`: the holds after a restore
@@ -15,6 +16,7 @@ mod backups;
 mod budget;
 mod cycle;
 mod definitions;
+mod events;
 mod overlaps;
 mod recoveries;
 mod restores;

@@ -15,8 +15,8 @@ use crate::state::services::definition::Definition;
 
 const NEWEST: RestoreRequest =
     RestoreRequest { index: 0, source: DataSource::Newest, target: None, overrides_budget: false };
-const RESTORE: JobAction = JobAction::Restore(NEWEST);
-const RECOVER: JobAction = JobAction::Recover { restore: NEWEST, is_confirmed: true };
+pub(super) const RESTORE: JobAction = JobAction::Restore(NEWEST);
+pub(super) const RECOVER: JobAction = JobAction::Recover { restore: NEWEST, is_confirmed: true };
 const KEEP_RETURNED: JobAction = JobAction::KeepReturned { index: 0, overrides_budget: false };
 
 fn keys(changes: &Value) -> Value {
@@ -37,7 +37,7 @@ impl World {
         JobAction::Clone { definition, backup: None }
     }
 
-    fn complete_jobs(&mut self) {
+    pub(super) fn complete_jobs(&mut self) {
         for _ in 0..2 {
             self.work(succeed);
             self.settle();

@@ -42,6 +42,8 @@ pub enum EventKind {
     Started(AgentId, u64, StartReason),
     /// A task was launched after a failure, as the restart with this number.
     Restarted(AgentId, u64),
+    /// The same, but within the task and by an agent that had no leader.
+    RestartedInPlace(AgentId, u64),
     /// The task began to pass its checks.
     Ready,
     /// A running task reported a failing check or another problem.
@@ -136,7 +138,7 @@ impl EventKind {
             Self::Requested(..) => "requested",
             Self::SecretChanged(..) => "secret",
             Self::Started(..) => "started",
-            Self::Restarted(..) => "restarted",
+            Self::Restarted(..) | Self::RestartedInPlace(..) => "restarted",
             Self::Ready => "ready",
             Self::Warning(_) => "warning",
             Self::Stopped(..) => "stopped",

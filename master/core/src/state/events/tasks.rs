@@ -1,5 +1,6 @@
 //! Derives the events of an instance from the changes of its task.
 
+use proto::convert::task::Restarts;
 use resources::task::{StatusReason, StatusSource, TaskState};
 use resources::types::time::Timestamp;
 
@@ -83,6 +84,7 @@ impl State {
 
     /// Records the difference between two versions of an instance's task.
     pub(crate) fn log_task_change(&mut self, old: &Task, new: &Task) {
+        self.log_restart_in_place(old, new);
         let Some((service, index)) = self.instance_of(new) else { return };
         let is_killed = old.kill.is_none() && new.kill.is_some();
         let cause = is_killed.then(|| self.stop_cause(service, index, new));
@@ -102,6 +104,24 @@ impl State {
         for kind in kinds {
             self.add_task_event(status.at, new, kind);
         }
+    }
+
+    /// An agent's queue of statuses is bounded, so the count may rise by more than one.
+    fn log_restart_in_place(&mut self, old: &Task, new: &Task) {
+        let Some(((service, index), status)) = self.instance_of(new).zip(new.status()) else {
+            return;
+        };
+        let known = old.status().and_then(|it| Restarts::of(it.wire)).map_or(0, |it| it.count);
+        let Some(crash) = Restarts::of(status.wire).filter(|it| it.count > known) else { return };
+        let name = service.name().to_owned();
+        let Some(instance) = self.instance_log(&name, index) else { return };
+        instance.restarts = instance.restarts.saturating_add((crash.count - known).into());
+        let restart = EventKind::RestartedInPlace(new.agent_id.clone(), instance.restarts);
+        // A task that was killed for any cause but its health check is not restarted in place.
+        let failure = failure(crash.state, None, Some(false));
+        let message = shortened(&Message::Verbatim(crash.message));
+        self.add_task_event(crash.at, new, EventKind::Failed(failure, message));
+        self.add_task_event(status.at, new, restart);
     }
 
     /// Finds the operation that needs a task's kill. If several do, the most lasting one is named.
