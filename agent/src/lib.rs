@@ -254,6 +254,8 @@ async fn run_agent(config: Config) -> Result<(), RunError> {
     let server = tokio::spawn(http::serve(listener, server_tls, server, stopped.clone()));
     let mut renewals = JoinSet::new();
     if let Some(identity) = identity {
+        let masters = session::MasterClient::new(&config);
+        renewals.spawn(session::renewal::run(identity.tls.clone(), masters, driver_tx.subscribe()));
         renewals.spawn(identity.tls.renew());
     }
     let result = serve_orders(config, &driver_tx, progress, &stop, stopped).await;

@@ -37,13 +37,13 @@ pub(crate) use output::{Output, print};
 use self::commands::{
     agent, apply, audit, auth, backup, completion, context, debug, doctor, events, explain,
     framework, import, init, maintenance, manual, operation, purge, quota, recover, reservation,
-    restore, role, secret, server, service, snapshot, status, task, top, volume, weight,
+    restore, role, secret, server, service, snapshot, status, task, token, top, volume, weight,
 };
 use client::target::Target;
 use watch::Watch;
 
 /// Commands that contact no master, and so must work even if the current context is invalid.
-const WITHOUT_CLUSTER: [&str; 5] = ["context", "init", "recover", "man", "completion"];
+const WITHOUT_CLUSTER: [&str; 6] = ["context", "init", "join", "recover", "man", "completion"];
 
 /// Raft-replicated cluster master for dynamic reservations and persistent volumes
 #[derive(Debug, Parser)]
@@ -88,6 +88,14 @@ enum Command {
     #[command(after_help = "Example: holdfast init --masters 10.0.0.1,10.0.0.2,10.0.0.3 \
                             --agents 10.0.0.4,10.0.0.5 --out production")]
     Init(init::Init),
+    /// Create, list and revoke the tokens with which hosts join
+    Token {
+        #[command(subcommand)]
+        command: token::Command,
+    },
+    /// Make this host an agent of a secured cluster, or give its agent a new address
+    #[command(after_help = "Example: holdfast join 10.0.0.1 --token TOKEN")]
+    Join(init::join::Join),
     /// Show the masters' roles and digests, and a summary of the agents
     #[command(after_help = "Example: holdfast status --watch")]
     Status(Watch),
@@ -315,6 +323,8 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
         }
         Command::Agent { command } => agent::run(&mut client, output, command).await,
         Command::Init(init) => init::run(output, init, &matches),
+        Command::Token { command } => token::run(&mut client, output, command).await,
+        Command::Join(flags) => Box::pin(init::join::run(output, flags)).await,
         Command::Status(watch) => status::run(&mut client, output, &watch).await,
         Command::Top(top) => top::run(&mut client, &top).await,
         Command::Drill { command } => {

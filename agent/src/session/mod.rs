@@ -6,6 +6,7 @@
 //! - `foreign_masters.rs`: masters of another cluster
 //! - `master_client.rs`: single HTTP requests to the leader
 //! - `pool.rs`: connections
+//! - `renewal.rs`: renews the certificate of a joined agent
 //! - `zk.rs`: leader lookup at a `zk://` URL
 //!
 //! A lasting outage logs one warning, and its end one info line. Messages are limited to 16 MiB,
@@ -15,6 +16,7 @@ mod foreign_masters;
 mod leader_finder;
 mod master_client;
 mod pool;
+pub(crate) mod renewal;
 mod zk;
 
 use std::error::Error as _;

@@ -62,6 +62,12 @@ impl Stream {
         self.certificate().is_some()
     }
 
+    /// Returns the peer's certificate if it is that of a joined agent.
+    #[must_use]
+    pub fn issued(&self) -> Option<crate::join::Issued> {
+        crate::join::Issued::from_der(self.certificate()?)
+    }
+
     /// Returns the peer's verified certificate.
     pub(crate) fn certificate(&self) -> Option<&CertificateDer<'static>> {
         match &self.0 {

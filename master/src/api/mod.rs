@@ -68,7 +68,7 @@ use self::services::backups;
 use self::services::write::Change;
 use self::services::{drains, secrets};
 use self::unversioned::{forms, read};
-use self::write::execute;
+use self::write::{execute, join};
 
 pub(crate) use self::app::App;
 pub(crate) use self::extension::acls::apply_acls;
@@ -169,7 +169,11 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         }
         Route::DecideRestore => snapshot::decide_restore(app, request).await,
         Route::GetServer => agents::server(app, request),
-        Route::ListCertificates => respond::json(request, &app.certificates()),
+        Route::ListCertificates => {
+            let mut all = app.certificates();
+            all.extend(join::issuer::describe(&app.config.identities).await);
+            respond::json(request, &all)
+        }
         Route::GetDiagnostics => reader.state(&|it| overview::diagnostics(app, it, request)).await,
         Route::ListElections => respond::json(request, &app.elections.list()),
         Route::ListServers => servers::list(app, request),
@@ -185,6 +189,14 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::ReconcileAgent => reconcile::call(app, request, id).await,
         Route::SetAgentPrincipal => agent_commands::set_principal(app, request, id).await,
         Route::KillTask => extension::tasks::kill(app, request).await,
+        Route::ListTokens => {
+            reader.state(&|it| join::tokens::list(app, &it.view.state, request)).await
+        }
+        Route::CreateToken => Box::pin(join::tokens::create(app, request)).await,
+        Route::RevokeToken => Box::pin(join::tokens::revoke(app, request, id)).await,
+        Route::GetAuthorities => join::hosts::authorities(app, request).await,
+        Route::JoinAgent => Box::pin(join::hosts::join(app, request)).await,
+        Route::RenewCertificate => Box::pin(join::hosts::renew(app, request)).await,
         Route::ListReservations => {
             inventory::reservations(app, request, request.consistency()?).await
         }

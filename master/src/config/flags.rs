@@ -41,6 +41,10 @@ pub struct Flags {
     /// Join the cluster of this master as a learner, instead of using --peers
     #[arg(long, value_name = "[PRINCIPAL:SECRET@]HOST:PORT")]
     pub join: Option<String>,
+    /// After --join, become a voter in place of the master with this id
+    #[arg(long, value_name = "ID", requires = "join")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    pub replaces: Option<u64>,
     /// Data directory
     #[arg(long, value_name = "DIR")]
     pub work_dir: PathBuf,

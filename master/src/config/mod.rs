@@ -82,6 +82,8 @@ pub struct Config {
     pub peers: BTreeMap<MasterId, Address>,
     /// The existing cluster to join, if any.
     pub join: Option<Join>,
+    /// The member whose place this master takes when it joins.
+    pub replaces: Option<MasterId>,
     /// Data directory.
     pub work_dir: PathBuf,
     /// TLS certificates and trusted authorities.
@@ -296,6 +298,7 @@ impl Flags {
                 .transpose()?,
             peers,
             join,
+            replaces: self.replaces.map(MasterId),
             identities,
             authenticator: self.authenticator()?,
             authorizer: self.authorizer()?,

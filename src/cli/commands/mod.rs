@@ -33,6 +33,7 @@ pub(super) mod service;
 pub(super) mod snapshot;
 pub(super) mod status;
 pub(super) mod task;
+pub(super) mod token;
 pub(super) mod top;
 pub(super) mod volume;
 pub(super) mod weight;

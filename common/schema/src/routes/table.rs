@@ -110,6 +110,30 @@ routes! {
         KillTask: POST "/api/v1/tasks/kill", ReadWrite, Leader,
             kill_task(body: KillTask) -> Empty | DryRun.errors(&[404]);
     }
+    "joining" {
+        /// List join tokens and joined hosts
+        ListTokens: GET "/api/v1/tokens", ReadWrite, LeaderOrStale,
+            list_tokens() -> Vec<TokenStatus>;
+        /// Create a join token
+        CreateToken: POST "/api/v1/tokens", ReadWrite, Leader,
+            create_token(body: CreateToken) -> CreatedToken
+            .describe("A repeat creates another token, even with the same idempotency key.")
+            .errors(&[404, 409, 504]);
+        /// Revoke a join token
+        RevokeToken: DELETE "/api/v1/tokens/{token_id}", ReadWrite, Leader,
+            revoke_token(id: &str) -> TokenStatus.errors(&[409, 504]);
+        /// Read the cluster's certificate authorities
+        GetAuthorities: GET "/api/v1/join/ca", Open, AnyMaster,
+            get_authorities() -> CertificateChain.errors(&[404]);
+        /// Exchange a token for an agent's certificate
+        JoinAgent: POST "/api/v1/join", Open, Leader,
+            join_agent(body: JoinRequest) -> JoinResponse
+            .describe("With the credential of an agent from `init`, the host keeps its principal.")
+            .errors(&[409, 504]);
+        /// Renew a joined agent's certificate
+        RenewCertificate: POST "/api/v1/join/renew", Open, Leader,
+            renew_certificate(body: RenewCertificate) -> CertificateChain.errors(&[409]);
+    }
     "inventory" {
         /// List reservations
         ListReservations: GET "/api/v1/reservations", ReadOnly, LeaderOrStale,

@@ -64,6 +64,7 @@ pub use self::agents::activation::{Activation, Drain};
 pub use self::agents::gc::ForgottenAgent;
 pub use self::agents::gone::GoneAgent;
 pub use self::agents::presence::{Away, Presence};
+use self::agents::tokens::Token;
 pub use self::agents::{Agent, AgentStatus};
 use self::cluster::drills::Drill;
 pub use self::cluster::maintenance::Maintenance;
@@ -131,6 +132,7 @@ pub struct State {
     /// Garbage-collected agents by work directory, so that none is mistaken for a new agent.
     forgotten: PersistentMap<CheckpointId, ForgottenAgent>,
     forgotten_ids: PersistentMap<AgentId, CheckpointId>,
+    tokens: PersistentMap<String, Token>,
     /// Pending and recently settled operations.
     operations: Trie<OperationId, Arc<OperationRecord>>,
     /// Settled operations, oldest first.
@@ -214,6 +216,7 @@ impl Default for State {
             gone_order: PersistentMap::default(),
             forgotten: PersistentMap::default(),
             forgotten_ids: PersistentMap::default(),
+            tokens: PersistentMap::default(),
             operations: Trie::default(),
             settled: Trie::default(),
             settled_next: 0,
@@ -396,6 +399,11 @@ impl State {
             CommandKind::Forget { agents } => Ok(self.forget(agents)),
             CommandKind::Deactivate { agent_id } => self.deactivate(agent_id),
             CommandKind::Reactivate { agent_id } => self.reactivate_and_cancel_drain(now, agent_id),
+            CommandKind::Token(change) => {
+                self.change_token(now.wall, change)
+                    .map_err(|refusal| Rejection::Token { refusal })?;
+                Ok((Response::Done, Vec::new()))
+            }
             CommandKind::BindAgent { agent_id, principal } => {
                 Ok(self.bind_agent(agent_id, principal))
             }

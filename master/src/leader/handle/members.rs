@@ -69,6 +69,21 @@ impl Handle {
         self.node().read(Replica::acls)
     }
 
+    /// Returns a join token from this master's copy of the state.
+    pub(crate) fn token(&self, id: &str) -> Option<crate::state::agents::tokens::Token> {
+        self.node().read(|replica| replica.state().token(id).cloned())
+    }
+
+    /// Returns whether a joined agent gets certificates for this host.
+    pub(crate) fn has_joined(&self, host: &str) -> bool {
+        self.node().read(|replica| replica.state().token_of_host(host).is_some())
+    }
+
+    /// Returns whether a work directory is that of an agent that was marked gone.
+    pub(crate) fn is_gone(&self, id: &CheckpointId) -> bool {
+        self.node().read(|replica| replica.state().gone_agent_by_checkpoint(id).is_some())
+    }
+
     /// The agent of a work directory and the principal that it is bound to, if it is bound.
     pub(crate) fn bound_principal(&self, id: &CheckpointId) -> Option<(AgentId, Principal)> {
         self.node().read(|replica| {

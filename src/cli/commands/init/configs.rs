@@ -78,6 +78,14 @@ pub(super) fn with_masters(text: &str, inventory: &Inventory) -> Result<String, 
     Ok(config.to_string())
 }
 
+/// Makes a new master take the place of the one with this id.
+pub(super) fn with_replaces(text: &str, id: u32) -> Result<String, String> {
+    let config = text.parse::<DocumentMut>();
+    let mut config = config.map_err(|error| toml_error(text, error.span(), error.message()))?;
+    config["replaces"] = value(i64::from(id));
+    Ok(config.to_string())
+}
+
 /// Returns the operator's context.
 pub(super) fn context(name: &str, inventory: &Inventory) -> String {
     let masters: Array = inventory.master_addresses().into_iter().collect();

@@ -164,6 +164,7 @@ impl Reader {
             | Row::Events(_)
             | Row::Secret(_)
             | Row::Guarded(_)
+            | Row::Token(_)
             | Row::Purge(_)
             | Row::MemberOperation(_)) => {
                 self.finish_agent()?;
@@ -233,6 +234,7 @@ impl Reader {
             Row::Events(log) => self.state.events.insert_mut(log.service.clone(), log),
             Row::Secret(secret) => self.state.secrets.push(*secret),
             Row::Guarded(role) => self.state.guarded_roles.insert(role),
+            Row::Token(token) => self.state.tokens.insert_mut(token.id.clone(), *token),
             Row::Purge(purge) => self.state.purges.insert_mut(purge.id, *purge),
             Row::MemberOperation(it) => self.state.member_operations.insert_mut(it.id, *it),
             Row::Head(_)

@@ -142,6 +142,7 @@ impl FrameworkReader {
             | Row::Secret(_)
             | Row::Alarm(_)
             | Row::Guarded(_)
+            | Row::Token(_)
             | Row::Ownership(_)
             | Row::Stopping(_)
             | Row::Purge(_)

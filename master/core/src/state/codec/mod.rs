@@ -23,7 +23,7 @@
 //! Tombstone (id, number)*, by id
 //! Quota*, Weight*, by role; Maintenance and Acls if set; Guarded*, by role
 //! Service*, Events*, by name; Secret*, the earlier versions first
-//! Purge*, MemberOperation*, by id
+//! Token*, Purge*, MemberOperation*, by id
 //! per gone agent, oldest first:  Gone · GoneHeld (resource, count)*
 //! Forgotten (work directory, id, last order)*, by work directory
 //! Alarm*
@@ -55,6 +55,7 @@ use super::agents::gc::ForgottenAgent;
 use super::agents::gone::GoneAgent;
 use super::agents::presence::Presence;
 use super::agents::reconcile::DiskState;
+use super::agents::tokens::Token;
 use super::agents::{Agent, AgentStatus};
 use super::cluster::drills::Drill;
 use super::cluster::maintenance::Maintenance;
@@ -191,6 +192,7 @@ enum Row {
         forgotten: ForgottenAgent,
     },
     Guarded(Role),
+    Token(Box<Token>),
     #[serde(rename = "Tenure")]
     Ownership(Box<OwnershipRow>),
     Purge(Box<Purge>),
@@ -379,6 +381,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         .chain(state.services().map(|service| Row::Service(Box::new(service.clone()))))
         .chain(state.events.values().cloned().map(Row::Events))
         .chain(state.secrets.versions().map(|secret| Row::Secret(Box::new(secret.clone()))))
+        .chain(state.tokens().map(|token| Row::Token(Box::new(token.clone()))))
         .chain(state.purges().map(|purge| Row::Purge(Box::new(purge.clone()))))
         .chain(state.member_operations().map(|it| Row::MemberOperation(Box::new(it.clone()))))
         .chain(state.gone_agents().flat_map(gone_rows))

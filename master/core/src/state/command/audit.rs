@@ -129,6 +129,7 @@ impl CommandKind {
             | Self::MarkGone { .. }
             | Self::Deactivate { .. }
             | Self::Reactivate { .. }
+            | Self::Token(_)
             | Self::SetAgentPrincipal { .. }
             | Self::Drain { .. }
             | Self::RemoveFramework { expected: None, .. }

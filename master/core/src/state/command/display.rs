@@ -83,6 +83,7 @@ impl fmt::Display for CommandKind {
             Self::BindAgent { agent_id, principal } => {
                 write!(f, "bind-agent {agent_id} to {principal}")
             }
+            Self::Token(command) => command.fmt(f),
             Self::SetAgentPrincipal { agent_id, principal } => {
                 write!(f, "set-agent-principal {agent_id}")?;
                 principal.iter().try_for_each(|principal| write!(f, " to {principal}"))

@@ -60,6 +60,8 @@ pub const STABLE_ADDRESSES: u32 = DISRUPTION_BUDGET;
 pub const LIVE_DRILLS: u32 = DISRUPTION_BUDGET;
 /// The events of services, and the restart counts of their instances.
 pub const SERVICE_EVENTS: u32 = DISRUPTION_BUDGET;
+/// Tokens with which hosts join as agents.
+pub const JOIN_TOKENS: u32 = DISRUPTION_BUDGET;
 /// Jobs that write and read backups.
 pub const BACKUP_JOBS: u32 = DISRUPTION_BUDGET;
 /// A service's volumes grow for any principal that applies it.

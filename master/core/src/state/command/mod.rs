@@ -6,6 +6,7 @@
 //! - `moves.rs`: the commands of moves
 //! - `backup/`: the commands of backups, restores and recoveries of instances
 //! - `restore.rs`: an operator's decisions after a restore
+//! - `token.rs`: commands on join tokens
 //! - `response.rs`, `rejection/`: replicated results
 //! - `message/`: the codes that results and records hold, and their sentences
 //! - `effect.rs`, `notice.rs`: messages and events that the leader sends afterwards
@@ -29,6 +30,7 @@ pub mod rejection;
 mod response;
 pub mod restore;
 pub mod service;
+pub mod token;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -363,6 +365,8 @@ pub enum CommandKind {
         /// The agent to reactivate.
         agent_id: AgentId,
     },
+    /// Create, use or revoke a join token.
+    Token(Box<token::TokenCommand>),
     /// Bind an agent to the principal of its session, unless it is bound already.
     BindAgent {
         /// The agent.
@@ -451,6 +455,7 @@ impl CommandKind {
             Self::Secret(_) => level::SECRETS,
             Self::Drill(_) => level::LIVE_DRILLS,
             Self::Restore(_) => level::RESTORE_HOLDS,
+            Self::Token(_) => level::JOIN_TOKENS,
             Self::BindAgent { .. } | Self::SetAgentPrincipal { .. } => level::HARDENING,
             _ => level::FIRST,
         }

@@ -276,6 +276,7 @@ fn body_digest(command: &Command) -> [u8; 32] {
         | CommandKind::Deactivate { .. }
         | CommandKind::Reactivate { .. }
         | CommandKind::BindAgent { .. }
+        | CommandKind::Token(_)
         | CommandKind::SetAgentPrincipal { .. }
         | CommandKind::Drain { .. }
         | CommandKind::CompleteDrain { .. }

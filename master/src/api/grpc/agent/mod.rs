@@ -98,10 +98,10 @@ impl AgentGrpcService {
         let token = SessionToken::of(request.headers(), &self.tokens);
         let (head, body) = request.into_parts();
         let source = source(&head.extensions);
-        let has_certificate = head.extensions.get::<ClientCertified>().is_some();
+        let certified = head.extensions.get::<ClientCertified>().cloned();
         let header = authorization(&MetadataMap::from_headers(head.headers))?;
         let principal =
-            self.admission.authenticate(&source, has_certificate, header.as_deref()).await?;
+            self.admission.identify(&source, certified.as_ref(), header.as_deref()).await?;
         let term = self.check_leader().await?;
         let (close_status, close_receiver) = oneshot::channel();
         let slot = self.queue.join();
@@ -110,6 +110,7 @@ impl AgentGrpcService {
             body,
             inbound: Inbound::default(),
             principal: principal.clone(),
+            certified,
             source: source.clone(),
             admission: Arc::clone(&self.admission),
             close_status: Some(close_status),
@@ -162,6 +163,7 @@ struct Reader {
     body: Incoming,
     inbound: Inbound,
     principal: Option<Principal>,
+    certified: Option<ClientCertified>,
     source: SourceAddr,
     admission: Arc<Admission>,
     /// Receives the closing status when a message is forbidden or cannot be decoded.
@@ -212,7 +214,12 @@ impl Reader {
     /// Authorizes a registration. Later messages concern the same agent and need no check.
     fn authorize(&self, message: &AgentMessage) -> Result<(), Status> {
         let AgentMessage::Register(registration) = message else { return Ok(()) };
-        self.admission.authorize(&self.source, self.principal.as_ref(), registration)
+        self.admission.authorize(
+            &self.source,
+            self.principal.as_ref(),
+            self.certified.as_ref(),
+            registration,
+        )
     }
 }
 

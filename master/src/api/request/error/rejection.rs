@@ -57,6 +57,7 @@ impl RejectionError {
             | Rejection::Activation { .. }
             | Rejection::Maintenance { .. }
             | Rejection::TransactionSize { .. } => StatusCode::BAD_REQUEST,
+            Rejection::Token { .. } => StatusCode::CONFLICT,
             Rejection::Secret { refusal: SecretRefusal::Unknown, .. } => StatusCode::NOT_FOUND,
             Rejection::Drill { .. } | Rejection::Secret { .. } => StatusCode::CONFLICT,
             Rejection::Service { refusal, .. } => match refusal {
@@ -162,6 +163,7 @@ impl RejectionError {
             other @ (Rejection::VolumesGuarded { .. }
             | Rejection::SharesRemain { .. }
             | Rejection::Service { .. }
+            | Rejection::Token { .. }
             | Rejection::Secret { .. }
             | Rejection::Drill { .. }
             | Rejection::Quota { .. }

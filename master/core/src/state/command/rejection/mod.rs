@@ -271,6 +271,12 @@ pub enum Rejection {
         /// The detailed reason.
         refusal: ServiceRefusal,
     },
+    /// A join token was refused.
+    #[error("{refusal}")]
+    Token {
+        /// The detailed reason.
+        refusal: super::token::TokenRefusal,
+    },
     /// A command on a secret was rejected.
     #[error("secret {id} {refusal}")]
     Secret {
@@ -333,6 +339,7 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Token { .. }
             | Self::Secret { .. }
             | Self::Drill { .. }
             | Self::TooLarge { .. }
@@ -370,6 +377,7 @@ impl Rejection {
             | Self::Overloaded { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Token { .. }
             | Self::Secret { .. }
             | Self::Drill { .. }
             | Self::KeyTableFull { .. }

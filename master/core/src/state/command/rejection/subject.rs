@@ -55,6 +55,7 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Token { .. }
             | Self::Secret { .. }
             | Self::Drill { .. }
             | Self::KeyTableFull { .. }
@@ -92,6 +93,7 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Token { .. }
             | Self::Secret { .. }
             | Self::Drill { .. }
             | Self::KeyTableFull { .. }
@@ -133,6 +135,7 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Token { .. }
             | Self::Secret { .. }
             | Self::Drill { .. }
             | Self::KeyTableFull { .. }
@@ -169,6 +172,7 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Token { .. }
             | Self::Secret { .. }
             | Self::Drill { .. }
             | Self::KeyTableFull { .. }
@@ -208,6 +212,7 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Token { .. }
             | Self::Secret { .. }
             | Self::Drill { .. }
             | Self::KeyTableFull { .. }
@@ -246,6 +251,7 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Token { .. }
             | Self::Secret { .. }
             | Self::Drill { .. }
             | Self::KeyTableFull { .. }

@@ -45,9 +45,8 @@ impl NameService for NameGrpcService {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let (metadata, extensions, mut requests) = request.into_parts();
         let (source, header) = (super::source(&extensions), super::authorization(&metadata)?);
-        let has_certificate = extensions.get::<ClientCertified>().is_some();
-        let principal =
-            self.admission.authenticate(&source, has_certificate, header.as_deref()).await?;
+        let certified = extensions.get::<ClientCertified>();
+        let principal = self.admission.authenticate(&source, certified, header.as_deref()).await?;
         let first = requests.message().await?.unwrap_or_default();
         let unknown = || Status::unavailable("the agent has no session with this master");
         let agent_id = AgentId::parse(first.agent_id.as_str()).map_err(|_| unknown())?;

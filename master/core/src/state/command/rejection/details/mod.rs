@@ -27,6 +27,7 @@ impl Rejection {
             }
             Self::Framework { framework_id, .. } => format!("framework {framework_id}"),
             Self::Drill { .. } => "the drill".to_owned(),
+            Self::Token { .. } => "join token".to_owned(),
             Self::Secret { id, .. } => format!("secret {id}"),
             Self::Service { name, .. } => format!("service {name}"),
             Self::Quota { role, .. } => format!("quota of role {role}"),
@@ -71,6 +72,7 @@ impl Rejection {
             Self::Framework { refusal, .. } => vec![refusal.wanted().to_owned()],
             Self::Quota { refusal, .. } => vec![refusal.wanted()],
             Self::Drill { .. } => vec!["one drill on a healthy cluster".to_owned()],
+            Self::Token { .. } => Vec::new(),
             Self::Secret { refusal, .. } => vec![refusal.wanted().to_owned()],
             Self::Service { refusal, .. } => vec![refusal.wanted().to_owned()],
             Self::Activation { refusal, .. } => vec![refusal.wanted().to_owned()],
@@ -128,6 +130,7 @@ impl Rejection {
             Self::Reconcile { refusal, .. } => vec![refusal.to_string()],
             Self::UnknownAgent { .. }
             | Self::Service { .. }
+            | Self::Token { .. }
             | Self::Secret { .. }
             | Self::Drill { .. }
             | Self::Framework { .. }
@@ -152,7 +155,7 @@ impl Rejection {
             Self::VolumesInUse { tasks, .. } => tasks.iter().map(task_label).collect(),
             Self::VolumesGuarded { volumes, .. } => names(volumes),
             Self::Framework { framework_id, .. } => vec![format!("framework {framework_id}")],
-            Self::Drill { .. } | Self::Secret { .. } => Vec::new(),
+            Self::Drill { .. } | Self::Token { .. } | Self::Secret { .. } => Vec::new(),
             Self::Service { name, .. } => vec![format!("service {name}")],
             Self::Quota { role, .. } => vec![format!("role {role}")],
             Self::Maintenance { refusal } => vec![refusal.object()],
@@ -213,6 +216,7 @@ impl Rejection {
             Self::Framework { refusal, .. } => refusal.hint(),
             Self::Quota { refusal, .. } => refusal.hint(),
             Self::Drill { refusal } => refusal.hint(),
+            Self::Token { refusal } => refusal.hint(),
             Self::Secret { refusal, .. } => refusal.hint(),
             Self::Service { refusal, .. } => refusal.hint(),
             Self::Activation { refusal, .. } => refusal.hint(),

@@ -1,8 +1,13 @@
 //! Agents, their reconciliation with the masters' state, and their tasks.
+//!
+//! - `tokens.rs`: join tokens
+
+mod tokens;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+pub use self::tokens::*;
 use crate::outcome::CheckFailure;
 use crate::resource::Resource;
 
