@@ -141,7 +141,7 @@ impl Sandbox {
             tasks: vec![task],
         };
         // The context is from before the registration, so it may lack the agent's id.
-        let mut context = host.context.clone();
+        let mut context = plan::LaunchContext { fills_volumes: true, ..host.context.clone() };
         NAME.clone_into(&mut context.agent_id);
         let mut job = plan::job(&context, &launch).or_else(fail)?;
         for task in &mut job.tasks {

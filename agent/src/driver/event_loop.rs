@@ -80,12 +80,7 @@ impl EventLoop {
         let mut next_input = None;
         while let Some(input) = next_input.take().or_else(|| inbox.blocking_recv()) {
             match input {
-                Input::Event(event @ Event::VolumesChecked(_)) => {
-                    self.check_disk();
-                    let before = self.unavailable_volumes();
-                    self.step(event);
-                    volume_monitor::log_changes(&before, &self.unavailable_volumes());
-                }
+                Input::Event(event @ Event::VolumesChecked(_)) => self.note_volumes(event),
                 Input::Event(event) => self.step(event),
                 Input::Tasks(event) => {
                     let mut events = vec![event];
@@ -114,8 +109,7 @@ impl EventLoop {
                             next_input = coalesce_orders(&mut inbox, id, &fence, orders);
                             self.check_disk();
                         }
-                        self.decode_for_core(&message);
-                        self.step(Event::Received(fence, message));
+                        self.receive(fence, message);
                     }
                 }
                 Input::Closed(id) => {
@@ -136,6 +130,22 @@ impl EventLoop {
                 }
             }
         }
+    }
+
+    fn receive(&mut self, fence: Fence, message: MasterMessage) {
+        let abandoned = self.abandon_unfilled(&fence);
+        self.decode_for_core(&message);
+        self.step(Event::Received(fence, message));
+        if !abandoned.is_empty() {
+            self.note_volumes(Event::VolumesChecked(abandoned));
+        }
+    }
+
+    fn note_volumes(&mut self, checked: Event) {
+        self.check_disk();
+        let before = self.unavailable_volumes();
+        self.step(checked);
+        volume_monitor::log_changes(&before, &self.unavailable_volumes());
     }
 
     /// Passes on the call of a subscribed executor.
@@ -260,6 +270,9 @@ impl EventLoop {
         match action {
             Action::Checkpoint(writes) => self.commit(&writes),
             Action::Volumes(step) => {
+                if let Err(error) = self.mark_volumes(&step) {
+                    abort(&format!("cannot record which volumes are unfilled: {error}"));
+                }
                 if self.steps.send(step).is_err() {
                     abort("the thread that changes volumes has ended");
                 }

@@ -274,6 +274,7 @@ fn launch_context(
     isolation: Isolation,
 ) -> LaunchContext {
     LaunchContext {
+        fills_volumes: false,
         work_dir: work_dir.to_owned(),
         boot_id,
         endpoint: config.advertise.to_string(),

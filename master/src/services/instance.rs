@@ -381,7 +381,7 @@ impl<'a> Context<'a> {
         let (_, id) = volumes.iter().find(|volume| !agent.is_available(volume))?;
         Some(format!(
             "the directory of its volume {id} on {agent_id} is missing or was replaced or \
-             damaged{recover}"
+             damaged, or a job left it incomplete{recover}"
         ))
     }
 

@@ -174,6 +174,9 @@ pub(super) fn persistent(
     let Some(mount) = resource.disk.as_ref().and_then(|disk| disk.volume.as_ref()) else {
         return Ok(None);
     };
+    if !context.fills_volumes {
+        context.volumes.check_filled(resource)?;
+    }
     let source = context.volumes.path_of(resource)?;
     let name = &mount.container_path;
     if !is_single_name(Path::new(name)) {

@@ -12,6 +12,10 @@ use serde::{Deserialize, Serialize};
 use crate::types::id::VolumeId;
 use crate::types::role::Role;
 
+/// The start of the id of a CREATE whose volume a job fills. The agent starts no task on that
+/// volume until it has restored a backup or imported an archive into it.
+pub const FILL_PREFIX: &str = "fill-";
+
 /// One step of a job, for one agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupWork {

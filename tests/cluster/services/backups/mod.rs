@@ -3,10 +3,12 @@
 //! - `commands.rs`: restores, clones, permissions and failures
 //! - `pair.rs`: the backup and restore commands of a service
 //! - `runbook.rs`: the runbook of `docs/backups.md`
+//! - `unfinished.rs`: volumes that a job has not filled
 
 mod commands;
 mod pair;
 mod runbook;
+mod unfinished;
 
 use std::fs;
 use std::path::PathBuf;

@@ -47,6 +47,8 @@ use super::command::moves::{MoveCommand, MoveRequest, MoveSubject};
 use super::command::{Effect, Message, Rejection, Response};
 use super::{Moment, State};
 
+/// The start of the ids of the operations that a move orders.
+const MOVE_PREFIX: &str = "move-";
 /// Running moves in the cluster. The leader checks each of them at every tick.
 pub const RUNNING_MOVES_MAX: usize = 256;
 /// The age at which the copy of a waiting move is brought up to date.
@@ -256,13 +258,13 @@ impl State {
     fn order_for_move(
         &mut self,
         now: Moment,
-        id: MoveId,
+        (prefix, id): (&str, MoveId),
         agent_id: &AgentId,
         operation: &Operation,
         effects: &mut Vec<Effect>,
     ) -> Result<OperationId, Rejection> {
         let seq = self.known_agent(agent_id)?.next_seq;
-        let operation_id = OperationId::parse(format!("move-{id}-{}.{}", now.index.0, seq.0))
+        let operation_id = OperationId::parse(format!("{prefix}{id}-{}.{}", now.index.0, seq.0))
             .expect("letters, digits, dashes and dots form a valid id");
         effects.extend(self.operate(now, None, agent_id, &operation_id, operation)?.1);
         Ok(operation_id)

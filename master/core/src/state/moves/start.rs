@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use resources::cluster::backup::FILL_PREFIX;
 use resources::cluster::transfer::MoveId;
 use resources::operation::Operation;
 use resources::resource::value::Scalar;
@@ -14,7 +15,7 @@ use resources::set::Resources;
 use resources::types::id::{AgentId, OperationId, Principal, VolumeId};
 use resources::types::role::Role;
 
-use super::{Move, Phase, RUNNING_MOVES_MAX};
+use super::{MOVE_PREFIX, Move, Phase, RUNNING_MOVES_MAX};
 use crate::state::agents::Agent;
 use crate::state::command::moves::{MoveRequest, MoveSubject};
 use crate::state::command::{Code, Effect, Rejection, Response};
@@ -225,7 +226,7 @@ impl State {
         now: Moment,
         id: MoveId,
         agent_id: &AgentId,
-        placed: &[Part],
+        (placed, to_fill): (&[Part], &[&VolumeId]),
         effects: &mut Vec<Effect>,
     ) -> Result<Vec<OperationId>, Rejection> {
         let mut operations = Vec::new();
@@ -233,13 +234,16 @@ impl State {
             for length in depth + 1..=resource.reservations.len() {
                 let reservations = resource.reservations[..length].to_vec().into();
                 let resources = vec![Resource { reservations, ..resource.to_plain_disk() }];
-                operations.push(Operation::Reserve { resources, source: Vec::new() });
+                operations
+                    .push((MOVE_PREFIX, Operation::Reserve { resources, source: Vec::new() }));
             }
-            if resource.is_persistent_volume() {
-                operations.push(Operation::Create { volumes: vec![resource.clone()] });
+            if let Some(volume_id) = resource.volume_id() {
+                let prefix = if to_fill.contains(&volume_id) { FILL_PREFIX } else { MOVE_PREFIX };
+                operations.push((prefix, Operation::Create { volumes: vec![resource.clone()] }));
             }
         }
-        operations.iter().map(|it| self.order_for_move(now, id, agent_id, it, effects)).collect()
+        let order = |(prefix, it)| self.order_for_move(now, (prefix, id), agent_id, &it, effects);
+        operations.into_iter().map(order).collect()
     }
 
     /// Reserves and creates on the target, for the same owners as on the source.
@@ -253,7 +257,7 @@ impl State {
     ) -> Result<Vec<OperationId>, Rejection> {
         let source = Arc::clone(self.known_agent(&request.source)?);
         let before = Arc::clone(self.known_agent(&request.target)?);
-        let ids = self.order_parts(now, id, &request.target, placed, effects)?;
+        let ids = self.order_parts(now, id, &request.target, (placed, &[]), effects)?;
         let ownership = &mut self.agent_mut(&request.target).expect("found above").ownership;
         let originals = source.resources_to_move(&request.subject);
         for (Part { resource, .. }, original) in placed.iter().zip(&originals) {

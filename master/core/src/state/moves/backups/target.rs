@@ -181,14 +181,20 @@ impl<'a> Draft<'a> {
         if job.volumes.is_empty() {
             return Err(JobError::NoVolumes(job.instance()));
         }
+        let mut to_fill = job.volumes.clone();
         if let Some(backup) = backup {
             let work = filling.work(backup, job.volumes.clone())?;
+            if let WorkKind::Restore { volumes, .. } = &work {
+                to_fill.clone_from(volumes);
+            }
             job.assign(self.before.repository_of(backup), work);
             job.backup = Some(Arc::clone(backup));
         }
         let parts = placed.into_iter().map(|resource| locks::Part { resource, depth: 0 });
         let (parts, effects): (Vec<_>, _) = (parts.collect(), &mut self.effects);
-        job.operation_ids = self.state.order_parts(self.now, job.id, &agent.id, &parts, effects)?;
+        let to_fill = Vec::from_iter(to_fill.values());
+        job.operation_ids =
+            self.state.order_parts(self.now, job.id, &agent.id, (&parts, &to_fill), effects)?;
         // The lost reservations still count, and must not keep the instance down.
         if kind != JobKind::Recover
             && let Some((role, name, consumed, limit)) =
