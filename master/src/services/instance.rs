@@ -343,7 +343,7 @@ impl<'a> Context<'a> {
     fn recovery_advice(&self, index: u32) -> String {
         let definition = &self.service.definition;
         let catalog = self.state.catalog(&definition.role, &definition.name, index);
-        catalog.and_then(|it| it.newest()).map_or_else(String::new, |backup| {
+        catalog.and_then(|it| it.newest_current()).map_or_else(String::new, |backup| {
             let (name, id) = (backup.instance(), backup.id);
             format!("; `holdfast service recover {name}` starts it on backup {id}")
         })

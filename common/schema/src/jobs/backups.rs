@@ -38,6 +38,9 @@ pub struct Backup {
     pub verified_at: Option<f64>,
     /// The error of that verification.
     pub verify_error: Option<String>,
+    /// Whether a restore or `keep` has given up its data. A recovery then skips it.
+    #[serde(default)]
+    pub abandoned: bool,
 }
 
 /// The job to start: an object with exactly one key.

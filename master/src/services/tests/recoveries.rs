@@ -367,3 +367,41 @@ fn restored_masters_never_fill_a_volume_again_that_has_been_switched_to() {
     world.settle();
     assert_eq!(world.copies(), "c-S0/db-0-data! c-S0/db-0-data.2*");
 }
+
+#[test]
+fn recovery_skips_the_backups_of_data_that_was_given_up() {
+    let recovered_from = |world: &mut World| {
+        world.disconnected.insert(agent(0));
+        world.start_job(RECOVER).unwrap();
+        let id = world.state.running_jobs().next().unwrap().backup.as_ref().unwrap().id;
+        world.complete_jobs();
+        world.disconnected.clear();
+        world.settle();
+        id.0
+    };
+    for (restored, expected) in [(&[1][..], 1), (&[1, 2], 2)] {
+        let mut world = single();
+        world.back_up();
+        for id in restored {
+            let source = DataSource::Backup(MoveId(*id));
+            world.start_job(JobAction::Restore(RestoreRequest { source, ..NEWEST })).unwrap();
+            world.complete_jobs();
+        }
+        assert_eq!(recovered_from(&mut world), expected);
+        world.back_up();
+        world.start_job(KEEP_RETURNED).unwrap();
+        world.complete_jobs();
+        assert_eq!(recovered_from(&mut world), expected);
+    }
+
+    let (mut world, source) = (single(), DataSource::Upload(["data".to_owned()].into()));
+    world.start_job(JobAction::Restore(RestoreRequest { source, ..NEWEST })).unwrap();
+    world.work(succeed);
+    world.apply(CommandKind::Backup(BackupCommand::Uploaded(MoveId(2))));
+    world.complete_jobs();
+    world.disconnected.insert(agent(0));
+    world.refuses_job(RECOVER, "choose one with --backup");
+    world.disconnected.clear();
+    world.back_up();
+    assert_eq!(recovered_from(&mut world), 3);
+}

@@ -179,5 +179,6 @@ fn cells(backup: &Backup) -> Vec<String> {
         Some(_) => "FAILED".to_owned(),
         None => time::date(backup.verified_at),
     };
+    let age = if backup.abandoned { format!("{age} (abandoned)") } else { age };
     row![id, instance, date, age, size, method, pause, verified, role, added, repository, snapshot]
 }

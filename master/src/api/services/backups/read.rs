@@ -89,6 +89,7 @@ fn describe_backup(backup: &Backup) -> schema::Backup {
         repository: backup.repository.to_string(),
         snapshot: backup.snapshot.id.clone(),
         verified_at: backup.verified_at.map(unversioned::seconds),
+        abandoned: backup.abandoned_by.is_some(),
         verify_error: backup.verify_error.as_ref().map(ToString::to_string),
     }
 }

@@ -24,6 +24,8 @@ pub enum JobError {
     NoPolicy,
     #[error("{0} has no backup")]
     NoBackup(String),
+    #[error("all backups of {0} hold data that it has given up since; choose one with --backup")]
+    OnlyAbandoned(String),
     #[error("{0} has no volumes")]
     NoVolumes(String),
     #[error("a command wrote backup {0}, but the service file has no `restore_command`")]

@@ -239,6 +239,7 @@ impl State {
             verified_at: None,
             verify_error: None,
             is_expired: false,
+            abandoned_by: None,
         });
         catalog.entries.insert_mut(job.id, Arc::clone(&backup));
         catalog.definition = Arc::new(service.definition_of_data(job.index));

@@ -11,7 +11,7 @@ use resources::types::role::Role;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::Job;
+use super::{Job, JobKind};
 use crate::state::State;
 use crate::state::command::backup::{JobError, JobId, Listing};
 use crate::state::services::definition::{BackupPolicy, Definition};
@@ -52,6 +52,9 @@ pub struct Backup {
     pub verify_error: Option<JobError>,
     /// Whether its removal has begun. It is then no longer listed.
     pub is_expired: bool,
+    /// The job that switched the instance to data that does not descend from this backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub abandoned_by: Option<JobId>,
 }
 
 /// The backups and the schedule of one instance.
@@ -129,6 +132,32 @@ impl Catalog {
     #[must_use]
     pub fn newest(&self) -> Option<&Arc<Backup>> {
         self.backups().max_by_key(|backup| backup.recency())
+    }
+
+    /// Returns the newest backup that the instance's current data descends from.
+    #[must_use]
+    pub fn newest_current(&self) -> Option<&Arc<Backup>> {
+        self.backups().filter(|it| it.abandoned_by.is_none()).max_by_key(|it| it.recency())
+    }
+
+    /// Marks the backups of the data that a job's switch gives up.
+    pub(super) fn follow_switch(&mut self, job: &Job) {
+        let source = job.backup.as_ref().filter(|it| it.key() == self.key());
+        for backup in self.entries.clone().values() {
+            let (is_resumed, is_given_up) = if let JobKind::KeepReturned(recovery) = job.kind {
+                // A scan gives new ids to old backups.
+                let is_later = backup.id > recovery && backup.framework_id.is_some();
+                (!is_later && backup.abandoned_by >= Some(recovery), is_later)
+            } else {
+                let is_later = source.is_none_or(|it| it.recency() < backup.recency());
+                (source.is_some_and(|it| it.id == backup.id), is_later)
+            };
+            let by = backup.abandoned_by.or(is_given_up.then_some(job.id)).filter(|_| !is_resumed);
+            if by != backup.abandoned_by {
+                let changed = Backup { abandoned_by: by, ..Backup::clone(backup) };
+                self.entries.insert_mut(backup.id, Arc::new(changed));
+            }
+        }
     }
 
     pub(super) fn key(&self) -> CatalogKey {
@@ -234,6 +263,7 @@ impl State {
                 verified_at: None,
                 verify_error: None,
                 is_expired: false,
+                abandoned_by: None,
             };
             if catalog.newest().is_none_or(|it| it.recency() < backup.recency()) {
                 catalog.definition = Arc::clone(definition);

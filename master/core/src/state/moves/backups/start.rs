@@ -223,7 +223,13 @@ impl<'a> Draft<'a> {
             DataSource::Newest => {
                 let catalog = self.before.catalog(&self.request.role, service.name(), index);
                 let newest = catalog.and_then(|catalog| catalog.newest());
-                (Some(newest.ok_or_else(|| JobError::NoBackup(self.instance(index)))?), None)
+                let mut newest = newest.ok_or_else(|| JobError::NoBackup(self.instance(index)))?;
+                if kind == JobKind::Recover {
+                    let current = catalog.and_then(|catalog| catalog.newest_current());
+                    newest =
+                        current.ok_or_else(|| JobError::OnlyAbandoned(self.instance(index)))?;
+                }
+                (Some(newest), None)
             }
             DataSource::Backup(id) => (Some(self.backup(*id)?), None),
             DataSource::Upload(names) => (None, Some(names)),
@@ -332,7 +338,8 @@ impl<'a> Draft<'a> {
             let all = self.before.catalog(role, original, index).into_iter();
             let all = all.flat_map(|catalog| catalog.backups());
             let early = all.filter(|it| limit.is_none_or(|limit| it.recency() <= limit.recency()));
-            let backup = match early.max_by_key(|it| it.recency()) {
+            let is_preferred = |it: &Backup| limit.is_some() || it.abandoned_by.is_none();
+            let backup = match early.max_by_key(|it| (is_preferred(it), it.recency())) {
                 // After the loss of the original, one missing backup must not block the others.
                 None if new.name == *original => continue,
                 None => return Err(JobError::NoBackup(self.instance(index))),

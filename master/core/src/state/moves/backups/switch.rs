@@ -148,6 +148,7 @@ impl State {
             effects.push(Effect::CapacityChanged(site.agent_id));
         }
 
+        self.catalog_of_job(&job).into_iter().for_each(|catalog| catalog.follow_switch(&job));
         let catalog = self.catalog_of_job(&job);
         if let Some(catalog) = catalog.filter(|_| is_recovery || job.kind == JobKind::Clone) {
             catalog.generation = Some(job.id);
