@@ -33,7 +33,7 @@ pub(crate) mod tasks;
 pub(crate) mod volume_locks;
 mod volume_status;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use resources::cluster::capability::Features;
 use resources::cluster::message::{
@@ -51,6 +51,7 @@ use self::orders::{ActiveBatch, Origin};
 use self::shutdown::ShutdownState;
 use self::tasks::Tasks;
 use self::tasks::event::Settings;
+use self::tasks::row::TaskName;
 
 /// Maximum number of orders per checkpoint.
 const BATCH_ORDERS_MAX: usize = 1_024;
@@ -90,6 +91,8 @@ pub(crate) struct Core {
     tasks: Tasks,
     /// Instructions that wait for the orders received before them.
     instructions: VecDeque<Instruction>,
+    /// The tasks that were killed before the welcome, until that kill is repeated.
+    cancelled: BTreeSet<TaskName>,
     /// Set by [`Action::Exit`]; later events are ignored.
     ended: bool,
     shutdown: ShutdownState,
@@ -144,6 +147,7 @@ impl Core {
             is_total_requested: false,
             tasks,
             instructions: VecDeque::new(),
+            cancelled: BTreeSet::new(),
             ended: false,
             shutdown: ShutdownState::default(),
         }
@@ -250,6 +254,7 @@ impl Core {
         self.session = Session::Closed;
         self.queue.clear();
         self.instructions.clear();
+        self.cancelled.clear();
         let upto = self.batch.as_ref().map_or(self.applied_seq, ActiveBatch::upto);
         self.tasks.drop_launch_facts_after(upto);
         self.tasks.cancel_retries();
@@ -344,7 +349,7 @@ impl Core {
                 self.is_total_requested = true;
                 self.send_deferred(actions);
             }
-            MasterMessage::Instruct(instruction) => self.instructions.push_back(instruction),
+            MasterMessage::Instruct(instruction) => self.enqueue_instruction(instruction),
             MasterMessage::Ping => actions.push(Action::Send(AgentMessage::Pong)),
             MasterMessage::Masters(masters) => {
                 if masters != self.masters {
