@@ -241,6 +241,8 @@ async fn instances_outlast_a_rotation_and_a_wrong_key() {
     // After the rotation, the old key is a wrong one.
     install(&old);
     assert!(failure(&set(&dev, "dsn", b"c", &[]), 5).contains("wrong key"));
+    let forced = run(&dev, &["service", "restart", "vault-0", "--force"]);
+    assert!(failure(&forced, 5).contains("vault-0 would not start again"));
     stdout(run(&dev, &["service", "restart", "vault"]));
     wait::until("every master to report its key", DEADLINE, async || {
         let report = String::from_utf8(run(&dev, &["doctor", "-o", "json"]).stdout).unwrap();

@@ -28,6 +28,7 @@ use crate::state::command::service::{
 use crate::state::command::{CommandKind, level};
 use crate::state::services::definition::{Definition, check_name};
 use crate::state::services::holdings::{Holdings, Owner, Part, Site};
+use crate::state::services::secrets::SecretRefusal;
 use crate::state::{self, Moment, State};
 
 /// The requested change, with the name of the service.
@@ -58,8 +59,38 @@ pub(crate) async fn call(
         let scaled = Definition { instances, ..Definition::clone(&service.definition) };
         try_templates(app, request, &view.state, &scaled.into())?;
     }
+    check_decryptable(app, request, &view.state, &command).await?;
     let result = execute(app, request, &view, options, command).await?;
     respond::json(request, &result)
+}
+
+/// Refuses the forced restart of an instance that this leader could not start again. The scheduler
+/// checks that for other stops, but this command kills the task itself.
+async fn check_decryptable(
+    app: &App,
+    request: &ApiRequest,
+    state: &State,
+    command: &ServiceCommand,
+) -> Result<(), ApiError> {
+    let ServiceAction::Restart { instance: Some(instance) } = &command.action else {
+        return Ok(());
+    };
+    let service = state.service(&command.name).filter(|_| command.overrides_budget);
+    let Some((service, index)) = service.and_then(|it| Some((it, it.index_of(instance)?))) else {
+        return Ok(());
+    };
+    let (keys, (revision, definition)) = (app.keyring().await, service.target(index));
+    for secret in state.secrets_of_revision(service, (revision, &**definition)) {
+        if let Err(reason) = keys.check([secret]) {
+            let refusal = SecretRefusal::Undecryptable(instance.clone(), reason);
+            let rejection = Rejection::Secret { id: secret.id.clone(), refusal };
+            return Err(ApiError::Rejected(Box::new(RejectionError::new(
+                rejection,
+                &app.viewer(request),
+            ))));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the command for an action, if the caller may make it.

@@ -97,6 +97,9 @@ pub enum SecretRefusal {
     /// The leader's key file is unusable. Only the API layer returns this, so it is never stored.
     #[error("cannot be encrypted: {0}")]
     Key(String),
+    /// Like `Key`, for the forced restart of this instance.
+    #[error("cannot be decrypted, so {0} would not start again: {1}")]
+    Undecryptable(String, String),
 }
 
 impl SecretRefusal {
@@ -107,7 +110,7 @@ impl SecretRefusal {
             Self::InUse(_) => "a secret that nothing uses",
             Self::NotText(_) => "a text value",
             Self::TooMany(_) => "room for another secret",
-            Self::Key(_) => "a leader with the cluster's key",
+            Self::Key(_) | Self::Undecryptable(..) => "a leader with the cluster's key",
         }
     }
 
@@ -118,7 +121,9 @@ impl SecretRefusal {
             Self::InUse(_) => "Remove it from the service, and wait for its update and backup jobs",
             Self::NotText(_) => "Save the value as UTF-8, or encode it as base64",
             Self::TooMany(_) => "Delete the secrets that `holdfast secret list` shows as unused",
-            Self::Key(_) => "Check the keys of all masters with `holdfast doctor`",
+            Self::Key(_) | Self::Undecryptable(..) => {
+                "Check the keys of all masters with `holdfast doctor`"
+            }
         }
     }
 }
