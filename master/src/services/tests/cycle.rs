@@ -164,6 +164,27 @@ fn a_bootstrap_that_never_succeeded_outlasts_a_deletion_but_not_a_restore() {
 }
 
 #[test]
+fn a_service_created_during_a_restore_bootstraps_only_if_no_agent_can_have_its_data() {
+    for (has_data, returning, expected) in [
+        (false, 3, StartReason::Bootstrap),
+        (true, 3, StartReason::Restart),
+        (false, 2, StartReason::Restart),
+    ] {
+        let mut world = cluster();
+        let older = world.state.clone();
+        if has_data {
+            world.deploy(&json!({}));
+        }
+        let lost = world.restore(older);
+        world.define(&json!({}), false).unwrap();
+        (0..returning).for_each(|number| world.rejoin(&lost, number));
+        world.finish(returning < 3).unwrap();
+        let service = world.state.service("db").unwrap();
+        assert_eq!([0, 1].map(|index| service.start_reason(index)), [expected; 2]);
+    }
+}
+
+#[test]
 fn instances_from_before_the_upgrade_restart() {
     let mut world = World::new(&["rack:a"]);
     world.events_of(&json!({}));

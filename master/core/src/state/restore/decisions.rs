@@ -169,6 +169,8 @@ impl State {
 
     fn finish_restore(&mut self, now: Moment) -> Vec<Effect> {
         self.restore = None;
+        let has_all_agents = self.agents().all(|it| it.restore_stage() == Stage::Current);
+        self.confirm_new_services(now, has_all_agents);
         let (before, mut effects) = (self.snapshot(), Vec::new());
         for old in before.agents().filter(|agent| agent.has_holds()) {
             let Some(agent) = self.agent_mut(&old.id) else { continue };

@@ -63,6 +63,9 @@ pub struct Cycle {
     is_stopped: bool,
     /// The instances that are stopped individually.
     stopped: BTreeSet<u32>,
+    /// Whether the service is new unless a restore of the masters finds its data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    may_be_new: bool,
 }
 
 impl Cycle {
@@ -80,6 +83,7 @@ impl Cycle {
         self.first_starts.clear();
         self.gated.clear();
         self.last_size = None;
+        self.may_be_new = false;
     }
 }
 
@@ -208,22 +212,47 @@ impl State {
             && let Some(index) = service.index_of(instance)
         {
             service.cycle.first_starts.insert(index, (StartReason::Replace, now.index));
+            service.cycle.may_be_new = false;
         }
     }
 
-    /// Gives the instances from the index `before` on their reasons to start.
-    fn add_instances(&self, now: Moment, service: &mut Service, before: u32) {
+    fn instances_with_data(&self, service: &Service) -> BTreeSet<u32> {
         let holdings = Holdings::of(self, service.name());
         let sites = service.all_sites(&holdings).into_iter();
         let kept = sites.filter(|it| {
             service.abandonment(it).is_none() && !service.volumes(self, it).is_empty()
         });
-        let with_data: BTreeSet<u32> = kept.map(|site| site.index).collect();
+        kept.map(|site| site.index).collect()
+    }
+
+    /// At the end of a restore, lets the services bootstrap for which no agent had data. With an
+    /// agent still missing, a bootstrap could found a second cluster.
+    pub(crate) fn confirm_new_services(&mut self, now: Moment, has_all_agents: bool) {
+        let before = self.snapshot();
+        for old in before.services().filter(|it| it.cycle.may_be_new) {
+            let mut service = old.clone();
+            service.cycle.may_be_new = false;
+            if has_all_agents
+                && before.instances_with_data(old).is_empty()
+                && before.live_tasks(old).is_empty()
+            {
+                let all =
+                    (0..old.desired()).map(|index| (index, (StartReason::Bootstrap, now.index)));
+                service.cycle.first_starts.extend(all);
+            }
+            self.services.insert_mut(old.name().to_owned(), Arc::new(service));
+        }
+    }
+
+    /// Gives the instances from the index `before` on their reasons to start.
+    fn add_instances(&self, now: Moment, service: &mut Service, before: u32) {
+        let with_data = self.instances_with_data(service);
         let (staying, last_size) =
             (self.staying_instances(service), service.cycle.last_size.take());
         // Restored masters may not know the agents that have the service's data.
         let is_in_doubt = self.is_restore_open();
         let is_new = before == 0 && with_data.is_empty() && !is_in_doubt;
+        service.cycle.may_be_new |= before == 0 && with_data.is_empty() && is_in_doubt;
         // Once a founding member has started with its list of peers, further ones must join.
         let founders = if before == 0 { last_size.unwrap_or(0) } else { before };
         let is_unfounded = founders > 0
@@ -270,6 +299,7 @@ impl State {
         let name = service.name().to_owned();
         let Some(service) = self.services.get_mut(&name).map(Arc::make_mut) else { return };
         if has_started {
+            service.cycle.may_be_new = false;
             service.cycle.gated.remove(&index);
         }
         if was_ready {
