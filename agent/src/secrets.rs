@@ -6,9 +6,10 @@ use std::fmt;
 use std::time::Duration;
 
 use proto::convert::agent::SESSION_TOKEN;
-use proto::holdfast::agent::SecretsRequest;
 use proto::holdfast::agent::secret_service_client::SecretServiceClient;
 use proto::holdfast::agent::secrets_request::{Consumer, Task};
+use proto::holdfast::agent::{SecretsRequest, SecretsResponse};
+use proto::holdfast::task::File;
 use resources::types::id::{FrameworkId, TaskId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -55,6 +56,17 @@ impl SecretValues {
     }
 }
 
+/// The leader's answer for a job.
+#[derive(Debug, Clone, Default)]
+pub struct JobInputs {
+    /// The job's secrets.
+    pub secrets: SecretValues,
+    /// The rendered variables of a restore command.
+    pub environment: BTreeMap<String, String>,
+    /// The rendered files of a restore command.
+    pub files: Vec<File>,
+}
+
 /// The connection of a session, and the token that the session was opened with.
 #[derive(Debug, Clone)]
 pub(crate) struct Link {
@@ -95,18 +107,18 @@ impl Secrets {
         task_id: &TaskId,
     ) -> Result<SecretValues, String> {
         let task = Task { framework_id: framework_id.to_string(), task_id: task_id.to_string() };
-        self.fetch(Consumer::Task(task)).await
+        self.fetch(Consumer::Task(task)).await.map(|inputs| inputs.secrets)
     }
 
     /// Returns the secrets of a backup job on this agent.
     ///
     /// # Errors
     /// Returns the leader's reason for a refusal, as a message for the operator.
-    pub async fn of_job(&self, job_id: u64) -> Result<SecretValues, String> {
+    pub async fn of_job(&self, job_id: u64) -> Result<JobInputs, String> {
         self.fetch(Consumer::JobId(job_id)).await
     }
 
-    async fn fetch(&self, consumer: Consumer) -> Result<SecretValues, String> {
+    async fn fetch(&self, consumer: Consumer) -> Result<JobInputs, String> {
         let mut links = self.0.subscribe();
         loop {
             let link = links.borrow_and_update().clone();
@@ -117,10 +129,10 @@ impl Secrets {
                     .max_decoding_message_size(RESPONSE_BYTES_MAX);
                 match timeout(CALL_TIMEOUT, client.fetch(request)).await {
                     Ok(Ok(response)) => {
-                        let values = response.into_inner().values.into_iter();
-                        return Ok(SecretValues(
-                            values.map(|(name, it)| (name, it.into())).collect(),
-                        ));
+                        let SecretsResponse { values, environment, files } = response.into_inner();
+                        let values = values.into_iter().map(|(name, it)| (name, it.into()));
+                        let secrets = SecretValues(values.collect());
+                        return Ok(JobInputs { secrets, environment, files });
                     }
                     Ok(Err(status))
                         if matches!(

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use prost::Message as _;
+use proto::holdfast::task::Extras;
 use proto::mesos::v1;
 use resources::cluster::backup::RestoreCommand;
 use resources::resource::{Disk, Resource, VolumeMode, VolumeMount};
@@ -30,6 +31,7 @@ use super::job::{Job, Volume};
 use super::{Host, fail};
 use crate::core::tasks::event::ExecutorLaunch;
 use crate::core::tasks::row::{ExecutorKind, ExecutorRow};
+use crate::exec::extras::remove_secrets;
 use crate::exec::isolation::entry::{Entry, MAIN};
 use crate::exec::isolation::limits::UNLIMITED;
 use crate::exec::nested;
@@ -37,6 +39,7 @@ use crate::exec::runner::monitor::{connect, spawn_supervisor};
 use crate::exec::runner::plan::{self, run_directory};
 use crate::exec::runner::process::{self, Backoff};
 use crate::exec::runner::protocol::{Claim, EventKind, JobOrder, encode_frame, events_after};
+use crate::secrets::JobInputs;
 
 /// The framework and task id of a sandbox, and the start of its container id.
 const NAME: &str = "restore";
@@ -106,7 +109,7 @@ impl Sandbox {
     pub(super) fn start(
         host: &Host,
         role: &Role,
-        command: &RestoreCommand,
+        command: (&RestoreCommand, &JobInputs),
         volumes: &[Volume],
     ) -> io::Result<Self> {
         Self::running(IDLE, host, role, command, volumes)
@@ -116,10 +119,14 @@ impl Sandbox {
         script: &str,
         host: &Host,
         role: &Role,
-        command: &RestoreCommand,
+        (command, inputs): (&RestoreCommand, &JobInputs),
         volumes: &[Volume],
     ) -> io::Result<Self> {
-        let task = task(script, command, volumes);
+        let mut task = task(script, command, volumes);
+        if !inputs.files.is_empty() {
+            let extras = Extras { files: inputs.files.clone(), ..Extras::default() };
+            task.wire = extras.appended_to(&task.wire);
+        }
         let framework = v1::FrameworkInfo { user: "root".to_owned(), ..Default::default() };
         let container = format!("{NAME}-{:016x}", rand::random::<u64>());
         let launch = ExecutorLaunch {
@@ -144,6 +151,7 @@ impl Sandbox {
         let mut context = plan::LaunchContext { fills_volumes: true, ..host.context.clone() };
         NAME.clone_into(&mut context.agent_id);
         let mut job = plan::job(&context, &launch).or_else(fail)?;
+        job.secrets = inputs.secrets.clone();
         for task in &mut job.tasks {
             let limits = &mut task.allocation.limits;
             (limits.cpu, limits.cpu_cap, limits.memory_cap) = (1_000, UNLIMITED, UNLIMITED);
@@ -236,4 +244,5 @@ fn end(run_dir: &Path) {
         }
         backoff.wait();
     }
+    remove_secrets(run_dir);
 }

@@ -44,14 +44,14 @@ use crate::core::Core;
 use crate::core::event::{VolumeKey, VolumeRecord};
 use crate::exec::runner::SupervisorCommand;
 use crate::exec::runner::plan::LaunchContext;
-use crate::secrets::SecretValues;
+use crate::secrets::JobInputs;
 
 /// Steps other than restores that run at the same time. The others wait.
 const RUNNING_MAX: usize = 4;
 /// Completed restores that are remembered.
 const RESTORED_MAX: usize = 256;
 
-type FetchSecrets = dyn Fn(u64) -> BoxFuture<'static, Result<SecretValues, String>> + Send + Sync;
+type FetchSecrets = dyn Fn(u64) -> BoxFuture<'static, Result<JobInputs, String>> + Send + Sync;
 
 /// The parts of the agent that backups use.
 pub(crate) struct Host {
@@ -210,13 +210,15 @@ async fn execute(job: &Job) -> io::Result<WorkStatus> {
         WorkKind::Restore { .. } => None,
         _ => job.shared.slots.acquire().await.ok(),
     };
-    let secrets = (job.host().secrets)(job.work.job).await.map_err(io::Error::other)?;
-    let restic = Restic::new(job, &job.work.repository, &secrets).await?;
+    let inputs = (job.host().secrets)(job.work.job).await.map_err(io::Error::other)?;
+    let restic = Restic::new(job, &job.work.repository, &inputs.secrets).await?;
     match &job.work.kind {
         WorkKind::Backup(capture) => {
             return store::run(&restic, capture).await.map(WorkStatus::Stored);
         }
-        WorkKind::Scan => return catalog::scan(&restic, &secrets).await.map(WorkStatus::Scanned),
+        WorkKind::Scan => {
+            return catalog::scan(&restic, &inputs.secrets).await.map(WorkStatus::Scanned);
+        }
         WorkKind::Verify { snapshot } => restore::verify(&restic, snapshot).await?,
         WorkKind::Forget { snapshots } => catalog::forget(&restic, snapshots).await?,
         WorkKind::Restore { snapshot, command, .. } => {
@@ -224,7 +226,7 @@ async fn execute(job: &Job) -> io::Result<WorkStatus> {
             // repeated assignment must not empty them again.
             let restored = (snapshot.clone(), job.volumes()?.iter().map(|it| it.record).collect());
             if !job.shared.restored.lock().contains(&restored) {
-                restore::run(&restic, snapshot, command.as_ref(), &secrets).await?;
+                restore::run(&restic, snapshot, command.as_ref(), &inputs).await?;
                 let mut all = job.shared.restored.lock();
                 all.push_front(restored);
                 all.truncate(RESTORED_MAX);

@@ -18,7 +18,7 @@ use super::job::Volume;
 use super::restic::{Call, Restic};
 use super::{fail, within};
 use crate::exec::helper::null;
-use crate::secrets::SecretValues;
+use crate::secrets::JobInputs;
 use crate::storage::archive::import::empty;
 use crate::storage::archive::mirror::measure;
 
@@ -88,7 +88,7 @@ pub(super) async fn run(
     restic: &Restic<'_>,
     id: &str,
     command: Option<&RestoreCommand>,
-    secrets: &SecretValues,
+    inputs: &JobInputs,
 ) -> io::Result<()> {
     let contents = inspect(restic, id).await?;
     let volumes = restic.job.volumes()?;
@@ -103,7 +103,7 @@ pub(super) async fn run(
             return fail("a command made this backup; set backup.restore_command to read it");
         };
         volumes.iter().try_for_each(|volume| empty(&volume.root))?;
-        run_command(restic, id, command, &volumes, secrets).await?;
+        run_command(restic, id, command, &volumes, inputs).await?;
     } else {
         for volume in &volumes {
             let Some((bytes, _)) = contents.listed.volume(&volume.name) else {
@@ -166,15 +166,17 @@ async fn run_command(
     id: &str,
     command: &RestoreCommand,
     volumes: &[Volume],
-    secrets: &SecretValues,
+    inputs: &JobInputs,
 ) -> io::Result<()> {
-    let mut environment = command.environment.clone();
+    let mut environment = inputs.environment.clone();
+    environment.extend(command.environment.clone());
     for (variable, name) in &command.secrets {
-        environment.insert(variable.clone(), secrets.text(name).or_else(fail)?.to_owned());
+        environment.insert(variable.clone(), inputs.secrets.text(name).or_else(fail)?.to_owned());
     }
     let failed = within("backup.restore_command");
-    let sandbox = Sandbox::start(restic.job.host(), &restic.job.work.role, command, volumes)
-        .map_err(&failed)?;
+    let sandbox =
+        Sandbox::start(restic.job.host(), &restic.job.work.role, (command, inputs), volumes)
+            .map_err(&failed)?;
     let entry = sandbox.entry().await.map_err(&failed)?;
     let (reader, writer) = io::pipe()?;
     let (streams, mut writer) = ([reader.into(), null()?], Sender::from_owned_fd(writer.into())?);

@@ -26,7 +26,7 @@ use super::job::Job;
 use super::{Backups, Host, Inventory};
 use crate::core::event::VolumeKey;
 use crate::exec::isolation::entry::Entry;
-use crate::secrets::SecretValues;
+use crate::secrets::{JobInputs, SecretValues};
 use crate::tests::harness::{Agent, DiskKind, Fixture, supervisor_command};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -108,8 +108,14 @@ impl Rig {
         self.backups.assign(Vec::new(), self.inventory());
         let job = Job::new(self.work(self.capture(0)), Arc::clone(&self.backups.shared));
         let (command, volumes) = (RestoreCommand::default(), job.volumes().unwrap());
-        let task =
-            Sandbox::running(script, job.host(), &job.work.role, &command, &volumes).unwrap();
+        let task = Sandbox::running(
+            script,
+            job.host(),
+            &job.work.role,
+            (&command, &JobInputs::default()),
+            &volumes,
+        )
+        .unwrap();
         let entry = self.runtime.block_on(task.entry()).unwrap();
         self.task.replace(Some(task));
         entry
@@ -189,11 +195,12 @@ fn start(agent: &Agent, runtime: &Runtime) -> (Backups, mpsc::Receiver<BackupRep
     let (_entered, (sender, reports)) = (runtime.enter(), mpsc::channel());
     let secrets = [("password", PASSWORD), ("id", "test-id"), ("key", "test-key"), ("empty", "")];
     let secrets = SecretValues(secrets.map(|(name, value)| (name.to_owned(), value.into())).into());
+    let inputs = JobInputs { secrets, ..JobInputs::default() };
     let host = Host {
         config: agent.recovered.backups.clone(),
         context: agent.recovered.launch_context.clone(),
         helper: supervisor_command(),
-        secrets: Box::new(move |_| Box::pin(std::future::ready(Ok(secrets.clone())))),
+        secrets: Box::new(move |_| Box::pin(std::future::ready(Ok(inputs.clone())))),
         report: Box::new(move |report| drop(sender.send(report))),
     };
     (Backups::start(host).unwrap(), reports)

@@ -2,7 +2,6 @@
 //! so the caller is identified by the token of a session that the leader has accepted.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use http::HeaderMap;
@@ -16,9 +15,15 @@ use resources::types::id::{AgentId, FrameworkId, TaskId};
 use sha2::{Digest as _, Sha256};
 use tonic::{Request, Response, Status};
 
-use crate::keyring::Keyring;
-use crate::leader::{Consistency, Handle};
+use crate::api::app::App;
+use crate::api::scheduler::services::extras;
+use crate::auth::Viewer;
+use crate::diagnostics::hidden_dependencies;
+use crate::leader::{Consistency, View};
+use crate::services::instance::Context;
 use crate::state::State;
+use crate::state::services::definition::Content;
+use crate::state::services::holdings::Holdings;
 use crate::state::services::secrets::Secret;
 
 /// The agent of each accepted session, by the hash of its token. The time of a lookup then reveals
@@ -53,8 +58,7 @@ impl Drop for SessionToken {
 
 /// `holdfast.agent.SecretService`.
 pub(crate) struct SecretGrpcService {
-    pub(crate) handle: Handle,
-    pub(crate) key_file: Option<PathBuf>,
+    pub(crate) app: Arc<App>,
     pub(crate) tokens: Tokens,
 }
 
@@ -68,18 +72,53 @@ impl SecretService for SecretGrpcService {
         let hash = token_hash(&metadata.into_headers());
         let agent_id = hash.and_then(|hash| self.tokens.lock().get(&hash).cloned());
         let agent_id = agent_id.ok_or_else(|| Status::unavailable("the caller has no session"))?;
-        let view = self.handle.view(Consistency::Linearizable).await;
+        let view = self.app.handle.view(Consistency::Linearizable).await;
         let view = view.map_err(|_| Status::unavailable("this master does not lead"))?;
-        let secrets = needed(&view.state, &agent_id, request).ok_or_else(|| {
+        let secrets = needed(&view.state, &agent_id, request.clone()).ok_or_else(|| {
             Status::failed_precondition("this is not a current instance or job of the agent")
         })?;
-        let (keys, mut values) = (Keyring::load(self.key_file.as_ref()).await, BTreeMap::new());
+        let (keys, mut values) = (self.app.keyring().await, BTreeMap::new());
         for Secret { id, value, .. } in secrets {
             let value = keys.decrypt(id, value).map_err(Status::failed_precondition)?;
             values.insert(id.name.clone(), value.into());
         }
-        Ok(Response::new(SecretsResponse { values }))
+        let inputs = restore_inputs(&self.app, &view, &request).transpose();
+        let inputs = inputs.map_err(Status::failed_precondition)?.unwrap_or_default();
+        Ok(Response::new(SecretsResponse { values, ..inputs }))
     }
+}
+
+/// Renders the variables and files of a restore command. The state machine runs no templates, so
+/// the job's work cannot include them.
+fn restore_inputs(
+    app: &App,
+    view: &View,
+    request: &SecretsRequest,
+) -> Option<Result<SecretsResponse, String>> {
+    let Some(Consumer::JobId(id)) = request.consumer else { return None };
+    let state = &*view.state;
+    let job = state.find_job(MoveId(id)).filter(|job| job.runs_restore_command())?;
+    let service = state.service(&job.service)?;
+    let mut holdings = Holdings::default();
+    holdings.refresh(state);
+    let context = Context {
+        state,
+        holdings: &holdings,
+        service,
+        is_connected: &|id| view.is_connected(id),
+        has_registered: &|id| view.has_registered(id),
+        is_outdated: &|id| view.is_outdated(id),
+        features: &|id| view.features(id),
+        now: view.now,
+    };
+    let viewer = Viewer::new(&app.config.authorizer, service.principal.as_ref());
+    let hidden = hidden_dependencies(&viewer, state, service.target(job.index).1);
+    let rendered = context.render_for_restore(job.index, &hidden.into_iter().cloned().collect());
+    Some(rendered.map(|it| SecretsResponse {
+        values: BTreeMap::new(),
+        environment: extras::variables(&it.env, Content::plain),
+        files: extras::files(&it),
+    }))
 }
 
 fn needed<'a>(

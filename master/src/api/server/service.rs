@@ -52,8 +52,7 @@ impl Service {
         Self {
             names: NameServiceServer::new(agents.name_service()),
             secrets: SecretServiceServer::new(SecretGrpcService {
-                handle: app.handle.clone(),
-                key_file: app.config.secrets_key.clone(),
+                app: Arc::clone(&app),
                 tokens: Arc::clone(&agents.tokens),
             })
             .max_decoding_message_size(SECRETS_REQUEST_BYTES_MAX),

@@ -1,4 +1,4 @@
-//! Renders the launches of one pass over a service.
+//! Renders the launches of one pass over a service, and the inputs of a restore command.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use crate::services::names;
 use crate::services::offers::Launch;
 use crate::state::services::Service;
 use crate::state::services::cycle::StartReason;
+use crate::state::services::definition::Definition;
 
 /// Maximum number of launches that one pass over a service renders, which bounds its time.
 pub(in crate::services) const LAUNCHES_MAX: usize = 16;
@@ -42,7 +43,7 @@ impl<'a> Context<'a> {
         addresses: &Addresses<'_>,
         hidden: &BTreeSet<String>,
     ) -> Result<(), String> {
-        let start = self.service.start_reason(launch.index);
+        let start = self.service.start_reason(index);
         let may_differ = start != StartReason::Restart && reads(&launch.definition, "start");
         let later = may_differ.then(|| Box::new(launch.clone()));
         self.render_for(start, launch, addresses, hidden)?;
@@ -60,11 +61,58 @@ impl<'a> Context<'a> {
         addresses: &Addresses<'_>,
         hidden: &BTreeSet<String>,
     ) -> Result<(), String> {
-        let (service, definition) = (self.service, &launch.definition);
-        if !has_templates(definition) {
+        if !has_templates(&launch.definition) {
             return Ok(());
         }
-        let (agent_id, host, _) = addresses.get(&launch.index).ok_or("it has no address yet")?;
+        let rendered =
+            self.rendered(&launch.definition, (launch.index, &launch.ports), addresses, hidden)?;
+        let plain = rendered.env.iter().filter_map(|(name, it)| Some((name, it.plain()?)));
+        launch.environment.extend(plain.map(|(name, text)| (name.clone(), text.to_owned())));
+        launch.definition = Arc::new(rendered);
+        Ok(())
+    }
+
+    /// Returns an instance's definition with the `env` and `files` of its restore command.
+    pub(crate) fn render_for_restore(
+        &self,
+        index: u32,
+        hidden: &BTreeSet<String>,
+    ) -> Result<Definition, String> {
+        let mut definition = Definition::clone(self.service.target(index).1);
+        (definition.command, definition.args, definition.init, definition.sidecars) =
+            Default::default();
+        // The command expects empty volumes, and the start writes these files anyway.
+        let Definition { files, volumes, .. } = &mut definition;
+        files.retain(|file| {
+            !volumes.iter().any(|it| file.path.starts_with(&format!("{}/", it.path)))
+        });
+        let mut addresses = self.addresses(&self.survey(&Memory::default()));
+        let jobs = self
+            .state
+            .running_jobs()
+            .filter(|it| it.kind.switches() && it.service == definition.name);
+        for job in jobs {
+            let Some(agent) = self.state.agent_by_checkpoint(&job.agent) else { continue };
+            let known = addresses.remove(&job.index).map(|(.., ports)| ports).unwrap_or_default();
+            let ports = definition.ports.iter().map(|name| {
+                let fixed = definition.fixed_ports.get(name).copied().map(u64::from);
+                (name.clone(), fixed.or(known.get(name).copied()).unwrap_or(0))
+            });
+            addresses.insert(job.index, (&agent.id, host(&agent.info), ports.collect()));
+        }
+        let (.., ports) = addresses.get(&index).ok_or("it has no address yet")?;
+        self.rendered(&definition, (index, ports), &addresses, hidden)
+    }
+
+    fn rendered(
+        &self,
+        definition: &Definition,
+        (index, ports): (u32, &BTreeMap<String, u64>),
+        addresses: &Addresses<'_>,
+        hidden: &BTreeSet<String>,
+    ) -> Result<Definition, String> {
+        let service = self.service;
+        let (agent_id, host, _) = addresses.get(&index).ok_or("it has no address yet")?;
         let uses_names = self.uses_names(agent_id);
         let mut services = Vec::new();
         for name in if reads(definition, "services") { &definition.after[..] } else { &[] } {
@@ -79,7 +127,7 @@ impl<'a> Context<'a> {
             });
             services.push((name.as_str(), all.unwrap_or_else(|| members(0, Vec::new))));
         }
-        let ports = Value::from_pairs(launch.ports.clone());
+        let ports = Value::from_pairs(ports.clone());
         let first_host = addresses.values().next().map_or(*host, |(_, host, _)| *host);
         let variables = Variables {
             instances: service.desired(),
@@ -88,19 +136,15 @@ impl<'a> Context<'a> {
             } else {
                 first_host.to_owned()
             },
-            instance: member(service.name(), launch.index, host, ports, uses_names),
+            instance: member(service.name(), index, host, ports, uses_names),
             peers: list(service, || addresses.clone(), uses_names),
             services: Value::from_pairs(services),
             start: start.as_str(),
         };
-        let rendered = super::render(definition, variables).map_err(|error| {
+        super::render(definition, variables).map_err(|error| {
             let TemplateError { path, line, message } = error;
             format!("line {line} of the template in {}: {message}", path.join("."))
-        })?;
-        let plain = rendered.env.iter().filter_map(|(name, it)| Some((name, it.plain()?)));
-        launch.environment.extend(plain.map(|(name, text)| (name.clone(), text.to_owned())));
-        launch.definition = Arc::new(rendered);
-        Ok(())
+        })
     }
 }
 

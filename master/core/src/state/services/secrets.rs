@@ -204,7 +204,12 @@ impl State {
         let agent = self.agent(agent_id)?;
         let job = self.find_job(id).filter(|job| job.agent == agent.checkpoint_id)?;
         let find = |name: &String| self.secrets.current.get(&SecretId::new(&job.role, name));
-        Some(job.current_work()?.secrets().filter_map(find).collect())
+        let mut secrets: Vec<_> = job.current_work()?.secrets().filter_map(find).collect();
+        if let Some(service) = self.service(&job.service).filter(|_| job.runs_restore_command()) {
+            let files = service.target(job.index).1.files.iter();
+            secrets.extend(files.filter_map(|it| find(&it.content.secret()?.to_owned())));
+        }
+        Some(secrets)
     }
 
     /// Checks that a role has a secret, and that it is text if that is needed.

@@ -15,7 +15,7 @@ use crate::services::offers::{Acceptance, Launch};
 use crate::state::command::accept::Step;
 use crate::state::command::level;
 use crate::state::services::Service;
-use crate::state::services::definition::{Content, Process};
+use crate::state::services::definition::{Content, Definition, Process};
 
 /// Authorizes the extras of the launches, and appends them to the tasks of a validated ACCEPT.
 pub(super) fn attach(
@@ -57,6 +57,18 @@ fn restartable(call: &Acceptance, launch: &Launch) -> Restartable {
 /// Returns the extras of a launch, unless its Mesos task says everything.
 pub(super) fn of(launch: &Launch) -> Option<Extras> {
     let definition = &launch.definition;
+    definition.has_task_extras().then(|| Extras {
+        secret_env: variables(&definition.env, Content::secret),
+        files: files(definition),
+        init: definition.init.iter().map(|it| companion(it, launch)).collect(),
+        sidecars: definition.sidecars.iter().map(|it| companion(it, launch)).collect(),
+        stop_signal: definition.stop.signal.clone(),
+        stop_command: definition.stop.command.as_deref().map(wire::shell),
+        capabilities: definition.capabilities.clone(),
+    })
+}
+
+pub(in crate::api) fn files(definition: &Definition) -> Vec<File> {
     let files = definition.files.iter().map(|it| File {
         path: it.path.clone(),
         mode: it.mode,
@@ -67,15 +79,7 @@ pub(super) fn of(launch: &Launch) -> Option<Extras> {
             Content::Template { .. } => None,
         },
     });
-    definition.has_task_extras().then(|| Extras {
-        secret_env: variables(&definition.env, Content::secret),
-        files: files.collect(),
-        init: definition.init.iter().map(|it| companion(it, launch)).collect(),
-        sidecars: definition.sidecars.iter().map(|it| companion(it, launch)).collect(),
-        stop_signal: definition.stop.signal.clone(),
-        stop_command: definition.stop.command.as_deref().map(wire::shell),
-        capabilities: definition.capabilities.clone(),
-    })
+    files.collect()
 }
 
 fn companion(process: &Process, launch: &Launch) -> Companion {
@@ -91,7 +95,7 @@ fn companion(process: &Process, launch: &Launch) -> Companion {
     }
 }
 
-fn variables(
+pub(in crate::api) fn variables(
     all: &BTreeMap<String, Content>,
     select: fn(&Content) -> Option<&str>,
 ) -> BTreeMap<String, String> {

@@ -7,7 +7,7 @@
 //! - `drains.rs`: proposes the steps of drains
 
 mod drains;
-mod extras;
+pub(in crate::api) mod extras;
 mod session;
 mod wire;
 

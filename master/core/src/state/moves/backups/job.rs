@@ -146,6 +146,13 @@ impl Job {
         self.work.as_ref().filter(|_| matches!(self.phase, JobPhase::Running | JobPhase::Pruning))
     }
 
+    /// Returns whether the agent should be running the service's `restore_command` now.
+    #[must_use]
+    pub fn runs_restore_command(&self) -> bool {
+        let kind = self.current_work().map(|work| &work.kind);
+        matches!(kind, Some(WorkKind::Restore { command: Some(_), .. }))
+    }
+
     /// Returns whether the job keeps its instance from starting.
     #[must_use]
     pub fn stops_instance(&self) -> bool {
