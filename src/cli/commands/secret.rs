@@ -46,6 +46,9 @@ pub(crate) enum Command {
         /// Its role; required if several roles have a secret of this name
         #[arg(long)]
         role: Option<String>,
+        /// Delete it although backups cannot be read without it
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         write: Write,
     },
@@ -127,13 +130,13 @@ pub(crate) async fn run(
             };
             view.show(client, output, fetch).await
         }
-        Command::Delete { name, role, write } => {
+        Command::Delete { name, role, force, write } => {
             let role = match role {
                 Some(role) => role,
                 None => only_role(&client.get(routes::list_secrets()).await?.value, &name)?,
             };
             let endpoint = routes::delete_secret(&name).query([("role", role.as_str())]);
-            print_change(output, &write.send(client, endpoint).await?)
+            print_change(output, &write.send(client, endpoint.flag("force", force)).await?)
         }
         Command::Rekey { dry_run } => {
             let result = Write { dry_run, key: None }.send(client, routes::rekey_secrets()).await?;

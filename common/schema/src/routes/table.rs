@@ -356,6 +356,7 @@ routes! {
         /// Delete a secret
         DeleteSecret: DELETE "/api/v1/secrets/{name}", ReadWrite, Leader,
             delete_secret(id: &str) -> SecretResponse | SecretResponse
+            .query::<bool>("force", "Proceeds although it is the password of listed backups.")
             .requires::<String>("query", "role", "The secret's role.");
         /// Check this master's keys for secrets
         GetSecretKeys: GET "/api/v1/secret-keys", ReadOnly, AnyMaster,

@@ -95,7 +95,9 @@ pub(crate) async fn delete(
     let id = SecretId::new(&rules::owner_role(role)?, name);
     authorize(app, request, &id.role)?;
     let view = app.view(request, Consistency::Linearizable).await?;
-    change(app, request, &view, &id, SecretCommand::Delete(id.clone())).await
+    let delete =
+        if request.flag("force")? { SecretCommand::ForceDelete } else { SecretCommand::Delete };
+    change(app, request, &view, &id, delete(id.clone())).await
 }
 
 async fn change(

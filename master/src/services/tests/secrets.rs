@@ -168,3 +168,15 @@ fn a_new_value_replaces_one_whose_key_is_lost() {
     world.settle();
     assert_eq!(world.delivered(), ["two"; 3]);
 }
+
+#[test]
+fn the_password_of_a_deleted_services_backups_is_deleted_only_by_force() {
+    let mut world = backups::backed_up(&backups::policy(&json!({})));
+    let forced = SecretCommand::ForceDelete(id("data", "key"));
+    assert!(world.change_secret(forced.clone()).unwrap_err().contains("used by service 'db'"));
+    world.request(ServiceAction::Delete { deletes_volumes: true }).unwrap();
+    world.settle();
+    let error = world.change_secret(SecretCommand::Delete(id("data", "key"))).unwrap_err();
+    assert!(error.contains("the backups of service 'db'"), "{error}");
+    world.change_secret(forced).unwrap();
+}

@@ -232,7 +232,9 @@ fn body_digest(command: &Command) -> [u8; 32] {
         CommandKind::Secret(change) => match &**change {
             // A retry encrypts the same value with another nonce.
             SecretCommand::Set { id, value, .. } => digest(&("secret", id, &value.fingerprint)),
-            SecretCommand::Delete(_) | SecretCommand::Rekey(_) => digest(&("secret", change)),
+            SecretCommand::Delete(_) | SecretCommand::ForceDelete(_) | SecretCommand::Rekey(_) => {
+                digest(&("secret", change))
+            }
         },
         CommandKind::SetRule(rule) => digest(&("rule", rule)),
         CommandKind::Service(it) => digest(&("service", &it.name, &it.action)),

@@ -252,12 +252,17 @@ impl State {
                 let secret = Secret { id, version, value, is_text, updated_at: now.wall };
                 self.set_secret(secret, fingerprints)
             }
-            SecretCommand::Delete(id) => {
+            SecretCommand::Delete(id) | SecretCommand::ForceDelete(id) => {
                 let refuse = |refusal| Rejection::Secret { id: id.clone(), refusal };
                 let found = self.secrets.current.get(id);
                 let version = found.ok_or_else(|| refuse(SecretRefusal::Unknown))?.version;
                 if let Some(user) = self.secret_users().get(id).and_then(BTreeSet::first) {
                     return Err(refuse(SecretRefusal::InUse((*user).to_owned())));
+                }
+                if matches!(command, SecretCommand::Delete(_))
+                    && let Some(backup) = self.backup_with_password(&id.role, &id.name)
+                {
+                    return Err(refuse(SecretRefusal::OpensBackups(backup.service.clone())));
                 }
                 self.drop_unpinned_secrets();
                 self.secrets.current.remove_mut(id);

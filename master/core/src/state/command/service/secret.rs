@@ -62,6 +62,8 @@ pub enum SecretCommand {
     },
     /// Delete a secret that nothing uses.
     Delete(SecretId),
+    /// Like `Delete`, even if it is the password of listed backups.
+    ForceDelete(SecretId),
     /// Replace the values that still have these fingerprints by their encryption under a new key.
     Rekey(Vec<(SecretId, RawMessage, Encrypted)>),
 }
@@ -71,6 +73,7 @@ impl fmt::Display for SecretCommand {
         match self {
             Self::Set { id, .. } => write!(f, "set-secret {id}"),
             Self::Delete(id) => write!(f, "delete-secret {id}"),
+            Self::ForceDelete(id) => write!(f, "delete-secret {id} forced"),
             Self::Rekey(values) => {
                 f.write_str("rekey-secrets")?;
                 values.iter().try_for_each(|(id, _, new)| write!(f, " [{id} to {}]", new.key_id))
@@ -88,6 +91,9 @@ pub enum SecretRefusal {
     /// This service uses the secret.
     #[error("is used by service '{0}'")]
     InUse(String),
+    /// The backups of this service cannot be read without the secret.
+    #[error("is the password of the backups of service '{0}'")]
+    OpensBackups(String),
     /// This service needs the value as text.
     #[error("must be UTF-8 without NUL, because service '{0}' uses it outside 'files'")]
     NotText(String),
@@ -107,7 +113,7 @@ impl SecretRefusal {
     pub(crate) const fn wanted(&self) -> &'static str {
         match self {
             Self::Unknown => "an existing secret",
-            Self::InUse(_) => "a secret that nothing uses",
+            Self::InUse(_) | Self::OpensBackups(_) => "a secret that nothing uses",
             Self::NotText(_) => "a text value",
             Self::TooMany(_) => "room for another secret",
             Self::Key(_) | Self::Undecryptable(..) => "a leader with the cluster's key",
@@ -119,6 +125,7 @@ impl SecretRefusal {
         match self {
             Self::Unknown => "List the secrets with `holdfast secret list`",
             Self::InUse(_) => "Remove it from the service, and wait for its update and backup jobs",
+            Self::OpensBackups(_) => "If you have a copy of it or give up the backups, use --force",
             Self::NotText(_) => "Save the value as UTF-8, or encode it as base64",
             Self::TooMany(_) => "Delete the secrets that `holdfast secret list` shows as unused",
             Self::Key(_) | Self::Undecryptable(..) => {

@@ -205,6 +205,12 @@ impl State {
         }
     }
 
+    /// Returns a listed backup that this secret opens. Visits every backup of the role.
+    pub(crate) fn backup_with_password(&self, role: &Role, secret: &str) -> Option<&Arc<Backup>> {
+        let catalogs = self.catalogs().filter(|it| it.definition.role == *role);
+        catalogs.flat_map(Catalog::backups).find(|it| self.repository_of(it).password == secret)
+    }
+
     /// Returns the catalog of an instance, which is created if there is none.
     pub(super) fn open_catalog(
         &mut self,
