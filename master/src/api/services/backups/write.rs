@@ -7,7 +7,7 @@ use axum::response::Response;
 use http::StatusCode;
 use resources::operation::Operation;
 use resources::resource::Resource;
-use resources::types::id::Principal;
+use resources::types::id::{AgentId, Principal};
 use schema::StartedBackupJobs;
 
 use super::parse::Parser;
@@ -31,6 +31,8 @@ use crate::state::{self, Moment, State};
 
 /// The time after an election in which agents that have not registered are waited for.
 const REGISTRATION_TIME: Duration = Duration::from_secs(5);
+/// The same, for a request that would be refused without them.
+const NEEDED_REGISTRATION_TIME: Duration = Duration::from_secs(30);
 
 /// Handles `POST /api/v1/backup-jobs`. Returns 202 with the jobs once they are committed.
 pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
@@ -44,10 +46,10 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
     let kind = CommandKind::Backup(BackupCommand::Start(Box::new(wanted.clone())));
     request.set_command(&kind);
     authorize(app, request.principal.as_ref(), &view.state, &wanted)?;
-    if let JobAction::Clone { definition, .. } = wanted.action {
-        try_templates(app, request, &view.state, &(*definition).into())?;
+    if let JobAction::Clone { definition, .. } = &wanted.action {
+        try_templates(app, request, &view.state, &(**definition).clone().into())?;
     }
-    check_registered(&view)?;
+    check_registered(request, &view, wanted)?;
     let dry_run = options.run_mode == RunMode::DryRun;
     let (response, state) = execute(app, request, options, &view, kind).await?;
     let state::Response::MoveStarted { move_id } = response else {
@@ -127,14 +129,35 @@ async fn execute(
 
 /// Right after an election, every agent would count as lost. One that is lost never registers, so
 /// the wait is limited.
-fn check_registered(view: &View) -> Result<(), ApiError> {
-    let is_new = view.elected_at.is_some_and(|at| diagnostics::age(at) < REGISTRATION_TIME);
-    let mut agents = view.state.agents();
-    if is_new && agents.any(|it| it.presence.is_present() && !view.has_registered(&it.id)) {
+fn check_registered(request: &ApiRequest, view: &View, wanted: JobRequest) -> Result<(), ApiError> {
+    // Until this leader's announcement is applied, the state has the time of an earlier election.
+    let election = view.leader().filter(|it| it.term == view.term);
+    let age = election.map(|it| diagnostics::age(it.elected_at));
+    let is_accepted = |wanted| {
+        let kind = CommandKind::Backup(BackupCommand::Start(Box::new(wanted)));
+        let command = request.caller(None).command(Default::default(), kind);
+        let now = Moment { index: view.applied, clock: view.now, wall: view.now };
+        !matches!(State::clone(&view.state).apply(now, &command).0, state::Response::Rejected(_))
+    };
+    if awaits_agents(wanted, age, |id| view.has_registered(id), is_accepted) {
         let reason = "the agents have not yet registered with the new leader";
         return Err(ApiError::Overloaded { reason, retry_after: Duration::from_secs(1) });
     }
     Ok(())
+}
+
+fn awaits_agents(
+    wanted: JobRequest,
+    leader_age: Option<Duration>,
+    has_registered: impl Fn(&AgentId) -> bool,
+    is_accepted: impl Fn(JobRequest) -> bool,
+) -> bool {
+    let (age, mut later) = (leader_age.unwrap_or_default(), wanted.clone());
+    later.unusable.retain(|id, _| has_registered(id));
+    if later.unusable == wanted.unusable || age >= NEEDED_REGISTRATION_TIME {
+        return false;
+    }
+    age < REGISTRATION_TIME || !is_accepted(wanted) && is_accepted(later)
 }
 
 fn authorize(
@@ -179,4 +202,34 @@ fn authorize(
         authorizer.operation(principal, &destroy, |volume| Some(volume.creator().cloned()))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use resources::types::role::Role;
+
+    use super::*;
+    use crate::state::command::backup::Unusable;
+
+    #[test]
+    fn a_new_leader_refuses_no_job_for_an_agent_that_may_be_reconnecting() {
+        let wanted = JobRequest {
+            service: "db".to_owned(),
+            role: Role::star(),
+            action: JobAction::Verify(resources::cluster::transfer::MoveId(1)),
+            unusable: [(AgentId::parse("S0").unwrap(), Unusable::Disconnected)].into(),
+        };
+        for (seconds, has_registered, is_needed, waits) in [
+            (None, false, false, true),
+            (Some(1), true, true, false),
+            (Some(10), false, true, true),
+            (Some(10), false, false, false),
+            (Some(30), false, true, false),
+        ] {
+            let is_accepted = |it: JobRequest| !is_needed || it.unusable.is_empty();
+            let age = seconds.map(Duration::from_secs);
+            let found = awaits_agents(wanted.clone(), age, |_| has_registered, is_accepted);
+            assert_eq!(found, waits, "{age:?}, needed: {is_needed}");
+        }
+    }
 }
