@@ -63,7 +63,7 @@ pub(super) struct History {
     revision: u64,
     pub(super) failures: u32,
     /// Tasks that the health check has ended since the instance was last healthy.
-    slow_starts: u32,
+    pub(super) slow_starts: u32,
     /// ACCEPTs since the instance last had a task of that revision.
     attempts: u32,
     /// Those of the ACCEPTs that tried to resize a volume.

@@ -273,6 +273,7 @@ fn describe(context: &Context<'_>, it: &Instance<'_>, reason: Option<String>) ->
         reason,
         // Clients judge an update by this count, so it leaves out earlier revisions.
         failures: if it.revision == context.service.revision { it.history.failures } else { 0 },
+        slow_starts: it.history.slow_starts,
         last_exit: last_exit(it),
     }
 }

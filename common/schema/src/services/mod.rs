@@ -351,6 +351,9 @@ pub struct InstanceStatus {
     pub reason: Option<String>,
     /// The number of its recent failures.
     pub failures: u32,
+    /// The starts that its health check has cut short. Each has doubled its grace period.
+    #[serde(default)]
+    pub slow_starts: u32,
     /// Its last failure.
     pub last_exit: Option<InstanceExit>,
 }

@@ -271,6 +271,7 @@ fn the_grace_doubles_after_each_start_that_the_health_check_ended() {
         assert_eq!(launch.definition.health.as_ref().unwrap().grace_ms, Some(expected));
         world.settle();
     }
+    assert_eq!(world.each("slow_starts"), json!([3]));
 }
 
 #[test]

@@ -51,7 +51,7 @@ pub(crate) async fn until_done(
         match client.find(routes::get_service(name)).await {
             Ok(None) if is_deletion => return Ok(None),
             Ok(None) => return Err(Failure::Conflict(format!("service {name} has been deleted"))),
-            Ok(Some(service)) => match watcher.judge(&service, is_deletion) {
+            Ok(Some(service)) => match watcher.judge(&service, is_deletion, is_late) {
                 Verdict::Done => return Ok(Some(service)),
                 Verdict::Failed(cause) => {
                     return Err(Failure::Refused(explain(client, &service, &cause).await));
@@ -91,7 +91,7 @@ struct Watcher {
 }
 
 impl Watcher {
-    fn judge(&mut self, service: &ServiceStatus, is_deletion: bool) -> Verdict {
+    fn judge(&mut self, service: &ServiceStatus, is_deletion: bool, is_late: bool) -> Verdict {
         let instances = &service.instances;
         let exit = |it: &InstanceStatus| Some(it.last_exit.as_ref()?.task_id.clone());
         let earlier =
@@ -99,7 +99,12 @@ impl Watcher {
         let is_crashing = |it: &&InstanceStatus| {
             let is_new = exit(it).is_none_or(|task| !earlier.contains(&task));
             let is_awaited = !matches!(&self.goal, Goal::Healthy(name) if *name != it.name);
-            is_awaited && it.failures >= CRASH_LOOP_FAILURES && !it.healthy && is_new
+            // The next start has a longer grace period, which may be enough.
+            let excused = if is_late { 0 } else { it.slow_starts };
+            is_awaited
+                && it.failures.saturating_sub(excused) >= CRASH_LOOP_FAILURES
+                && !it.healthy
+                && is_new
         };
         let find = |name: &String| instances.iter().find(|it| it.name == *name);
         let is_done = match &self.goal {
@@ -188,6 +193,17 @@ mod tests {
     }
 
     #[test]
+    fn slow_starts_fail_the_wait_only_at_its_timeout() {
+        for (failures, is_late, waits) in [(4, false, true), (4, true, false), (7, false, false)] {
+            let mut watcher =
+                Watcher { goal: Goal::Settled, revision: 1, earlier_exits: Some(Vec::new()) };
+            let mut view = service("degraded", 1, failures);
+            view.instances[0].slow_starts = 4;
+            assert_eq!(watcher.judge(&view, false, is_late) == Verdict::InProgress, waits);
+        }
+    }
+
+    #[test]
     fn only_failures_during_the_wait_end_it() {
         let mut watcher = Watcher { goal: Goal::Settled, revision: 2, earlier_exits: None };
         let failed = |cause: &str| Verdict::Failed(cause.to_owned());
@@ -200,8 +216,8 @@ mod tests {
             (service("halted", 2, 1), failed("has halted its update")),
             (service("ready", 3, 0), Verdict::Done),
         ] {
-            assert_eq!(watcher.judge(&view, false), verdict, "{view:?}");
+            assert_eq!(watcher.judge(&view, false, false), verdict, "{view:?}");
         }
-        assert_eq!(watcher.judge(&service("deleting", 3, 7), true), Verdict::InProgress);
+        assert_eq!(watcher.judge(&service("deleting", 3, 7), true, false), Verdict::InProgress);
     }
 }
