@@ -420,6 +420,11 @@ impl Claim {
         }
     }
 
+    /// Returns whether a run was claimed, and has no supervisor now.
+    pub(crate) fn has_ended(run_dir: &Path) -> bool {
+        run_dir.join(CLAIM_FILE).exists() && Self::running(run_dir).is_none()
+    }
+
     fn parse(text: &str) -> io::Result<Self> {
         if text == VOID {
             return Ok(Self::Void);
