@@ -256,6 +256,7 @@ routes! {
         /// Create or update a service
         ApplyService: POST "/api/v1/services", ReadWrite, Leader,
             apply_service(body: ServiceDefinition) -> ServiceResponse | ServiceResponse
+            .returns(Builder::register::<ServiceResponseList>, "For several services, a list.")
             .query::<bool>("allow_data_loss", "Confirms an update that gives up volume data.")
             .query::<bool>("force", FORCE_STOP);
         /// Read a service

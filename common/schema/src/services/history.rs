@@ -51,10 +51,14 @@ pub enum ServiceResponses {
     /// The file has one service.
     One(ServiceResponse),
     /// The file has several YAML documents.
-    Several {
-        /// In the order in which they were applied.
-        services: Vec<ServiceResponse>,
-    },
+    Several(ServiceResponseList),
+}
+
+/// The result of applying a file with several services.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct ServiceResponseList {
+    /// In the order in which they were applied.
+    pub services: Vec<ServiceResponse>,
 }
 
 impl ServiceResponses {
@@ -63,7 +67,7 @@ impl ServiceResponses {
     pub fn all(&self) -> &[ServiceResponse] {
         match self {
             Self::One(service) => std::slice::from_ref(service),
-            Self::Several { services } => services,
+            Self::Several(list) => &list.services,
         }
     }
 }

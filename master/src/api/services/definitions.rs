@@ -3,7 +3,10 @@
 
 use axum::response::Response;
 use resources::types::truncate;
-use schema::{RevertService, ServiceHistory, ServiceResponses, ServiceText, ServiceVersion};
+use schema::{
+    RevertService, ServiceHistory, ServiceResponseList, ServiceResponses, ServiceText,
+    ServiceVersion,
+};
 use sha2::{Digest as _, Sha256};
 
 use super::write::{execute, json, prepare, simulate};
@@ -66,7 +69,7 @@ async fn apply_several(
             *result = execute(app, request, view, options, command).await?;
         }
     }
-    Ok(ServiceResponses::Several { services })
+    Ok(ServiceResponses::Several(ServiceResponseList { services }))
 }
 
 /// Makes the checks of a definition that the state machine does not, and returns its command.
