@@ -27,9 +27,9 @@ mod tests;
 mod transport;
 mod writes;
 
+pub use ::schema::routes::query;
 pub use reqwest::{Method, StatusCode};
-pub use schema::routes::query;
-pub use {schema, tls};
+pub use tls;
 
 pub use crate::call::{Call, Reply};
 pub use crate::error::{Cause, ConfigError, Error};
@@ -38,3 +38,15 @@ pub use crate::reads::Filters;
 pub use crate::request::Request;
 pub use crate::response::{Response, redirect_target};
 pub use crate::transport::{Credential, InProcess, SendError, Transport, root_cause};
+
+/// The JSON bodies and routes of the API. The shorthands for services use the [`basic`] types, and
+/// the routes use the full ones.
+///
+/// [`basic`]: ::schema::basic
+pub mod schema {
+    pub use ::schema::basic::{ServiceDefinition, ServiceList, ServiceStatus};
+    pub use ::schema::{
+        ServiceDefinition as FullServiceDefinition, ServiceList as FullServiceList,
+        ServiceStatus as FullServiceStatus, *,
+    };
+}

@@ -159,8 +159,12 @@ impl Client {
     }
 
     /// Lists services.
-    pub async fn services(&self) -> Result<Vec<ServiceStatus>, Error> {
-        Ok(self.call(routes::list_services()).send().await?.services)
+    pub async fn services(&self) -> Result<Vec<basic::ServiceStatus>, Error> {
+        Ok(self
+            .call(routes::list_services().returning::<basic::ServiceList>())
+            .send()
+            .await?
+            .services)
     }
 
     /// Looks up one agent.
@@ -179,8 +183,8 @@ impl Client {
     }
 
     /// Looks up one service.
-    pub async fn service(&self, name: &str) -> Result<Option<ServiceStatus>, Error> {
-        self.lookup(routes::get_service(name)).await
+    pub async fn service(&self, name: &str) -> Result<Option<basic::ServiceStatus>, Error> {
+        self.lookup(routes::get_service(name).returning()).await
     }
 
     /// Lists the last definitions of a service, oldest first.

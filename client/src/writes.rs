@@ -87,8 +87,9 @@ impl Client {
     }
 
     /// Creates or updates a service.
-    pub fn apply_service(&self, definition: &ServiceDefinition) -> ServiceCall<'_> {
-        self.call(routes::apply_service(definition))
+    pub fn apply_service(&self, definition: &basic::ServiceDefinition) -> ServiceCall<'_> {
+        let call = self.apply_service_file(&serde_json::json!(definition).to_string());
+        call.map(|request| request.query([("basic", "true")]))
     }
 
     /// Creates or updates a service from the YAML or JSON text of its file.

@@ -257,6 +257,7 @@ routes! {
         ApplyService: POST "/api/v1/services", ReadWrite, Leader,
             apply_service(body: ServiceDefinition) -> ServiceResponse | ServiceResponse
             .returns(Builder::register::<ServiceResponseList>, "For several services, a list.")
+            .query::<bool>("basic", "Refuses to update a service that has keys newer than 0.2.0.")
             .query::<bool>("allow_data_loss", "Confirms an update that gives up volume data.")
             .query::<bool>("force", FORCE_STOP);
         /// Read a service

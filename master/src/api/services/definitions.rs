@@ -21,7 +21,7 @@ use crate::services::file::{self, Document};
 use crate::state::State;
 use crate::state::command::level;
 use crate::state::command::service::{ServiceAction, ServiceCommand};
-use crate::state::services::Service;
+use crate::state::services::{Lifecycle, Service};
 
 pub(crate) async fn apply(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
     let options = Options::for_cluster(request)?;
@@ -84,8 +84,25 @@ fn check(
     let allows_data_loss = request.flag("allow_data_loss")?;
     let action = ServiceAction::Apply { definition, allows_data_loss, based_on };
     let command = prepare(app, request, state, document.definition.name.clone(), action)?;
+    if request.flag("basic")? {
+        state.service(&command.name).map_or(Ok(()), check_basic)?;
+    }
     try_templates(app, request, state, document)?;
     if app.handle.is_disk_full() { Err(ApiError::DiskFull) } else { Ok(command) }
+}
+
+/// A caller that reads, edits and applies a basic definition would remove all other keys.
+fn check_basic(service: &Service) -> Result<(), ApiError> {
+    let full = serde_json::json!(file::render(&service.definition));
+    let basic = serde_json::from_value::<schema::basic::ServiceDefinition>(full.clone());
+    let basic = serde_json::json!(basic.ok());
+    let mut keys = full.as_object().into_iter().flat_map(serde_json::Map::keys);
+    match keys.find(|key| basic.get(key).is_none()) {
+        Some(key) if service.lifecycle == Lifecycle::Active => Err(ApiError::bad_request(format!(
+            "The service has the key '{key}', which this call would remove; apply a full definition"
+        ))),
+        Some(_) | None => Ok(()),
+    }
 }
 
 pub(super) fn try_templates(
