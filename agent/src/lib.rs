@@ -56,6 +56,7 @@ use self::startup::recovery;
 use self::storage::checkpoint;
 pub use crate::config::{Config, ConfigError, Flags};
 pub use crate::core::event::CreateSource;
+use crate::driver::principals::PrincipalSync;
 use crate::driver::{Driver, Handle, State};
 pub use crate::emulated::{
     CheckpointSummary, Directories, EmulatedAgent, EmulatedEvent, ProcessEvent, Processes,
@@ -236,6 +237,8 @@ async fn run_agent(config: Config) -> Result<(), RunError> {
     let (stop, stopped) = watch::channel(false);
     let (driver_tx, driver_rx) = watch::channel(None);
     let progress = Arc::<Progress>::default();
+    let principals =
+        PrincipalSync::open(&config.work_dir, config.access.authenticator.principals());
     let server = Arc::new(http::Server {
         driver: driver_rx,
         flags: config.flags.clone(),
@@ -258,7 +261,7 @@ async fn run_agent(config: Config) -> Result<(), RunError> {
         renewals.spawn(session::renewal::run(identity.tls.clone(), masters, driver_tx.subscribe()));
         renewals.spawn(identity.tls.renew());
     }
-    let result = serve_orders(config, &driver_tx, progress, &stop, stopped).await;
+    let result = serve_orders(config, principals, &driver_tx, progress, &stop, stopped).await;
     stop.send_replace(true);
     if server.await.is_err() {
         warn!("the HTTP server panicked");
@@ -277,6 +280,7 @@ fn with_bound_port(mut config: Config, port: u16) -> Config {
 
 async fn serve_orders(
     config: Config,
+    principals: Arc<PrincipalSync>,
     driver_tx: &watch::Sender<Option<Handle>>,
     progress: Arc<Progress>,
     stop: &watch::Sender<bool>,
@@ -305,6 +309,7 @@ async fn serve_orders(
         .map_err(|source| RunError::io(&work_dir, source))?;
     let mut handle = driver.handle();
     handle.names = names;
+    handle.principals = Some(principals);
     driver_tx.send_replace(Some(handle.clone()));
 
     let mut session = {

@@ -70,7 +70,7 @@ pub struct JobInputs {
 /// The connection of a session, and the token that the session was opened with.
 #[derive(Debug, Clone)]
 pub(crate) struct Link {
-    channel: Channel,
+    pub(crate) channel: Channel,
     token: MetadataValue<Ascii>,
 }
 
@@ -93,6 +93,10 @@ impl Link {
 pub struct Secrets(watch::Sender<Option<Link>>);
 
 impl Secrets {
+    pub(crate) fn link(&self) -> Option<Link> {
+        self.0.borrow().clone()
+    }
+
     pub(crate) fn set_link(&self, link: Option<Link>) {
         self.0.send_replace(link);
     }

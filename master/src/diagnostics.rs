@@ -58,7 +58,7 @@ pub(crate) fn is_visible(viewer: &Viewer<'_>, service: &Service) -> bool {
 /// A definition has the command and environment of its tasks, so it is as visible as they are.
 pub(crate) fn may_view(viewer: &Viewer<'_>, definition: &Definition) -> bool {
     viewer.can_view_role(definition.role.as_str())
-        && viewer.may(Action::ViewTask, Some(definition.acl_user()))
+        && viewer.may_in(Action::ViewTask, Some(definition.acl_user()), Some(&definition.role))
 }
 
 /// Returns the services in `after` that exist, and that the viewer may not see.

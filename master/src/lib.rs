@@ -145,6 +145,9 @@ async fn serve(mut config: Config, ui: Option<api::WebUi>) -> Result<(), RunErro
         background.spawn(identity.clone().renew());
     }
     api::apply_acls(&config.authorizer, handle.acls().borrow().as_ref());
+    let principals = config.authenticator.principals().clone();
+    principals.replace(&handle.accounts().borrow());
+    background.spawn(acl_sync::watch_principals(handle.clone(), principals));
     background.spawn(acl_sync::watch_acls(handle.clone(), config.authorizer.clone()));
     background.spawn(handle.clone().run_membership_worker());
     background.spawn(process::hints::run(handle.clone(), config.identities.public.clone()));

@@ -36,8 +36,9 @@ pub(crate) use output::{Output, print};
 
 use self::commands::{
     agent, apply, audit, auth, backup, completion, context, debug, doctor, events, explain,
-    framework, import, init, maintenance, manual, operation, purge, quota, recover, reservation,
-    restore, role, secret, server, service, snapshot, status, task, token, top, volume, weight,
+    framework, import, init, maintenance, manual, operation, principal, purge, quota, recover,
+    reservation, restore, role, secret, server, service, snapshot, status, task, token, top,
+    volume, weight,
 };
 use client::target::Target;
 use watch::Watch;
@@ -222,6 +223,11 @@ enum Command {
         #[command(subcommand)]
         command: audit::Command,
     },
+    /// Create, list, rotate and delete the principals of teams
+    Principal {
+        #[command(subcommand)]
+        command: principal::Command,
+    },
     /// Check permissions, manage ACLs and hash secrets
     Auth {
         #[command(subcommand)]
@@ -331,6 +337,9 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
             commands::drill::run(&mut client, output, principal, command).await
         }
         Command::Doctor => doctor::run(&mut client, output).await,
+        Command::Principal { command } => {
+            principal::run(&mut client, output, command, &matches).await
+        }
         Command::Secret { command } => secret::run(&mut client, output, command).await,
         Command::Service { command } => service::run(&mut client, output, command).await,
         Command::Reservation { command } => {

@@ -14,6 +14,7 @@ use resources::task::{ExecutorName, TaskStatus};
 use resources::types::id::{AgentId, TaskId};
 
 use super::hints::Hints;
+use super::principals::PrincipalSync;
 use super::{View, VolumeLock};
 use crate::core::event::{Event, Pause, VolumeKey};
 use crate::core::tasks::event::TaskEvent;
@@ -127,6 +128,8 @@ pub(crate) struct Handle {
     pub(crate) secrets: Option<Secrets>,
     /// `None` if the agent has no DNS server.
     pub(crate) names: Option<Arc<Directory>>,
+    /// `None` in an emulated agent.
+    pub(crate) principals: Option<Arc<PrincipalSync>>,
     /// The name of the master that last accepted a stream.
     pub(crate) master_hostname: Arc<Mutex<Option<String>>>,
     pub(crate) hints: Arc<Hints>,
@@ -136,6 +139,12 @@ pub(crate) struct Handle {
 }
 
 impl Handle {
+    /// Follows the principals on the current session until the result is dropped.
+    pub(crate) fn follow_principals(&self) -> Option<tokio::task::JoinSet<()>> {
+        let link = self.secrets.as_ref()?.link()?;
+        Some([self.principals.clone()?.follow(link)].into_iter().collect())
+    }
+
     /// Creates the handle of an event loop from the outer ends of its channels.
     pub(crate) fn new(
         inputs: mpsc::Sender<Input>,
@@ -146,6 +155,7 @@ impl Handle {
             transfers: None,
             secrets: None,
             names: None,
+            principals: None,
             master_hostname: Arc::default(),
             hints: Arc::default(),
             inputs,

@@ -7,6 +7,7 @@
 //!
 //! - `event_loop.rs`: the loop
 //! - `handle.rs`: the interface for sessions, the HTTP server and the runner
+//! - `principals.rs`: follows the principals, and reports commands for the audit log
 //! - `view.rs`: a snapshot of the agent for readers
 //! - `agent_info.rs`: the `AgentInfo` message for executors and the HTTP API
 //! - `reporting.rs`, `counters.rs`: log and count checkpointed changes
@@ -24,6 +25,7 @@ mod event_loop;
 mod handle;
 mod hints;
 mod host_monitor;
+pub(crate) mod principals;
 mod reporting;
 mod task_monitor;
 mod view;

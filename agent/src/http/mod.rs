@@ -37,7 +37,7 @@ use std::time::SystemTime;
 use axum::body::{Body, Bytes};
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
-use edge::auth::Viewer;
+use edge::auth::{Revocation, Viewer};
 use edge::encoding::{self, InvalidEncoding};
 use edge::files::Endpoint;
 use edge::timeouts::{BODY_TIME_MAX, BODY_TIMEOUT_MESSAGE};
@@ -100,7 +100,19 @@ impl Server {
     }
 }
 
+/// Handles a request, and abandons it if its credential is revoked.
 async fn dispatch(server: &Server, request: Request) -> Response {
+    let revocation = server.access.authenticator.principals().revocation(request.headers());
+    let response = Box::pin(respond(server, request));
+    let Some(revocation) = revocation.filter(Revocation::is_pending) else { return response.await };
+    tokio::select! {
+        biased;
+        () = revocation.clone().wait() => plain(StatusCode::FORBIDDEN, edge::auth::REVOKED),
+        response = response => Revocation::limit(Some(revocation), response),
+    }
+}
+
+async fn respond(server: &Server, request: Request) -> Response {
     if edge::auth::cross_site::is_refused(&request) {
         return plain(StatusCode::FORBIDDEN, edge::auth::cross_site::REFUSAL);
     }

@@ -20,6 +20,7 @@ use edge::auth::{Action, Viewer};
 use edge::files::{Attachment, FileError, Files};
 use edge::form;
 use resources::types::id::{ExecutorId, FrameworkId, TaskId};
+use resources::types::role::Role;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
@@ -128,8 +129,8 @@ async fn open(server: &Server, uri: &Uri, viewer: &Viewer<'_>) -> Result<Respons
         let text = format!("{STREAMS_MAX} logs are being read, which is the limit");
         plain(StatusCode::TOO_MANY_REQUESTS, text)
     })?;
-    let (log, user) = locate(server, &view, &query).await?;
-    if !viewer.may(Action::AccessSandbox, user.as_deref()) {
+    let (log, user, role) = locate(server, &view, &query).await?;
+    if !viewer.may_in(Action::AccessSandbox, user.as_deref(), role.as_ref()) {
         return Err(access::forbidden("read this task's sandbox").into());
     }
     if let Some(name) = &query.sidecar
@@ -159,13 +160,13 @@ async fn blocking<T: Send + 'static>(
     spawn_blocking(work).await?
 }
 
-/// Returns the log and the user whose sandbox it is in. The agent forgets ended tasks before their
-/// sandboxes are deleted; the owner of the directory is the user then.
+/// Returns the log with the user and role of its sandbox. The agent forgets ended tasks before
+/// their sandboxes are deleted; the directory's owner and the framework's role count then.
 async fn locate(
     server: &Server,
     view: &View,
     query: &Query,
-) -> Result<(Log, Option<String>), Box<Response>> {
+) -> Result<(Log, Option<String>, Option<Role>), Box<Response>> {
     let TaskName { framework_id, task_id } = &query.task;
     let mut executors = view.executors.iter().chain(view.completed_executors.iter().rev());
     let executor = executors.find(|executor| {
@@ -202,7 +203,8 @@ async fn locate(
     };
     let task_id = (!log.folder.is_empty()).then_some(task_id.as_str());
     let user = executor.and_then(|executor| Users::of(view).process(view, executor, task_id));
-    Ok((log, user.or(owner)))
+    let of_framework = || access::only_role(framework_id, view.frameworks.get(framework_id)?);
+    Ok((log, user.or(owner), executor.map(|it| it.row.role.clone()).or_else(of_framework)))
 }
 
 /// Waits for more output while the task runs.

@@ -144,7 +144,8 @@ impl Directory {
     }
 }
 
-fn store(path: &Path, bytes: &[u8]) -> io::Result<()> {
+/// Replaces a private file atomically.
+pub(crate) fn store(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temp_path = path.with_extension("new");
     let mut file =
         File::options().write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;

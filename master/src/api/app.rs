@@ -19,7 +19,7 @@ use super::request::elections::Elections;
 use super::request::error::ApiError;
 use super::request::redirect::{self, LeaderLocation, LeaderWatch};
 use super::request::tickets::Tickets;
-use crate::auth::{Realm, Viewer};
+use crate::auth::{Realm, Revocation, Viewer};
 use crate::config::Config;
 use crate::diagnostics::SnapshotReport;
 use crate::keyring::Keyring;
@@ -83,7 +83,25 @@ impl App {
     ) -> Result<Option<Principal>, ApiError> {
         let header = request.header(AUTHORIZATION);
         let principal = self.config.authenticator.http(realm, header).await;
-        principal.map_err(|_| ApiError::Unauthenticated(realm))
+        let principal = principal.map_err(|_| ApiError::Unauthenticated(realm))?;
+        self.check_not_suspended(principal.as_ref()).map_err(ApiError::Forbidden)?;
+        Ok(principal)
+    }
+
+    /// Refuses a principal whose revocation restored masters may have lost.
+    pub(super) fn check_not_suspended(&self, principal: Option<&Principal>) -> Result<(), String> {
+        let suspended =
+            principal.filter(|it| self.config.authenticator.principals().is_suspended(it));
+        let Some(name) = suspended else { return Ok(()) };
+        Err(format!(
+            "principal '{name}' is suspended until an administrator finishes the restore of the \
+             masters or rotates its secret"
+        ))
+    }
+
+    /// Returns the revocation that ends a request's response.
+    pub(super) fn revocation(&self, headers: &http::HeaderMap) -> Option<Revocation> {
+        self.config.authenticator.principals().revocation(headers).filter(Revocation::is_pending)
     }
 
     /// Describes the certificate of each listener that uses TLS.

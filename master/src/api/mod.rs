@@ -51,6 +51,7 @@ use schema::routes::{Realm, Route, ServedBy};
 use crate::auth;
 use crate::leader::Consistency;
 
+use self::extension::acls::principals;
 use self::extension::{
     acls, agents, audit, inventory, operations, overview, purges, reconcile, servers, snapshot,
     transaction,
@@ -81,10 +82,11 @@ type Outcome = Result<Response, ApiError>;
 
 async fn handle_request(app: &App, mut request: ApiRequest) -> Response {
     let error_format = ErrorFormat::of(request.headers());
+    let revocation = app.revocation(request.headers());
     let outcome = dispatch(app, &mut request).await;
     app.audit_buffer.record(&request, outcome.as_ref().err());
     request.discard().await;
-    finish(app, error_format, outcome)
+    auth::Revocation::limit(revocation, finish(app, error_format, outcome))
 }
 
 /// Converts the outcome into a response and counts it in the metrics.
@@ -247,6 +249,10 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::ReplaceInstance => services::write::call(app, request, Change::Replace(id)).await,
         Route::GetAcls => reader.state(&|it| acls::show(app, it.view, request)).await,
         Route::SetAcls | Route::PostAcls => acls::write(app, request).await,
+        Route::ListPrincipals => reader.state(&|it| principals::list(app, it.view, request)).await,
+        Route::CreatePrincipal => Box::pin(principals::create(app, request)).await,
+        Route::RotatePrincipal => Box::pin(principals::rotate(app, request, id)).await,
+        Route::DeletePrincipal => Box::pin(principals::delete(app, request, id)).await,
         Route::ListSecrets => reader.state(&|it| secrets::list(app, it.view, request)).await,
         Route::SetSecret => Box::pin(secrets::set(app, request)).await,
         Route::DeleteSecret => Box::pin(secrets::delete(app, request, id)).await,

@@ -283,6 +283,7 @@ impl Flags {
         let entries = self.dormant.entries();
         let ignored = entries.iter().filter(|entry| entry.given.is_some()).map(|e| e.name);
         let description = self.description.validate(&advertise)?;
+        let authenticator = self.authenticator()?;
         Ok(Config {
             id,
             flags: self.values(&listen, &advertise, &peer_listen, join.as_ref()),
@@ -300,8 +301,8 @@ impl Flags {
             join,
             replaces: self.replaces.map(MasterId),
             identities,
-            authenticator: self.authenticator()?,
-            authorizer: self.authorizer()?,
+            authorizer: self.authorizer()?.with_principals(authenticator.principals()),
+            authenticator,
             secrets_key: self.secrets_key.as_deref().map(|it| edge::flag_value::path(it).into()),
             audit_bytes: u64::from(self.audit_trail_mb) << 20,
             weights: self.role_weights(whitelist.as_ref())?,

@@ -20,6 +20,7 @@ pub(super) mod init;
 pub(super) mod maintenance;
 pub(super) mod manual;
 pub(super) mod operation;
+pub(super) mod principal;
 pub(super) mod purge;
 pub(super) mod quota;
 pub(super) mod recover;

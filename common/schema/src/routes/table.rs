@@ -337,6 +337,19 @@ routes! {
             .requires::<String>("query", "action", "A key of the ACLs, such as `view_roles`.")
             .query::<String>("object", "A role, user or principal. By default, any object.")
             .query::<String>("principal", "The principal to check instead of the caller.");
+        /// List principals
+        ListPrincipals: GET "/api/v1/principals", ReadWrite, LeaderOrStale,
+            list_principals() -> Vec<PrincipalStatus>;
+        /// Create a principal
+        CreatePrincipal: POST "/api/v1/principals", ReadWrite, Leader,
+            create_principal(body: CreatePrincipal) -> Empty | DryRun;
+        /// Replace a principal's secret
+        RotatePrincipal: POST "/api/v1/principals/{name}/rotate", ReadWrite, Leader,
+            rotate_principal(id: &str, body: RotatePrincipal) -> Empty | DryRun;
+        /// Delete a principal
+        DeletePrincipal: DELETE "/api/v1/principals/{name}", ReadWrite, Leader,
+            delete_principal(id: &str) -> Empty | DryRun
+            .query::<String>("new_owner", "The principal that takes over its services.");
         /// Read the audit log, oldest first
         ListAuditRecords: GET "/api/v1/audit", ReadOnly, LeaderOrStale,
             list_audit_records() -> Vec<AuditRecord>

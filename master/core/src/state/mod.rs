@@ -47,6 +47,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Deref;
 use std::sync::Arc;
 
+use resources::cluster::account::Accounts;
 use resources::cluster::quota::Quota;
 use resources::cluster::weight::Weight;
 use resources::containers::persistent::PersistentMap;
@@ -154,6 +155,7 @@ pub struct State {
     weights: PersistentMap<Role, Weight>,
     maintenance: Arc<Maintenance>,
     acls: Option<SharedStr>,
+    accounts: Arc<Accounts>,
     services: PersistentMap<String, Arc<Service>>,
     events: PersistentMap<String, Arc<EventLog>>,
     secrets: Secrets,
@@ -232,6 +234,7 @@ impl Default for State {
             weights: PersistentMap::default(),
             maintenance: Arc::default(),
             acls: None,
+            accounts: Arc::default(),
             services: PersistentMap::default(),
             events: PersistentMap::default(),
             secrets: Secrets::default(),

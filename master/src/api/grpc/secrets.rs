@@ -34,6 +34,12 @@ fn token_hash(headers: &HeaderMap) -> Option<[u8; 32]> {
     Some(Sha256::digest(headers.get(SESSION_TOKEN)?.as_bytes()).into())
 }
 
+/// Returns the agent whose session's token a call has.
+pub(super) fn calling_agent(tokens: &Tokens, headers: &HeaderMap) -> Result<AgentId, Status> {
+    let agent_id = token_hash(headers).and_then(|hash| tokens.lock().get(&hash).cloned());
+    agent_id.ok_or_else(|| Status::unavailable("the caller has no session"))
+}
+
 /// The token of one session, which is valid from `admit` until this is dropped.
 pub(super) struct SessionToken {
     hash: [u8; 32],
@@ -69,9 +75,7 @@ impl SecretService for SecretGrpcService {
         request: Request<SecretsRequest>,
     ) -> Result<Response<SecretsResponse>, Status> {
         let (metadata, _, request) = request.into_parts();
-        let hash = token_hash(&metadata.into_headers());
-        let agent_id = hash.and_then(|hash| self.tokens.lock().get(&hash).cloned());
-        let agent_id = agent_id.ok_or_else(|| Status::unavailable("the caller has no session"))?;
+        let agent_id = calling_agent(&self.tokens, &metadata.into_headers())?;
         let view = self.app.handle.view(Consistency::Linearizable).await;
         let view = view.map_err(|_| Status::unavailable("this master does not lead"))?;
         let secrets = needed(&view.state, &agent_id, request.clone()).ok_or_else(|| {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::response::Response;
 use proto::holdfast::agent::name_service_server::NameServiceServer;
+use proto::holdfast::agent::principal_service_server::PrincipalServiceServer;
 use proto::holdfast::agent::secret_service_server::SecretServiceServer;
 use proto::holdfast::operator::operator_service_server::OperatorServiceServer;
 use tokio::runtime::Handle as Runtime;
@@ -22,12 +23,14 @@ use crate::api::grpc::agent::AgentGrpcService;
 use crate::api::grpc::agent::names::NameGrpcService;
 use crate::api::grpc::operator;
 use crate::api::grpc::operator::OperatorGrpcService;
+use crate::api::grpc::principals::{self, PrincipalGrpcService};
 use crate::api::grpc::secrets::SecretGrpcService;
 use crate::api::request::ApiRequest;
 use crate::api::request::audit_buffer;
 use crate::api::request::error::ErrorFormat;
 use crate::api::scheduler::v0::Drivers;
 use crate::api::{finish, handle_request};
+use crate::auth::Revocation;
 use crate::diagnostics::SnapshotReport;
 use crate::state::command::SourceAddr;
 
@@ -116,6 +119,10 @@ impl Service {
         if is_service_path::<SecretServiceServer<SecretGrpcService>>(path) {
             return Ok(self.secrets.call(request).await?.map(Body::new));
         }
+        if is_service_path::<PrincipalServiceServer<PrincipalGrpcService>>(path) {
+            let mut service = principals::service(self.app, Arc::clone(&self.agents.tokens));
+            return Ok(service.call(request).await?.map(Body::new));
+        }
         let is_operator_call = is_service_path::<OperatorServiceServer<OperatorGrpcService>>(path);
         if !is_operator_call && !is_service_path::<AgentGrpcService>(path) {
             return Ok(
@@ -125,7 +132,8 @@ impl Service {
         let mut request = request;
         request.extensions_mut().insert(source);
         Ok(if is_operator_call {
-            self.operators.call(request).await?.map(Body::new)
+            let revocation = self.app.revocation(request.headers());
+            Revocation::limit(revocation, self.operators.call(request).await?.map(Body::new))
         } else {
             self.agents.handle_request(request).await
         })

@@ -293,11 +293,15 @@ pub(super) fn authorize_definition(
     rules::check_allowed(app, [role])?;
     authorizer.framework(principal, &[role.clone()].into())?;
     for user in definition.acl_users() {
-        if !app.config.allows_root && edge::auth::user::is_root(user) {
+        if (!app.config.allows_root || authorizer.is_confined(principal))
+            && edge::auth::user::is_root(user)
+        {
+            let cause =
+                if app.config.allows_root { "for a team" } else { "with --root-submissions=false" };
             let more =
                 if definition.capabilities.is_empty() { "" } else { " and no 'capabilities'" };
             return Err(ApiError::Forbidden(format!(
-                "tasks may not run as root with --root-submissions=false; set 'user'{more}"
+                "tasks may not run as root {cause}; set 'user'{more}"
             )));
         }
         authorizer.task(principal, user)?;

@@ -4,6 +4,7 @@
 use std::io;
 
 use raft::{AuditRange, EncodedAuditEntry, Member, MemberChange, MembershipError, ProposeError};
+use resources::cluster::account::Accounts;
 use resources::types::id::{AgentId, CheckpointId, LogIndex, Principal};
 use resources::types::shared_str::SharedStr;
 use tokio::sync::watch;
@@ -67,6 +68,11 @@ impl Handle {
     #[must_use]
     pub fn acls(&self) -> watch::Receiver<Option<SharedStr>> {
         self.node().read(Replica::acls)
+    }
+
+    /// Subscribes to the principals. Closes like [`Self::acls`].
+    pub(crate) fn accounts(&self) -> watch::Receiver<std::sync::Arc<Accounts>> {
+        self.node().read(Replica::accounts)
     }
 
     /// Returns a join token from this master's copy of the state.

@@ -186,6 +186,16 @@ impl Acls {
             .map_or(self.permissive, Rule::allows)
     }
 
+    /// Returns whether a rule that names the subject or the user forbids running as that user.
+    pub(super) fn denies_user(&self, subject: Option<&str>, user: Option<&str>) -> bool {
+        let matches = |rule: &&Rule| {
+            [&rule.subjects, &rule.objects].iter().any(|side| matches!(side, Entities::Some(_)))
+                && rule.subjects.matches(subject)
+                && rule.covers(Action::RunTask, user)
+        };
+        self.rules_of(Action::RunTask).iter().find(matches).is_some_and(|rule| !rule.allows())
+    }
+
     fn deciding(&self, action: Action) -> Action {
         let fallback = FALLBACKS.iter().find(|(of, _)| *of == action);
         fallback.filter(|_| !self.rules.contains_key(&action)).map_or(action, |it| it.1)

@@ -160,6 +160,7 @@ impl Reader {
             | Row::Weight { .. }
             | Row::Maintenance(_)
             | Row::Acls(_)
+            | Row::Accounts(_)
             | Row::Service(_)
             | Row::Events(_)
             | Row::Secret(_)
@@ -229,6 +230,7 @@ impl Reader {
                 maintenance.reindex();
                 self.state.maintenance = Arc::new(*maintenance);
             }
+            Row::Accounts(accounts) => self.state.accounts = accounts.into(),
             Row::Acls(text) => self.state.acls = Some(text),
             Row::Service(it) => self.state.services.insert_mut(it.name().to_owned(), it.into()),
             Row::Events(log) => self.state.events.insert_mut(log.service.clone(), log),

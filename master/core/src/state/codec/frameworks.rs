@@ -138,6 +138,7 @@ impl FrameworkReader {
             | Row::Forgotten { .. }
             | Row::Maintenance(_)
             | Row::Acls(_)
+            | Row::Accounts(_)
             | Row::Service(_)
             | Row::Secret(_)
             | Row::Alarm(_)

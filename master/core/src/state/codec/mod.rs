@@ -21,7 +21,7 @@
 //!     · Unacknowledged (record)*, by framework-assigned id
 //! the same for each retained removed framework, oldest first, with its number
 //! Tombstone (id, number)*, by id
-//! Quota*, Weight*, by role; Maintenance and Acls if set; Guarded*, by role
+//! Quota*, Weight*, by role; Maintenance, Acls and Accounts if set; Guarded*, by role
 //! Service*, Events*, by name; Secret*, the earlier versions first
 //! Token*, Purge*, MemberOperation*, by id
 //! per gone agent, oldest first:  Gone · GoneHeld (resource, count)*
@@ -37,6 +37,7 @@ mod ownership;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use resources::cluster::account::Accounts;
 use resources::cluster::message::AgentInfo;
 use resources::cluster::quota::QuotaConfig;
 use resources::cluster::weight::Weight;
@@ -184,6 +185,7 @@ enum Row {
     },
     Maintenance(Box<Maintenance>),
     Acls(SharedStr),
+    Accounts(Box<Accounts>),
     Service(Box<Service>),
     Events(Arc<EventLog>),
     Secret(Box<Secret>),
@@ -377,6 +379,10 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         .chain(weights)
         .chain(maintenance)
         .chain(state.acls.clone().map(Row::Acls))
+        .chain(
+            (state.accounts.version > 0)
+                .then(|| Row::Accounts(Accounts::clone(&state.accounts).into())),
+        )
         .chain(state.guarded_roles.iter().cloned().map(Row::Guarded))
         .chain(state.services().map(|service| Row::Service(Box::new(service.clone()))))
         .chain(state.events.values().cloned().map(Row::Events))

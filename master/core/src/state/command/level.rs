@@ -62,6 +62,8 @@ pub const LIVE_DRILLS: u32 = DISRUPTION_BUDGET;
 pub const SERVICE_EVENTS: u32 = DISRUPTION_BUDGET;
 /// Tokens with which hosts join as agents.
 pub const JOIN_TOKENS: u32 = DISRUPTION_BUDGET;
+/// Principals that are created at run time.
+pub const PRINCIPALS: u32 = DISRUPTION_BUDGET;
 /// Jobs that write and read backups.
 pub const BACKUP_JOBS: u32 = DISRUPTION_BUDGET;
 /// A service's volumes grow for any principal that applies it.

@@ -468,6 +468,7 @@ impl Rule {
     pub const fn required_level(&self) -> u32 {
         match self {
             Self::Quota(_) | Self::Weights(_) | Self::Maintenance(_) => level::FIRST,
+            Self::Principal(_) => level::PRINCIPALS,
             Self::Acls(_) => level::SECURITY,
             Self::Guard(_) => level::OWNER_GUARD,
         }

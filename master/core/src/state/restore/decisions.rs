@@ -169,6 +169,7 @@ impl State {
 
     fn finish_restore(&mut self, now: Moment) -> Vec<Effect> {
         self.restore = None;
+        self.resume_accounts();
         let has_all_agents = self.agents().all(|it| it.restore_stage() == Stage::Current);
         self.confirm_new_services(now, has_all_agents);
         let (before, mut effects) = (self.snapshot(), Vec::new());

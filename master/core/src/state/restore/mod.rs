@@ -10,6 +10,7 @@
 //! | scheduled deletions | `Agent::holds_deletions` | the restore is finished |
 //! | starts on a volume | `Agent::withheld` | all agents have reported, and one copy is left |
 //! | new volumes of instances | `State::start_hold` | the restore is finished |
+//! | requests of teams | `Accounts::is_suspended` | the restore is finished |
 //! | pending orders, stops of unknown tasks | `Agent::review_reason` | the agent is reconciled |
 //!
 //! - `agents.rs`: an agent's return and reconciliation
@@ -111,6 +112,7 @@ impl State {
             }
             self.services.insert_mut(old.name().to_owned(), Arc::new(service));
         }
+        self.mark_accounts_restored();
         self.restore = Some(RestorePhase::Deciding);
         self.update_withheld();
     }

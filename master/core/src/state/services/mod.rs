@@ -383,6 +383,29 @@ impl State {
         protected.map_or(Ok(()), |it| Err(ServiceRefusal::Protected(it.volume_id.clone())))
     }
 
+    /// Returns the services that run as a principal.
+    pub fn services_of<'a>(&'a self, owner: &'a Principal) -> impl Iterator<Item = &'a Service> {
+        let current = self.services().filter(|it| it.lifecycle != Lifecycle::Deleted);
+        current.filter(move |it| it.principal.as_ref() == Some(owner))
+    }
+
+    /// Gives the services of a principal to another, without a restart.
+    pub(super) fn transfer_services(
+        &mut self,
+        now: Moment,
+        from: &Principal,
+        to: Option<&Principal>,
+    ) -> Vec<Effect> {
+        let (before, mut effects) = (self.snapshot(), Vec::new());
+        for old in before.services().filter(|it| it.principal.as_ref() == Some(from)) {
+            let mut service = Service { principal: to.cloned(), ..old.clone() };
+            // Only a new service can be refused a framework.
+            effects.extend(self.sync_framework(now, &mut service).unwrap_or_default());
+            self.services.insert_mut(old.name().to_owned(), Arc::new(service));
+        }
+        effects
+    }
+
     /// Gives a service that is not deleted a framework of its principal.
     fn sync_framework(
         &mut self,

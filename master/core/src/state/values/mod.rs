@@ -5,6 +5,7 @@
 //! - `operations.rs`: operations, transactions, membership changes and tasks
 //! - `drills.rs`: the steps of live drills
 //! - `keys.rs`: idempotency keys
+//! - `principals.rs`: changes to principals
 //! - `reservations.rs`: safeguards, leases and purges
 //! - `rules.rs`: cluster-wide settings
 
@@ -12,6 +13,7 @@ mod agents;
 mod drills;
 mod keys;
 mod operations;
+mod principals;
 mod reservations;
 mod rules;
 
@@ -19,5 +21,6 @@ pub use self::agents::*;
 pub use self::drills::*;
 pub use self::keys::*;
 pub use self::operations::*;
+pub use self::principals::*;
 pub use self::reservations::*;
 pub use self::rules::*;

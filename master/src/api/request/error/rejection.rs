@@ -5,6 +5,7 @@ use resources::operation::Operation;
 
 use crate::auth::Viewer;
 use crate::state::TaskName;
+use crate::state::cluster::principals::PrincipalRefusal;
 use crate::state::command::backup::JobError;
 use crate::state::command::rejection::{QuotaRefusal, Rejection, list};
 use crate::state::command::service::ServiceRefusal;
@@ -59,7 +60,11 @@ impl RejectionError {
             | Rejection::TransactionSize { .. } => StatusCode::BAD_REQUEST,
             Rejection::Token { .. } => StatusCode::CONFLICT,
             Rejection::Secret { refusal: SecretRefusal::Unknown, .. } => StatusCode::NOT_FOUND,
-            Rejection::Drill { .. } | Rejection::Secret { .. } => StatusCode::CONFLICT,
+            Rejection::Drill { .. }
+            | Rejection::Principal { refusal: PrincipalRefusal::Unknown, .. } => {
+                StatusCode::NOT_FOUND
+            }
+            Rejection::Principal { .. } | Rejection::Secret { .. } => StatusCode::CONFLICT,
             Rejection::Service { refusal, .. } => match refusal {
                 ServiceRefusal::Unknown
                 | ServiceRefusal::UnknownInstance(_)
@@ -165,6 +170,7 @@ impl RejectionError {
             | Rejection::Service { .. }
             | Rejection::Token { .. }
             | Rejection::Secret { .. }
+            | Rejection::Principal { .. }
             | Rejection::Drill { .. }
             | Rejection::Quota { .. }
             | Rejection::Activation { .. }

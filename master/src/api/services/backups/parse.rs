@@ -113,7 +113,7 @@ impl Parser<'_> {
             .filter(|it| role.is_none_or(|role| role == it.as_str()))
             .filter(|it| self.viewer.can_view_role(it.as_str()))
             .filter_map(|it| state.backed_up_definition(it, service))
-            .filter(|it| self.viewer.may(Action::ViewTask, Some(it.acl_user())));
+            .filter(|it| self.viewer.may_in(Action::ViewTask, Some(it.acl_user()), Some(&it.role)));
         let text = format!("Service '{service}' has no backup; see `holdfast backup list`");
         let stored = found.next().ok_or(ApiError::NotFound(text))?;
         if found.next().is_some() {

@@ -23,7 +23,9 @@ use super::service::ServiceRefusal;
 use super::service::secret::{SecretId, SecretRefusal};
 use crate::state::command::Message;
 pub use crate::state::values::list;
-use crate::state::values::{DrillRefusal, IdempotencyKey, KeyQuota, SafeguardKind, TaskName};
+use crate::state::values::{
+    DrillRefusal, IdempotencyKey, KeyQuota, PrincipalRefusal, SafeguardKind, TaskName,
+};
 
 pub(crate) use self::subject::{AlarmAction, InUse};
 
@@ -277,6 +279,14 @@ pub enum Rejection {
         /// The detailed reason.
         refusal: super::token::TokenRefusal,
     },
+    /// A change to a principal was rejected.
+    #[error("principal '{name}' {refusal}")]
+    Principal {
+        /// The principal.
+        name: String,
+        /// The detailed reason.
+        refusal: PrincipalRefusal,
+    },
     /// A command on a secret was rejected.
     #[error("secret {id} {refusal}")]
     Secret {
@@ -341,6 +351,7 @@ impl Rejection {
             | Self::Service { .. }
             | Self::Token { .. }
             | Self::Secret { .. }
+            | Self::Principal { .. }
             | Self::Drill { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -379,6 +390,7 @@ impl Rejection {
             | Self::Service { .. }
             | Self::Token { .. }
             | Self::Secret { .. }
+            | Self::Principal { .. }
             | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }

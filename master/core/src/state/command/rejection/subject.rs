@@ -57,6 +57,7 @@ impl Rejection {
             | Self::Service { .. }
             | Self::Token { .. }
             | Self::Secret { .. }
+            | Self::Principal { .. }
             | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
@@ -95,6 +96,7 @@ impl Rejection {
             | Self::Service { .. }
             | Self::Token { .. }
             | Self::Secret { .. }
+            | Self::Principal { .. }
             | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
@@ -137,6 +139,7 @@ impl Rejection {
             | Self::Service { .. }
             | Self::Token { .. }
             | Self::Secret { .. }
+            | Self::Principal { .. }
             | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
@@ -174,6 +177,7 @@ impl Rejection {
             | Self::Service { .. }
             | Self::Token { .. }
             | Self::Secret { .. }
+            | Self::Principal { .. }
             | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
@@ -214,6 +218,7 @@ impl Rejection {
             | Self::Service { .. }
             | Self::Token { .. }
             | Self::Secret { .. }
+            | Self::Principal { .. }
             | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
@@ -253,6 +258,7 @@ impl Rejection {
             | Self::Service { .. }
             | Self::Token { .. }
             | Self::Secret { .. }
+            | Self::Principal { .. }
             | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }

@@ -28,6 +28,7 @@ impl Rejection {
             Self::Framework { framework_id, .. } => format!("framework {framework_id}"),
             Self::Drill { .. } => "the drill".to_owned(),
             Self::Token { .. } => "join token".to_owned(),
+            Self::Principal { name, .. } => format!("principal {name}"),
             Self::Secret { id, .. } => format!("secret {id}"),
             Self::Service { name, .. } => format!("service {name}"),
             Self::Quota { role, .. } => format!("quota of role {role}"),
@@ -73,6 +74,7 @@ impl Rejection {
             Self::Quota { refusal, .. } => vec![refusal.wanted()],
             Self::Drill { .. } => vec!["one drill on a healthy cluster".to_owned()],
             Self::Token { .. } => Vec::new(),
+            Self::Principal { refusal, .. } => vec![refusal.wanted().to_owned()],
             Self::Secret { refusal, .. } => vec![refusal.wanted().to_owned()],
             Self::Service { refusal, .. } => vec![refusal.wanted().to_owned()],
             Self::Activation { refusal, .. } => vec![refusal.wanted().to_owned()],
@@ -132,6 +134,7 @@ impl Rejection {
             | Self::Service { .. }
             | Self::Token { .. }
             | Self::Secret { .. }
+            | Self::Principal { .. }
             | Self::Drill { .. }
             | Self::Framework { .. }
             | Self::Maintenance { .. }
@@ -155,7 +158,10 @@ impl Rejection {
             Self::VolumesInUse { tasks, .. } => tasks.iter().map(task_label).collect(),
             Self::VolumesGuarded { volumes, .. } => names(volumes),
             Self::Framework { framework_id, .. } => vec![format!("framework {framework_id}")],
-            Self::Drill { .. } | Self::Token { .. } | Self::Secret { .. } => Vec::new(),
+            Self::Drill { .. }
+            | Self::Token { .. }
+            | Self::Principal { .. }
+            | Self::Secret { .. } => Vec::new(),
             Self::Service { name, .. } => vec![format!("service {name}")],
             Self::Quota { role, .. } => vec![format!("role {role}")],
             Self::Maintenance { refusal } => vec![refusal.object()],
@@ -217,6 +223,7 @@ impl Rejection {
             Self::Quota { refusal, .. } => refusal.hint(),
             Self::Drill { refusal } => refusal.hint(),
             Self::Token { refusal } => refusal.hint(),
+            Self::Principal { refusal, .. } => refusal.hint(),
             Self::Secret { refusal, .. } => refusal.hint(),
             Self::Service { refusal, .. } => refusal.hint(),
             Self::Activation { refusal, .. } => refusal.hint(),

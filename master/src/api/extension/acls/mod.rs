@@ -1,5 +1,8 @@
 //! Runtime access control lists. `GET /api/v1/acls` returns the active ACLs, `PUT` replaces them on
 //! every master, and `GET /api/v1/acls/may` checks one permission.
+//! `principals.rs` manages the principals that are created at run time.
+
+pub(crate) mod principals;
 
 use axum::response::Response;
 use http::HeaderValue;
@@ -67,7 +70,8 @@ pub(crate) async fn write(app: &App, request: &mut ApiRequest) -> Result<Respons
         Err(Forbidden::of(principal, "replace", "the access control lists"))
     };
     let is_forced = request.flag("force")?;
-    let keeps_access = acls.as_ref().is_none_or(|acls| acls.may_replace(principal));
+    let keeps_access = app.config.authorizer.rights(principal).is_some()
+        || acls.as_ref().is_none_or(|acls| acls.may_replace(principal));
     if permitted.is_ok() && !keeps_access && !is_forced {
         return Err(ApiError::bad_request(
             "You could not change these ACLs again: grant yourself 'manage_acls', or set \
@@ -98,6 +102,7 @@ pub(crate) async fn write(app: &App, request: &mut ApiRequest) -> Result<Respons
 fn warning(app: &App, view: &View, acls: Option<Acls>) -> Option<HeaderValue> {
     let from_flags = || Acls::parse(app.config.authorizer.startup_json()?).ok();
     let acls = Authorizer::new(acls.or_else(from_flags)?);
+    let acls = acls.with_principals(app.config.authenticator.principals());
     let mut denied = view.state.services().filter_map(|it| diagnostics::unauthorized(&acls, it));
     let names: Vec<String> = denied.by_ref().take(NAMED_MAX).map(|it| it.name).collect();
     let more = if denied.next().is_some() { " and more" } else { "" };
@@ -125,9 +130,16 @@ pub(crate) fn check_permission(app: &App, request: &ApiRequest) -> Result<Respon
     }
     let subject = other.as_ref().or(request.principal.as_ref());
     let authorizer = &app.config.authorizer;
+    // For a team, the question is about the tasks and resources of its own role.
+    let role = authorizer.rights(subject).and_then(|rights| rights.role().cloned());
     let is_allowed = match action {
         Action::ManageAcls => authorizer.may_replace(subject),
-        _ => authorizer.may(subject, *action, query.get("object").map(String::as_str)),
+        _ => authorizer.may_in(
+            subject,
+            *action,
+            query.get("object").map(String::as_str),
+            role.as_ref(),
+        ),
     };
     respond::json(request, &Permission { allowed: is_allowed })
 }
