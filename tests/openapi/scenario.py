@@ -108,6 +108,10 @@ def services():
     }
     change("set_secret", {"name": "password", "role": "web", "value_base64": "cHc="})
     call("rekey_secrets")
+    change("create_principal", {"name": "ann", "role": "web", "secret_sha256": "a" * 64})
+    change("rotate_principal", {"secret_sha256": "b" * 64}, name="ann")
+    call("list_principals")
+    call("delete_principal", name="ann")
     call("delete_secret", query={"role": "web", "dry_run": "true"}, name="password")
     change("apply_service", definition)
     until("the service runs", lambda: call("get_service", name="idle")["running"])

@@ -8,6 +8,7 @@
 //! - `definitions.rs`: templates at a start, and the history
 //! - `events.rs`: events and restart counts
 //! - `overlaps.rs`: operations during moves and after failures
+//! - `principals.rs`: the deletion of owners and administrators
 //! - `secrets.rs`: secrets, and the updates that they start
 //! - `restores.rs`: the holds after a restore
 
@@ -18,6 +19,7 @@ mod cycle;
 mod definitions;
 mod events;
 mod overlaps;
+mod principals;
 mod recoveries;
 mod restores;
 #[path = "../../../core/benches/rig/mod.rs"]
