@@ -1,5 +1,6 @@
 //! The texts, inputs and permission of each action.
 
+use super::edit;
 use crate::url::{self, Params};
 use crate::view::Link;
 
@@ -14,11 +15,14 @@ pub(crate) enum Action {
     Move,
     Destroy,
     Restore,
+    Edit,
+    Revert,
     Scale,
     Stop,
     Start,
     Restart,
     BackUp,
+    Verify,
     RestoreBackup,
     Drain,
     Evacuate,
@@ -182,6 +186,26 @@ static SPECS: &[Spec] = &[
         fields: &[],
     },
     Spec {
+        action: Action::Edit,
+        name: "edit",
+        label: "Edit",
+        title: "Update service",
+        about: "Applies a new definition. If instances must restart, they do so in turn.",
+        done: "Definition applied",
+        acl: "manage_services",
+        fields: &[text(edit::TEXT, "Definition", "A service file in YAML. Comments are not kept.")],
+    },
+    Spec {
+        action: Action::Revert,
+        name: "revert",
+        label: "Revert",
+        title: "Revert service",
+        about: "Applies an earlier definition again. It restores neither data nor secrets.",
+        done: "Service reverted",
+        acl: "manage_services",
+        fields: &[text("version", "Version", "Its number in the history.")],
+    },
+    Spec {
         action: Action::Scale,
         name: "scale",
         label: "Scale",
@@ -230,6 +254,16 @@ static SPECS: &[Spec] = &[
         done: "Backup started",
         acl: "backup_services",
         fields: &[text("instance", "Instance", "")],
+    },
+    Spec {
+        action: Action::Verify,
+        name: "verify",
+        label: "Verify",
+        title: "Verify backup",
+        about: "Reads back all data of a backup. The instance keeps running.",
+        done: "Verification started",
+        acl: "backup_services",
+        fields: &[text("backup", "Backup", "Its id.")],
     },
     Spec {
         action: Action::RestoreBackup,
@@ -314,11 +348,14 @@ impl Action {
             Self::Reserve => ("Reservations", &[]),
             Self::Unreserve => ("Reservations", &["agent", "reservation"]),
             Self::Create => ("Volumes", &[]),
-            Self::Scale
+            Self::Edit
+            | Self::Revert
+            | Self::Scale
             | Self::Stop
             | Self::Start
             | Self::Restart
             | Self::BackUp
+            | Self::Verify
             | Self::RestoreBackup => ("Services", &["service"]),
             Self::Drain | Self::Evacuate | Self::CancelDrain | Self::Reactivate => {
                 ("Agents", &["agent"])
