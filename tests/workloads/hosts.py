@@ -71,12 +71,16 @@ def create():
         ip link set lo up; ip link add br0 up address 02:00:00:00:00:01 type bridge
         ip addr add 192.0.2.254/24 dev br0""")
     for host in MASTERS + AGENTS:
-        shell(f"""
-            ip netns add {host}; ip link add v{host} up master br0 type veth peer name eth0 netns {host}
-            ip -n {host} addr add {host}/24 dev eth0
-            ip -n {host} link set eth0 up; ip -n {host} link set lo up""")
+        connect(host)
         boot(host)
     until(lambda: require(len(query("agent list")) == len(AGENTS), "agents are missing"))
+
+
+def connect(host):
+    shell(f"""
+        ip netns add {host}; ip link add v{host} up master br0 type veth peer name eth0 netns {host}
+        ip -n {host} addr add {host}/24 dev eth0
+        ip -n {host} link set eth0 up; ip -n {host} link set lo up""")
 
 
 def boot(host):
@@ -114,8 +118,11 @@ def kill_leader():
     boot(old)
 
 
-def restore_masters(snapshot=None):
-    """Replaces all masters by a snapshot, by default a new one, and accepts what the agents have."""
+def restore_masters(snapshot=None, current=None):
+    """Replaces all masters by a snapshot, by default a new one, and accepts what the agents have.
+
+    `current` is the host to which PostgreSQL has moved since the snapshot.
+    """
     if not snapshot:
         snapshot = "masters.snap"
         holdfast(f"snapshot save {snapshot}")
@@ -133,5 +140,9 @@ def restore_masters(snapshot=None):
                 holdfast(f"agent reconcile {agent['agent_id']} --accept --yes")
         require(not held, f"agents are held: {held}")
 
+    if current:
+        until(lambda: holdfast(f"agent inspect {current}"))
     until(reconcile)
+    if current:
+        until(lambda: holdfast(f"restore keep db/postgres-0-data --agent {current} --yes"))
     holdfast("restore finish --yes")

@@ -88,6 +88,34 @@ fn later_commands_keep_keys_and_edits() {
 }
 
 #[test]
+fn a_renewal_adds_the_issuer_below_a_root_that_forbade_it() {
+    const TITLE: &str = "Holdfast client CA";
+    let work = Workspace::new();
+    work.run(INIT);
+    let key = work.read("authorities/ca-key.pem");
+    let mut params = rcgen::CertificateParams::default();
+    params.distinguished_name.push(rcgen::DnType::CommonName, TITLE);
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Constrained(0));
+    let old = params.self_signed(&rcgen::KeyPair::from_pem(&key).unwrap()).unwrap().pem();
+    for name in contents(&work, "").keys() {
+        if name.contains("issuer") {
+            fs::remove_file(work.path(name)).unwrap();
+        } else if name.ends_with("/ca.pem") {
+            fs::write(work.path(name), &old).unwrap();
+        }
+    }
+    work.run("init renew --out out");
+    let new = work.read("clients/ca.pem");
+    let roots = [&old, &new].map(|pem| tls::join::Authorities::parse(pem).unwrap());
+    assert_eq!(roots[0].pin(), roots[1].pin());
+    assert_eq!(roots.map(|it| it.forbids_intermediates(TITLE)), [true, false]);
+    let hosts = contents(&work, "hosts/");
+    assert!(!hosts.values().any(|text| [&key, &old].contains(&text)));
+    let holders: Vec<_> = hosts.keys().filter(|name| name.ends_with("issuer-key.pem")).collect();
+    assert_eq!(holders, [&format!("{MASTER}/issuer/issuer-key.pem")]);
+}
+
+#[test]
 fn bad_input_changes_nothing() {
     let work = Workspace::new();
     for (flags, expected) in [
