@@ -116,6 +116,7 @@ impl World {
             masters.insert(id, machine.clone());
             sim.host(master::name(id), move || machine.clone().run(size.masters));
         }
+        observations.lock().services.has_restarts = !(FIRST_SEED..FIRST_CRASH_SEED).contains(&seed);
         let agents = agents(&mut sim, &mut random, &profile, &refused_addresses, &observations);
         let shared = ClientContext {
             observations: observations.clone(),
