@@ -140,6 +140,7 @@ impl FrameworkReader {
             | Row::Acls(_)
             | Row::Accounts(_)
             | Row::Service(_)
+            | Row::Events(_)
             | Row::Secret(_)
             | Row::Alarm(_)
             | Row::Guarded(_)
