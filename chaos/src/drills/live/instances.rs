@@ -48,8 +48,10 @@ fn has_restarted(
     is_changed: bool,
 ) -> Option<bool> {
     let new = new?;
+    // An agent without a leader restarts an instance as the same task.
+    let new_exit = new.last_exit.as_ref().filter(|_| new.last_exit != old.last_exit);
     let is_same = new.task_id == old.task_id
-        && new.failures <= old.failures
+        && new_exit.is_none_or(|it| Some(&it.task_id) != old.task_id.as_ref())
         && new.state != InstanceState::Stopping;
     // Only an operator takes an instance to another agent.
     let is_ordered = is_changed || new.stopped || new.agent_id != old.agent_id;
@@ -64,20 +66,21 @@ mod tests {
 
     #[test]
     fn only_restarts_that_nobody_ordered_count() {
-        let instance = |task: &str, agent: &str, failures: u32| -> InstanceStatus {
+        let instance = |task: &str, agent: &str, crashed: &str| -> InstanceStatus {
             let status = json!({
                 "name": "db-0", "index": 0, "state": "running", "healthy": true, "up_to_date": true,
-                "agent_id": agent, "ports": {}, "task_id": task, "volumes": [], "failures": failures,
+                "agent_id": agent, "ports": {}, "task_id": task, "volumes": [], "failures": 0,
+                "last_exit": {"task_id": crashed, "agent_id": agent, "state": "", "message": ""},
             });
             serde_json::from_value(status).unwrap()
         };
-        let old = instance("t1", "S0", 1);
+        let old = instance("t1", "S0", "t0");
         for (new, is_changed, expected) in [
-            (instance("t1", "S0", 0), true, Some(false)),
-            (instance("t1", "S0", 2), false, Some(true)),
-            (instance("t2", "S0", 0), false, Some(true)),
-            (instance("t2", "S0", 0), true, None),
-            (instance("t2", "S1", 0), false, None),
+            (instance("t1", "S0", "t0"), true, Some(false)),
+            (instance("t1", "S0", "t1"), false, Some(true)),
+            (instance("t2", "S0", "t0"), false, Some(true)),
+            (instance("t2", "S0", "t0"), true, None),
+            (instance("t2", "S1", "t0"), false, None),
         ] {
             assert_eq!(has_restarted(&old, Some(&new), is_changed), expected, "{new:?}");
         }
