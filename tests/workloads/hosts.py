@@ -67,7 +67,7 @@ def create():
         echo nameserver {AGENTS[0]} > client.conf; echo nameserver 127.0.0.1 > host.conf
         mount --bind client.conf /etc/resolv.conf
         mkdir -p /run/netns; mount -t tmpfs none /run/netns
-        mount -t tmpfs none /usr/local/sbin; ln -s {Path(__file__).parent}/hdfs /usr/local/sbin
+        mount -t tmpfs none /usr/local/sbin; ln -s {Path(__file__).parent}/hdfs $(command -v restic) /usr/local/sbin
         ip link set lo up; ip link add br0 up address 02:00:00:00:00:01 type bridge
         ip addr add 192.0.2.254/24 dev br0""")
     for host in MASTERS + AGENTS:
