@@ -105,8 +105,7 @@ impl State {
         let Some(role) = wanted.first().and_then(Resource::reservation_role).cloned() else {
             return Err(refusal(&source.id, Code::NotOnSource(request.subject.clone())));
         };
-        let volumes: Vec<Resource> =
-            wanted.iter().filter(|it| it.is_persistent_volume()).cloned().collect();
+        let volumes = Vec::from_iter(wanted.iter().filter(|it| it.is_persistent_volume()).cloned());
         self.check_agents_of_move(request)?;
         self.check_subject_of_move(&source, request, &volumes)?;
         self.check_service_keeps(&request.subject, [&source.checkpoint_id, &target], &volumes)
@@ -116,11 +115,10 @@ impl State {
         let (mut draft, id) = (self.clone(), self.moves.next_id());
         let mut effects = draft.release_older_copies(now, &source, &request.target, &volumes);
         let target_agent = draft.known_agent(&request.target)?;
-        let mut copies = wanted.clone();
-        if self.has_budget() && self.service_of_subject(&request.subject).is_some() {
+        let (mut copies, instance) = (wanted.clone(), self.service_of_subject(&request.subject));
+        if self.has_budget() && instance.is_some() {
             copies.iter_mut().for_each(|it| _ = avoid_trashed_ids(target_agent, it));
         }
-        let instance = self.service_of_subject(&request.subject);
         let placed =
             place(target_agent, &copies, instance.filter(|_| self.has_stable_addresses()))?;
         let operation_ids = draft.prepare_target(now, id, request, &placed, &mut effects)?;
