@@ -186,7 +186,7 @@ impl Client {
     ) -> Result<Response, Error> {
         let begin = Instant::now();
         let unknown = |cause| Error::Unknown { key: request.key.clone(), cause };
-        let (mut search, mut turn, mut redirects) = (self.search(), 0, 0);
+        let (mut search, mut turn, mut redirects) = (self.new_search(), 0, 0);
         // The last attempt of a write that may have been executed.
         let mut lost: Option<Cause> = None;
         // The last 503 explains an outage better than a failed connection to another master.
@@ -301,7 +301,7 @@ impl Client {
     }
 
     /// Starts a search at the master that answered last.
-    fn search(&self) -> Search {
+    fn new_search(&self) -> Search {
         let last = self.leader.lock().clone();
         last.map(|it| Search { term: it.term, next: Some(it.address) }).unwrap_or_default()
     }
@@ -377,7 +377,7 @@ impl Client {
     /// # Errors
     /// Fails if no leader answers, or if it refuses the request.
     pub async fn open(&self, request: &Request) -> Result<reqwest::Response, Error> {
-        let (mut cause, mut search) = (Cause::Connection(String::new()), self.search());
+        let (mut cause, mut search) = (Cause::Connection(String::new()), self.new_search());
         let mut masters = self.masters.clone();
         masters.sort_by_key(|master| Some(master) != search.next.as_ref());
         for master in masters {
