@@ -43,7 +43,7 @@ impl<'a> Context<'a> {
         addresses: &Addresses<'_>,
         hidden: &BTreeSet<String>,
     ) -> Result<(), String> {
-        let start = self.service.start_reason(index);
+        let start = self.service.start_reason(launch.index);
         let may_differ = start != StartReason::Restart && reads(&launch.definition, "start");
         let later = may_differ.then(|| Box::new(launch.clone()));
         self.render_for(start, launch, addresses, hidden)?;
@@ -64,8 +64,12 @@ impl<'a> Context<'a> {
         if !has_templates(&launch.definition) {
             return Ok(());
         }
-        let rendered =
-            self.rendered(&launch.definition, (launch.index, &launch.ports), addresses, hidden)?;
+        let rendered = self.rendered(
+            &launch.definition,
+            (launch.index, &launch.ports, start),
+            addresses,
+            hidden,
+        )?;
         let plain = rendered.env.iter().filter_map(|(name, it)| Some((name, it.plain()?)));
         launch.environment.extend(plain.map(|(name, text)| (name.clone(), text.to_owned())));
         launch.definition = Arc::new(rendered);
@@ -101,13 +105,13 @@ impl<'a> Context<'a> {
             addresses.insert(job.index, (&agent.id, host(&agent.info), ports.collect()));
         }
         let (.., ports) = addresses.get(&index).ok_or("it has no address yet")?;
-        self.rendered(&definition, (index, ports), &addresses, hidden)
+        self.rendered(&definition, (index, ports, StartReason::Restart), &addresses, hidden)
     }
 
     fn rendered(
         &self,
         definition: &Definition,
-        (index, ports): (u32, &BTreeMap<String, u64>),
+        (index, ports, start): (u32, &BTreeMap<String, u64>, StartReason),
         addresses: &Addresses<'_>,
         hidden: &BTreeSet<String>,
     ) -> Result<Definition, String> {
