@@ -58,6 +58,6 @@ async fn usage_events_and_targets_show_only_the_visible_roles() {
     ] {
         let response = dev.request(Method::GET, path, &[], "").await;
         response.expect(path, status, part);
-        assert!(!response.text.contains("idle-0"), "{path}");
+        assert!(!response.text.contains(r#"service="idle""#), "{path}");
     }
 }

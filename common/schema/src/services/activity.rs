@@ -75,7 +75,7 @@ pub struct ServiceEvent {
 pub struct TargetGroup {
     /// One `HOST:PORT`.
     pub targets: Vec<String>,
-    /// `instance`, `role`, `service`, `service_instance`, and others that start with `__meta_holdfast_`.
+    /// `instance`, `role`, `service`, `service_instance`, and `__meta_holdfast_*`.
     pub labels: BTreeMap<String, String>,
 }
 
