@@ -50,8 +50,9 @@ def run(trial):
         drained = host()
         trial.database.sql(drained, "CREATE TABLE later ()")
         holdfast("service restore postgres-0 --yes")
-        holdfast(f"agent drain {drained} --move-volumes --yes")
         hosts.kill_leader()
+        # The drain is refused until the restore has ended.
+        until(lambda: holdfast(f"agent drain {drained} --move-volumes --yes"))
         until(lambda: require(host() != drained, "it has not moved"))
         until(lambda: trial.database.sql(host(), "CREATE TABLE later ()"))
         until(lambda: holdfast(f"agent reactivate {drained}"))
