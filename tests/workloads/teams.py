@@ -46,7 +46,11 @@ def create(name: str, role: str) -> None:
 
 
 def accesses(role: str) -> list[str]:
-    return [f"task logs {role}-0", f"task exec {role}-0 -- cat data/owner", f"volume export {role}-0-data -f -"]
+    return [
+        f"task logs {role}-0",
+        f"task exec {role}-0 -- cat data/owner",
+        f"volume export {role}-0-data --freeze -f -",
+    ]
 
 
 def check_separation() -> None:
@@ -67,7 +71,9 @@ def revoke() -> None:
     task = instance("ads")["task_id"]
     streams = []
     for line in "task logs ads-0 --follow", "task exec ads-0 -- tail -f data/owner":
-        stream = subprocess.Popen(["./holdfast", "--context=ann", *line.split()], stdout=subprocess.PIPE)
+        stream = subprocess.Popen(
+            ["./holdfast", "--context=ann", *line.split()], stdout=subprocess.PIPE
+        )
         require(stream.stdout and stream.stdout.read(1), f"{line} has no output")
         streams.append(stream)
     refused("principal delete ann", "--new-owner")
@@ -76,7 +82,11 @@ def revoke() -> None:
         require(stream.wait(hosts.DEADLINE) != 0, "a stream ended without an error")
     until(check_revoked)
     require(instance("ads")["task_id"] == task, "the instance restarted")
-    until(lambda: require("as nobody: tail" in holdfast("audit list -o json"), "the exec is not audited"))
+    until(
+        lambda: require(
+            "as nobody: tail" in holdfast("audit list -o json"), "the exec is not audited"
+        )
+    )
 
 
 def check_revoked() -> None:

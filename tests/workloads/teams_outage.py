@@ -13,4 +13,8 @@ def run(_trial: object) -> None:
     until(teams.check_revoked)
     states = {it["name"]: it["state"] for it in query("principal list")}
     require((states["ann"], states["sam"]) == ("revoked", "active"), states)
-    until(lambda: require("as nobody: uname" in holdfast("audit list -o json"), "the exec is not audited"))
+    until(
+        lambda: require(
+            "as nobody: uname" in holdfast("audit list -o json"), "the exec is not audited"
+        )
+    )
