@@ -72,7 +72,7 @@ async fn off_thread<T: Send + 'static>(
 }
 
 fn read(path: &Path) -> Result<String, String> {
-    fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))
+    edge::input::read_file(path).map_err(|error| format!("{}: {error}", path.display()))
 }
 
 fn replace(path: &Path, text: &str) -> io::Result<()> {

@@ -47,7 +47,7 @@ pub(super) fn master(
     if has_secrets_key {
         config["secrets-key"] = value(format!("{}/{SECRETS_KEY}", paths.files));
     }
-    with_header(Kind::Master, host, &config)
+    with_header(Kind::Master, host, config)
 }
 
 /// Returns an agent's configuration.
@@ -63,7 +63,7 @@ pub(super) fn agent(inventory: &Inventory, host: &Host, paths: &Paths) -> String
     config["allowed-host-paths"] = value("none");
     let files = [("credential", "credential.json"), ("http-credentials", "credentials.json")];
     secure(&mut config, paths, &files, &["http-readonly", "http-readwrite", "http-executors"]);
-    with_header(Kind::Agent, host, &config)
+    with_header(Kind::Agent, host, config)
 }
 
 /// Updates the masters in an agent's configuration, and keeps the rest of it.
@@ -121,6 +121,14 @@ fn secure(config: &mut DocumentMut, paths: &Paths, files: &[(&str, &str)], calle
     }
 }
 
-fn with_header(kind: Kind, host: &Host, config: &DocumentMut) -> String {
+/// Updates the first line of an agent's configuration, if it is the generated one.
+pub(super) fn with_host_in_header(text: &str, host: &Host) -> String {
+    match text.split_once('\n').filter(|(first, _)| first.starts_with("# The agent on ")) {
+        Some((_, rest)) => with_header(Kind::Agent, host, rest),
+        None => text.to_owned(),
+    }
+}
+
+fn with_header(kind: Kind, host: &Host, config: impl std::fmt::Display) -> String {
     format!("# The {kind} on {host}. Each key is a flag of `holdfast {kind}`.\n{config}")
 }

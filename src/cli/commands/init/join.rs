@@ -148,7 +148,7 @@ pub(crate) async fn run(output: Output, flags: Join) -> Result<(), Failure> {
     dir.write_once("agent/credentials.json", |_| Ok(joined.credentials.clone()))?;
     dir.write_once("agent/acls.json", |_| Ok(joined.acls.clone()))?;
     let config = config(&flags, &dir, &existing, &host, &joined.masters);
-    dir.write(CONFIG, &config.to_string())?;
+    dir.write(CONFIG, &configs::with_host_in_header(&config.to_string(), &host))?;
     // Last, because an interrupted command can repeat its token until the certificate is there.
     dir.write(CERTIFICATE, &joined.certificate)?;
 
@@ -248,7 +248,15 @@ fn merge(mut old: DocumentMut, new: &DocumentMut, has_run: bool) -> DocumentMut 
             "master" | "listen" | "advertise" | "tls-cert" | "tls-key" | "tls-ca" => true,
             "hostname" if follows => true,
             // These would change the identity or tasks of an agent that has run without them.
-            "hostname" | "isolation" | "default-ports" | "allowed-host-paths" if has_run => false,
+            "hostname"
+            | "isolation"
+            | "default-ports"
+            | "allowed-host-paths"
+            | "authenticate-http-executors"
+                if has_run =>
+            {
+                false
+            }
             _ => !old.contains_key(key) && !old.contains_key(&other_spelling),
         };
         if is_replaced {
