@@ -43,15 +43,16 @@ def start_prometheus() -> subprocess.Popen[bytes]:
     Path("prometheus.yml").write_text(
         json.dumps({"global": {"scrape_interval": "2s"}, "scrape_configs": jobs})
     )
-    return subprocess.Popen(
-        [
-            "prometheus",
-            "--config.file=prometheus.yml",
-            "--storage.tsdb.path=tsdb",
-            "--log.level=error",
-            f"--web.listen-address={PROMETHEUS}",
-        ]
-    )
+    with Path("prometheus.log").open("w") as log:
+        return subprocess.Popen(
+            [
+                "prometheus",
+                "--config.file=prometheus.yml",
+                "--storage.tsdb.path=tsdb",
+                f"--web.listen-address={PROMETHEUS}",
+            ],
+            stderr=log,
+        )
 
 
 def ask(path: str, parameter: str) -> Any:

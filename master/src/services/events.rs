@@ -41,7 +41,7 @@ pub fn sentence(kind: &EventKind, versions: &[ServiceVersion]) -> String {
             format!("restart {count} after a failure, on agent {agent}")
         }
         EventKind::RestartedInPlace(agent, count) => {
-            format!("restart {count} by agent {agent}, which had no leader")
+            format!("restart {count} by agent {agent} as no leader answered")
         }
         EventKind::Ready => "its checks pass".to_owned(),
         EventKind::Warning(None) => "a check fails".to_owned(),

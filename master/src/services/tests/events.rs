@@ -132,7 +132,7 @@ fn restarts_in_place_count_even_if_statuses_were_dropped() {
         let wire = v1::TaskStatus { labels, ..Default::default() }.encode_to_vec();
         world.send_status(TaskState::Running, "", |it| it.wire = wire.into());
     }
-    let restart = |count| format!("restarted: restart {count} by agent c-S0, which had no leader");
+    let restart = |count| format!("restarted: restart {count} by agent c-S0 as no leader answered");
     let crash = || "crashed: status 3".to_owned();
     assert_eq!(world.event_lines()[2..], [crash(), restart(1), crash(), restart(4)]);
     assert_eq!(world.restart_count(), 4);
