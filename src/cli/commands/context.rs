@@ -159,8 +159,9 @@ fn take_embedded(source: &mut File, config: &File) -> Result<Vec<(PathBuf, Strin
     for (name, context) in contexts.into_iter().flatten() {
         let Some(context) = context.as_table_mut() else { continue };
         let text = |key: &str, value: Option<&toml::Value>| {
-            let text = value.and_then(toml::Value::as_str).map(str::to_owned);
-            text.ok_or_else(|| format!("key '{CONTEXTS}.{name}.{key}': expected a string"))
+            let text =
+                value.and_then(toml::Value::as_str).filter(|it| !it.is_empty()).map(str::to_owned);
+            text.ok_or_else(|| format!("key '{CONTEXTS}.{name}.{key}': expected some text"))
         };
         if let Some(secret) = context.remove(SECRET) {
             let [path, _] = embedded_paths(config, name)?;

@@ -131,7 +131,7 @@ fn authority(matches: &ArgMatches) -> Result<Option<String>, Failure> {
     Ok(Some(bodies.map(|(body, _)| format!("{begin}{body}{end}\n")).collect()))
 }
 
-/// A follower authenticates a request before it redirects it, and applies a change after the leader.
+/// A follower authenticates a request before it redirects it, and lags behind the leader.
 async fn wait_for_followers(client: &Client, credential: Credential) {
     let transport = client.api().transport().clone().with_credential(credential);
     let checks = client.masters().iter().map(|address| {

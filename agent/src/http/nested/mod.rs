@@ -62,7 +62,8 @@ impl<'a> Caller<'a> {
         match self {
             Self::Client(viewer) if !viewer.may_in(action, user, Some(role)) => {
                 let text = if viewer.is_confined() {
-                    "do this: it needs a team's rights for the task's role, and a user other than root".to_owned()
+                    "do this: it needs write access to the role, and a user other than root"
+                        .to_owned()
                 } else {
                     format!("do this: it needs a rule in '{}'", action.key())
                 };

@@ -102,7 +102,7 @@ impl PrincipalRefusal {
                 "Name an administrator or a principal of the same role with --new-owner"
             }
             Self::Guarded(_) => {
-                "Turn the role guard off, or revoke only the secret with `holdfast principal rotate`"
+                "Turn the guard off, or revoke only the secret with `holdfast principal rotate`"
             }
         }
     }
