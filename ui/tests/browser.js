@@ -210,6 +210,7 @@ test("a service is restarted and scaled, and a pending instance is explained", a
 });
 
 const cart = () => cli("service", "inspect", "cart");
+const cartIsReady = () => until("cart is ready", async () => (await cart()).state === "ready");
 
 test("the overview leads with the viewer's services, those with problems first", async () => {
   const [to, key] = [join(root, "cluster/backups"), join(root, "key")];
@@ -227,14 +228,16 @@ test("the overview leads with the viewer's services, those with problems first",
   };
   const url = `http://${(await leader()).http}/api/v1/services`;
   assert.equal((await team.request.post(url, { data: service })).status(), 200);
-  await until("cart is ready", async () => (await cart()).state === "ready");
+  await cartIsReady();
+  await until("feed runs", async () => (await cli("service", "inspect", "feed")).ready === 2);
   await page.goto("/ui/");
   const headings = await page.locator("h2").allInnerTexts();
   assert.deepEqual(headings.slice(0, 2), ["Services", "Needs attention"]);
   assert.deepEqual(await column("Service"), ["feed", "cart"]);
   await team.goto("/ui/");
   assert.deepEqual(await column("Service", team), ["cart"]);
-  assert.doesNotMatch(await team.locator("main").innerText(), /feed/);
+  assert.doesNotMatch(await team.locator("main").innerText(), /feed|not view/);
+  await see(".tiles", "Tasks: 1", team);
   for (const path of ["services/feed", "services/feed/events", "actions/edit?service=feed"]) {
     assert.equal((await team.request.get(`/ui/${path}`)).status(), 404, path);
   }
@@ -265,7 +268,7 @@ test("an edit of an older revision is refused, and applies after a new preview",
   await team.goto("/ui/actions/edit?service=cart");
   const text = (await editor.inputValue()).replace("COLOUR: red", "COLOUR: blue");
   await preview({ Definition: text }, team);
-  await see("#preview .note", "env.COLOUR: changed", team);
+  await see("#preview", /env.COLOUR: changed.*instances restart/, team);
   const changed = await team.locator(".diff :not(.same)").allTextContents();
   assert.deepEqual(changed, ["  COLOUR: red", "  COLOUR: blue"]);
 
@@ -284,11 +287,12 @@ test("an edit of an older revision is refused, and applies after a new preview",
   assert.deepEqual((await cart()).definition.env, { ...other.env, COLOUR: "blue" });
 });
 
-test("a team reverts its service, verifies a backup, and sees usage, events and logs", async () => {
+test("a team reverts its service, restores a backup, and sees usage, events and logs", async () => {
   assert.deepEqual(await column("Version", team), ["3", "2", "1"]);
+  await cartIsReady();
   await act("Revert", {}, "Service reverted", team);
   await see('[data-key="Definition"]', "COLOUR: red", team);
-  await until("cart is ready", async () => (await cart()).state === "ready");
+  await cartIsReady();
   await act("Back up", {}, "Backup started", team);
   await seeOnReload('[data-key="Backup jobs"] tr', /backup.*finished/s, team);
   await act("Verify", {}, "Verification started", team);
@@ -296,6 +300,10 @@ test("a team reverts its service, verifies a backup, and sees usage, events and 
   await seeOnReload('[data-key="Usage"] td[data-label="Memory"]', /B of 64\sMB/, team);
   await click("cart-0", team);
   await see("#log", "open", team);
+  await team.goto("/ui/services/cart/backups");
+  await act("Restore", {}, "Restore started", team);
+  await seeOnReload('[data-key="Backup jobs"] tr', /restore.*finished/s, team);
+  await cartIsReady();
   await team.goto("/ui/services/cart/events?kind=applied");
   assert.deepEqual(await column("Principal", team), ["alice", "alice", "ops", "alice"]);
   await team.close();

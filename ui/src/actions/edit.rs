@@ -1,7 +1,7 @@
 //! The editor of a service's definition. The form carries the digest of the definition that it was
 //! opened with, so that the masters can refuse an outdated edit.
 
-use schema::{ServiceText, routes};
+use schema::{ServiceResponse, ServiceText, routes};
 
 use crate::api::Error;
 use crate::context::Context;
@@ -34,12 +34,17 @@ pub(super) async fn body(cx: &Context, params: &mut Params) -> Result<ServiceTex
     Ok(ServiceText { text, digest: params.get(DIGEST).to_owned() })
 }
 
-/// Adds the changed lines to a preview. For an outdated edit, returns the current definition.
+/// Adds the changed lines and restarts to a preview. For an outdated edit, returns the current
+/// definition.
 pub(super) async fn complete(cx: &Context, params: &Params, form: &mut Form) -> Option<Section> {
     form.hidden.push((DIGEST, params.get(DIGEST).to_owned()));
     let current = current(cx).await.ok()?;
     if form.confirm.is_some() {
         form.lines = diff::lines(&current.text, params.get(TEXT));
+        let after: ServiceResponse = serde_json::from_str(params.get("dry_run")).ok()?;
+        if after.revision > cx.api.get(routes::get_service(&after.name)).await.ok()?.revision {
+            form.changes.push(("note", "Running instances restart in turn.".to_owned()));
+        }
         return None;
     }
     form.is_outdated = current.digest != params.get(DIGEST);

@@ -85,6 +85,10 @@ pub(crate) async fn serve(cx: &Context, name: &str, is_post: bool) -> Result<Rep
         Some(error) => error.field == "confirmation",
         None => step != "edit",
     };
+    if let Some(error) = error.as_mut().filter(|_| action == Action::Edit) {
+        // The details before the hint only repeat the message.
+        error.details = error.details.pop().into_iter().collect();
+    }
     let (list, subject) = action.subject(&params);
     let mut page = Page::detail(list, spec.title, "").subtitle(spec.about);
     page.status = error.as_ref().map_or(StatusCode::OK, |error| error.status);

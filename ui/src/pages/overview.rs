@@ -1,6 +1,6 @@
 //! The start page: services, findings, capacity, the largest roles and recent operations.
 
-use schema::{AgentRow, Found, RoleRow, SearchKind, routes};
+use schema::{AgentRow, Found, RoleRow, SearchKind, TaskRow, routes};
 
 use super::list::List;
 use super::lists::OPERATIONS;
@@ -12,7 +12,7 @@ use crate::view::cell;
 use crate::view::format;
 use crate::view::{Body, Notice, Page, Section};
 
-const SUMS: &str = "tasks,cpus,mem,disk,gpus,reserved_cpus,reserved_mem,reserved_disk,\
+const SUMS: &str = "cpus,mem,disk,gpus,reserved_cpus,reserved_mem,reserved_disk,\
                     reserved_gpus,used_cpus,used_mem,used_disk,used_gpus";
 
 /// Each role with the sums over all agents.
@@ -29,8 +29,9 @@ static SHARES: List<(RoleRow, AgentRow)> = List {
 
 pub(super) async fn page(cx: &Context) -> Result<Page, Error> {
     let sums = routes::search(SearchKind::Agents).query([("sum", SUMS), ("limit", "0")]);
-    let (agents, roles, operations, mut findings, services) = futures::try_join!(
+    let (agents, tasks, roles, operations, mut findings, services) = futures::try_join!(
         cx.api.get(sums.returning::<Found<AgentRow, AgentRow>>()),
+        cx.search::<TaskRow>(&[("ended", "false"), ("limit", "0")]),
         cx.search::<RoleRow>(&[("sort", "-consumed_mem"), ("limit", "8")]),
         OPERATIONS.related(cx, &[]),
         doctor::findings(cx),
@@ -38,7 +39,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page, Error> {
     )?;
     let sums = &agents.sums.unwrap_or_default();
     let count = cell::link(format::number(agents.total.unwrap_or(0) as f64), "/ui/agents");
-    let tasks = format!("Tasks: {}", format::number(sums.tasks));
+    let tasks = format!("Tasks: {}", format::number(tasks.total.unwrap_or(0) as f64));
     let mut tiles = vec![("Agents", count.note(tasks))];
     tiles.extend(super::agents::capacity(sums));
 

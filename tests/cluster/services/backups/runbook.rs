@@ -77,8 +77,11 @@ async fn a_service_survives_the_loss_of_a_disk_an_agent_the_majority_and_the_clu
     let lost = it.agent().await;
     it.dev.cluster.terminate(&[Member::Agent(lost)], &[Signal::KILL]).await.unwrap();
     it.until("doctor -o json", |text| text.contains("agent_absent")).await;
-    let page = it.dev.client.text(&it.dev.leader_address().await, "/ui/services/db").await.unwrap();
-    assert!(page.contains("holdfast service recover db-0 --wait"), "{page}");
+    let shows_command = async || {
+        let page = it.dev.client.text(&it.dev.leader_address().await, "/ui/services/db").await?;
+        if page.contains("holdfast service recover db-0 --wait") { Ok(()) } else { Err(page) }
+    };
+    wait::until("the web UI shows the command", DEADLINE, shows_command).await.unwrap();
     it.fails("service recover db-0", "Is that machine off");
     it.replay("An agent is lost").await;
     assert_eq!(it.starts(), ["db-0 saved saved"]);

@@ -19,11 +19,13 @@ use crate::api::Error;
 use crate::context::Context;
 use crate::url;
 use crate::view::cell::{self, Cell, field};
-use crate::view::format::Text as _;
+use crate::view::format::{self, Text as _};
 use crate::view::{Body, Link, Notice, Page, Section};
 
 /// The services on the overview.
 const SUMMARY_ROWS: usize = 8;
+/// The length of a reason in the list of services, where its column is narrow.
+const REASON_CHARS_MAX: usize = 80;
 
 type Measured = (ServiceStatus, Vec<InstanceUsage>);
 
@@ -32,7 +34,9 @@ static SERVICES: List<Measured> = List {
     about: "Instances that keep their resources and volumes across restarts.",
     columns: &[
         ("Service", "name", |(it, _)| cell::pages(&["services"], &[&it.name])),
-        ("State", "state", |(it, _)| cell::state(it.shown_state()).note(it.reason.text())),
+        ("State", "state", |(it, _)| {
+            cell::state(it.shown_state()).note(format::shorten(&it.reason.text(), REASON_CHARS_MAX))
+        }),
         ("Ready", "-ready", |(it, _)| readiness(it)),
         ("CPUs", "", |(_, used)| usage::cpus(used)),
         ("Memory", "", |(_, used)| usage::memory(used)),
