@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use resources::task::restarts::Restarts;
 use resources::types::id::TaskId;
 use resources::types::time::Timestamp;
 
@@ -54,6 +55,8 @@ pub struct Memory {
     pub release_error: Option<(String, Timestamp)>,
     /// Failures since the driver last read this field.
     pub new_failures: u64,
+    /// The counted restarts in place of the live tasks that have any.
+    restarts: BTreeMap<TaskId, u32>,
 }
 
 /// The recent past of one instance.
@@ -191,7 +194,15 @@ impl Memory {
         self.next_completed = Some(framework.completed_tasks.last().map_or(0, |(it, _)| it + 1));
         // A new leader trusts what is running, unless an update depends on it.
         let since = if is_first && service.rollout.is_none() { Timestamp::default() } else { now };
+        let counted = std::mem::take(&mut self.restarts);
         for task in framework.tasks.values().filter(|task| !task.is_ended()) {
+            if let Some(Restarts { count, .. }) = task.status().and_then(|it| Restarts::of(it.wire))
+            {
+                let known = counted.get(&task.task_id).copied().unwrap_or(0);
+                self.new_failures +=
+                    if is_first { 0 } else { u64::from(count.saturating_sub(known)) };
+                self.restarts.insert(task.task_id.clone(), count);
+            }
             let Some((index, revision)) = service.parse_task_id(&task.task_id) else { continue };
             let Some(history) = self.instances.get_mut(&index) else { continue };
             if revision == history.revision {

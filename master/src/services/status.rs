@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proto::convert::task::Restarts;
 use resources::resource::value::Scalar;
 use resources::task::TaskState;
+use resources::task::restarts::Restarts;
 use resources::types::id::{AgentId, VolumeId};
 pub use schema::ServiceState as Condition;
 use schema::{InstanceExit, InstanceStatus, KeptVolume, ServiceStatus};

@@ -35,11 +35,9 @@ async fn shows(dev: &DevCluster, path: &str, part: &str) {
 
 /// A service whose processes all report to one file in its volume. The sidecar's first run fails.
 fn definition() -> Value {
-    let main = format!(
-        "trap 'echo signal >> data/log; exit' USR1
+    let main = "trap 'echo signal >> data/log; exit' USR1
          echo main \"$2\" $(cat made conf/key) $(stat -Lc %a conf/key) $(ulimit -n) >> data/log
-         touch started; {LOOP}"
-    );
+         touch started; until rm data/crash 2> /dev/null; do sleep 0.05; done";
     let sidecar = format!(
         "echo $KEY; [ -e tried ] || {{ touch tried; exit 3; }}
          trap 'echo sidecar >> data/log; exit' TERM; touch beside; {LOOP}"
@@ -73,11 +71,28 @@ async fn start(dev: &DevCluster, definition: &Value) {
     shows(dev, "/api/v1/services/db", r#""state":"ready""#).await;
 }
 
-async fn stop(dev: &DevCluster, mut definition: Value) {
+/// Ends the command while the master is down, and waits until the same task is ready again.
+async fn restart_without_a_master(dev: &mut DevCluster) {
+    let data = dev.work_dir(0).join("volumes/roles/data/db-0-data");
+    dev.cluster.terminate(&[Member::Master(0)], &[Signal::KILL]).await.unwrap();
+    fs::write(data.join("log"), "").unwrap();
+    fs::write(data.join("crash"), "").unwrap();
+    let probe = async || {
+        let log = fs::read_to_string(data.join("log")).unwrap();
+        if log.contains("main") { Ok(log) } else { Err(log) }
+    };
+    let log = wait::until("the restart", DEADLINE, probe).await.unwrap();
+    fs::write(data.join("log"), log.strip_prefix("sidecar\n").unwrap()).unwrap();
+    assert_success(&dev.resume());
+    shows(dev, "/api/v1/services/db", "TASK_FINISHED").await;
+    shows(dev, "/api/v1/services/db", r#""state":"ready""#).await;
+}
+
+async fn stop(dev: &DevCluster, mut definition: Value, runs: usize) {
     definition["instances"] = json!(0);
     apply(dev, &definition).await;
     shows(dev, "/tasks", "TASK_KILLED").await;
-    assert_eq!(cli(dev, "task logs db-0 --sidecar side"), "own\nown\n");
+    assert_eq!(cli(dev, "task logs db-0 --sidecar side"), "own\nown\n".repeat(runs));
     assert!(cli(dev, "task logs db-0 --stderr").contains("the stop command failed"));
     let log = fs::read_to_string(dev.work_dir(0).join("volumes/roles/data/db-0-data/log")).unwrap();
     assert_eq!(log, "init db-0 pw\nmain a  b db-0 pw 600 321\nremove 0 pw\nsignal\nsidecar\n");
@@ -89,7 +104,7 @@ async fn the_processes_of_an_instance_run_in_order_and_outlive_the_agent() {
     start(&dev, &definition()).await;
     dev.cluster.terminate(&[Member::Agent(0)], &[Signal::KILL]).await.unwrap();
     assert_success(&dev.resume());
-    stop(&dev, definition()).await;
+    stop(&dev, definition(), 1).await;
 }
 
 #[tokio::test]
@@ -114,7 +129,7 @@ async fn an_instance_with_an_image_gets_its_files_limits_and_capabilities() {
     let cgroups = CgroupRoot::new();
     let flags = ["--isolation=auto".to_owned(), registry.flag(), cgroups.flag()];
     let flags = flags.map(|flag| flag.replacen("--", "--agent-flag=", 1));
-    let dev = DevCluster::start_with(1, 1, &flags.each_ref().map(String::as_str));
+    let mut dev = DevCluster::start_with(1, 1, &flags.each_ref().map(String::as_str));
     registry.push_busybox("base:1", &["--config.user", "app"]);
     let mut definition = definition();
     definition["image"] = json!("base:1");
@@ -127,8 +142,9 @@ async fn an_instance_with_an_image_gets_its_files_limits_and_capabilities() {
     let other_user = json!({"command": "touch shared > /dev/stdout", "user": "nobody"});
     definition["init"].as_array_mut().unwrap().push(other_user);
     start(&dev, &definition).await;
+    restart_without_a_master(&mut dev).await;
     let expected = "CapEff:\t0000000000004000\n".repeat(2) + "size=102400k\napp\npw\n";
     assert_eq!(cli(&dev, "task exec db-0 -- /opt/report"), expected);
-    stop(&dev, definition).await;
+    stop(&dev, definition, 2).await;
     assert!(cgroups.executors().is_empty());
 }

@@ -27,7 +27,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The crashes without a decision. Times are measured from process start.
 #[derive(Debug, Default)]
 pub(super) struct Crashes {
-    /// The time at which the agent learned of each task's crash.
+    /// The time of each task's crash, or of a later acknowledgement.
     open: BTreeMap<TaskName, Duration>,
     unregistered_since: Option<Duration>,
     /// The time of the next restart.
@@ -35,6 +35,13 @@ pub(super) struct Crashes {
 }
 
 impl Crashes {
+    /// Gives more time to a leader that is still acknowledging the statuses before a crash.
+    pub(super) fn postpone(&mut self, name: &TaskName, now: Duration) {
+        if let Some(since) = self.open.get_mut(name) {
+            *since = now;
+        }
+    }
+
     /// Reopens the stored crashes, because a decision may have been lost with the last process.
     pub(super) fn recover(tasks: &BTreeMap<TaskName, (TaskRow, StatusRow)>) -> Self {
         let crashed = tasks.iter().filter(|(_, (_, status))| status.crash.is_some());

@@ -122,6 +122,7 @@ impl Tasks {
             return;
         }
         task.status.queue.pop_front();
+        self.crashes.postpone(name, self.clock.elapsed);
         self.dirty.lazy.insert(name.clone());
         self.lazy_flush_at.get_or_insert(self.clock.elapsed.saturating_add(ACK_WRITE_DELAY));
         if let Some((at, _)) = task.retry.take() {

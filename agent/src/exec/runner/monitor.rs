@@ -15,7 +15,6 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tracing::{debug, error, info, warn};
 
-use proto::convert::task::Restarts;
 use proto::mesos::v1;
 use resources::task::{ExecutorName, StatusReason, StatusSource, TaskState, TaskStatus};
 use resources::types::id::TaskId;
@@ -24,7 +23,7 @@ use resources::types::time::Timestamp;
 
 use super::events::EventSender;
 use super::protocol::{
-    Claim, Job, JobOrder, PastCrash, Probe, ProbeResult, Record, SOCKET, SUPERVISOR_VERSION,
+    Claim, Job, JobOrder, Probe, ProbeResult, Record, SOCKET, SUPERVISOR_VERSION,
     SupervisorIdentity, TaskPlan, encode_frame, events_after,
 };
 use super::{SupervisorCommand, gc, launch_failure, process, protocol};
@@ -340,11 +339,11 @@ impl ExecutorMonitor {
             if limitation.is_some() { StatusSource::Agent } else { StatusSource::Executor };
         let wire = v1::TaskStatus {
             container_status: Some(container),
-            labels: restarted.map(|it| restart_labels(*it)),
             check_status: result.map(|result| check_status(&result, is_unchecked)),
             limitation: limitation.map(|limitation| limitation.to_wire()),
             ..Default::default()
         };
+        let labels = restarted.map(|it| it.into_field()).unwrap_or_default();
         Some(TaskStatus {
             task_id: TaskId::parse(task_id).ok()?,
             state,
@@ -358,7 +357,7 @@ impl ExecutorMonitor {
             unreachable_at: None,
             healthy,
             data: RawMessage::default(),
-            wire: RawMessage::from(wire.encode_to_vec()),
+            wire: RawMessage::from([labels, wire.encode_to_vec()].concat()),
         })
     }
 }
@@ -378,10 +377,6 @@ pub(super) fn container_status(
         executor_pid: pid,
         container_id: Some(v1::ContainerId { value: container.to_owned(), parent: None }),
     }
-}
-
-fn restart_labels(PastCrash { number, state, message, at }: PastCrash) -> v1::Labels {
-    Restarts { count: number, state, message, at }.into_labels()
 }
 
 fn check_status(result: &ProbeResult, is_unchecked: bool) -> v1::CheckStatusInfo {

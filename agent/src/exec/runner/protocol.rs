@@ -24,8 +24,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use resources::cluster::message::StopNotice;
+use resources::task::restarts::Restarts;
 use resources::task::{StatusReason, TaskState};
-use resources::types::time::Timestamp;
 
 use super::process;
 use crate::config::logs::LogConfig;
@@ -348,7 +348,7 @@ pub(crate) enum EventKind {
         crash: Option<Crash>,
         /// The crash before the task's last restart in place.
         #[serde(default)]
-        restarted: Option<Box<PastCrash>>,
+        restarted: Option<Box<Restarts>>,
     },
     /// Nothing could be started, for this reason. Always the last event.
     Failed(String),
@@ -356,15 +356,6 @@ pub(crate) enum EventKind {
     Ended(i32),
     /// The custom executor was killed for this breach. `Ended` follows.
     Exceeded(Limitation),
-}
-
-/// The terminal status that a restart in place has replaced.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct PastCrash {
-    pub(crate) number: u32,
-    pub(crate) state: TaskState,
-    pub(crate) message: String,
-    pub(crate) at: Timestamp,
 }
 
 /// The identity of the supervisor that claimed a run.

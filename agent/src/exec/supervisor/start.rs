@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use resources::task::{StatusReason, TaskState};
 
-use super::instance::restart::Restarts;
+use super::instance::restart::RestartState;
 use super::launch::Request;
 use super::prepare::{Prepared, Slot};
 use super::tasks::{ProcessSet, Running};
@@ -17,7 +17,7 @@ impl ProcessSet {
     /// Starts the job, whose tasks must already be accepted.
     pub(super) fn begin(&mut self, job: &Job) -> Vec<EventKind> {
         if let Some(task) = self.tasks.first_mut() {
-            task.restarts = job.restart.clone().map(Restarts::new);
+            task.restarts = job.restart.clone().map(RestartState::new);
         }
         let total = self.total();
         if let Err(reason) = self.launcher.open(job, &total.limits) {

@@ -12,7 +12,7 @@ use super::Input;
 use super::event_log::EventLog;
 use super::exit_text::describe_exit;
 use super::instance::Instance;
-use super::instance::restart::Restarts;
+use super::instance::restart::RestartState;
 use super::launch::{Launcher, Process};
 use super::prepare::{Preparations, Prepared};
 use super::probe::{Finding, ProbeOutcome, Probes};
@@ -62,7 +62,7 @@ pub(super) struct Task {
     pub(super) ending: Option<Ending>,
     pub(super) instance: Instance,
     /// Set for an instance that may restart in place.
-    pub(super) restarts: Option<Restarts>,
+    pub(super) restarts: Option<RestartState>,
     pub(super) has_ended: bool,
     /// Likely mistakes, which each `TASK_RUNNING` repeats because the masters keep only the last.
     pub(super) warnings: Vec<String>,

@@ -1,8 +1,6 @@
 //! The events of a service, and the restart counts of its instances.
 
-use prost::Message as _;
-use proto::convert::task::Restarts;
-use proto::mesos::v1;
+use resources::task::restarts::Restarts;
 use resources::task::{StatusSource, TaskStatus};
 
 use super::backups::{cluster, fail, policy};
@@ -128,8 +126,7 @@ fn restarts_in_place_count_even_if_statuses_were_dropped() {
     let mut world = deployed(&json!({"instances": 1}));
     for count in [1, 4] {
         let (state, message) = (TaskState::Failed, "status 3".to_owned());
-        let labels = Some(Restarts { count, state, message, at: world.now }.into_labels());
-        let wire = v1::TaskStatus { labels, ..Default::default() }.encode_to_vec();
+        let wire = Restarts { count, state, reason: None, message, at: world.now }.into_field();
         world.send_status(TaskState::Running, "", |it| it.wire = wire.into());
     }
     let restart = |count| format!("restarted: restart {count} by agent c-S0 as no leader answered");

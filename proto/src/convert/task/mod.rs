@@ -4,13 +4,11 @@
 //! - `rules.rs`: stateless validation of tasks, executors and groups
 //! - `checks.rs`: validation of checks, commands and containers
 //! - `extras.rs`: the parts of a service's task for which Mesos has no field
-//! - `restarts.rs`: an agent's restarts of a service's task
 //! - `secrets.rs`: removal of secrets from responses
 //! - `unsupported.rs`: rejection of Mesos features that agents lack
 
 mod checks;
 mod extras;
-mod restarts;
 mod rules;
 mod secrets;
 pub mod unsupported;
@@ -25,7 +23,6 @@ use crate::convert::InvalidWire;
 use crate::convert::resource::list_from_wire;
 use crate::mesos::v1;
 
-pub use restarts::Restarts;
 pub use rules::InvalidTask;
 
 /// The framework, agent and role of the accepted offers.

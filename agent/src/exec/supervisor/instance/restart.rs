@@ -8,12 +8,13 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use std::{fs, io, mem};
 
 use resources::task::TaskState;
+use resources::task::restarts::Restarts;
 use resources::types::time::Timestamp;
 
 use super::Instance;
 use crate::core::tasks::row::{Crash, CrashOutcome};
 use crate::exec::runner::gc::remove_tree;
-use crate::exec::runner::protocol::{EventKind, PastCrash, ProcessPlan, TaskPlan};
+use crate::exec::runner::protocol::{EventKind, ProcessPlan, TaskPlan};
 use crate::exec::supervisor::prepare::Prepared;
 use crate::exec::supervisor::tasks::{ProcessSet, Task};
 
@@ -25,7 +26,7 @@ const STABLE_AFTER: Duration = Duration::from_secs(10);
 const GROWN_GRACE_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
-pub(in super::super) struct Restarts {
+pub(in super::super) struct RestartState {
     /// The plan whose reason to start is `restart`.
     once_ready: Option<TaskPlan>,
     /// The result of the first preparation, and the entries that it left in the sandbox.
@@ -33,8 +34,8 @@ pub(in super::super) struct Restarts {
     is_forbidden: bool,
     failures: u32,
     /// The crash that waits for the agent's decision, with its terminal status.
-    withheld: Option<(PastCrash, EventKind)>,
-    pub(in super::super) last: Option<Box<PastCrash>>,
+    withheld: Option<(Restarts, EventKind)>,
+    pub(in super::super) last: Option<Box<Restarts>>,
     pub(in super::super) run: Run,
 }
 
@@ -45,7 +46,7 @@ pub(in super::super) struct Run {
     was_ready: bool,
 }
 
-impl Restarts {
+impl RestartState {
     pub(in super::super) fn new(once_ready: TaskPlan) -> Self {
         Self { once_ready: Some(once_ready), ..Self::default() }
     }
@@ -99,15 +100,20 @@ impl Task {
 
     /// Keeps the terminal status of a task that may restart, and returns the one to log instead.
     pub(in super::super) fn withhold_end(&mut self, end: &EventKind) -> Option<EventKind> {
-        let EventKind::Status { state, message, .. } = end else { return None };
+        let EventKind::Status { state, reason, message, .. } = end else { return None };
         let restarts =
             self.restarts.as_mut().filter(|it| !it.is_forbidden && it.prepared.is_some())?;
         restarts.failures = restarts.failures.saturating_add(1);
-        let number = restarts.last.as_ref().map_or(1, |last| last.number.saturating_add(1));
+        let number = restarts.last.as_ref().map_or(1, |last| last.count.saturating_add(1));
         let new = Crash { number, failures: restarts.failures };
         let at = Timestamp::default() + UNIX_EPOCH.elapsed().unwrap_or_default();
-        let past =
-            PastCrash { number, state: *state, message: message.clone().unwrap_or_default(), at };
+        let past = Restarts {
+            count: number,
+            reason: *reason,
+            state: *state,
+            message: message.clone().unwrap_or_default(),
+            at,
+        };
         restarts.withheld = Some((past, end.clone()));
         (self.has_ended, self.instance) = (false, Instance::default());
         self.probes = self.probes.renewed(&self.plan);
@@ -137,7 +143,7 @@ impl ProcessSet {
     ) -> Vec<EventKind> {
         let Some(task) = self.tasks.first_mut() else { return Vec::new() };
         let Some(restarts) = &mut task.restarts else { return Vec::new() };
-        let Some((crash, end)) = restarts.withheld.take_if(|(it, _)| it.number == number) else {
+        let Some((crash, end)) = restarts.withheld.take_if(|(it, _)| it.count == number) else {
             return Vec::new();
         };
         if outcome == CrashOutcome::End {

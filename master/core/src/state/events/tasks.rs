@@ -1,6 +1,6 @@
 //! Derives the events of an instance from the changes of its task.
 
-use proto::convert::task::Restarts;
+use resources::task::restarts::Restarts;
 use resources::task::{StatusReason, StatusSource, TaskState};
 use resources::types::time::Timestamp;
 
@@ -118,7 +118,7 @@ impl State {
         instance.restarts = instance.restarts.saturating_add((crash.count - known).into());
         let restart = EventKind::RestartedInPlace(new.agent_id.clone(), instance.restarts);
         // A task that was killed for any cause but its health check is not restarted in place.
-        let failure = failure(crash.state, None, Some(false));
+        let failure = failure(crash.state, crash.reason, Some(false));
         let message = shortened(&Message::Verbatim(crash.message));
         self.add_task_event(crash.at, new, EventKind::Failed(failure, message));
         self.add_task_event(status.at, new, restart);
