@@ -46,7 +46,8 @@ enum Attempt {
 #[derive(Default)]
 struct Search {
     /// The highest term so far. Only a later one interrupts an attempt, because a slow leader may be
-    /// known under another address than it advertises.
+    /// known under another address than it advertises. It is reset for a master that no other has
+    /// named, which may be the silent one again.
     term: Option<u64>,
     /// The master to try next.
     next: Option<String>,
@@ -195,6 +196,7 @@ impl Client {
         loop {
             let address = search.next.take().unwrap_or_else(|| {
                 turn += 1;
+                search.term = None;
                 self.masters[(turn - 1) % self.masters.len()].clone()
             });
             match self.attempt(&address, request, redirects > 0, &mut search, progress).await {
@@ -381,7 +383,7 @@ impl Client {
         let mut masters = self.masters.clone();
         masters.sort_by_key(|master| Some(master) != search.next.as_ref());
         for master in masters {
-            search.next = Some(master);
+            search = Search { term: None, next: Some(master) };
             // The redirect's target may have lost leadership and redirect again.
             for _ in 0..=self.masters.len() {
                 let Some(address) = search.next.take() else { break };

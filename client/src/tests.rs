@@ -173,6 +173,16 @@ async fn calls_leave_a_silent_leader_without_a_timeout() {
     }
 }
 
+/// Followers name a new leader before it serves, so the client comes back to the silent master.
+#[tokio::test]
+async fn a_silent_leader_is_left_again_after_a_503() {
+    let old = Master::start(&[IN_TERM_1, SILENT]).await;
+    let new = Master::start(&["200|", "503|", "200|"]).await;
+    let (client, _) = after_election(&old, &new, 2).await;
+    client.send(Request::get("/x")).await.unwrap();
+    assert_eq!(new.keys(), "--");
+}
+
 #[tokio::test]
 async fn a_stream_is_replaced_only_in_a_later_term() {
     let (old, new) = (Master::start(&[IN_TERM_1]).await, Master::start(&["200|"]).await);
