@@ -1,6 +1,7 @@
 //! Shorthands for reads. Each fails if no leader answers or the caller is refused.
 
 use bytes::Bytes;
+use reqwest::StatusCode;
 use schema::routes::Endpoint;
 use schema::*;
 use serde::de::DeserializeOwned;
@@ -200,7 +201,13 @@ impl Client {
     /// Lists the usage of the instances of one service, or of all. Earlier releases have none.
     pub async fn service_usage(&self, name: Option<&str>) -> Result<Vec<InstanceUsage>, Error> {
         let usage = routes::get_service_usage().query(name.map(|name| ("service", name)));
-        Ok(self.lookup(usage).await?.unwrap_or_default().instances)
+        match self.lookup(usage).await {
+            // They take an unknown path below `/api/v1` for the operator API, which needs a POST.
+            Err(Error::Refused(it)) if it.status == StatusCode::METHOD_NOT_ALLOWED => {
+                Ok(Vec::new())
+            }
+            found => Ok(found?.unwrap_or_default().instances),
+        }
     }
 
     /// Looks up one move.

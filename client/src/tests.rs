@@ -68,6 +68,14 @@ fn write() -> Request {
 }
 
 #[tokio::test]
+async fn a_master_of_an_earlier_release_has_no_usage() {
+    for (answer, expected) in [("405|", Some(Vec::new())), ("401|", None)] {
+        let master = Master::start(&[answer]).await;
+        assert_eq!(master.client().service_usage(None).await.ok(), expected);
+    }
+}
+
+#[tokio::test]
 async fn a_request_is_repeated_only_if_that_is_safe() {
     let cases = [
         (write(), vec!["503|", "307|", "202|"], "---", "ok"),

@@ -48,7 +48,8 @@ pub fn sentence(kind: &EventKind, versions: &[ServiceVersion]) -> String {
         EventKind::Stopped(cause, detail) => {
             with_detail(cause.map_or("on request", stop_cause), detail.as_ref())
         }
-        EventKind::Warning(Some(detail)) | EventKind::Failed(_, Some(detail)) => detail.to_string(),
+        EventKind::Warning(Some(detail)) => detail.to_string().replace("warning: ", ""),
+        EventKind::Failed(_, Some(detail)) => detail.to_string(),
         EventKind::Failed(_, None) => "its task ended without being asked to".to_owned(),
         EventKind::AgentLost(agent) => format!("agent {agent} does not respond"),
         EventKind::AgentReturned(agent) => format!("agent {agent} is back"),

@@ -12,7 +12,6 @@ use crate::state::events::EVENTS_MAX;
 
 fn deployed(keys: &Value) -> World {
     let mut world = cluster();
-    world.fails_over = true;
     world.deploy(keys);
     world
 }
@@ -140,6 +139,7 @@ fn backups_and_secrets_have_events_and_an_unchanged_file_has_none() {
     let mut keys = policy(&json!({}));
     keys["env"] = json!({"A": {"secret": "key"}});
     let mut world = deployed(&keys);
+    world.fails_over = true;
     assert_eq!(world.logged(|it| it.deploy(&keys)), [""; 0]);
     assert_eq!(world.logged(|it| drop(it.back_up())), ["backup: backup 1 finished"]);
     world.start_job(JobAction::Backup(0)).unwrap();

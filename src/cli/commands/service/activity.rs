@@ -7,31 +7,31 @@ use serde_json::{Value, json};
 use crate::cli::client::Client;
 use crate::cli::listing::Listing;
 use crate::cli::output::abbreviate::shorten;
-use crate::cli::output::{cell, join, row, time};
+use crate::cli::output::{Output, cell, join, row, time};
 use crate::exit::Failure;
 
 /// Lists the events of a service, or those that concern one instance.
-pub(super) async fn events(client: &mut Client, name: &str) -> Result<Listing, Failure> {
+pub(super) async fn events(
+    client: &mut Client,
+    output: Output,
+    name: &str,
+    is_newest_first: bool,
+) -> Result<String, Failure> {
     let service = super::show::find(client, name).await?.value.name;
     let found = client.find(routes::get_service_events(&service)).await?;
     let outdated = || Failure::Refused("the leader records no events; upgrade the masters".into());
     let mut events = found.ok_or_else(outdated)?.value.events;
     events.retain(|it| service == name || it.instance.as_ref().is_none_or(|it| it == name));
+    if is_newest_first {
+        events.reverse();
+    }
     let rows = events.iter().map(|it| {
         let mut message = join(it.message.split(' ').map(|word| shorten(word).to_owned()), " ");
         message.extend(it.principal.as_ref().map(|principal| format!(" (by {principal})")));
         row![time::date(it.at), cell(&it.instance), it.kind, message, cell(&it.task_id)]
     });
-    Ok(Listing::new("TIME, INSTANCE, EVENT, MESSAGE | TASK", rows, json!(events)))
-}
-
-/// Reads the usage of the instances that a query parameter selects. Earlier releases have none.
-pub(crate) async fn usage(
-    client: &mut Client,
-    parameter: (&str, &str),
-) -> Result<Vec<InstanceUsage>, Failure> {
-    let found = client.find(routes::get_service_usage().query([parameter])).await?;
-    Ok(found.map(|it| it.value.instances).unwrap_or_default())
+    // Fitting the table to the screen would cut off the causes.
+    Listing::new("TIME, INSTANCE, EVENT, MESSAGE | TASK", rows, json!(events)).text(output, None)
 }
 
 /// Lists the used and the reserved amounts of instances, if there are any.

@@ -81,7 +81,7 @@ pub(crate) enum Command {
         #[arg(value_parser = name, value_name = "NAME")]
         service: String,
         #[command(flatten)]
-        view: ListFlags,
+        watch: Watch,
     },
     /// List the last definitions of a service, and what each changed
     #[command(after_help = "Example: holdfast service history cache")]
@@ -197,9 +197,12 @@ pub(crate) async fn run(
         Command::Clone(command) => return command.run(client, output).await,
         Command::Move(command) => return command.run(client, output).await,
         Command::Revert(command) => return command.run(client, output).await,
-        Command::Events { service, view } => {
-            let fetch = async |client: &mut Client| activity::events(client, &service).await;
-            return view.show(client, output, fetch).await;
+        Command::Events { service, watch } => {
+            // A watched screen drops the last lines.
+            let fetch = async |client: &mut Client| {
+                activity::events(client, output, &service, watch.is_set()).await
+            };
+            return watch.show(client, fetch).await;
         }
         Command::History { service, view } => {
             let fetch = async |client: &mut Client| history::list(client, &service).await;

@@ -7,7 +7,7 @@ use schema::{InstanceExit, InstanceStatus, ServiceStatus, routes};
 use serde_json::{Value, json};
 
 use super::{activity, service_of};
-use crate::cli::client::Client;
+use crate::cli::client::{Client, error};
 use crate::cli::commands::task::logs::{Stream, last_lines};
 use crate::cli::listing::Listing;
 use crate::cli::output::abbreviate::shorten;
@@ -72,7 +72,8 @@ pub(super) async fn inspect(
     name: &str,
 ) -> Result<String, Failure> {
     let service = find(client, name).await?;
-    let usage = activity::usage(client, ("service", &service.name)).await?;
+    let usage = client.api().service_usage(Some(&service.name)).await;
+    let usage = usage.map_err(|it| error::of_call(it, client.masters()))?;
     let logs = logs(client, &service).await;
     if output.is_data() {
         let mut json = with_logs(&service, service.json(), &logs);

@@ -16,7 +16,6 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio_stream::StreamExt as _;
 
 use self::model::{Model, Reading};
-use super::service::activity;
 use crate::cli::client::Client;
 use crate::cli::watch::interval;
 use crate::exit::Failure;
@@ -77,9 +76,9 @@ async fn poll(client: &mut Client, interval: Duration, sender: Sender<Update>) {
 async fn fetch(client: &mut Client, sender: &Sender<Update>) -> Result<Reading, Failure> {
     let mut request = pin!(async {
         let overview = client.get(routes::get_overview()).await?.value;
-        // Services may need a credential where the overview does not.
-        let instances = activity::usage(client, ("top", INSTANCES_MAX)).await;
-        Ok((overview, instances.unwrap_or_default()))
+        // Earlier releases lack this route, and it may need a credential.
+        let usage = client.get(routes::get_service_usage().query([("top", INSTANCES_MAX)])).await;
+        Ok((overview, usage.map(|it| it.value.instances).unwrap_or_default()))
     });
     if let Ok(result) = tokio::time::timeout(STALE_AFTER, &mut request).await {
         return result;
