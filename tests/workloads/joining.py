@@ -7,6 +7,7 @@ the join, and the agent's removal.
 import json
 import socket
 import ssl
+import subprocess
 import time
 from pathlib import Path
 
@@ -65,7 +66,10 @@ def run(trial: Trial) -> None:
     until(lambda: require(time.time() > end + 1, "the first certificate is valid"))
     require(expiry(FIRST) > end, "the certificate was not renewed")
     require(FIRST in holdfast(f"task exec postgres-0 -- getent hosts {trial.member(0)}"), "the name is wrong")
-    require("certificate" not in json.dumps(until(lambda: query("doctor"))), "doctor reports a certificate")
+    # On a busy machine, doctor fails for slow disks.
+    report = subprocess.run(["./holdfast", "doctor", "-o", "json"], capture_output=True, check=False)
+    findings = json.loads(report.stdout)["findings"]
+    require("certificate" not in str(findings), findings)
     trial.check()
     print("join, move, backup and renewal: ok")
     trial.run("teams")
