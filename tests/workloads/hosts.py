@@ -121,7 +121,7 @@ def kill_leader():
 def restore_masters(snapshot=None, current=None):
     """Replaces all masters by a snapshot, by default a new one, and accepts what the agents have.
 
-    `current` is the host to which PostgreSQL has moved since the snapshot.
+    `current` maps the volumes that may have moved since the snapshot to their hosts.
     """
     if not snapshot:
         snapshot = "masters.snap"
@@ -140,9 +140,10 @@ def restore_masters(snapshot=None, current=None):
                 holdfast(f"agent reconcile {agent['agent_id']} --accept --yes")
         require(not held, f"agents are held: {held}")
 
-    if current:
-        until(lambda: holdfast(f"agent inspect {current}"))
+    current = current or {}
+    until(lambda: [holdfast(f"agent inspect {host}") for host in current.values()])
     until(reconcile)
-    if current:
-        until(lambda: holdfast(f"restore keep db/postgres-0-data --agent {current} --yes"))
+    for volume, host in current.items():
+        if volume in holdfast("restore status"):
+            holdfast(f"restore keep {volume} --agent {host} --yes")
     holdfast("restore finish --yes")

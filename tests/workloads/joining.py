@@ -13,6 +13,7 @@ from pathlib import Path
 
 import backups
 import hosts
+import teams
 from hosts import Failed, holdfast, output, query, require, until
 from steps import WAIT, Trial, instances
 
@@ -73,6 +74,10 @@ def run(trial: Trial) -> None:
     trial.check()
     print("join, move, backup and renewal: ok")
     trial.run("teams")
+    Path("dba.toml").write_text(holdfast("principal create dba --role db"))
+    holdfast("context import dba.toml")
+    until(lambda: holdfast("--context dba task logs postgres-0"))
+    teams.refused(f"{teams.on_agents('sam')} task logs postgres-0", "Not authorized")
     require(master_pids() == pids, "a master has restarted")
 
     before = instances("postgres")[0]
@@ -84,7 +89,9 @@ def run(trial: Trial) -> None:
     require(query(f"agent inspect {SECOND}")["id"] == before["agent_id"], "the agent has another id")
     print("new address: ok")
 
-    hosts.restore_masters("before-join.snap", current=SECOND)
+    services = query("service list")
+    current = {f"{it['role']}/{it['name']}-0-data": instances(it["name"])[0]["host"] for it in services}
+    hosts.restore_masters("before-join.snap", current)
     require("before a restore" in refusal(FIRST, token), "a used token is not refused")
     end = expiry(SECOND)
     until(lambda: require(expiry(SECOND) > end, "restored masters do not renew"))
