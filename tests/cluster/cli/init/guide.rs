@@ -93,7 +93,8 @@ async fn hosts_and_teams_change_without_a_restart() {
     cluster.wait_for("agent list", "127.0.0.6", 1).await;
     cluster.work.run("service move counter-0 --to 127.0.0.6 --wait");
     let agent = cluster.agent_of_instance();
-    cluster.wait_for("token list", " expired", 1).await;
+    let id = expired.parse::<tls::join::JoinToken>().unwrap().id();
+    cluster.wait_for("token list", &format!("{id}  expired"), 1).await;
     cluster.check_refusals(&used, &expired);
 
     cluster.replay("Change an agent's address", "127.0.0.8", " --certificate-ttl 5s");
