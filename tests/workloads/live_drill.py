@@ -36,10 +36,8 @@ def require_refusal(reason: str, *flags: str) -> None:
 
 
 def require_no_canaries() -> None:
-    for noun in "reservation", "volume":
+    for noun in "reservation", "volume", "framework":
         require("holdfast-drill" not in holdfast(f"{noun} list"), f"a {noun} is left")
-    states = {it["state"] for it in query("framework list") if it["name"] == "holdfast-drill"}
-    require(states == {"completed"}, f"a framework is left: {states}")
     left = hosts.output("find", "cluster/data", "-name", "canary-*")
     require(not left, f"files are left: {left}")
 

@@ -1,18 +1,16 @@
 //! A v1 framework that suppresses offers, and asks for a status to test its calls and its stream.
+//! The masters remove it with the other canaries.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use client::Client;
-use client::schema::mesos::Frameworks;
 use scheduler::Subscription;
 use serde_json::{Value, json};
 
 use super::{DEADLINE, ROLE, until};
 use crate::wait;
 
-/// The masters remove the framework of a killed drill after this time.
-const FAILOVER_SECONDS: u32 = 30;
 /// The pause between two calls while no event arrives.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -29,7 +27,7 @@ impl Framework {
     ) -> anyhow::Result<Self> {
         let info = json!({
             "name": ROLE, "user": "nobody", "principal": principal, "roles": [ROLE],
-            "capabilities": [{"type": "MULTI_ROLE"}], "failover_timeout": FAILOVER_SECONDS,
+            "capabilities": [{"type": "MULTI_ROLE"}], "failover_timeout": DEADLINE.as_secs(),
         });
         let mut framework = Self { info, stream: None, pings: 0 };
         let is_transient = |error: &anyhow::Error| {
@@ -93,19 +91,5 @@ impl Framework {
         }
         self.stream = None;
         None
-    }
-
-    pub(super) async fn tear_down(&mut self, client: &Client) -> anyhow::Result<()> {
-        until("the framework is removed", async || {
-            let sent = self.send(client, json!({"type": "TEARDOWN"})).await;
-            // A repeat is refused if the response to the first attempt was lost.
-            let listed: Frameworks = client.get(Frameworks::PATH).await?;
-            if listed.frameworks.iter().any(|it| self.info["id"]["value"] == it.id) {
-                sent
-            } else {
-                Ok(())
-            }
-        })
-        .await
     }
 }

@@ -172,12 +172,8 @@ impl Drill<'_> {
         self.report.violations.extend(violations);
     }
 
-    async fn clean_up(&mut self) -> anyhow::Result<()> {
-        let client = &self.lease.client;
+    async fn clean_up(&self) -> anyhow::Result<()> {
         self.lease.step(DrillAction::End, None).await.context("cannot end the drill")?;
-        if let Some(framework) = &mut self.framework {
-            framework.tear_down(client).await?;
-        }
         canary::wait_for_removal(self.lease).await
     }
 }

@@ -18,6 +18,8 @@ use crate::state::{Moment, State};
 const LEASE: Duration = Duration::from_secs(15);
 /// The label of canary reservations. Its value is the drill's id.
 const CANARY_LABEL: &str = "holdfast.drill";
+/// The name and the role of the canary framework.
+const CANARY_FRAMEWORK: &str = "holdfast-drill";
 
 /// The running drill.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,6 +100,18 @@ impl State {
         // Unless another drill runs, this includes canaries that restored masters have adopted.
         let value = self.drill.is_some().then(|| id.to_string().into());
         let scope = Scope::Labels(vec![Label { key: CANARY_LABEL.into(), value }]);
-        self.start_purge(now, principal.or(starter.as_ref()), &scope)
+        let (response, mut effects) = self.start_purge(now, principal.or(starter.as_ref()), &scope);
+        // After a failover, a framework would otherwise stay for minutes, whatever its own timeout.
+        let canaries = self.frameworks().filter(|it| {
+            self.drill.is_none()
+                && it.info.name == CANARY_FRAMEWORK
+                && it.info.roles.iter().all(|role| role.as_str() == CANARY_FRAMEWORK)
+                && it.tasks.is_empty()
+                && self.service_of(&it.id).is_none()
+        });
+        for id in canaries.map(|it| it.id.clone()).collect::<Vec<_>>() {
+            effects.extend(self.remove_framework(now, &id, None).1);
+        }
+        (response, effects)
     }
 }
