@@ -91,8 +91,8 @@ impl Generator {
     }
 }
 
-/// Signs a root of release 0.2.0 again, because OpenSSL and Go enforce its ban on intermediates. The
-/// key and the name stay, so both versions verify the same certificates.
+/// Signs a root of release 0.2.0 again, because OpenSSL and Go enforce its ban on intermediates.
+/// The key and the name stay, so both versions verify the same certificates.
 fn allow_issuer(dir: &mut Directory, inventory: &Inventory) -> Result<(), Failure> {
     let root = format!("{CLIENT_CA}.pem");
     let old = dir.parse(&root, Authorities::parse)?;

@@ -8,7 +8,7 @@ use resources::types::time::Timestamp;
 
 use super::Agent;
 use crate::state::State;
-pub use crate::state::command::token::{Token, TokenCommand, TokenRefusal, TokenUse};
+pub use crate::state::values::{Token, TokenCommand, TokenRefusal, TokenUse};
 
 /// The start of the principals that `init` and `join` give to agents.
 pub const AGENT_PREFIX: &str = "agent@";

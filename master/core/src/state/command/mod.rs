@@ -6,7 +6,6 @@
 //! - `moves.rs`: the commands of moves
 //! - `backup/`: the commands of backups, restores and recoveries of instances
 //! - `restore.rs`: an operator's decisions after a restore
-//! - `token.rs`: commands on join tokens
 //! - `response.rs`, `rejection/`: replicated results
 //! - `message/`: the codes that results and records hold, and their sentences
 //! - `effect.rs`, `notice.rs`: messages and events that the leader sends afterwards
@@ -30,7 +29,6 @@ pub mod rejection;
 mod response;
 pub mod restore;
 pub mod service;
-pub mod token;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -67,7 +65,7 @@ use self::service::secret::SecretCommand;
 pub use super::values::IdempotencyKey;
 use crate::state::values::{
     Away, ChangeId, Choice, DiskState, DrillCommand, Member, Outcome, PurgeId, Rule,
-    SafeguardAction, Scope, TransactionId, VolumeName,
+    SafeguardAction, Scope, TokenCommand, TransactionId, VolumeName,
 };
 
 /// The origin of a command: the caller's `address:port`, or the name of an internal component.
@@ -366,7 +364,7 @@ pub enum CommandKind {
         agent_id: AgentId,
     },
     /// Create, use or revoke a join token.
-    Token(Box<token::TokenCommand>),
+    Token(Box<TokenCommand>),
     /// Bind an agent to the principal of its session, unless it is bound already.
     BindAgent {
         /// The agent.

@@ -8,6 +8,7 @@
 //! - `principals.rs`: changes to principals
 //! - `reservations.rs`: safeguards, leases and purges
 //! - `rules.rs`: cluster-wide settings
+//! - `tokens.rs`: join tokens
 
 mod agents;
 mod drills;
@@ -16,6 +17,7 @@ mod operations;
 mod principals;
 mod reservations;
 mod rules;
+mod tokens;
 
 pub use self::agents::*;
 pub use self::drills::*;
@@ -24,3 +26,4 @@ pub use self::operations::*;
 pub use self::principals::*;
 pub use self::reservations::*;
 pub use self::rules::*;
+pub use self::tokens::*;

@@ -277,7 +277,7 @@ pub enum Rejection {
     #[error("{refusal}")]
     Token {
         /// The detailed reason.
-        refusal: super::token::TokenRefusal,
+        refusal: TokenRefusal,
     },
     /// A change to a principal was rejected.
     #[error("principal '{name}' {refusal}")]
