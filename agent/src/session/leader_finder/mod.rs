@@ -228,8 +228,9 @@ impl LeaderFinder {
 
     /// Returns the timeouts for the current attempt.
     pub(super) fn timeouts(&self) -> Timeouts {
-        if self.stagger_window().is_some() {
-            return Timeouts::MAX;
+        // Waiting costs a busy leader nothing, whereas a retry discards the work done so far.
+        if let Some(window) = self.stagger_window() {
+            return Timeouts { connect: CONNECT_MAX + window / 2, response: RESPONSE_MAX + window };
         }
         let rounds = self.failures / self.master_count();
         // After a long reconnect delay, many agents are ahead of this one and the masters are busy.
@@ -246,8 +247,9 @@ impl LeaderFinder {
 
     /// Returns how long a registration may take. The reconnect delay estimates the leader's work on
     /// the agents ahead of this one, and registering again would only add to that work.
-    pub(super) const fn welcome_timeout(&self) -> Duration {
-        WELCOME_MIN.saturating_add(self.reconnect_delay)
+    pub(super) fn welcome_timeout(&self) -> Duration {
+        (WELCOME_MIN + self.stagger_window().unwrap_or_default())
+            .saturating_add(self.reconnect_delay)
     }
 
     /// Stores the reconnect delay that the master sent when it opened the session.
@@ -294,15 +296,20 @@ impl LeaderFinder {
         now: Instant,
     ) -> Result<Duration, Stop> {
         debug!(master = %target, ?end, "session ended");
-        let is_timeout = matches!(end, AttemptOutcome::Congested(_) | AttemptOutcome::Unanswered);
-        if is_timeout {
-            self.first_timeouts = self.first_timeouts.saturating_add(1);
-        } else if matches!(end, AttemptOutcome::Lost(_)) {
-            // A master that answers without a leader suggests an outage rather than load.
-            self.first_timeouts /= 2;
+        match end {
+            AttemptOutcome::Congested(_) | AttemptOutcome::Unanswered => {
+                self.first_timeouts +=
+                    u32::from(self.is_first && self.stagger_window() < Some(STAGGER_MAX));
+            }
+            // These suggest an outage rather than load.
+            AttemptOutcome::Lost(_) | AttemptOutcome::Unreachable(_) => {
+                self.first_timeouts = self.first_timeouts.saturating_sub(1);
+            }
+            _ => {}
         }
         let pause = self.pause_after(target, end, now)?;
-        Ok(match self.stagger_window().filter(|_| is_timeout) {
+        // A redirect is followed at once, and the leader spreads the retries that it asks for.
+        Ok(match self.stagger_window().filter(|_| self.hint.is_none()) {
             Some(window) => pause.max(self.rng.random_range(Duration::ZERO..=window)),
             None => pause,
         })

@@ -288,6 +288,9 @@ fn first_registrations_spread_out_only_after_repeated_timeouts() {
         let pauses = [(); 7].map(|()| time_out(&mut finder));
         assert!(pauses[0].is_zero(), "one silent master is skipped at once");
         agents_by_second[usize::try_from(pauses[6].as_secs()).unwrap()] += 1;
+        assert!(finder.timeouts().response.min(finder.welcome_timeout()) > STAGGER_MAX);
+        let redirect = AttemptOutcome::NotLeader(masters[2].clone());
+        assert_eq!(finder.next(&masters[1], redirect, now), Ok(Duration::ZERO));
         finder.registered(&masters[0], "S0", Term(1));
         assert!((0..7).all(|_| time_out(&mut finder) <= PAUSE_FAST_MAX));
     }
