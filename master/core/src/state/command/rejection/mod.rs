@@ -24,7 +24,7 @@ use super::service::secret::{SecretId, SecretRefusal};
 use crate::state::command::Message;
 pub use crate::state::values::list;
 use crate::state::values::{
-    DrillRefusal, IdempotencyKey, KeyQuota, PrincipalRefusal, SafeguardKind, TaskName,
+    DrillRefusal, IdempotencyKey, KeyQuota, PrincipalRefusal, SafeguardKind, TaskName, TokenRefusal,
 };
 
 pub(crate) use self::subject::{AlarmAction, InUse};
