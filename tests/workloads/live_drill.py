@@ -53,7 +53,7 @@ def run(trial: Trial) -> None:
     require(tasks == [it["task_id"] for it in instances(trial.service)], "an instance was restarted")
 
     with start(6) as drill:
-        require_refusal("another drill is already running")
+        require_refusal("Another drill is already running")
         move_each(trial.service)
         host = instances(trial.service)[0]["host"]
         holdfast(f"agent drain {host} --move-volumes --yes {WAIT}")
