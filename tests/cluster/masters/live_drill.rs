@@ -35,4 +35,5 @@ async fn fails_over_twice_and_then_refuses_a_degraded_cluster() {
     dev.leader().await;
     let refusal = stderr_of(&drill());
     assert!(refusal.contains("cannot spare a master: it is degraded"), "{refusal}");
+    assert!(refusal.contains("(409)"), "{refusal}");
 }

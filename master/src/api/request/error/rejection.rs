@@ -58,10 +58,9 @@ impl RejectionError {
             | Rejection::Activation { .. }
             | Rejection::Maintenance { .. }
             | Rejection::TransactionSize { .. } => StatusCode::BAD_REQUEST,
-            Rejection::Token { .. } => StatusCode::CONFLICT,
+            Rejection::Drill { .. } | Rejection::Token { .. } => StatusCode::CONFLICT,
             Rejection::Secret { refusal: SecretRefusal::Unknown, .. } => StatusCode::NOT_FOUND,
-            Rejection::Drill { .. }
-            | Rejection::Principal { refusal: PrincipalRefusal::Unknown, .. } => {
+            Rejection::Principal { refusal: PrincipalRefusal::Unknown, .. } => {
                 StatusCode::NOT_FOUND
             }
             Rejection::Principal { .. } | Rejection::Secret { .. } => StatusCode::CONFLICT,
