@@ -34,6 +34,10 @@ async function open(username, password = SECRET) {
 }
 
 const page = await open("ops");
+await until("the new cluster has enabled all features", async () => {
+  const server = await (await page.request.get("/api/v1/server")).json();
+  return server.level === server.level_known;
+});
 const team = await openAsTeam("alice");
 const editor = team.getByRole("textbox", { name: "Definition" });
 const see = (selector, hasText, tab = page) => tab.locator(selector, { hasText }).first().waitFor();
