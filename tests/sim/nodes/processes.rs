@@ -217,8 +217,10 @@ impl ProcessTable {
 
     /// Decides whether and when a task exits without being killed.
     fn natural_end(&self) -> Option<(Timestamp, TaskState)> {
+        // A long series of crashes would have a backoff that outlasts the run.
+        let crashes_often = self.has_restarts && self.started_count() <= 4;
         // Frequent crashes would leave no disruption budget for routine operations.
-        let (outcomes, delay_max_ms) = match (self.is_routine(), self.has_restarts) {
+        let (outcomes, delay_max_ms) = match (self.is_routine(), crashes_often) {
             (true, true) => (4, 2_000),
             (true, false) => (40, 600),
             (false, _) => (6, 600),
