@@ -39,6 +39,8 @@ const PAUSE_UNANSWERED_MAX: Duration = Duration::from_secs(30);
 /// Bounds of the window over which first registrations are spread after timeouts.
 const STAGGER_MIN: Duration = Duration::from_millis(500);
 const STAGGER_MAX: Duration = Duration::from_secs(16);
+/// The reconnect delay from which later registrations are spread too: that of the 400th agent.
+const STAGGERED_DELAY_MIN: Duration = Duration::from_millis(100);
 const PAUSE_REFUSED_MIN: Duration = Duration::from_millis(50);
 const PAUSE_REFUSED_MAX: Duration = Duration::from_secs(60);
 /// Each registration costs the other cluster a log entry.
@@ -121,8 +123,8 @@ pub(super) struct LeaderFinder {
     slow_pauses: u32,
     refusals: u32,
     unanswered: u32,
-    /// Timeouts before the first registration.
-    first_timeouts: u32,
+    /// Recent timeouts of this search.
+    timeout_count: u32,
     unreachable: BTreeMap<Address, Instant>,
     foreign: ForeignMasters,
     /// Consecutive unreachable masters since the last pause or response.
@@ -155,7 +157,7 @@ impl LeaderFinder {
             slow_pauses: 0,
             refusals: 0,
             unanswered: 0,
-            first_timeouts: 0,
+            timeout_count: 0,
             unreachable: BTreeMap::new(),
             foreign: ForeignMasters::default(),
             unreachable_in_row: 0,
@@ -209,11 +211,13 @@ impl LeaderFinder {
         self.hint = Some(leader);
     }
 
-    /// Returns the window for the next try of a first registration, once there have been more
+    /// Returns the window for the next try of a registration, once there have been more
     /// timeouts than a silent minority of the masters explains.
     fn stagger_window(&self) -> Option<Duration> {
-        let excess = self.first_timeouts.checked_sub(self.master_count() / 2 + 1)?;
-        self.is_first.then(|| backoff(STAGGER_MIN, excess, STAGGER_MAX))
+        let excess = self.timeout_count.checked_sub(self.master_count() / 2 + 1)?;
+        // An election while a fleet starts sends its registered agents into the same congestion.
+        let is_staggered = self.is_first || self.reconnect_delay >= STAGGERED_DELAY_MIN;
+        is_staggered.then(|| backoff(STAGGER_MIN, excess, STAGGER_MAX))
     }
 
     /// Returns the master to try now.
@@ -272,6 +276,7 @@ impl LeaderFinder {
         self.slow_pauses = 0;
         self.refusals = 0;
         self.unanswered = 0;
+        self.timeout_count = 0;
         self.unreachable.clear();
         self.foreign = ForeignMasters::default();
         self.deprioritize_last_master();
@@ -298,12 +303,11 @@ impl LeaderFinder {
         debug!(master = %target, ?end, "session ended");
         match end {
             AttemptOutcome::Congested(_) | AttemptOutcome::Unanswered => {
-                self.first_timeouts +=
-                    u32::from(self.is_first && self.stagger_window() < Some(STAGGER_MAX));
+                self.timeout_count += u32::from(self.stagger_window() < Some(STAGGER_MAX));
             }
             // These suggest an outage rather than load.
             AttemptOutcome::Lost(_) | AttemptOutcome::Unreachable(_) => {
-                self.first_timeouts = self.first_timeouts.saturating_sub(1);
+                self.timeout_count = self.timeout_count.saturating_sub(1);
             }
             _ => {}
         }

@@ -296,3 +296,11 @@ fn first_registrations_spread_out_only_after_repeated_timeouts() {
     }
     assert!(agents_by_second.iter().all(|it| (50..150).contains(it)), "{agents_by_second:?}");
 }
+
+#[test]
+fn large_cluster_spreads_its_retries_after_connect_timeouts() {
+    let (master, now) = (address("a:1"), Instant::now());
+    let mut finder = after_reconnect_delay(STAGGERED_DELAY_MIN, now);
+    let pause = |_| finder.next(&master, AttemptOutcome::Congested(String::new()), now).unwrap();
+    assert!((0..30).map(pause).max().unwrap() > STAGGER_MAX / 2);
+}
