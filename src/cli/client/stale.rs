@@ -26,7 +26,7 @@ impl Client {
             return (read(self).await, false);
         };
         eprintln!(
-            "warning: no leader answers; using the stale state of master {}, at log entry {applied}",
+            "warning: no leader answers; using the stale state of master {}, at entry {applied}",
             api.masters().concat()
         );
         (read(&mut self.with_api(api.stale())).await, true)
@@ -37,7 +37,7 @@ impl Client {
         Self { api, agents, leader: None, is_interactive: false }
     }
 
-    /// Returns the highest applied index among the masters that answer, and a client of that master.
+    /// Returns the highest applied index of the masters that answer, and a client of that master.
     async fn newest_master(&self) -> Option<(u64, ::client::Client)> {
         let probes = self.masters().iter().map(async |address| {
             let server = self.probe(address, routes::get_server()).await.ok()?;

@@ -140,7 +140,7 @@ impl Probes {
         })
     }
 
-    /// Returns the checks for the task's next run. A port probe cannot be interrupted, so the result
+    /// Returns the checks for the next run. A port probe cannot be interrupted, so the result
     /// of one that still runs is awaited and discarded.
     pub(super) fn renewed(&self, plan: &TaskPlan) -> Self {
         let mut new = Self::new(&plan.checks, &plan.process.environment);
