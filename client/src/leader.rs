@@ -45,9 +45,9 @@ enum Attempt {
 /// The progress of one call in finding the leader.
 #[derive(Default)]
 struct Search {
-    /// The highest term so far. Only a later one interrupts an attempt, because a slow leader may be
-    /// known under another address than it advertises. It is reset for a master that no other has
-    /// named, which may be the silent one again.
+    /// The highest term so far. Only a later one interrupts an attempt, because a slow leader may
+    /// be known under another address than it advertises. It is reset for a master that no other
+    /// has named, which may be the silent one again.
     term: Option<u64>,
     /// The master to try next.
     next: Option<String>,

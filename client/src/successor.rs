@@ -1,5 +1,5 @@
-//! Learns from the other masters that the one in use has been replaced. A master that has lost power
-//! or its network closes no connection, so its clients would otherwise wait for a timeout.
+//! Learns from the other masters that the one in use has been replaced. A master that has lost
+//! power or its network closes no connection, so its clients would otherwise wait for a timeout.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! Checks the hints with which a new leader announces itself, because a session with a silent leader
-//! stays open until the keepalive fails. Anyone can send a hint, so it only causes a rate-limited
-//! lookup at a master that the agent already knows.
+//! Checks the hints with which a new leader announces itself, because a session with a silent
+//! leader stays open until the keepalive fails. Anyone can send a hint, so it only causes a
+//! rate-limited lookup at a master that the agent already knows.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -22,8 +22,8 @@ pub(crate) struct Gaps {
 }
 
 impl Gaps {
-    /// Ignores the gaps that begin soon after `now`. When a partition heals, each connection resumes
-    /// at its own next TCP retransmission, which says nothing about later delays.
+    /// Ignores the gaps that begin soon after `now`. When a partition heals, each connection
+    /// resumes at its own next TCP retransmission, which says nothing about later delays.
     pub(super) const fn rejoin(&mut self, now: Instant) {
         self.rejoined_at = Some(now);
     }

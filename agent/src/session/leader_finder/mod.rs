@@ -203,8 +203,8 @@ impl LeaderFinder {
         self.is_first
     }
 
-    /// Makes a confirmed new leader the next target. The reconnect delay does not apply, because the
-    /// leader paces its hints.
+    /// Makes a confirmed new leader the next target. The reconnect delay does not apply, because
+    /// the leader paces its hints.
     pub(super) fn follow(&mut self, leader: Address) {
         info!(master = %leader, "another master has become the leader");
         self.search_started_at.get_or_insert_with(Instant::now);
