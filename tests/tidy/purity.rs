@@ -24,17 +24,7 @@ const PURE: [(&str, &[&str]); 8] = [
     ),
     (
         "master/core/src/state/mod.rs",
-        &[
-            "resources",
-            "serde",
-            "thiserror",
-            "rmp_serde",
-            "sha2",
-            "jiff::tz::Offset",
-            "crate::state",
-            "super",
-            "self",
-        ],
+        &["resources", "serde", "thiserror", "rmp_serde", "sha2", "crate::state", "super", "self"],
     ),
     (
         "master/core/src/allocator/mod.rs",
@@ -42,7 +32,7 @@ const PURE: [(&str, &[&str]); 8] = [
     ),
     ("master/core/src/leader/types/mod.rs", LEADER_IMPORTS),
     ("master/core/src/leader/core/mod.rs", LEADER_IMPORTS),
-    ("master/core/src/moves/mod.rs", &["resources", "crate::state", "super"]),
+    ("master/core/src/moves/mod.rs", &["resources", "crate::state"]),
     (
         "master/src/services/mod.rs",
         &[
@@ -50,11 +40,9 @@ const PURE: [(&str, &[&str]); 8] = [
             "serde",
             "serde_json",
             "serde_saphyr",
-            "minijinja",
             "schema",
             "edge::auth::user",
             "edge::input::closest",
-            "crate::services",
             "crate::state",
             "crate::allocator",
             "crate::leader::types",

@@ -140,9 +140,7 @@ async fn serve_connection(
             if libprocess::is_message(&request) {
                 return Ok(Box::pin(executors.handle(request.map(Body::new), peer)).await);
             }
-            let mut request = request.map(Body::new);
-            request.extensions_mut().insert(peer);
-            let response = dispatch(&server, request).await;
+            let response = dispatch(&server, request.map(Body::new)).await;
             Ok::<_, Infallible>(request_guard.watch(response, version))
         }
     });

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use resources::cluster::capability::Features;
 use resources::cluster::message::AgentInfo;
 use resources::resource::Resource;
 use resources::task::TaskState;
@@ -13,22 +12,15 @@ pub use schema::InstanceState as Phase;
 
 use super::layout::{Layout, Need, Tenant};
 use super::memory::{History, Memory};
-use super::template;
 use crate::state::command::service::Disruption;
 use crate::state::moves::Move;
-use crate::state::moves::backups::Job;
 use crate::state::reservations::safeguards::volume_name;
-use crate::state::services::cycle::StartReason;
 use crate::state::services::holdings::{Holdings, Part, Site};
 use crate::state::services::{Home, Service};
 use crate::state::{Activation, Agent, AgentStatus, Framework, State, Task};
 
 /// The predicate of an agent whose release has no containers.
 const NEEDS_UPGRADE: &str = "must be upgraded to run an image or mount a volume";
-
-/// The predicate of an agent that would ignore the extras of a task.
-const LACKS_EXTRAS: &str = "must be upgraded for secrets, `files`, `init`, `sidecars`, `ready`, \
-                            `stop`, `args`, `limits` and `capabilities`";
 
 /// The predicate of an agent that has yet to find a new leader.
 const RECONNECTING: &str = schema::InstanceStatus::RECONNECTING;
@@ -48,8 +40,6 @@ pub struct Context<'a> {
     pub has_registered: &'a (dyn Fn(&AgentId) -> bool + Sync),
     /// Returns whether an agent runs a release without containers.
     pub is_outdated: &'a (dyn Fn(&AgentId) -> bool + Sync),
-    /// Returns the features of an agent, or `None` if it is not connected.
-    pub features: &'a (dyn Fn(&AgentId) -> Option<Features> + Sync),
     /// Cluster time.
     pub now: Timestamp,
 }
@@ -82,15 +72,13 @@ pub(super) struct Instance<'a> {
     pub(super) phase: Phase,
     pub(super) reason: Option<String>,
     pub(super) want: Want,
-    /// Whether it could start, but is stopped or waits for `order` or `after`.
-    pub(super) awaits_turn: bool,
     /// The operation that waits for it to stop.
     pub(super) disruption: Option<Disruption>,
     /// Whether the disruption budget lets that operation stop it now.
     pub(super) may_stop: bool,
     /// Whether it is behind in an update for which its agent has no room.
     pub(super) lacks_room: bool,
-    /// The live tasks that must end regardless of the budget: those replaced, removed or stopped.
+    /// The live tasks that must end regardless of the budget: those replaced or scaled away.
     pub(super) to_stop: Vec<&'a Task>,
     /// Whether it gives up its home, having no volumes there and an agent that is out of service.
     pub(super) vacates: bool,
@@ -108,31 +96,20 @@ impl Instance<'_> {
 
     /// Returns whether it runs as its revision defines it, and is healthy.
     pub(super) fn is_ready(&self) -> bool {
-        self.is_up_to_date && self.is_healthy && !self.has_old_size() && !self.is_leaving()
+        self.is_up_to_date && self.is_healthy && !self.has_old_size()
     }
 
-    /// Leaves the reservations to a move or restore. The instance may restart until that stops it.
-    fn yield_to(&mut self, stops_instance: bool, reason: String) {
+    /// Leaves the reservations to a move. The instance may restart until the move stops it.
+    fn yield_to(&mut self, job: &Move) {
         let changes = !(self.layout.missing.is_empty() && self.layout.new_volumes.is_empty());
-        if stops_instance || changes {
+        if job.stops_instance() || changes {
             self.want = Want::Nothing;
             if self.phase == Phase::Pending {
                 self.phase = Phase::Waiting;
             }
         }
-        if stops_instance || self.reason.is_none() {
-            self.reason = Some(reason);
-        }
-    }
-
-    fn yield_to_jobs(&mut self, moving: Option<&Move>, restoring: Option<&Job>) {
-        if let Some(job) = moving {
-            let reason = format!("move {} takes it to {}", job.id, job.request.target);
-            self.yield_to(job.stops_instance(), reason);
-        }
-        if let Some(job) = restoring {
-            let reason = format!("{} job {} replaces its volumes", job.kind.name(), job.id);
-            self.yield_to(job.stops_instance(), reason);
+        if job.stops_instance() || self.reason.is_none() {
+            self.reason = Some(format!("move {} takes it to {}", job.id, job.request.target));
         }
     }
 }
@@ -189,21 +166,16 @@ impl<'a> Context<'a> {
             self.instance(index, tasks.get(&index).map_or(&[], Vec::as_slice), history)
         });
         let mut instances: Vec<Instance<'a>> = instances.collect();
-        self.recall_ports(&mut instances);
         self.keep_spread(&mut instances);
-        self.order_stops(&mut instances);
-        self.order_starts(&mut instances, memory);
         self.wait_for_peers(&mut instances);
-        self.schedule_stops(&mut instances, memory);
+        self.schedule_stops(&mut instances);
         instances
     }
 
     fn instance(&self, index: u32, tasks: &[&'a Task], history: History) -> Instance<'a> {
         let Self { state, holdings, service, now, .. } = *self;
         let (revision, definition) = service.target(index);
-        let newest = tasks.iter().copied().max_by_key(|task| task.launched_at);
-        let former = newest.map_or(&[][..], |task| &task.resources);
-        let tenant = Tenant { service, definition, index, keeps_sizes: false, former };
+        let tenant = Tenant { service, definition, index, keeps_sizes: false };
         let home = service.home(state, holdings, index);
         let held = home.site().map(|site| self.held(site)).unwrap_or_default();
         let sites = service.sites(holdings, index);
@@ -220,7 +192,6 @@ impl<'a> Context<'a> {
                 && history.is_healthy(service, task, now)
         };
         let moving = state.move_of_instance(&definition.instance_name(index));
-        let restoring = state.restore_of(service, index);
         let mut instance = Instance {
             tenant,
             revision,
@@ -237,14 +208,11 @@ impl<'a> Context<'a> {
             want: Want::Nothing,
             to_stop,
             vacates: false,
-            awaits_turn: false,
             disruption: None,
             may_stop: false,
             lacks_room: false,
             is_held: false,
-            is_locked: moving.is_some()
-                || restoring.is_some()
-                || matches!(home, Home::Ambiguous(..)),
+            is_locked: moving.is_some() || matches!(home, Home::Ambiguous(..)),
         };
         self.check_room(&mut instance);
         match (task, home) {
@@ -258,9 +226,13 @@ impl<'a> Context<'a> {
             }
             (None, Home::None | Home::At(_)) => self.assess_stopped(&mut instance, &sites, tasks),
         }
-        instance.yield_to_jobs(moving, restoring);
+        if let Some(job) = moving {
+            instance.yield_to(job);
+        }
         if let Some(reason) = state.start_hold(service, holdings, index) {
             (instance.want, instance.is_locked, instance.is_held) = (Want::Nothing, true, true);
+            // It could not start again.
+            instance.to_stop.retain(is_abandoned);
             if task.is_none() {
                 instance.phase = Phase::Waiting;
             }
@@ -278,10 +250,13 @@ impl<'a> Context<'a> {
     }
 
     fn assess_live(&self, instance: &mut Instance<'a>, task: &'a Task) {
-        if !instance.is_leaving() && !instance.is_up_to_date && !instance.is_locked {
+        let is_desired = instance.tenant.index < self.service.desired();
+        if !is_desired {
+            instance.to_stop.push(task);
+        } else if !instance.is_up_to_date && !instance.is_locked {
             // Reserve first, so that an update that does not fit stops nothing.
-            if let Some(lack) = self.needs_upgrade(instance.tenant.index, &task.agent_id) {
-                instance.reason = Some(format!("its agent {} {lack}", task.agent_id));
+            if self.needs_upgrade(instance.tenant.index, &task.agent_id) {
+                instance.reason = Some(format!("its agent {} {NEEDS_UPGRADE}", task.agent_id));
             } else if instance.layout.missing.is_empty() {
                 instance.disruption = task.kill.is_none().then_some(Disruption::Update);
             } else if self.now >= instance.history.not_before {
@@ -297,13 +272,11 @@ impl<'a> Context<'a> {
         instance.phase = if !(self.is_connected)(&task.agent_id) && !is_reconnecting {
             instance.reason = Some(format!(
                 "its agent {} is disconnected, and it may still run there; bring the agent back, \
-                 or give up its data with `holdfast service replace {} --force`{}",
-                task.agent_id,
-                task.name,
-                self.recovery_advice(instance.tenant.index)
+                 or give up its data with `holdfast service replace {} --force`",
+                task.agent_id, task.name
             ));
             Phase::Waiting
-        } else if task.kill.is_some() || task.state == TaskState::Killing {
+        } else if task.kill.is_some() || task.state == TaskState::Killing || !is_desired {
             Phase::Stopping
         } else if task.state == TaskState::Running {
             Phase::Running
@@ -339,24 +312,12 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Returns a clause for the reason of a lost instance, which is empty if it has no backup.
-    fn recovery_advice(&self, index: u32) -> String {
-        let definition = &self.service.definition;
-        let catalog = self.state.catalog(&definition.role, &definition.name, index);
-        catalog.and_then(|it| it.newest_current()).map_or_else(String::new, |backup| {
-            let (name, id) = (backup.instance(), backup.id);
-            format!("; `holdfast service recover {name}` starts it on backup {id}")
-        })
-    }
-
     /// Returns why an instance cannot start at its home.
     fn home_obstacle(&self, instance: &mut Instance<'a>) -> Option<String> {
         let (site, Tenant { definition, index, .. }) = (instance.home?, instance.tenant);
         let (agent_id, name) = (&site.agent_id, definition.instance_name(index));
-        let recover = self.recovery_advice(index);
-        let replace = format!(
-            "`holdfast service replace {name}` gives up its data and starts it elsewhere{recover}"
-        );
+        let replace =
+            format!("`holdfast service replace {name}` gives up its data and starts it elsewhere");
         let Some(agent) = instance.agent else {
             return Some(format!("its agent {agent_id} is gone, with its volumes; {replace}"));
         };
@@ -375,13 +336,9 @@ impl<'a> Context<'a> {
             };
             return Some(format!("its agent {agent_id} {obstacle}{advice}"));
         }
-        if let Some(lack) = self.needs_upgrade(index, agent_id) {
-            return Some(format!("its agent {agent_id} {lack}"));
-        }
         let (_, id) = volumes.iter().find(|volume| !agent.is_available(volume))?;
         Some(format!(
-            "the directory of its volume {id} on {agent_id} is missing or was replaced or \
-             damaged, or a job left it incomplete{recover}"
+            "the directory of its volume {id} on {agent_id} is missing or was replaced or damaged"
         ))
     }
 
@@ -410,18 +367,9 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Delays starts until all instances have their addresses: all with `wait_for_peers`, and
-    /// otherwise those that found a cluster from a template's `peers`.
+    /// Delays every start until all instances have their addresses.
     fn wait_for_peers(&self, instances: &mut [Instance<'a>]) {
-        let definition = &self.service.definition;
-        let waits = |it: &Instance<'a>| {
-            it.want == Want::Start
-                && (definition.wait_for_peers
-                    || self.service.start_reason(it.tenant.index) == StartReason::Bootstrap)
-        };
-        if !instances.iter().any(waits)
-            || !(definition.wait_for_peers || template::reads(definition, "peers"))
-        {
+        if !self.service.definition.wait_for_peers {
             return;
         }
         let is_late = |it: &&Instance<'a>| {
@@ -431,7 +379,7 @@ impl<'a> Context<'a> {
         };
         let Some(late) = instances.iter().find(is_late) else { return };
         let late = late.tenant.definition.instance_name(late.tenant.index);
-        for instance in instances.iter_mut().filter(|it| waits(it)) {
+        for instance in instances.iter_mut().filter(|it| it.want == Want::Start) {
             if instance.layout.missing.is_empty() {
                 (instance.phase, instance.want) = (Phase::Waiting, Want::Nothing);
                 instance.reason = Some(format!("its peer {late} has no address yet"));
@@ -457,21 +405,17 @@ impl<'a> Context<'a> {
         if abandoned.any(|it| it.index == index && it.checkpoint_id == agent.checkpoint_id) {
             return Err("has yet to release the replaced instance".to_owned());
         }
-        if let Some(lack) = self.needs_upgrade(index, &agent.id) {
-            return Err(lack.to_owned());
+        if self.needs_upgrade(index, &agent.id) {
+            return Err(NEEDS_UPGRADE.to_owned());
         }
         self.service.definition.placement.check(agent, domains).map_err(|it| it.to_string())
     }
 
-    /// Returns why the agent's release cannot run an instance.
-    fn needs_upgrade(&self, index: u32, agent_id: &AgentId) -> Option<&'static str> {
+    /// Returns whether an instance needs a container, which the agent's release cannot provide.
+    fn needs_upgrade(&self, index: u32, agent_id: &AgentId) -> bool {
         let (_, definition) = self.service.target(index);
         let has_mounts = definition.volumes.iter().any(|volume| volume.path.contains('/'));
-        if (definition.image.is_some() || has_mounts) && (self.is_outdated)(agent_id) {
-            return Some(NEEDS_UPGRADE);
-        }
-        let is_old = (self.features)(agent_id).is_some_and(|it| !it.has(Features::TASK_EXTRAS));
-        (is_old && definition.has_task_extras()).then_some(LACKS_EXTRAS)
+        (definition.image.is_some() || has_mounts) && (self.is_outdated)(agent_id)
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) fn all() -> Command {
         }
         "stop-tasks" => STOP_TASKS.command::<agent::config::Flags>(),
         "dev" => dev::command(),
-        "drill" => drill::command().subcommands(listed.get_subcommands().cloned()),
+        "drill" => drill::command(),
         "bench" => bench::command(),
         _ => listed,
     })

@@ -3,11 +3,9 @@
 //!
 //! - `authority`: a certificate authority
 //! - `damage`: corrupted input for decoders
-//! - `restic`: repositories for backups
 
 pub mod authority;
 pub mod damage;
-pub mod restic;
 
 use std::io::Write as _;
 

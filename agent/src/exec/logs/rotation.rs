@@ -35,8 +35,7 @@ impl RotatingFile {
             file: open(directory, name, user)?,
             user: user.clone(),
             config,
-            // An init step or a sidecar's earlier run may have rotated this log.
-            newest: super::rotated(directory, name)?.pop().unwrap_or_default(),
+            newest: 0,
             is_at_line_start: true,
             dropped: 0,
         })

@@ -143,7 +143,7 @@ impl Node<'_> {
 
 /// The data of a regular file, up to the length that it had when it was listed.
 pub(super) struct Contents {
-    pub(super) file: File,
+    file: File,
     stat: Statx,
 }
 

@@ -13,7 +13,7 @@ fn three_members(changes: &Value) -> World {
 }
 
 impl World {
-    pub(super) fn drain(&mut self, number: u32) {
+    fn drain(&mut self, number: u32) {
         self.apply(CommandKind::Drain {
             agent_id: agent(number),
             max_grace: None,
@@ -21,7 +21,7 @@ impl World {
         });
     }
 
-    pub(super) fn restart(&mut self, index: usize) {
+    fn restart(&mut self, index: usize) {
         self.request(ServiceAction::Restart { instance: Some(format!("db-{index}")) }).unwrap();
     }
 

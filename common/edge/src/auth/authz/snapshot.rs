@@ -3,51 +3,38 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
-use resources::cluster::account::Accounts;
 
 use super::{Acls, Authorizer};
-use crate::auth::{Credentials, Principals};
 
 /// The ACLs at one point in time. Two snapshots are equal if no replacement happened between them.
 #[derive(Debug, Clone)]
-pub struct AclSnapshot {
-    acls: Option<Arc<Acls>>,
-    accounts: Arc<Accounts>,
-    file: Arc<Credentials>,
-}
+pub struct AclSnapshot(Option<Arc<Acls>>);
 
 impl Authorizer {
     /// Returns a snapshot of the current ACLs.
     #[must_use]
     pub fn snapshot(&self) -> AclSnapshot {
-        let (accounts, file) = (self.principals.accounts(), Arc::clone(self.principals.file()));
-        AclSnapshot { acls: self.acls.load_full(), accounts, file }
+        AclSnapshot(self.acls.load_full())
     }
 }
 
 impl AclSnapshot {
-    /// Returns whether there were neither ACLs nor accounts, so that everything was allowed.
+    /// Returns whether there were no ACLs, so that everything was allowed.
     #[must_use]
-    pub fn is_none(&self) -> bool {
-        self.acls.is_none() && self.accounts.by_name.is_empty()
+    pub const fn is_none(&self) -> bool {
+        self.0.is_none()
     }
 
     /// Returns an authorizer fixed to this snapshot.
     #[must_use]
     pub fn authorizer(&self) -> Authorizer {
-        let principals = Principals::new(Arc::clone(&self.file), Arc::clone(&self.accounts));
-        Authorizer {
-            acls: Arc::new(ArcSwapOption::new(self.acls.clone())),
-            startup: None,
-            principals,
-        }
+        Authorizer { acls: Arc::new(ArcSwapOption::new(self.0.clone())), startup: None }
     }
 }
 
 impl PartialEq for AclSnapshot {
     fn eq(&self, other: &Self) -> bool {
-        self.acls.as_ref().map(Arc::as_ptr) == other.acls.as_ref().map(Arc::as_ptr)
-            && self.accounts.version == other.accounts.version
+        self.0.as_ref().map(Arc::as_ptr) == other.0.as_ref().map(Arc::as_ptr)
     }
 }
 

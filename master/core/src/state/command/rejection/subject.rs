@@ -55,10 +55,6 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
-            | Self::Token { .. }
-            | Self::Secret { .. }
-            | Self::Principal { .. }
-            | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -94,10 +90,6 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
-            | Self::Token { .. }
-            | Self::Secret { .. }
-            | Self::Principal { .. }
-            | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -137,10 +129,6 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
-            | Self::Token { .. }
-            | Self::Secret { .. }
-            | Self::Principal { .. }
-            | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -175,10 +163,6 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
-            | Self::Token { .. }
-            | Self::Secret { .. }
-            | Self::Principal { .. }
-            | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -216,10 +200,6 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
-            | Self::Token { .. }
-            | Self::Secret { .. }
-            | Self::Principal { .. }
-            | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -256,10 +236,6 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
-            | Self::Token { .. }
-            | Self::Secret { .. }
-            | Self::Principal { .. }
-            | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
