@@ -55,6 +55,22 @@ install_packages() {
   DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends "${missing[@]}"
 }
 
+# Installs restic and an S3 server from conda-forge, because those of Debian 12 are too old.
+install_backup_tools() {
+  local prefix=$PWD/target/ci-conda manager
+  export PATH=$prefix/bin:$PATH
+  if restic version 2>/dev/null | grep -qE '^restic (0\.(1[89]|[2-9][0-9])|[1-9])' &&
+    [[ $(rclone serve s3 --help 2>&1) == *--auth-key* ]]; then
+    return
+  fi
+  for manager in micromamba mamba conda; do
+    command -v "$manager" >/dev/null || continue
+    "$manager" create -q -y -p "$prefix" --override-channels -c conda-forge 'restic>=0.18' rclone
+    return
+  done
+  echo "the backup tests need restic 0.18 and rclone 1.65, or micromamba to install them"
+}
+
 # Installs everything that the Rust tests use besides cargo. Python packages go into a virtual
 # environment.
 install_test_tools() {
@@ -64,7 +80,9 @@ install_test_tools() {
   install_packages libarchive-tools zstd
   # Containers, and the databases that the examples run.
   install_packages attr busybox-static catatonit docker-registry runc skopeo umoci \
-    etcd-server mariadb-server postgresql redis-server
+    etcd-client etcd-server mariadb-server postgresql redis-server
+  install_packages btrfs-progs xfsprogs
+  install_backup_tools
   [ -x target/ci-venv/bin/pip ] || python3 -m venv target/ci-venv
   export PATH=$PWD/target/ci-venv/bin:$PATH
   pip install --quiet --disable-pip-version-check pyyaml==6.0.3

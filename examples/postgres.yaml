@@ -1,42 +1,29 @@
-# PostgreSQL from the Debian or Ubuntu package `postgresql`, on loopback.
+# PostgreSQL from the Debian package `postgresql`, on the agent's address.
 #
+#   openssl rand -hex 16 | holdfast secret set postgres-password --role db --from-file -
 #   holdfast service apply -f examples/postgres.yaml --wait
-#   holdfast task exec -it postgres-0 -- sh -c 'psql -p $PORT_MAIN'
+#   holdfast task exec -it postgres-0 -- psql
 name: postgres
 role: db
+user: postgres  # must be able to reach the agent's work directory; ignored unless the agent is root
 env:
-  PGHOST: 127.0.0.1
+  PGHOST: {template: "{{ instance.host }}"}
+  PGPORT: {template: "{{ instance.ports.main }}"}
+  PGDATA: data/postgres/db
   PGUSER: postgres
-  PGPASSWORD: change-me  # set at the first start
-command: |
-  set -e
-  PATH=$(ls -dv /usr/lib/postgresql/*/bin | tail -n 1):$PATH
-
-  # PostgreSQL refuses to run as root. The user postgres may have no access to the agent's work
-  # directory (below /root, for example), so it reaches its files through a descriptor.
-  mkdir -p data/postgres
-  if [ "$(id -u)" = 0 ]; then
-    chown postgres: data/postgres
-    as_user="setpriv --reuid postgres --regid postgres --init-groups"
-  fi
-  exec 9< data/postgres
-  cd /
-  dir=/proc/self/fd/9
-
+  PGPASSWORD: {secret: postgres-password}  # PostgreSQL stores it at the first start
+files:
+  - {path: pg_hba.conf, content: "host all,replication all all scram-sha-256"}
+init:
   # The rename keeps an interrupted initdb from being taken for a database.
-  if [ ! -d $dir/db ]; then
-    rm -rf $dir/new
-    $as_user sh -c 'echo "$PGPASSWORD" | initdb -D "$0" -U "$PGUSER" -E UTF8 \
-      --auth scram-sha-256 --pwfile /dev/stdin' $dir/new
-    mv $dir/new $dir/db
-  fi
-
-  # On SIGTERM, PostgreSQL waits for its clients to leave. SIGINT disconnects them.
-  $as_user postgres -D $dir/db -h "$PGHOST" -p "$PORT_MAIN" -k '' &
-  trap 'kill -INT $!; wait $!; exit' TERM
-  wait $!
+  - command: |
+      [ -d $PGDATA ] && exit
+      rm -rf $PGDATA.new
+      printenv PGPASSWORD | $(pg_config --bindir)/initdb $PGDATA.new -U postgres -E UTF8 --pwfile /dev/stdin &&
+        mv $PGDATA.new $PGDATA
+command: exec $(pg_config --bindir)/postgres -h $PGHOST -k '' --hba-file="$PWD/pg_hba.conf"
+ready: {command: pg_isready -q}
+stop: {signal: SIGINT}  # on SIGTERM, PostgreSQL would wait for its clients to leave
 resources: {cpus: 1, mem: 512MiB}
-ports: [main]
-volumes:
-  - {name: data, path: data, size: 1GiB}
-health: {command: pg_isready -q -p $PORT_MAIN}
+ports: {main: any}  # on several machines: 5432
+volumes: [{name: data, size: 1GiB}]

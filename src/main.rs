@@ -96,7 +96,7 @@ fn run() -> Result<(), Failure> {
             telemetry::start("error")?;
             runtime(&mut Builder::new_multi_thread())?.block_on(bench::run(rest))
         }
-        Some("drill") => {
+        Some("drill") if !drill::is_live(rest) => {
             telemetry::start("info")?;
             runtime(&mut Builder::new_multi_thread())?.block_on(drill::run(rest))
         }

@@ -14,9 +14,9 @@ use crate::exit::Failure;
 use crate::progress::StderrWriter;
 
 /// Returns the default filter of masters and agents: `level`, without the Raft library's messages
-/// that duplicate ours.
+/// that duplicate ours and the DNS library's line for each query.
 pub(crate) fn server_default(level: &str) -> String {
-    format!("{level},{}", master::CONSENSUS_LOG_FILTER)
+    format!("{level},hickory_server=error,{}", master::CONSENSUS_LOG_FILTER)
 }
 
 const FILTER_VARIABLE: &str = "HOLDFAST_LOG";

@@ -10,13 +10,17 @@
 //! - `driver`: the event loop
 //! - `emulated`: an agent without real disks or processes, for benchmarks and simulations
 //! - `session`: leader discovery and the gRPC stream to the leader
+//! - `secrets`: fetches the values of secrets from the leader
 //! - `storage`: the checkpoint, and the volumes with their limits, usage and archives
 //! - `exec`: the supervisor process of each executor, and the agent's side of it
 //! - `transfer`: copies volumes from and to other agents, for moves
+//! - `names`: the DNS server for the names of services
+//! - `backup`: stores and restores backups with restic
 //! - `http`, `metrics`: the HTTP API and the metrics
 //!
 //! The agent runs on Linux only. Tasks are ordinary processes unless `--isolation` is set.
 
+mod backup;
 pub mod config;
 mod core;
 mod driver;
@@ -24,6 +28,8 @@ mod emulated;
 mod exec;
 mod http;
 mod metrics;
+mod names;
+pub mod secrets;
 mod session;
 mod startup;
 mod storage;
@@ -50,6 +56,7 @@ use self::startup::recovery;
 use self::storage::checkpoint;
 pub use crate::config::{Config, ConfigError, Flags};
 pub use crate::core::event::CreateSource;
+use crate::driver::principals::PrincipalSync;
 use crate::driver::{Driver, Handle, State};
 pub use crate::emulated::{
     CheckpointSummary, Directories, EmulatedAgent, EmulatedEvent, ProcessEvent, Processes,
@@ -230,6 +237,8 @@ async fn run_agent(config: Config) -> Result<(), RunError> {
     let (stop, stopped) = watch::channel(false);
     let (driver_tx, driver_rx) = watch::channel(None);
     let progress = Arc::<Progress>::default();
+    let principals =
+        PrincipalSync::open(&config.work_dir, config.access.authenticator.principals());
     let server = Arc::new(http::Server {
         driver: driver_rx,
         flags: config.flags.clone(),
@@ -248,9 +257,11 @@ async fn run_agent(config: Config) -> Result<(), RunError> {
     let server = tokio::spawn(http::serve(listener, server_tls, server, stopped.clone()));
     let mut renewals = JoinSet::new();
     if let Some(identity) = identity {
+        let masters = session::MasterClient::new(&config);
+        renewals.spawn(session::renewal::run(identity.tls.clone(), masters, driver_tx.subscribe()));
         renewals.spawn(identity.tls.renew());
     }
-    let result = serve_orders(config, &driver_tx, progress, &stop, stopped).await;
+    let result = serve_orders(config, principals, &driver_tx, progress, &stop, stopped).await;
     stop.send_replace(true);
     if server.await.is_err() {
         warn!("the HTTP server panicked");
@@ -269,6 +280,7 @@ fn with_bound_port(mut config: Config, port: u16) -> Config {
 
 async fn serve_orders(
     config: Config,
+    principals: Arc<PrincipalSync>,
     driver_tx: &watch::Sender<Option<Handle>>,
     progress: Arc<Progress>,
     stop: &watch::Sender<bool>,
@@ -280,7 +292,7 @@ async fn serve_orders(
         let config = config.clone();
         tokio::task::spawn_blocking(move || recovery::recover(&config, &progress)).await
     };
-    let recovered = recovered.map_err(|error| RunError::Corrupt(error.to_string()))??;
+    let mut recovered = recovered.map_err(|error| RunError::Corrupt(error.to_string()))??;
     let work_dir = config.work_dir.clone();
     if let Some(tokens) = &config.access.executor_tokens {
         let path = work_dir.join(config::token::KEY_FILE);
@@ -289,11 +301,15 @@ async fn serve_orders(
         // reached it.
         recovered.core.executors().for_each(|(name, row)| tokens.admit(name, &row.container));
     }
+    let names = std::mem::take(&mut recovered.dns).serve(&config);
+    let (names, _dns_jobs) = names.map_err(|source| RunError::io(&work_dir, source))?;
     let _image_gc = exec::image::start_gc(config.images.clone())
         .map_err(|source| RunError::io(&config.images.store_dir, source))?;
     let driver = Driver::start(recovered, SupervisorCommand::current_exe())
         .map_err(|source| RunError::io(&work_dir, source))?;
-    let handle = driver.handle();
+    let mut handle = driver.handle();
+    handle.names = names;
+    handle.principals = Some(principals);
     driver_tx.send_replace(Some(handle.clone()));
 
     let mut session = {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::drills::{
     agent_kill, agent_partition, agent_reboot, disk_full, dropped_packets, fixture,
-    framework_failover, large_state, leader_kill, lost_answers, masters_wiped, quiet_leader,
-    replace_members, service_failover, stale_checkpoint, storm, volume_move,
+    framework_failover, large_state, leader_kill, lost_answers, machine_loss, masters_wiped,
+    quiet_leader, replace_members, service_failover, stale_checkpoint, storm, volume_move,
 };
 use crate::report::Summary;
 
@@ -29,6 +29,8 @@ pub enum Drill {
     ServiceFailover,
     /// Kills the leader, source and target while a database moves.
     VolumeMove,
+    /// Wipes the agent of a database, and recovers it from a backup.
+    MachineLoss,
     /// Replaces all masters.
     ReplaceMembers,
     /// Kills an agent with orders in flight.
@@ -56,7 +58,7 @@ pub enum Drill {
 impl Drill {
     /// All drills, broadest first. `masters-wiped` must precede `replace-members`, because masters
     /// that joined an existing cluster cannot bootstrap a new one.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::Storm,
         Self::Partitions,
         Self::KillStorm,
@@ -65,6 +67,7 @@ impl Drill {
         Self::FrameworkFailover,
         Self::ServiceFailover,
         Self::VolumeMove,
+        Self::MachineLoss,
         Self::AgentKill,
         Self::AgentReboot,
         Self::AgentPartition,
@@ -96,6 +99,7 @@ impl Drill {
             Self::FrameworkFailover => "framework-failover",
             Self::ServiceFailover => "service-failover",
             Self::VolumeMove => "volume-move",
+            Self::MachineLoss => "machine-loss",
             Self::ReplaceMembers => "replace-members",
             Self::AgentKill => "agent-kill-mid-operation",
             Self::AgentReboot => "agent-reboot",
@@ -122,6 +126,7 @@ impl Drill {
             Self::FrameworkFailover => "The leader dies under a framework with tasks on volumes",
             Self::ServiceFailover => "The leader, agent and task of a PostgreSQL service die",
             Self::VolumeMove => "The leader, source and target die while PostgreSQL moves",
+            Self::MachineLoss => "The agent of PostgreSQL is wiped, and a backup brings it back",
             Self::ReplaceMembers => "Every master is replaced by another one with calls in flight",
             Self::AgentKill => "An agent dies with orders in flight",
             Self::AgentReboot => "An agent dies with its tasks and restarts with a new boot id",
@@ -144,7 +149,7 @@ impl Drill {
     #[must_use]
     pub const fn round_time(self) -> Duration {
         Duration::from_secs(match self {
-            Self::Storm | Self::KillStorm | Self::LeaderHunt => 20,
+            Self::Storm | Self::KillStorm | Self::LeaderHunt | Self::MachineLoss => 20,
             Self::Partitions | Self::QuietLeader | Self::LargeState => 60,
             Self::DroppedPackets => 9,
             Self::ReplaceMembers | Self::DiskFull | Self::LostAnswers => 6,
@@ -208,6 +213,7 @@ impl Drill {
             Self::LargeState => large_state::run(options, time).await?.into(),
             Self::ServiceFailover => service_failover::run(options).await?.into(),
             Self::VolumeMove => volume_move::run(options).await?.into(),
+            Self::MachineLoss => Box::pin(machine_loss::run(options)).await?.into(),
             Self::AgentKill => agent_kill::run(options).await?.into(),
             Self::AgentReboot => agent_reboot::run(options).await?.into(),
             Self::AgentPartition => agent_partition::run(options).await?.into(),

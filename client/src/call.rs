@@ -102,6 +102,13 @@ impl Call<'_, TransactionResponse> {
     }
 }
 
+impl Call<'_, schema::ServiceResponses, schema::ServiceResponses> {
+    /// Confirms updates that give up the data of volumes.
+    pub fn allow_data_loss(self) -> Self {
+        self.flag("allow_data_loss")
+    }
+}
+
 impl Call<'_, ServiceResponse, ServiceResponse> {
     /// Confirms an update that gives up the data of volumes.
     pub fn allow_data_loss(self) -> Self {

@@ -11,6 +11,7 @@ use tls::Tls;
 use crate::error::{Cause, ConfigError, Error};
 use crate::request::Request;
 use crate::response::{Response, redirect_target};
+use crate::successor::{Contact, Successors, term_of};
 use crate::transport::{Credential, SendError, Transport};
 
 /// The masters keep a key for at least 5 minutes. A later repeat could execute the call again.
@@ -18,13 +19,16 @@ const KEY_RETRY_MAX: Duration = Duration::from_secs(270);
 /// The redirects in a row that are followed. Unless a write was lost, the deadline does not
 /// apply to them.
 const REDIRECTS_MAX: usize = 3;
+/// The time without a response after which a call asks the other masters who leads.
+const SILENCE: Duration = Duration::from_millis(200);
 
 /// A client of one cluster. Clones share connections and the leader's address.
 #[derive(Debug, Clone)]
 pub struct Client {
     transport: Transport,
     masters: Vec<String>,
-    leader: Arc<Mutex<Option<String>>>,
+    leader: Arc<Mutex<Option<Contact>>>,
+    successors: Arc<Successors>,
     deadline: Duration,
     retry_delay: Duration,
     pub(crate) allows_stale: bool,
@@ -36,6 +40,17 @@ enum Attempt {
     NotExecuted(Cause),
     Lost(Cause),
     Invalid(String),
+}
+
+/// The progress of one call in finding the leader.
+#[derive(Default)]
+struct Search {
+    /// The highest term so far. Only a later one interrupts an attempt, because a slow leader may
+    /// be known under another address than it advertises. It is reset for a master that no other
+    /// has named, which may be the silent one again.
+    term: Option<u64>,
+    /// The master to try next.
+    next: Option<String>,
 }
 
 impl Client {
@@ -73,6 +88,7 @@ impl Client {
             transport,
             masters: masters.iter().map(|master| address(master)).collect::<Result<_, _>>()?,
             leader: Arc::default(),
+            successors: Arc::default(),
             deadline: Duration::from_secs(30),
             retry_delay: Duration::from_millis(20),
             allows_stale: false,
@@ -114,7 +130,7 @@ impl Client {
     /// leader.
     #[must_use]
     pub fn leader(&self) -> Option<String> {
-        self.leader.lock().clone()
+        self.leader.lock().as_ref().map(|it| it.address.clone())
     }
 
     /// Adds a `host:port` to the masters to try.
@@ -171,20 +187,22 @@ impl Client {
     ) -> Result<Response, Error> {
         let begin = Instant::now();
         let unknown = |cause| Error::Unknown { key: request.key.clone(), cause };
-        let (mut next, mut turn, mut redirects) = (self.leader(), 0, 0);
+        let (mut search, mut turn, mut redirects) = (self.new_search(), 0, 0);
         // The last attempt of a write that may have been executed.
         let mut lost: Option<Cause> = None;
         // The last 503 explains an outage better than a failed connection to another master.
         let mut unavailable: Option<Cause> = None;
         let mut deadline = self.deadline;
         loop {
-            let address = next.take().unwrap_or_else(|| {
+            let address = search.next.take().unwrap_or_else(|| {
                 turn += 1;
+                search.term = None;
                 self.masters[(turn - 1) % self.masters.len()].clone()
             });
-            match self.attempt(&address, request, redirects > 0, progress).await {
+            match self.attempt(&address, request, redirects > 0, &mut search, progress).await {
                 Attempt::Decided(mut response) => {
-                    *self.leader.lock() = Some(address);
+                    *self.leader.lock() =
+                        Some(Contact { address, term: term_of(&response.headers) });
                     response.follows_lost_attempt = lost.is_some();
                     return match (response.status.as_u16(), lost) {
                         (200..300, _) => Ok(response),
@@ -218,7 +236,7 @@ impl Client {
                         && (lost.is_none() || begin.elapsed() < deadline)
                         && redirect_target(&it.headers).is_some() =>
                 {
-                    next = redirect_target(&it.headers);
+                    search.next = redirect_target(&it.headers);
                 }
                 Attempt::NotExecuted(cause) if begin.elapsed() >= deadline => {
                     let better = unavailable.filter(|_| matches!(cause, Cause::Connection(_)));
@@ -230,10 +248,10 @@ impl Client {
                 Attempt::NotExecuted(_) => {}
             }
             // During an election, masters may redirect to each other.
-            if next.is_none() || redirects > 0 {
+            if search.next.is_none() || redirects > 0 {
                 tokio::time::sleep(self.retry_delay).await;
             }
-            redirects = if next.is_some() { redirects + 1 } else { 0 };
+            redirects = if search.next.is_some() { redirects + 1 } else { 0 };
         }
     }
 
@@ -242,6 +260,7 @@ impl Client {
         address: &str,
         request: &Request,
         is_redirected: bool,
+        search: &mut Search,
         progress: &(dyn Fn(usize) + Sync),
     ) -> Attempt {
         let total = self.transport.timeout_of(request);
@@ -254,15 +273,22 @@ impl Client {
         let located = |reason: &str| format!("{address}: {reason}");
         let connection = |reason: &str| Cause::Connection(located(reason));
         // Any other request would use up the deadline there, or end with an unknown outcome. It is
-        // sent only once the master has answered a read, with whatever status.
+        // sent only once the master has answered a read. So is the first write to a master.
+        let is_first_write = !request.is_read && self.leader().as_deref() != Some(address);
         if has_others
-            && !can_fail_over
+            && (!can_fail_over || is_first_write)
             && let Err(SendError::NotConnected(it) | SendError::NoResponse(it)) =
-                self.transport.probe(address, &Request::get("/health")).await
+                self.probe(address, search).await
         {
             return Attempt::NotExecuted(connection(&it));
         }
-        let response = match self.transport.start(address, request, head, Some(total)).await {
+        let sending = self.transport.start(address, request, head, Some(total));
+        let sent = if request.is_read || request.is_repeatable() && search.term.is_some() {
+            self.unless_replaced(address, search, sending).await
+        } else {
+            sending.await
+        };
+        let response = match sent {
             Ok(head) => Response::read(head, self.transport.body_bytes_max, progress).await,
             Err(SendError::NotConnected(it)) => return Attempt::NotExecuted(connection(&it)),
             Err(SendError::NoResponse(it)) => return Attempt::Lost(connection(&it)),
@@ -276,28 +302,100 @@ impl Client {
         }
     }
 
+    /// Starts a search at the master that answered last.
+    fn new_search(&self) -> Search {
+        let last = self.leader.lock().clone();
+        last.map(|it| Search { term: it.term, next: Some(it.address) }).unwrap_or_default()
+    }
+
+    /// Checks that a master answers, with whatever status, and learns its term.
+    async fn probe(&self, address: &str, search: &mut Search) -> Result<(), SendError> {
+        let request = Request::get("/health");
+        let probing = self.transport.probe(address, &request);
+        let response = self.unless_replaced(address, search, probing).await?;
+        search.term = search.term.max(term_of(&response.headers));
+        Ok(())
+    }
+
+    /// Waits for a response, unless it is late and another master names a newer leader.
+    async fn unless_replaced<T>(
+        &self,
+        address: &str,
+        search: &mut Search,
+        sending: impl Future<Output = Result<T, SendError>>,
+    ) -> Result<T, SendError> {
+        let current = Contact { address: address.to_owned(), term: search.term };
+        let replaced = async {
+            tokio::time::sleep(SILENCE).await;
+            self.successors.wait(&self.transport, &self.masters, &current).await
+        };
+        tokio::select! {
+            biased;
+            result = sending => result,
+            found = replaced, if !self.deadline.is_zero() => {
+                *search = Search { term: found.term, next: Some(found.address) };
+                Err(SendError::NoResponse("no answer, and another master leads".to_owned()))
+            }
+        }
+    }
+
+    /// Completes when the leader that serves a stream from [`Self::open`] has been replaced. A
+    /// silent leader does not end its streams, so wait for this while reading, and then open the
+    /// stream again. It keeps a request open at each other master that the client knows.
+    pub fn replaced(&self, stream: &reqwest::Response) -> impl Future<Output = ()> + Send + use<> {
+        let (client, address) = (self.clone(), stream.url().authority().to_owned());
+        let current = Contact { address, term: term_of(stream.headers()) };
+        async move {
+            if current.term.is_none() {
+                return std::future::pending().await;
+            }
+            let found = client.successors.wait(&client.transport, &client.masters, &current).await;
+            *client.leader.lock() = Some(found);
+        }
+    }
+
+    /// Tries to open a stream at one master.
+    async fn open_at(
+        &self,
+        address: &str,
+        request: &Request,
+        search: &mut Search,
+    ) -> Result<reqwest::Response, SendError> {
+        // An abandoned SUBSCRIBE may have added a framework, so a probe finds silent masters.
+        if self.masters != [address] {
+            self.probe(address, search).await?;
+        }
+        let opening =
+            self.transport.start(address, request, self.transport.probe_timeout(request), None);
+        if search.term.is_none() {
+            return opening.await;
+        }
+        self.unless_replaced(address, search, opening).await
+    }
+
     /// Opens a stream, such as SUBSCRIBE, on the leader. Tries each master once and follows its
-    /// redirects. The body has no timeout.
+    /// redirects. The body has no timeout; see [`Self::replaced`].
     ///
     /// # Errors
     /// Fails if no leader answers, or if it refuses the request.
     pub async fn open(&self, request: &Request) -> Result<reqwest::Response, Error> {
-        let timeout = self.transport.probe_timeout(request);
-        let mut cause = Cause::Connection(String::new());
-        for master in &self.masters {
-            let mut next = Some(master.clone());
+        let (mut cause, mut search) = (Cause::Connection(String::new()), self.new_search());
+        let mut masters = self.masters.clone();
+        masters.sort_by_key(|master| Some(master) != search.next.as_ref());
+        for master in masters {
+            search = Search { term: None, next: Some(master) };
             // The redirect's target may have lost leadership and redirect again.
             for _ in 0..=self.masters.len() {
-                let Some(address) = next.take() else { break };
+                let Some(address) = search.next.take() else { break };
                 let has_answer = matches!(&cause, Cause::Status(it) if it.status.is_server_error());
-                cause = match self.transport.start(&address, request, timeout, None).await {
+                cause = match Box::pin(self.open_at(&address, request, &mut search)).await {
                     Ok(stream) if stream.status() == StatusCode::OK => return Ok(stream),
                     Ok(head) => {
                         let response = Box::new(self.transport.read(head).await);
                         if !matches!(response.status.as_u16(), 307 | 503) {
                             return Err(Error::Refused(response));
                         }
-                        next = redirect_target(&response.headers);
+                        search.next = redirect_target(&response.headers);
                         Cause::Status(response)
                     }
                     Err(SendError::Invalid(it)) => {

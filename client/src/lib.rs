@@ -10,6 +10,7 @@
 //!
 //! - `request.rs`, `response.rs`, `error.rs`: the messages, and the reasons for a failure
 //! - `transport.rs`: one attempt at one address
+//! - `successor.rs`: detects that a silent leader has been replaced
 //! - `leader.rs`: leader discovery and retries
 //! - `call.rs`: typed calls and their replies
 //! - `reads.rs`, `writes.rs`: shorthands for common routes
@@ -20,14 +21,15 @@ mod leader;
 mod reads;
 mod request;
 mod response;
+mod successor;
 #[cfg(test)]
 mod tests;
 mod transport;
 mod writes;
 
+pub use ::schema::routes::query;
 pub use reqwest::{Method, StatusCode};
-pub use schema::routes::query;
-pub use {schema, tls};
+pub use tls;
 
 pub use crate::call::{Call, Reply};
 pub use crate::error::{Cause, ConfigError, Error};
@@ -36,3 +38,15 @@ pub use crate::reads::Filters;
 pub use crate::request::Request;
 pub use crate::response::{Response, redirect_target};
 pub use crate::transport::{Credential, InProcess, SendError, Transport, root_cause};
+
+/// The JSON bodies and routes of the API. The shorthands for services use the [`basic`] types, and
+/// the routes use the full ones.
+///
+/// [`basic`]: ::schema::basic
+pub mod schema {
+    pub use ::schema::basic::{ServiceDefinition, ServiceList, ServiceStatus};
+    pub use ::schema::{
+        ServiceDefinition as FullServiceDefinition, ServiceList as FullServiceList,
+        ServiceStatus as FullServiceStatus, *,
+    };
+}

@@ -1,6 +1,7 @@
 //! Shorthands for reads. Each fails if no leader answers or the caller is refused.
 
 use bytes::Bytes;
+use reqwest::StatusCode;
 use schema::routes::Endpoint;
 use schema::*;
 use serde::de::DeserializeOwned;
@@ -124,6 +125,16 @@ impl Client {
         self.filter(routes::list_moves(), filters).await
     }
 
+    /// Lists complete backups, oldest first.
+    pub async fn backups(&self, filters: Filters<'_>) -> Result<Vec<Backup>, Error> {
+        self.filter(routes::list_backups(), filters).await
+    }
+
+    /// Looks up one backup, restore or recovery job.
+    pub async fn backup_job(&self, id: u64) -> Result<Option<BackupJob>, Error> {
+        self.lookup(routes::get_backup_job(id)).await
+    }
+
     /// Lists purges.
     pub async fn purges(&self, filters: Filters<'_>) -> Result<Vec<PurgeStatus>, Error> {
         self.filter(routes::list_purges(), filters).await
@@ -143,9 +154,18 @@ impl Client {
         self.call(routes::search(kind).query(parameters.iter().copied())).send().await
     }
 
+    /// Lists secrets, without their values.
+    pub async fn secrets(&self) -> Result<Vec<SecretStatus>, Error> {
+        self.call(routes::list_secrets()).send().await
+    }
+
     /// Lists services.
-    pub async fn services(&self) -> Result<Vec<ServiceStatus>, Error> {
-        Ok(self.call(routes::list_services()).send().await?.services)
+    pub async fn services(&self) -> Result<Vec<basic::ServiceStatus>, Error> {
+        Ok(self
+            .call(routes::list_services().returning::<basic::ServiceList>())
+            .send()
+            .await?
+            .services)
     }
 
     /// Looks up one agent.
@@ -164,8 +184,30 @@ impl Client {
     }
 
     /// Looks up one service.
-    pub async fn service(&self, name: &str) -> Result<Option<ServiceStatus>, Error> {
-        self.lookup(routes::get_service(name)).await
+    pub async fn service(&self, name: &str) -> Result<Option<basic::ServiceStatus>, Error> {
+        self.lookup(routes::get_service(name).returning()).await
+    }
+
+    /// Lists the last definitions of a service, oldest first.
+    pub async fn service_history(&self, name: &str) -> Result<Vec<ServiceVersion>, Error> {
+        Ok(self.call(routes::get_service_history(name)).send().await?.versions)
+    }
+
+    /// Lists the recent events of a service, oldest first.
+    pub async fn service_events(&self, name: &str) -> Result<Vec<ServiceEvent>, Error> {
+        Ok(self.call(routes::get_service_events(name)).send().await?.events)
+    }
+
+    /// Lists the usage of the instances of one service, or of all. Earlier releases have none.
+    pub async fn service_usage(&self, name: Option<&str>) -> Result<Vec<InstanceUsage>, Error> {
+        let usage = routes::get_service_usage().query(name.map(|name| ("service", name)));
+        match self.lookup(usage).await {
+            // They take an unknown path below `/api/v1` for the operator API, which needs a POST.
+            Err(Error::Refused(it)) if it.status == StatusCode::METHOD_NOT_ALLOWED => {
+                Ok(Vec::new())
+            }
+            found => Ok(found?.unwrap_or_default().instances),
+        }
     }
 
     /// Looks up one move.

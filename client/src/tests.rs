@@ -11,6 +11,8 @@ use super::*;
 
 /// Closes the connection without a response.
 const LOST: &str = "";
+/// Keeps the connection open without a response.
+const SILENT: &str = "silent";
 const TRUNCATED: &str = "202 \r\ncontent-length: 9|{";
 
 struct Master {
@@ -28,14 +30,21 @@ impl Master {
         let requests = Arc::new(Mutex::new(Vec::new()));
         let seen = Arc::clone(&requests);
         tokio::spawn(async move {
+            let mut silent = Vec::new();
             for step in script.iter().chain(script.last().into_iter().cycle()) {
                 let mut stream = BufReader::new(listener.accept().await.unwrap().0);
                 let mut head = String::new();
-                while stream.read_line(&mut head).await.unwrap() > 2 {}
+                while stream.read_line(&mut head).await.is_ok_and(|length| length > 2) {}
+                // The client may cancel a poll at any point.
+                if head.is_empty() {
+                    continue;
+                }
                 seen.lock().push(head);
                 if let Some((head, body)) = step.split_once('|') {
                     let text = format!("HTTP/1.1 {head} \r\nconnection: close\r\n\r\n{body}");
-                    stream.write_all(text.as_bytes()).await.unwrap();
+                    drop(stream.write_all(text.as_bytes()).await);
+                } else if step == SILENT {
+                    silent.push(stream);
                 }
             }
         });
@@ -49,12 +58,21 @@ impl Master {
     /// Returns `k` for each request with the key `k`, and `-` for each other but the probes.
     fn keys(&self) -> String {
         let mark = |head: &String| if head.contains("idempotency-key: k\r") { 'k' } else { '-' };
-        self.requests.lock().iter().filter(|it| !it.starts_with("GET /health")).map(mark).collect()
+        let is_probe = |it: &str| it.starts_with("GET /health") || it.starts_with("GET /redirect");
+        self.requests.lock().iter().filter(|it| !is_probe(it)).map(mark).collect()
     }
 }
 
 fn write() -> Request {
     Request::new(Method::POST, "/x")
+}
+
+#[tokio::test]
+async fn a_master_of_an_earlier_release_has_no_usage() {
+    for (answer, expected) in [("405|", Some(Vec::new())), ("401|", None)] {
+        let master = Master::start(&[answer]).await;
+        assert_eq!(master.client().service_usage(None).await.ok(), expected);
+    }
 }
 
 #[tokio::test]
@@ -136,6 +154,60 @@ async fn no_request_is_lost_on_a_silent_master() {
         check(&outdated.address, write()),
         check(&outdated.address, write().key("k")),
     );
+}
+
+/// Returns a client without timeouts that has last heard from `old` in term 1, and a second master
+/// that names `new` as the leader of `term`.
+async fn after_election(old: &Master, new: &Master, term: u64) -> (Client, Master) {
+    let redirect = format!("307 \r\nlocation: //{}\r\nholdfast-term: {term}|", new.address);
+    let follower = Master::start(&[&redirect]).await;
+    let transport = Transport::new(None, None).unwrap().with_timeout(Duration::from_secs(86_400));
+    let mut client = Client::with_transport(std::slice::from_ref(&old.address), transport).unwrap();
+    client.send(Request::get("/health")).await.unwrap();
+    client.add_master(&follower.address);
+    (client, follower)
+}
+
+const IN_TERM_1: &str = "200 \r\nholdfast-term: 1|";
+
+#[tokio::test]
+async fn calls_leave_a_silent_leader_without_a_timeout() {
+    for (request, keys) in [(write().read_only(), "-"), (write().key("k"), "k"), (write(), "-")] {
+        let (old, new) =
+            (Master::start(&[IN_TERM_1, SILENT]).await, Master::start(&["200|"]).await);
+        let (client, _) = after_election(&old, &new, 2).await;
+        client.send(request).await.unwrap();
+        assert_eq!(new.keys(), keys);
+    }
+}
+
+/// Followers name a new leader before it serves, so the client comes back to the silent master.
+#[tokio::test]
+async fn a_silent_leader_is_left_again_after_a_503() {
+    let old = Master::start(&[IN_TERM_1, SILENT]).await;
+    let new = Master::start(&["200|", "503|", "200|"]).await;
+    let (client, _) = after_election(&old, &new, 2).await;
+    client.send(Request::get("/x")).await.unwrap();
+    assert_eq!(new.keys(), "--");
+}
+
+#[tokio::test]
+async fn a_stream_is_replaced_only_in_a_later_term() {
+    let (old, new) = (Master::start(&[IN_TERM_1]).await, Master::start(&["200|"]).await);
+    let (client, follower) = after_election(&old, &new, 1).await;
+    let stream = client.open(&write()).await.unwrap();
+    let polled_again = async {
+        while follower.requests.lock().len() < 3 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::select! {
+        () = client.replaced(&stream) => panic!("another address of the same leader"),
+        () = polled_again => {}
+    }
+    let (client, _) = after_election(&old, &new, 2).await;
+    client.replaced(&stream).await;
+    assert_eq!(client.open(&write()).await.unwrap().url().authority(), new.address);
 }
 
 #[tokio::test]

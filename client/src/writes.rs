@@ -1,11 +1,13 @@
 //! Shorthands for calls that change the state.
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use schema::*;
 
 use crate::call::Call;
 use crate::error::Error;
 use crate::leader::Client;
 
+type SecretCall<'a> = Call<'a, SecretResponse, SecretResponse>;
 type ServiceCall<'a> = Call<'a, ServiceResponse, ServiceResponse>;
 
 impl Client {
@@ -39,6 +41,19 @@ impl Client {
         self.call(routes::cancel_move(id))
     }
 
+    /// Starts a backup, verification, restore, recovery or clone.
+    pub fn start_backup_job(
+        &self,
+        body: &StartBackupJob,
+    ) -> Call<'_, StartedBackupJobs, StartedBackupJobs> {
+        self.call(routes::start_backup_job(body))
+    }
+
+    /// Cancels such a job.
+    pub fn cancel_backup_job(&self, id: u64) -> Call<'_, BackupJob, BackupJob> {
+        self.call(routes::cancel_backup_job(id))
+    }
+
     /// Starts the drain of an agent, or changes the running one.
     pub fn start_drain(&self, body: &StartDrain) -> Call<'_, DrainStatus, DrainPreview> {
         self.call(routes::start_drain(body))
@@ -59,9 +74,22 @@ impl Client {
         self.call(routes::cancel_purge(id))
     }
 
+    /// Creates a secret, or changes it and updates the services that use it.
+    pub fn set_secret(&self, role: &str, name: &str, value: &[u8]) -> SecretCall<'_> {
+        let (name, role) = (name.to_owned(), role.to_owned());
+        let value_base64 = BASE64_STANDARD.encode(value);
+        self.call(routes::set_secret(&SetSecret { name, role, value_base64 }))
+    }
+
+    /// Deletes a secret that no service uses.
+    pub fn delete_secret(&self, role: &str, name: &str) -> SecretCall<'_> {
+        self.call(routes::delete_secret(name).query([("role", role)]))
+    }
+
     /// Creates or updates a service.
-    pub fn apply_service(&self, definition: &ServiceDefinition) -> ServiceCall<'_> {
-        self.call(routes::apply_service(definition))
+    pub fn apply_service(&self, definition: &basic::ServiceDefinition) -> ServiceCall<'_> {
+        let call = self.apply_service_file(&serde_json::json!(definition).to_string());
+        call.map(|request| request.query([("basic", "true")]))
     }
 
     /// Creates or updates a service from the YAML or JSON text of its file.
@@ -69,9 +97,33 @@ impl Client {
         self.call(routes::apply_service(&ServiceDefinition::default()).text(text.to_owned()))
     }
 
+    /// Creates or updates the services of a file that may have several YAML documents.
+    pub fn apply_services_file(&self, text: &str) -> Call<'_, ServiceResponses, ServiceResponses> {
+        self.request(
+            routes::apply_service(&ServiceDefinition::default()).text(text.to_owned()).into(),
+        )
+    }
+
+    /// Applies a version from the service's history.
+    pub fn revert_service(&self, name: &str, version: u64) -> ServiceCall<'_> {
+        self.call(routes::revert_service(name, &RevertService { version }))
+    }
+
     /// Sets the number of instances.
     pub fn scale_service(&self, name: &str, instances: u32) -> ServiceCall<'_> {
         self.call(routes::scale_service(name, &ScaleService { instances }))
+    }
+
+    /// Stops one instance or the whole service, and keeps the reservations.
+    pub fn stop_service(&self, name: &str, instance: Option<&str>) -> ServiceCall<'_> {
+        let body = InstanceChoice { instance: instance.map(str::to_owned) };
+        self.call(routes::stop_service(name, &body))
+    }
+
+    /// Starts one stopped instance, or all.
+    pub fn start_service(&self, name: &str, instance: Option<&str>) -> ServiceCall<'_> {
+        let body = InstanceChoice { instance: instance.map(str::to_owned) };
+        self.call(routes::start_service(name, &body))
     }
 
     /// Restarts one instance, or all in turn.

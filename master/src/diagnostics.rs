@@ -8,37 +8,68 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::types::time::Timestamp;
-use schema::{AgentDisk, Certificate, Diagnostics, FailedResize, UnauthorizedService};
+use schema::{
+    AgentDisk, BackupHealth, Certificate, Diagnostics, FailedResize, UnauthorizedService,
+};
 
 use crate::auth::{Action, Authorizer, Viewer};
 use crate::leader::View;
 use crate::state::State;
 use crate::state::operations::OperationState;
 use crate::state::reservations::safeguards::volume_name;
+use crate::state::services::definition::Definition;
 use crate::state::services::holdings::{Owner, Part, owner};
 use crate::state::services::{Lifecycle, Service};
 
 /// Maximum number of entries of one kind.
 const ENTRIES_MAX: usize = 100;
+
+/// The outcome of this master's scheduled backups.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SnapshotReport {
+    /// The Unix time of the newest backup, or 0.
+    pub(crate) saved_at: u64,
+    /// The error of the last attempt, if it failed.
+    pub(crate) error: Option<String>,
+}
 /// The age up to which exits and failed resizes count.
 const RECENT: Duration = Duration::from_secs(3600);
 /// The number of recent exits that make a crash loop.
 const CRASHES_MIN: usize = 3;
 /// The longest backoff of the scheduler, plus some time for a launch.
 const RESTART_TIME: Duration = Duration::from_secs(90);
+/// The time that a due backup has to end is its interval, within these limits.
+const BACKUP_DELAY_MIN: Duration = Duration::from_secs(30);
+const BACKUP_DELAY_MAX: Duration = Duration::from_secs(6 * 3600);
+
+pub(crate) fn wall_time() -> Timestamp {
+    Timestamp::default() + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
 
 /// Returns the elapsed real time since `time`.
-fn age(time: Timestamp) -> Duration {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    now.saturating_sub(time.since(Timestamp::default()))
+pub(crate) fn age(time: Timestamp) -> Duration {
+    wall_time().since(time)
+}
+
+pub(crate) fn is_visible(viewer: &Viewer<'_>, service: &Service) -> bool {
+    service.lifecycle != Lifecycle::Deleted && may_view(viewer, &service.definition)
 }
 
 /// A definition has the command and environment of its tasks, so it is as visible as they are.
-pub(crate) fn is_visible(viewer: &Viewer<'_>, service: &Service) -> bool {
-    let definition = &service.definition;
-    service.lifecycle != Lifecycle::Deleted
-        && viewer.can_view_role(definition.role.as_str())
-        && viewer.may(Action::ViewTask, Some(definition.acl_user()))
+pub(crate) fn may_view(viewer: &Viewer<'_>, definition: &Definition) -> bool {
+    viewer.can_view_role(definition.role.as_str())
+        && viewer.may_in(Action::ViewTask, Some(definition.acl_user()), Some(&definition.role))
+}
+
+/// Returns the services in `after` that exist, and that the viewer may not see.
+pub(crate) fn hidden_dependencies<'a>(
+    viewer: &Viewer<'_>,
+    state: &State,
+    definition: &'a Definition,
+) -> Vec<&'a String> {
+    let is_hidden =
+        |it: &Service| it.lifecycle != Lifecycle::Deleted && !may_view(viewer, &it.definition);
+    definition.after.iter().filter(|name| state.service(name).is_some_and(is_hidden)).collect()
 }
 
 /// Examines the agents' hosts, and the services that `viewer` may see, or else all.
@@ -56,6 +87,50 @@ pub(crate) fn collect(view: &View, acls: &Authorizer, viewer: Option<&Viewer<'_>
     found.unauthorized_services.truncate(ENTRIES_MAX);
     found.crashing_instances.truncate(ENTRIES_MAX);
     found
+}
+
+/// Returns the instances that are backed up or have volumes from before a recovery, by name.
+pub(crate) fn backups(view: &View, viewer: Option<&Viewer<'_>>) -> Vec<BackupHealth> {
+    let mut found = BTreeMap::new();
+    for service in view.state.services().filter(|it| it.lifecycle == Lifecycle::Active) {
+        let definition = &service.definition;
+        let may_view = viewer.is_none_or(|it| it.can_view_role(definition.role.as_str()));
+        if definition.backup.is_some() && may_view {
+            let all = (0..definition.instances).map(|index| backup_health(view, service, index));
+            found.extend(all.map(|health| (health.instance.clone(), health)));
+        }
+    }
+    for agent in view.state.agents().filter(|agent| view.is_connected(&agent.id)) {
+        let kept =
+            agent.superseded().filter(|it| viewer.is_none_or(|viewer| viewer.can_view(it.1)));
+        for Owner { service, index, .. } in kept.filter_map(|(_, volume)| owner(volume)) {
+            let (instance, service) = (format!("{service}-{index}"), service.to_owned());
+            let entry = found.entry(instance.clone());
+            let health = entry.or_insert(BackupHealth { service, instance, ..Default::default() });
+            health.returned_agents.push(agent.id.to_string());
+            health.returned_agents.dedup();
+        }
+    }
+    found.into_values().collect()
+}
+
+fn backup_health(view: &View, service: &Service, index: u32) -> BackupHealth {
+    let (name, definition) = (service.name(), &service.definition);
+    let catalog = view.state.catalog(&definition.role, name, index);
+    let every = definition.backup.as_ref().and_then(|it| it.every_ms).unwrap_or_default();
+    let delay = Duration::from_millis(every).clamp(BACKUP_DELAY_MIN, BACKUP_DELAY_MAX);
+    let newest = catalog.and_then(|it| it.newest()).map(|it| it.snapshot.captured_at_ms);
+    let all = catalog.into_iter().flat_map(|it| it.backups());
+    BackupHealth {
+        service: name.to_owned(),
+        instance: format!("{name}-{index}"),
+        captured_at: newest.map(|at| Duration::from_millis(at).as_secs_f64()),
+        overdue: view.state.backup_due_at(service, index).is_some_and(|at| at + delay < view.now),
+        error: catalog.and_then(|it| it.failure.as_ref()).map(|(_, error)| error.to_string()),
+        prune_error: catalog.and_then(|it| it.prune_error.as_ref()).map(ToString::to_string),
+        unverifiable: all.filter(|it| it.verify_error.is_some()).map(|it| it.id.0).collect(),
+        returned_agents: Vec::new(),
+    }
 }
 
 fn hosts(view: &View) -> Diagnostics {
@@ -99,9 +174,9 @@ pub(crate) fn unauthorized(acls: &Authorizer, service: &Service) -> Option<Unaut
     }
     // Until its turn in an update, an instance restarts as the user of its own revision.
     let earlier = service.rollout.iter().flat_map(|rollout| rollout.definitions.values());
-    let mut definitions = earlier.chain([&service.definition]);
+    let mut users = earlier.chain([&service.definition]).flat_map(|it| it.acl_users());
     let denied = (acls.framework(principal, &service.active_roles()).err())
-        .or_else(|| definitions.find_map(|it| acls.task(principal, it.acl_user()).err()))?;
+        .or_else(|| users.find_map(|user| acls.task(principal, user).err()))?;
     Some(UnauthorizedService { name: service.name().to_owned(), reason: denied.to_string() })
 }
 

@@ -11,6 +11,7 @@
 //! - [`services`]: the scheduler of services and the format of their files (pure)
 //! - [`api`]: HTTP, gRPC and ZooKeeper endpoints
 //! - [`config`]: flags and their validation
+//! - [`keyring`]: the key file, and the encryption of secrets
 //! - [`offline`]: backup, recovery and dumps of a stopped master
 //! - `diagnostics`: the faults that only the leader can see
 //! - `metrics`: metric names and values
@@ -19,6 +20,7 @@
 pub mod config;
 mod diagnostics;
 pub mod history;
+pub mod keyring;
 pub mod leader;
 pub mod machine;
 pub mod offline;
@@ -143,11 +145,18 @@ async fn serve(mut config: Config, ui: Option<api::WebUi>) -> Result<(), RunErro
         background.spawn(identity.clone().renew());
     }
     api::apply_acls(&config.authorizer, handle.acls().borrow().as_ref());
+    let principals = config.authenticator.principals().clone();
+    principals.replace(&handle.accounts().borrow());
+    background.spawn(acl_sync::watch_principals(handle.clone(), principals));
     background.spawn(acl_sync::watch_acls(handle.clone(), config.authorizer.clone()));
     background.spawn(handle.clone().run_membership_worker());
+    background.spawn(process::hints::run(handle.clone(), config.identities.public.clone()));
     let service = service(&handle, &config).with_ui(ui);
+    background.spawn(service.watch_keys());
     background.spawn(service.watch_elections());
     background.spawn(service.schedule_services());
+    let report = service.snapshot_report();
+    background.spawn(process::snapshots::run(handle.clone(), Arc::clone(&config), report));
     if config.audit_bytes > 0 {
         background.spawn(service.flush_audit_buffer());
     }

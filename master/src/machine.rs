@@ -1,7 +1,10 @@
 //! Adapts the replicated state to the state machine interface of `raft`. One batch is one log
 //! entry. The replica also keeps the event history.
 
+use std::sync::Arc;
+
 use raft::{Batch, Chunk, CorruptSnapshot, Machine};
+use resources::cluster::account::Accounts;
 use resources::types::id::LogIndex;
 use resources::types::shared_str::SharedStr;
 use tokio::sync::watch;
@@ -17,6 +20,7 @@ pub struct Replica {
     history: History,
     /// Publishes the ACLs to subscribers.
     acls: watch::Sender<Option<SharedStr>>,
+    accounts: watch::Sender<Arc<Accounts>>,
     /// Notified when a membership change is accepted or completes.
     member_updates: watch::Sender<()>,
 }
@@ -38,6 +42,12 @@ impl Replica {
     #[must_use]
     pub fn acls(&self) -> watch::Receiver<Option<SharedStr>> {
         self.acls.subscribe()
+    }
+
+    /// Subscribes to the principals. Closes like [`Self::acls`].
+    #[must_use]
+    pub fn accounts(&self) -> watch::Receiver<Arc<Accounts>> {
+        self.accounts.subscribe()
     }
 
     /// Subscribes to accepted and completed membership changes. Closes like [`Self::acls`].
@@ -72,6 +82,9 @@ impl Machine for Replica {
         let outcomes = outcomes.collect();
         if batch.commands.iter().any(|command| sets_acls(&command.kind)) {
             self.acls.send_replace(self.state.acls().cloned());
+        }
+        if !Arc::ptr_eq(&self.accounts.borrow(), self.state.accounts()) {
+            self.accounts.send_replace(Arc::clone(self.state.accounts()));
         }
         if batch.commands.iter().any(|command| is_membership_change(&command.kind)) {
             self.member_updates.send_replace(());
@@ -109,6 +122,7 @@ impl Machine for Replica {
             codec::from_chunks(chunks.map(|chunk| chunk.0)).map_err(CorruptSnapshot::new)?;
         let acls = watch::Sender::new(state.acls().cloned());
         Ok(Self {
+            accounts: watch::Sender::new(Arc::clone(state.accounts())),
             state,
             history: History::from_snapshot(),
             acls,

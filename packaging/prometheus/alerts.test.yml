@@ -274,6 +274,19 @@ tests:
       - {eval_time: 290m, alertname: HoldfastCrashLoop}
   - interval: 1m
     input_series:
+      - series: 'master_scheduled_snapshot_failing{instance="m1:5050"}'
+        values: 0+0x119 1+0x59 0+0x119
+    alert_rule_test:
+      - {eval_time: 110m, alertname: HoldfastSnapshotFailing}
+      - eval_time: 170m
+        alertname: HoldfastSnapshotFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "m1:5050"}
+            exp_annotations:
+              summary: Master m1:5050 cannot save its scheduled backup.
+      - {eval_time: 290m, alertname: HoldfastSnapshotFailing}
+  - interval: 1m
+    input_series:
       - series: 'master_services_unauthorized{instance="m1:5050"}'
         values: 0+0x119 2+0x59 0+0x119
     alert_rule_test:
@@ -285,6 +298,32 @@ tests:
             exp_annotations:
               summary: The ACLs keep 2 services from restarting their instances.
       - {eval_time: 290m, alertname: HoldfastServicesUnauthorized}
+  - interval: 1m
+    input_series:
+      - series: 'master_backups_overdue{instance="m1:5050"}'
+        values: 0+0x19 2+0x19 0+0x19
+    alert_rule_test:
+      - {eval_time: 25m, alertname: HoldfastBackupOverdue}
+      - eval_time: 35m
+        alertname: HoldfastBackupOverdue
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: 2 instances have an overdue backup.
+      - {eval_time: 55m, alertname: HoldfastBackupOverdue}
+  - interval: 1m
+    input_series:
+      - series: 'master_backups_failed{instance="m1:5050"}'
+        values: 0+0x19 2+0x19 0+0x19
+    alert_rule_test:
+      - {eval_time: 25m, alertname: HoldfastBackupFailed}
+      - eval_time: 35m
+        alertname: HoldfastBackupFailed
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: 2 instances have a failed or damaged backup.
+      - {eval_time: 55m, alertname: HoldfastBackupFailed}
   - interval: 1m
     input_series:
       - series: 'master_agent_disk_used_ratio{instance="m1:5050",agent="c-S0",path="/ssd"}'

@@ -130,6 +130,13 @@ groups:
         annotations:
           summary: The cluster has {{ $value }} services without a healthy instance.
 
+      - alert: HoldfastSnapshotFailing
+        expr: master_scheduled_snapshot_failing == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Master {{ $labels.instance }} cannot save its scheduled backup.
+
       - alert: HoldfastCrashLoop
         expr: sum(master_service_instances_crashing) > 0
         for: 5m
@@ -143,6 +150,20 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The ACLs keep {{ $value }} services from restarting their instances.
+
+      - alert: HoldfastBackupFailed
+        expr: sum(master_backups_failed) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} instances have a failed or damaged backup."
+
+      - alert: HoldfastBackupOverdue
+        expr: sum(master_backups_overdue) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} instances have an overdue backup."
 
       - alert: HoldfastAgentDiskNearlyFull
         expr: max by (agent, path) (master_agent_disk_used_ratio) >= 0.9

@@ -35,15 +35,16 @@ pub(crate) use output::human::translate;
 pub(crate) use output::{Output, print};
 
 use self::commands::{
-    agent, apply, audit, auth, completion, context, debug, doctor, events, explain, framework,
-    import, init, maintenance, manual, operation, purge, quota, recover, reservation, restore,
-    role, server, service, snapshot, status, task, top, volume, weight,
+    agent, apply, audit, auth, backup, completion, context, debug, doctor, events, explain,
+    framework, import, init, maintenance, manual, operation, principal, purge, quota, recover,
+    reservation, restore, role, secret, server, service, snapshot, status, task, token, top,
+    volume, weight,
 };
 use client::target::Target;
 use watch::Watch;
 
 /// Commands that contact no master, and so must work even if the current context is invalid.
-const WITHOUT_CLUSTER: [&str; 5] = ["context", "init", "recover", "man", "completion"];
+const WITHOUT_CLUSTER: [&str; 6] = ["context", "init", "join", "recover", "man", "completion"];
 
 /// Raft-replicated cluster master for dynamic reservations and persistent volumes
 #[derive(Debug, Parser)]
@@ -57,7 +58,7 @@ struct Cli {
 }
 
 /// The top-level commands. `master`, `agent`, `dev`, `drill`, `bench` and `stop-tasks` parse their
-/// flags elsewhere and appear here so that `--help` lists them.
+/// flags elsewhere and appear here so that `--help` lists them. `drill live` is parsed here.
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run one master of a cluster (see: holdfast master --help)
@@ -73,9 +74,11 @@ enum Command {
     /// Run a local cluster of separate processes (see: holdfast dev --help)
     #[command(disable_help_flag = true)]
     Dev,
-    /// Inject faults into a local cluster and check its invariants (see: holdfast drill --help)
-    #[command(disable_help_flag = true)]
-    Drill,
+    /// Inject faults into a cluster and check its invariants (see: holdfast drill --help)
+    Drill {
+        #[command(subcommand)]
+        command: commands::drill::Command,
+    },
     /// Benchmark a cluster (see: holdfast bench --help)
     #[command(disable_help_flag = true)]
     Bench,
@@ -86,6 +89,14 @@ enum Command {
     #[command(after_help = "Example: holdfast init --masters 10.0.0.1,10.0.0.2,10.0.0.3 \
                             --agents 10.0.0.4,10.0.0.5 --out production")]
     Init(init::Init),
+    /// Create, list and revoke the tokens with which hosts join
+    Token {
+        #[command(subcommand)]
+        command: token::Command,
+    },
+    /// Make this host an agent of a secured cluster, or give its agent a new address
+    #[command(after_help = "Example: holdfast join 10.0.0.1 --token TOKEN")]
+    Join(init::join::Join),
     /// Show the masters' roles and digests, and a summary of the agents
     #[command(after_help = "Example: holdfast status --watch")]
     Status(Watch),
@@ -99,6 +110,16 @@ enum Command {
     Service {
         #[command(subcommand)]
         command: service::Command,
+    },
+    /// Set, list and delete the secrets of services
+    Secret {
+        #[command(subcommand)]
+        command: secret::Command,
+    },
+    /// Create, list and verify backups of the volumes of services
+    Backup {
+        #[command(subcommand)]
+        command: backup::Command,
     },
     /// List, create, renew and delete reservations
     Reservation {
@@ -202,6 +223,11 @@ enum Command {
         #[command(subcommand)]
         command: audit::Command,
     },
+    /// Create, list, rotate and delete the principals of teams
+    Principal {
+        #[command(subcommand)]
+        command: principal::Command,
+    },
     /// Check permissions, manage ACLs and hash secrets
     Auth {
         #[command(subcommand)]
@@ -296,21 +322,31 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
     let (mut client, principal) = client?;
     let principal = principal.as_deref();
     match cli.command {
-        Command::Master | Command::Dev | Command::Drill | Command::Bench | Command::StopTasks => {
-            let text = "master, dev, drill, bench and stop-tasks have their own flags: put the \
+        Command::Master | Command::Dev | Command::Bench | Command::StopTasks => {
+            let text = "master, dev, bench and stop-tasks have their own flags: put the \
                  command before any flag";
             Err(Failure::Usage(text.to_owned()))
         }
         Command::Agent { command } => agent::run(&mut client, output, command).await,
         Command::Init(init) => init::run(output, init, &matches),
+        Command::Token { command } => token::run(&mut client, output, command).await,
+        Command::Join(flags) => Box::pin(init::join::run(output, flags)).await,
         Command::Status(watch) => status::run(&mut client, output, &watch).await,
         Command::Top(top) => top::run(&mut client, &top).await,
+        Command::Drill { command } => {
+            commands::drill::run(&mut client, output, principal, command).await
+        }
         Command::Doctor => doctor::run(&mut client, output).await,
+        Command::Principal { command } => {
+            principal::run(&mut client, output, command, &matches).await
+        }
+        Command::Secret { command } => secret::run(&mut client, output, command).await,
         Command::Service { command } => service::run(&mut client, output, command).await,
         Command::Reservation { command } => {
             reservation::run(&mut client, output, principal, command).await
         }
         Command::Volume { command } => volume::run(&mut client, output, principal, command).await,
+        Command::Backup { command } => backup::run(&mut client, output, command).await,
         Command::Move { command } => volume::moves::run(&mut client, output, command).await,
         Command::Apply(apply) => apply::run(&mut client, output, apply).await,
         Command::Purge { command } => purge::run(&mut client, output, command).await,

@@ -37,6 +37,10 @@ pub(super) fn interval(text: &str) -> Result<Duration, String> {
 }
 
 impl Watch {
+    pub(super) const fn is_set(&self) -> bool {
+        self.watch.is_some()
+    }
+
     /// Prints the text that `fetch` returns, once or repeatedly.
     pub(super) async fn show(
         &self,

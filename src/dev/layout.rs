@@ -3,13 +3,14 @@
 use std::path::Path;
 
 use chaos::cluster::{AgentEntry, Layout, MasterEntry};
+use master::state::services::ports::database_agent_ports;
 
 use super::Flags;
 use crate::exit::Failure;
 use crate::{AGENT, MASTER};
 
 /// Each agent's resources; fixed, so that drills behave the same on every machine.
-pub(super) const RESOURCES_DEFAULT: &str = "cpus:4;mem:4096;disk:20480;ports:[31000-32000]";
+const AMOUNTS_DEFAULT: &str = "cpus:4;mem:4096;disk:20480";
 
 const HOST: &str = "127.0.0.1";
 const MASTERS_DEFAULT: u16 = 3;
@@ -75,7 +76,8 @@ pub(super) fn layout(dir: &Path, flags: &Flags) -> Result<Layout, Failure> {
             ("master", every_master.join(",")),
             ("listen", http.clone()),
             ("work-dir", work_dir.clone()),
-            ("resources", flags.agent_resources.clone()),
+            ("backup-dirs", backup_dirs(&path("backups")?)),
+            ("resources", flags.agent_resources.clone().unwrap_or_else(|| resources(number))),
             ("external-log-file", log.clone()),
         ];
         let arguments = arguments(&defaults, &flags.agent_flag);
@@ -90,6 +92,18 @@ pub(super) fn layout(dir: &Path, flags: &Flags) -> Result<Layout, Failure> {
         });
     }
     Ok(layout)
+}
+
+/// Returns an agent's default resources. All share this host, so only one offers fixed ports.
+fn resources(number: u16) -> String {
+    let ports = if number == 1 { database_agent_ports() } else { "[31000-32000]".to_owned() };
+    format!("{AMOUNTS_DEFAULT};ports:{ports}")
+}
+
+/// Lets services keep backups in the cluster's directory, and in one that outlasts it. The flag
+/// cannot hold a path with a comma.
+fn backup_dirs(own: &str) -> String {
+    if own.contains(',') { "/var/tmp".to_owned() } else { format!("{own},/var/tmp") }
 }
 
 /// Merges default and extra flags; an extra flag replaces the default of the same name.

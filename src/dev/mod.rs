@@ -1,6 +1,7 @@
 //! `holdfast dev`: runs a local cluster of real processes, described in `cluster.json`.
 //!
 //! - `layout.rs`: ports, directories and arguments of a new cluster
+//! - `key.rs`: the key file for secrets
 //! - `ready.rs`: waits until the cluster serves requests
 //! - `leftovers.rs`: stops the tasks of dead agents
 
@@ -19,6 +20,7 @@ use crate::exit::Failure;
 use crate::flags::Process;
 use crate::signals::Interrupts;
 
+mod key;
 mod layout;
 mod leftovers;
 mod ready;
@@ -64,9 +66,10 @@ struct Flags {
     /// PORT+2000, agents PORT+11
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=63000))]
     port: Option<u16>,
-    /// Resources of each agent
-    #[arg(long, value_name = "TEXT", default_value = layout::RESOURCES_DEFAULT)]
-    agent_resources: String,
+    /// Resources of each agent [default: 4 CPUs, 4 GiB of memory, 20 GiB of disk and the ports
+    /// 31000-32000; the first agent also offers the usual database ports]
+    #[arg(long, value_name = "TEXT")]
+    agent_resources: Option<String>,
     /// Extra flag for each master; may be repeated
     #[arg(long, value_name = "NAME[=VALUE]")]
     master_flag: Vec<String>,
@@ -121,7 +124,7 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
 
 /// Starts the processes that are not running, waits until they are ready, and lists them.
 async fn start(dir: &Path, flags: &Flags) -> Result<Cluster, Failure> {
-    fs::create_dir_all(dir)
+    fs::create_dir_all(dir.join("backups"))
         .map_err(|error| Failure::Refused(format!("dev: {}: {error}", dir.display())))?;
     let _lock = lock(dir)?;
     let is_resumed = Cluster::exists(dir);
@@ -152,6 +155,8 @@ async fn start(dir: &Path, flags: &Flags) -> Result<Cluster, Failure> {
     }
     let started = async {
         for member in &dead {
+            key::provide(&mut cluster, *member)
+                .map_err(|error| refused(&format!("cannot write secrets.key: {error}")))?;
             cluster.start(*member).map_err(|error| refused(&error))?;
         }
         ready::wait(&cluster, &dead).await

@@ -30,8 +30,11 @@ Injects faults into a local cluster and checks that no acknowledged write is los
 Usage: holdfast drill list
        holdfast drill run <DRILL>...|all [--minutes M] [--seed S] [--report FILE.html]
        holdfast drill <DRILL> [FLAGS]
+       holdfast drill live [--rounds N] [--report FILE] [--yes]
 
 Example: holdfast drill run all --minutes 20 --report drills.html
+
+`drill live` rehearses failovers on any cluster; see: holdfast drill live --help
 
 These drills run only with `drill run`: storm, partitions, kill-storm, leader-hunt,
 dropped-packets, lost-answers and large-state.
@@ -53,6 +56,12 @@ pub(crate) fn command() -> Command {
         .subcommand(LIST.group())
         .subcommand(campaign::command())
         .subcommands(Drill::ALL.into_iter().filter_map(single::command))
+}
+
+/// Returns whether `argv` is that of `drill live`, an operator command. Its connection flags may
+/// come first.
+pub(crate) fn is_live(argv: &[String]) -> bool {
+    argv.iter().position(|it| it == "live").is_some_and(|at| at == 0 || argv[0].starts_with('-'))
 }
 
 /// Runs the drill that `argv` names.

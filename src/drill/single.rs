@@ -122,16 +122,24 @@ fn process(drill: Drill) -> Option<Process> {
             "Moves a PostgreSQL instance between agents while the leader, the source and the \
              target are killed, and checks that no committed row is lost",
         ),
+        Drill::MachineLoss => (
+            "drill machine-loss",
+            "Backs up PostgreSQL to S3 while the leader and the agents are killed, wipes its \
+             agent and recovers it, and checks that no row from before the backup is lost",
+        ),
         _ => return None,
     };
-    let example = match drill {
-        Drill::LeaderKill => "--rounds 3",
+    Some(Process { name, about, example: example(drill) })
+}
+
+fn example(drill: Drill) -> &'static str {
+    match drill {
+        Drill::LeaderKill | Drill::MachineLoss => "--rounds 3",
         Drill::FrameworkFailover => "--rounds 3 --tasks 10",
         Drill::ReplaceMembers => "--rounds 1",
         Drill::QuietLeader => "--for 30mins",
         _ => "--rounds 50",
-    };
-    Some(Process { name, about, example })
+    }
 }
 
 /// Builds the definition of a drill's own command.

@@ -10,7 +10,8 @@ import schemathesis
 # The leader connects to the `peer` in these bodies, even in a dry run. It gets its own address.
 CONNECTING = ("/api/v1/servers/add", "/api/v1/servers/replace")
 # A service would fetch and run things, and new ACLs would lock the test out.
-DRY_RUN_ONLY = ("/api/v1/services", "/api/v1/acls")
+# A scan of backups would connect to its target.
+DRY_RUN_ONLY = ("/api/v1/backup-jobs", "/api/v1/services", "/api/v1/acls")
 
 URL = os.environ["CLUSTER_URL"]
 PEER = os.environ["CLUSTER_PEER"]

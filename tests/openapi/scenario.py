@@ -106,16 +106,55 @@ def services():
         # Limits a generated scale-up to one instance for each agent.
         "placement": {"spread": "agent"},
     }
+    change("set_secret", {"name": "password", "role": "web", "value_base64": "cHc="})
+    call("rekey_secrets")
+    change("create_principal", {"name": "ann", "role": "web", "secret_sha256": "a" * 64})
+    change("rotate_principal", {"secret_sha256": "b" * 64}, name="ann")
+    call("list_principals")
+    call("delete_principal", name="ann")
+    call("delete_secret", query={"role": "web", "dry_run": "true"}, name="password")
     change("apply_service", definition)
     until("the service runs", lambda: call("get_service", name="idle")["running"])
     service = call("get_service", name="idle")
     task = {"framework_id": service["framework_id"], "task_id": service["instances"][0]["task_id"]}
     change("kill_task", task)
     change("scale_service", {"instances": 2}, name="idle")
+    change("edit_service", call("get_service_file", name="idle"), name="idle")
+    call("get_service_history", name="idle")
+    call("get_service_events", name="idle")
+    call("get_service_usage")
+    call("get_service_targets")
+    change("revert_service", {"version": 1}, name="idle")
     change("restart_service", {}, name="idle")
+    change("stop_service", {}, name="idle")
+    change("start_service", {}, name="idle")
     change("replace_instance", {"instance": "idle-0"}, name="idle")
     call("delete_service", query={"dry_run": "true"}, name="idle")
     return ["idle", "idle-0", *task.values()]
+
+
+def backups() -> None:
+    change("set_secret", {"name": "backup-key", "role": "saved", "value_base64": "a2V5"})
+    target = str(Path("cluster/backups").resolve())
+    definition = {
+        "name": "saved",
+        "role": "saved",
+        "command": "exec sleep 3600",
+        "resources": {"cpus": 0.1},
+        "volumes": [{"name": "data", "size": "16MiB"}],
+        "backup": {"to": target, "password": {"secret": "backup-key"}, "max_pause": "60s"},
+    }
+    change("apply_service", definition)
+    until("the service runs", lambda: call("get_service", name="saved")["running"])
+
+    def run(body: object, state: str) -> object:
+        job = change("start_backup_job", body)["jobs"][0]["job_id"]
+        until(state, lambda: call("get_backup_job", job_id=job)["state"] == state)
+        return job
+
+    change("cancel_backup_job", job_id=run({"backup": {"instance": "saved-0"}}, "FINISHED"))
+    upload = {"restore": {"instance": "saved-0", "upload": ["data"]}}
+    change("complete_upload", job_id=run(upload, "UPLOADING"))
 
 
 def administration(agent):
@@ -128,6 +167,8 @@ def administration(agent):
     }.items():
         call(operation, body, {"dry_run": "true"})
     change("promote_server", {"id": 1})
+    change("step_drill", {"id": 1, "action": "end"})
+    call("get_drill")
     change("post_acls", None)
     rule = {"principals": {"values": ["ops"]}, "acls": {"type": "ANY"}}
     change("set_acls", {"permissive": True, "manage_acls": [rule]})
@@ -155,12 +196,15 @@ def main():
     agents = [agent["id"] for agent in call("list_agents")]
     administration(agents[-1])
     names = [*agents, *volumes(agents[0]), *services(), "ops", "json", "1s", "view_roles"]
+    backups()
+    # These need masters with TLS.
+    secured = {"create_token", "revoke_token", "get_authorities", "join_agent", "renew_certificate"}
     for name, operation in OPERATIONS.items():
-        if operation.method.upper() == "GET" and name not in succeeded:
+        if operation.method.upper() == "GET" and name not in succeeded | secured:
             for path in path_values(operation):
                 call(name, **path)
     # This one needs an agent whose disk was restored from a backup.
-    missing = OPERATIONS.keys() - succeeded - {"reconcile_agent"}
+    missing = OPERATIONS.keys() - succeeded - secured - {"reconcile_agent"}
     assert not missing, f"the scenario does not call {missing}"
     print(f"scenario: {len(succeeded)} of {len(OPERATIONS)} operations succeeded and conform")
     Path(sys.argv[1]).write_text("".join(json.dumps(name) + "\n" for name in names))

@@ -155,7 +155,7 @@ impl FaultProfile {
     pub(crate) fn from_seed(seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed ^ 0x000c_11ba_7e00);
         if seed >= routine::FIRST_SEED {
-            return Self::for_routine(&mut random);
+            return Self::for_routine(&mut random, seed);
         }
         let count = random.random_range(3..8);
         let mut faults: Vec<Fault> =
@@ -231,10 +231,11 @@ impl FaultProfile {
 
     /// Most of these seeds have one master, because replication would take most of the CPU time.
     /// Its restart discards the leader's memory, as a failover does.
-    fn for_routine(random: &mut StdRng) -> Self {
+    fn for_routine(random: &mut StdRng, seed: u64) -> Self {
+        let has_backups = seed >= routine::FIRST_BACKUP_SEED;
         let members = random.random_range(2..=3);
         let max_unavailable = if members == 3 && random.random_ratio(1, 5) { 2 } else { 1 };
-        let has_restore = random.random_ratio(2, 3);
+        let has_restore = random.random_ratio(if has_backups { 1 } else { 2 }, 3);
         Self {
             size: ClusterSize {
                 masters: if random.random_ratio(1, 16) { 3 } else { 1 },
@@ -257,7 +258,13 @@ impl FaultProfile {
             trigger: None,
             scenario: None,
             is_low_on_disk: random.random_ratio(1, 5),
-            routine: Some(routine::Parameters { members, max_unavailable, has_restore }),
+            routine: Some(routine::Parameters {
+                members,
+                max_unavailable,
+                has_restore,
+                has_backups,
+                has_stops: seed >= routine::FIRST_STOP_SEED,
+            }),
         }
     }
 

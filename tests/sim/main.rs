@@ -6,7 +6,7 @@
 //! seeds. `SIM_JOBS=2` runs two at a time, and `SIM_FIRST=5000` sets the first seed. A failing seed
 //! prints the command that replays it; add that seed to `corpus.txt`. `SIM_SERVICES=1` adds
 //! services to every seed instead of one in three, and `SIM_MOVES=1` adds moves too. Seeds from
-//! 1,000,000 on run the scenario of routine operations instead.
+//! 1,000,000 on run the scenario of routine operations instead, with backups from 2,000,000 on.
 //!
 //! - `fault_profile.rs`: the cluster size and the faults that a seed selects
 //! - `world/`: the simulation loop and fault injection

@@ -307,6 +307,8 @@ fn metrics_of_alerts_and_dashboard_are_published() {
         let matchers =
             matchers.flat_map(|all| all.split(',')).filter(|one| !one.starts_with("job="));
         let labels = matchers.flat_map(|one| one.split(['=', '~', '"', '|']));
+        // Grafana's variables start with `$`.
+        let labels = labels.filter(|word| !word.starts_with('$'));
         let unknown = names.chain(labels).filter(|name| !name.is_empty() && !is_published(name));
         found.extend(unknown.map(|name| format!("{place}: {name}: {text}")));
     }

@@ -14,7 +14,7 @@ const LAYERS: [(&str, &str); 12] = [
     ("master/core/src/leader", "constraints types core"),
     (
         "master/src",
-        "history machine leader services config diagnostics metrics api process offline",
+        "keyring history machine leader services config diagnostics metrics api process offline",
     ),
     (
         "master/src/api",
@@ -25,7 +25,7 @@ const LAYERS: [(&str, &str); 12] = [
     (
         "master/core/src/state",
         "values command agents operations frameworks reservations cluster services moves restore \
-         queries codec",
+         events queries codec",
     ),
     (
         "raft/src",
@@ -33,7 +33,11 @@ const LAYERS: [(&str, &str); 12] = [
          leadership node lifecycle offline",
     ),
     ("common/resources/src", "containers types resource set operation task cluster format"),
-    ("agent/src", "core config storage transfer exec startup driver session metrics http emulated"),
+    (
+        "agent/src",
+        "core config secrets names storage transfer exec backup startup driver session metrics \
+         http emulated",
+    ),
     ("chaos/src", "wait outcome report cluster client check drills catalog"),
     ("src/cli", "output client resource resolve selection watch listing mutation commands"),
     ("proto/src", "fields limits json writer recordio codec zk v0 convert"),

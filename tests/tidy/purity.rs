@@ -24,7 +24,17 @@ const PURE: [(&str, &[&str]); 8] = [
     ),
     (
         "master/core/src/state/mod.rs",
-        &["resources", "serde", "thiserror", "rmp_serde", "sha2", "crate::state", "super", "self"],
+        &[
+            "resources",
+            "serde",
+            "thiserror",
+            "rmp_serde",
+            "sha2",
+            "jiff::tz::Offset",
+            "crate::state",
+            "super",
+            "self",
+        ],
     ),
     (
         "master/core/src/allocator/mod.rs",
@@ -32,7 +42,7 @@ const PURE: [(&str, &[&str]); 8] = [
     ),
     ("master/core/src/leader/types/mod.rs", LEADER_IMPORTS),
     ("master/core/src/leader/core/mod.rs", LEADER_IMPORTS),
-    ("master/core/src/moves/mod.rs", &["resources", "crate::state"]),
+    ("master/core/src/moves/mod.rs", &["resources", "crate::state", "super"]),
     (
         "master/src/services/mod.rs",
         &[
@@ -40,9 +50,11 @@ const PURE: [(&str, &[&str]); 8] = [
             "serde",
             "serde_json",
             "serde_saphyr",
+            "minijinja",
             "schema",
             "edge::auth::user",
             "edge::input::closest",
+            "crate::services",
             "crate::state",
             "crate::allocator",
             "crate::leader::types",

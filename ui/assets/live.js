@@ -112,6 +112,12 @@ async function failOver() {
   const { peers = "", master = "" } = part("cluster").dataset;
   const origin = await Promise.any(peers.split(" ").filter(Boolean).map(probe)).catch(() => null);
   if (!origin) return false;
+  // A definition may hold passwords and exceed the limit of a URL, so it stays in this page.
+  if (document.querySelector(".editor")) {
+    const title = `Master ${master} does not answer. Wait, or copy your changes to ${origin}/ui/`;
+    part("offline").querySelector("strong")?.replaceChildren(title);
+    return false;
+  }
   const target = new URL(source.pathname + source.search, origin);
   target.searchParams.set("lost_master", master);
   for (const [name, value] of new FormData(form ?? undefined)) {

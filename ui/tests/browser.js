@@ -4,10 +4,11 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { appendFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
+import { userInfo } from "node:os";
 import { join } from "node:path";
 import { after, afterEach, test } from "node:test";
 
-import { SECRET, TIMEOUT_MS, startBrowser, startCluster, until } from "./support.js";
+import { SECRET, TIMEOUT_MS, seedRepository, startBrowser, startCluster, until } from "./support.js";
 
 const MARKUP = "<script>window.injected=1</script><img src=x id=injected>";
 
@@ -21,8 +22,8 @@ const baseURL = `http://${masters.find((master) => master !== firstLeader).http}
 const violations = [];
 afterEach(() => assert.deepEqual(violations.splice(0), []));
 
-async function open(username) {
-  const httpCredentials = { username, password: SECRET };
+async function open(username, password = SECRET) {
+  const httpCredentials = { username, password };
   const tab = await browser.newPage({ baseURL, httpCredentials });
   tab.setDefaultTimeout(TIMEOUT_MS);
   tab.on("pageerror", (error) => violations.push(error.message));
@@ -33,6 +34,12 @@ async function open(username) {
 }
 
 const page = await open("ops");
+await until("the new cluster has enabled all features", async () => {
+  const server = await (await page.request.get("/api/v1/server")).json();
+  return server.level === server.level_known;
+});
+const team = await openAsTeam("alice");
+const editor = team.getByRole("textbox", { name: "Definition" });
 const see = (selector, hasText, tab = page) => tab.locator(selector, { hasText }).first().waitFor();
 const control = (text, tab = page) => tab.locator(`main :is(a, button):text-is("${text}")`).first();
 const column = (label, tab = page) => tab.locator(`td[data-label="${label}"]`).allInnerTexts();
@@ -50,12 +57,28 @@ async function preview(values, tab = page) {
 }
 
 /** Chooses an action, previews it if it has inputs, confirms it and waits for the result. */
-async function act(label, values, result) {
-  await click(label);
-  if (values) await preview(values);
-  assert.deepEqual(await page.locator("#action [role=alert]").allInnerTexts(), []);
-  await page.locator("button[value=confirm]").click();
-  await see("#notices", result);
+async function act(label, values, result, tab = page) {
+  await click(label, tab);
+  if (values) await preview(values, tab);
+  assert.deepEqual(await tab.locator("#action [role=alert]").allInnerTexts(), []);
+  await Promise.all([tab.waitForEvent("load"), tab.locator("button[value=confirm]").click()]);
+  await see("#notices", result, tab);
+}
+
+/** Opens a page for a new principal of the role `sales`. */
+async function openAsTeam(name, ...flags) {
+  const { secret } = await cli("principal", "create", name, "--role", "sales", ...flags);
+  const tab = await open(name, secret);
+  await until("the follower knows it", async () => (await tab.request.get("/api/v1/server")).ok());
+  return tab;
+}
+
+/** Like `see`, without waiting for the page's own refresh. */
+function seeOnReload(selector, hasText, tab = page) {
+  return until(`${selector} has ${hasText}`, async () => {
+    await tab.reload();
+    return tab.locator(selector, { hasText }).count();
+  });
 }
 
 test("the root leads to the UI, which needs credentials and forbids framing", async () => {
@@ -190,6 +213,123 @@ test("a service is restarted and scaled, and a pending instance is explained", a
   await see("h1", "feed");
 });
 
+const cart = () => cli("service", "inspect", "cart");
+const cartIsReady = () => until("cart is ready", async () => (await cart()).state === "ready");
+
+test("the overview leads with the viewer's services, those with problems first", async () => {
+  const [to, key] = [join(root, "cluster/backups"), join(root, "key")];
+  writeFileSync(key, seedRepository(join(to, "cart/cart-0")));
+  await cli("secret", "set", "key", "--role", "sales", "--from-file", key);
+  const service = {
+    name: "cart",
+    role: "sales",
+    user: userInfo().uid === 0 ? "nobody" : userInfo().username,
+    command: "echo open | tee data/row\nexec sleep 3600\n",
+    env: { COLOUR: "red", ZIP: "007", NOTE: `</textarea>${MARKUP}\r\n é`, BLOCK: " a \n\n" },
+    resources: { cpus: 0.1, mem: "64MiB" },
+    volumes: [{ name: "data", size: "8MiB" }],
+    backup: { to, password: { secret: "key" }, max_pause: "60s" },
+  };
+  const url = `http://${(await leader()).http}/api/v1/services`;
+  assert.equal((await team.request.post(url, { data: service })).status(), 200);
+  await cartIsReady();
+  await until("feed runs", async () => (await cli("service", "inspect", "feed")).ready === 2);
+  await page.goto("/ui/");
+  const headings = await page.locator("h2").allInnerTexts();
+  assert.deepEqual(headings.slice(0, 2), ["Services", "Needs attention"]);
+  assert.deepEqual(await column("Service"), ["feed", "cart"]);
+  await team.goto("/ui/");
+  assert.deepEqual(await column("Service", team), ["cart"]);
+  assert.doesNotMatch(await team.locator("main").innerText(), /feed|not view/);
+  await see(".tiles", "Tasks: 1", team);
+  for (const path of ["services/feed", "services/feed/events", "actions/edit?service=feed"]) {
+    assert.equal((await team.request.get(`/ui/${path}`)).status(), 404, path);
+  }
+});
+
+test("the YAML applies back unchanged, and an invalid edit keeps its text", async () => {
+  await click("cart", team);
+  const yaml = await team.locator('[data-key="Definition"] pre').textContent();
+  assert.match(yaml, /^name: cart\nrole: sales\n/);
+  await click("Edit", team);
+  assert.equal(await editor.inputValue(), yaml);
+  await preview({}, team);
+  assert.deepEqual(await team.locator("#preview li").allInnerTexts(), ["Nothing changes."]);
+  await click("Edit", team);
+  assert.equal(await editor.inputValue(), yaml);
+  for (const [text, reason] of [
+    [`\n${yaml.replace("instances", "instanses")}`, /line 4.*instanses/],
+    [yaml.replace("name: cart", "name: other"), "only the service 'cart'"],
+    [yaml.replace("8MiB", "4MiB"), "would lose data"],
+  ]) {
+    await preview({ Definition: text }, team);
+    await see("#action [role=alert]", reason, team);
+    assert.equal(await editor.inputValue(), text);
+  }
+});
+
+test("an edit of an older revision is refused, and applies after a new preview", async () => {
+  await team.goto("/ui/actions/edit?service=cart");
+  const text = (await editor.inputValue()).replace("COLOUR: red", "COLOUR: blue");
+  await preview({ Definition: text }, team);
+  await see("#preview", /env.COLOUR: changed.*instances restart/, team);
+  const changed = await team.locator(".diff :not(.same)").allTextContents();
+  assert.deepEqual(changed, ["  COLOUR: red", "  COLOUR: blue"]);
+
+  const other = { ...(await cart()).definition, max_unavailable: 2 };
+  await cli("service", "apply", "-f", file("cart.json", other));
+  await click("Update service", team);
+  await see("#action [role=alert]", "based on an older revision", team);
+  await see('[data-key="Current definition"]', "max_unavailable: 2", team);
+  assert.equal(await editor.inputValue(), text);
+  assert.deepEqual((await cart()).definition, other);
+
+  await click("Compare with the current definition", team);
+  await see(".diff .removed", "max_unavailable: 2", team);
+  await click("Update service", team);
+  await see("#notices", "Definition applied", team);
+  assert.deepEqual((await cart()).definition.env, { ...other.env, COLOUR: "blue" });
+});
+
+test("a team reverts its service, restores a backup, and sees usage, events and logs", async () => {
+  assert.deepEqual(await column("Version", team), ["3", "2", "1"]);
+  await cartIsReady();
+  await act("Revert", {}, "Service reverted", team);
+  await see('[data-key="Definition"]', "COLOUR: red", team);
+  await cartIsReady();
+  await act("Back up", {}, "Backup started", team);
+  await seeOnReload('[data-key="Backup jobs"] tr', /backup.*finished/s, team);
+  await act("Verify", {}, "Verification started", team);
+  await seeOnReload('td[data-label="Verified"]', "ago", team);
+  await seeOnReload('[data-key="Usage"] td[data-label="Memory"]', /B of 64\sMB/, team);
+  await click("cart-0", team);
+  await see("#log", "open", team);
+  await team.goto("/ui/services/cart/backups");
+  await act("Restore", {}, "Restore started", team);
+  await seeOnReload('[data-key="Backup jobs"] tr', /restore.*finished/s, team);
+  await cartIsReady();
+  await team.goto("/ui/services/cart/events?kind=applied");
+  assert.deepEqual(await column("Principal", team), ["alice", "alice", "ops", "alice"]);
+  await team.close();
+
+  const reader = await openAsTeam("bob", "--read-only");
+  await reader.goto("/ui/services/cart");
+  assert.equal((await column("Backup", reader)).length, 1);
+  assert.ok(await control("Edit", reader).isDisabled());
+  assert.equal(await reader.locator('a[href^="/ui/actions/"]').count(), 0);
+  await reader.close();
+});
+
+test("running tasks come before newer ones that have ended", async () => {
+  await page.goto("/ui/services/cart");
+  await act("Stop", {}, "Stop requested");
+  await seeOnReload(".title .badge", "stopped");
+  await page.goto("/ui/tasks");
+  assert.match((await column("State")).join(" "), /^running running( killed)+$/);
+  await page.goto("/ui/tasks?sort=-launched_at");
+  assert.equal((await column("State"))[0], "killed");
+});
+
 test("lists are searched, sorted and paged through their URL", async () => {
   const operations = Array.from({ length: 60 }, (_, index) => {
     const labels = { labels: [{ key: "shard", value: `n${index + 1}` }] };
@@ -320,6 +460,7 @@ test("masters and agents refuse cross-site requests, but not other clients", asy
 test("a drain with moves shows what blocks it, is cancelled, and then finishes", async () => {
   // Its pending instance would use up its disruption budget, and block every drain.
   await cli("service", "delete", "feed", "--delete-volumes", "--wait");
+  await cli("service", "delete", "cart", "--delete-volumes", "--wait");
   const command = `test ! -e ${root}/$HOLDFAST_INSTANCE.sick`;
   const service = {
     name: "pair",
@@ -373,10 +514,18 @@ test("pages continue when the leader is killed, and turn stale without a quorum"
   const onLeader = await open("ops");
   await onLeader.goto(`http://${killed.http}${path}`);
   await page.goto(`http://${survivor.http}${path}`);
+  const idle = { name: "idle", role: "db", instances: 0, command: "true", resources: { cpus: 1 } };
+  await cli("service", "apply", "-f", file("idle.json", idle));
+  const editing = await open("ops");
+  await editing.goto(`http://${killed.http}/ui/actions/edit?service=idle`);
+  await editing.getByRole("textbox").fill("half edited");
   await page.getByRole("searchbox").fill("half typed");
   process.kill(killed.pid, "SIGKILL");
   await see("#notices", /The leader changed.*was elected in term/);
   await see("#notices", `Master ${killed.id} stopped answering`, onLeader);
+  await see("#offline", "copy your changes", editing);
+  assert.equal(await editing.getByRole("textbox").inputValue(), "half edited");
+  await editing.close();
   await cli("reservation", "create", "--agent", "S0", "--role", "late", "--resources", "mem:7");
   for (const tab of [page, onLeader]) {
     await see("td", "late", tab);

@@ -1,7 +1,8 @@
 // A local cluster with authentication and ACLs, and a headless browser.
 
 import { execFile, execFileSync } from "node:child_process";
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { createHash } from "node:crypto";
+import { chmodSync, cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
@@ -36,11 +37,14 @@ function acls() {
     rules[action] = [{ principals, [object]: { type: "NONE" } }];
   }
   rules.view_roles.unshift({ principals, roles: { values: ["ads"] } });
+  rules.manage_acls = [{ principals: { values: ["ops"] }, acls: { type: "ANY" } }];
   return rules;
 }
 
 export async function startCluster() {
   const root = mkdtempSync(join(tmpdir(), "holdfast-ui-"));
+  // The tasks of a team run as another user.
+  chmodSync(root, 0o711);
   const dir = join(root, "cluster");
   const file = (name, value) => {
     writeFileSync(join(root, name), JSON.stringify(value), { mode: 0o600 });
@@ -75,6 +79,15 @@ export async function startCluster() {
     return masters.find((master) => master.id === id);
   };
   return { root, masters, agents, cli, file, leader };
+}
+
+/** Creates a restic repository whose key, unlike a new one, opens at once. Returns its password. */
+export function seedRepository(dir) {
+  const source = (name) => new URL(`../../tests/data/restic/${name}`, import.meta.url);
+  const id = createHash("sha256").update(readFileSync(source("key.json"))).digest("hex");
+  cpSync(source("key.json"), join(dir, "keys", id));
+  cpSync(source("config"), join(dir, "config"));
+  return "test-password";
 }
 
 export function startBrowser() {

@@ -68,6 +68,7 @@ impl AccessFlags {
         let acls = self.acls.as_deref().filter(is_given).map(read_acls).transpose()?;
         let authorizer = acls.map(Authorizer::new).unwrap_or_default();
         let authenticator = Authenticator::new(credentials.unwrap_or_default(), required);
+        let authorizer = authorizer.with_principals(authenticator.principals());
         let executor_tokens = self.authenticate_http_executors.then(Arc::default);
         Ok(Access { authenticator, authorizer, required, executor_tokens })
     }

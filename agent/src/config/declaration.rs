@@ -13,6 +13,7 @@ use proto::mesos::v1;
 use resources::cluster::message::Attribute;
 use resources::format::parse as grammar;
 use resources::format::wire::ResourceForm;
+use resources::resource::value::Ranges;
 use resources::resource::{DiskSourceKind, Resource};
 use resources::set::Resources;
 use resources::types::role::Role;
@@ -32,6 +33,15 @@ pub struct Literal {
     pub(crate) resources: Option<Declared>,
     pub(crate) attributes: Option<Vec<Attribute>>,
     pub(crate) hostname: Option<String>,
+}
+
+/// Parses `--default-ports`, which has the syntax of `ports` in `--resources`.
+pub(super) fn default_ports(flag: &str) -> Result<Ranges, ConfigError> {
+    let strict = declaration::resources(&format!("ports:{}", input::unquote(flag))).ok();
+    match strict.and_then(|text| grammar::value(text.strip_prefix("ports:")?).ok()) {
+        Some(grammar::ParsedValue::Ranges(ranges)) => Ok(ranges),
+        _ => Err(invalid_flag("default-ports", flag, "ranges such as [5432-5432,31000-32000]")),
+    }
 }
 
 /// Returns the meant readings, and collects the literal ones and the warnings.

@@ -6,7 +6,9 @@
 //! - `environment.rs`: the environment of tasks and executors
 //! - `declaration.rs`: `--resources`, `--attributes` and `--hostname`
 //! - `masters.rs`: `--master`
+//! - `dns.rs`: the names of services
 //! - `isolation.rs`: limits, mounts and containers
+//! - `backups.rs`: backup directories and the limits of restic
 //! - `volumes.rs`: hard limits on the sizes of volumes
 //! - `fetcher.rs`, `images.rs`, `logs.rs`: downloads, images and log rotation
 //!
@@ -14,7 +16,9 @@
 //! `startup/detect.rs` does. See `docs/configuration.md`.
 
 mod access;
+pub mod backups;
 mod declaration;
+pub mod dns;
 mod environment;
 pub mod fetcher;
 pub mod images;
@@ -38,6 +42,7 @@ use thiserror::Error;
 
 use resources::cluster::message::{Attribute, Domain};
 use resources::format::parse;
+use resources::resource::value::Ranges;
 use resources::set::Resources;
 use resources::types::id::ClusterId;
 use resources::types::role::Role;
@@ -80,6 +85,9 @@ pub struct Flags {
     /// Resources as text, JSON or file:///path; omitted cpus, mem, disk and ports are detected
     #[arg(long, value_name = "TEXT|JSON|file:///PATH")]
     pub resources: Option<String>,
+    /// Ports to offer if --resources names none
+    #[arg(long, value_name = "RANGES", default_value = "[31000-32000]")]
+    pub default_ports: String,
     /// Attributes for placement constraints, as `name:value;…`
     #[arg(long, value_name = "TEXT")]
     pub attributes: Option<String>,
@@ -107,6 +115,12 @@ pub struct Flags {
     /// Isolation flags
     #[command(flatten)]
     pub isolation: isolation::IsolationFlags,
+    /// DNS flags
+    #[command(flatten)]
+    pub dns: dns::DnsFlags,
+    /// Backup flags
+    #[command(flatten)]
+    pub backups: backups::BackupFlags,
     /// Fetcher flags
     #[command(flatten)]
     pub fetcher: fetcher::FetcherFlags,
@@ -217,8 +231,12 @@ pub struct Config {
     pub resources: Resources,
     /// All resource names in `--resources`, including those with an amount of zero.
     pub resource_names: BTreeSet<String>,
+    /// The settings for backups.
+    pub backups: backups::BackupConfig,
     /// The hard limit that new volumes get.
     pub volume_enforcement: VolumeEnforcement,
+    /// The ports to offer if `resources` names none.
+    pub default_ports: Ranges,
     /// Role of detected resources.
     pub default_role: Role,
     /// The attributes for placement constraints.
@@ -239,6 +257,8 @@ pub struct Config {
     pub access: Access,
     /// Limits, mounts and containers.
     pub isolation: isolation::IsolationConfig,
+    /// The DNS server.
+    pub dns: dns::DnsConfig,
     /// Downloads and their cache.
     pub fetcher: fetcher::FetcherConfig,
     /// Registries and the image store.
@@ -345,6 +365,7 @@ impl Flags {
             .map_err(|error| invalid_flag("join-cluster", error, "the id of a cluster"))?;
         let credential = self.credential.filter(|path| !path.is_empty());
         let isolation = self.isolation.config()?;
+        let has_quotas = isolation.has(isolation::Isolator::DiskXfs);
         Ok(Config {
             masters,
             zk,
@@ -356,10 +377,10 @@ impl Flags {
             hostname: hostname.unwrap_or_else(|| listen.host.clone()),
             listen,
             advertise,
-            volume_enforcement: self
-                .volumes
-                .enforcement(isolation.has(isolation::Isolator::DiskXfs))?,
+            volume_enforcement: self.volumes.enforcement(has_quotas)?,
             isolation,
+            dns: self.dns.config()?,
+            backups: self.backups.config()?,
             fetcher: self.fetcher.config(work_dir.as_ref())?,
             images: self.images.config(work_dir.as_ref())?,
             logs: self.logs.config()?,
@@ -367,6 +388,7 @@ impl Flags {
             resources,
             resource_names,
             default_role,
+            default_ports: declaration::default_ports(&self.default_ports)?,
             attributes,
             identity: self.tls.identity()?,
             credential: credential.map(|path| read_credential(&path)).transpose()?,
@@ -452,6 +474,7 @@ impl Flags {
         ];
         let always = [
             ("listen", &self.listen),
+            ("default_ports", &self.default_ports),
             ("default_role", &self.default_role),
             ("reconfiguration_policy", &self.reconfiguration_policy),
             ("gc_delay", &self.gc_delay),
@@ -465,7 +488,10 @@ impl Flags {
         ];
         let given = optional.into_iter().filter_map(|(name, text)| Some((name, text.as_ref()?)));
         let texts = given.chain(always).map(|(name, text)| (name.to_owned(), text.clone()));
-        let texts = texts.chain(self.volumes.values());
+        let texts = texts
+            .chain(self.volumes.values())
+            .chain(self.backups.values())
+            .chain(self.dns.values());
         let texts = texts.chain(self.fetcher.values()).chain(self.images.values());
         let texts = texts.chain(self.logs.values()).chain(self.isolation.values());
         let texts = texts.chain([("import_mesos".to_owned(), self.import_mesos.to_string())]);

@@ -32,6 +32,7 @@ impl fmt::Display for MessageDisplay<'_> {
                     });
                 write!(f, "statuses {}", list(updates))
             }
+            AgentMessage::Backup(report) => write!(f, "job {}: {:?}", report.job, report.status),
             AgentMessage::Transfer(report) => write!(f, "transfer of {report}"),
             AgentMessage::Exited(exits) => {
                 let exits = exits.iter().map(|exit| format!("{} {}", exit.executor, exit.status));

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::display::MessageDisplay;
 use super::tasks::DurableTasks;
 use super::tasks::event::{RunnerAction, TaskEvent, TaskWrite};
+use resources::cluster::backup::{BackupReport, BackupWork};
 use resources::cluster::message::{
     AgentInfo, AgentMessage, Fence, MasterMessage, Order, OrderResult, Outcome, Retry,
 };
@@ -40,6 +41,8 @@ pub(crate) enum Event {
     VolumesChecked(Vec<VolumeCheck>),
     /// The progress of a transfer, for the leader.
     Transfer(TransferReport),
+    /// The progress of backup work, for the leader.
+    Backup(Box<BackupReport>),
     /// The work directory's disk became full, or has space again.
     DiskFull(bool),
     /// Unregister now, without waiting for status acknowledgements.
@@ -72,6 +75,8 @@ pub(crate) enum Action {
     Masters(Vec<String>),
     /// Run these transfers, and stop all others.
     Transfers(Vec<Transfer>),
+    /// Run this backup work, and stop all other.
+    Backups(Vec<BackupWork>),
     /// Close the stream and search for the leader again.
     Close {
         /// The reason, for the log.
@@ -422,6 +427,7 @@ impl fmt::Display for Action {
                 write!(f, "{pings_missed_max} may be missed")
             }
             Self::Masters(masters) => write!(f, "use masters {}", masters.join(",")),
+            Self::Backups(work) => write!(f, "backups {}", list(work)),
             Self::Transfers(transfers) => write!(f, "transfers {}", list(transfers)),
             Self::Close { reason, pause } => write!(f, "close, {pause:?} pause: {reason}"),
             Self::EmptyTrash(upto) => write!(f, "empty the trash up to {upto}"),

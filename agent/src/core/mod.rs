@@ -33,8 +33,9 @@ pub(crate) mod tasks;
 pub(crate) mod volume_locks;
 mod volume_status;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use resources::cluster::capability::Features;
 use resources::cluster::message::{
     AgentMessage, Fence, Instruction, MasterMessage, Order, Registration,
 };
@@ -50,6 +51,7 @@ use self::orders::{ActiveBatch, Origin};
 use self::shutdown::ShutdownState;
 use self::tasks::Tasks;
 use self::tasks::event::Settings;
+use self::tasks::row::TaskName;
 
 /// Maximum number of orders per checkpoint.
 const BATCH_ORDERS_MAX: usize = 1_024;
@@ -67,6 +69,7 @@ pub(crate) struct Core {
     nonce: u64,
     /// The protocol of the agent's port.
     scheme: Scheme,
+    features: Features,
     /// All resources with operations applied. Corresponds to `applied_seq` unless a batch is
     /// active.
     total: Resources,
@@ -88,6 +91,8 @@ pub(crate) struct Core {
     tasks: Tasks,
     /// Instructions that wait for the orders received before them.
     instructions: VecDeque<Instruction>,
+    /// The tasks that were killed before the welcome, until that kill is repeated.
+    cancelled: BTreeSet<TaskName>,
     /// Set by [`Action::Exit`]; later events are ignored.
     ended: bool,
     shutdown: ShutdownState,
@@ -115,6 +120,7 @@ impl Core {
         total: Resources,
         unavailable: BTreeMap<VolumeKey, UnavailableVolume>,
     ) -> Self {
+        let names = if settings.resolves_names { Features::RESOLVES_NAMES } else { Features::NONE };
         let (nonce, scheme) = (settings.nonce, settings.scheme);
         let tasks = Tasks::new(settings, durable.agent_id.clone(), durable.tasks);
         Self {
@@ -124,6 +130,7 @@ impl Core {
             masters: durable.masters,
             nonce,
             scheme,
+            features: Features::BUILT_IN.with(names),
             total,
             applied_seq: durable.applied_seq,
             failed_seq: durable.failed_seq,
@@ -140,6 +147,7 @@ impl Core {
             is_total_requested: false,
             tasks,
             instructions: VecDeque::new(),
+            cancelled: BTreeSet::new(),
             ended: false,
             shutdown: ShutdownState::default(),
         }
@@ -175,6 +183,11 @@ impl Core {
             Event::Transfer(report) => {
                 if matches!(self.session, Session::Registered(_)) {
                     actions.push(Action::Send(AgentMessage::Transfer(report)));
+                }
+            }
+            Event::Backup(report) => {
+                if matches!(self.session, Session::Registered(_)) {
+                    actions.push(Action::Send(AgentMessage::Backup(report)));
                 }
             }
             Event::DiskFull(is_full) => self.is_disk_full = is_full,
@@ -241,6 +254,7 @@ impl Core {
         self.session = Session::Closed;
         self.queue.clear();
         self.instructions.clear();
+        self.cancelled.clear();
         let upto = self.batch.as_ref().map_or(self.applied_seq, ActiveBatch::upto);
         self.tasks.drop_launch_facts_after(upto);
         self.tasks.cancel_retries();
@@ -329,12 +343,13 @@ impl Core {
             }
             MasterMessage::Orders(orders) => self.enqueue_orders(orders, actions),
             MasterMessage::Acknowledge { upto } => self.acknowledge(upto),
+            MasterMessage::Backups(work) => actions.push(Action::Backups(work)),
             MasterMessage::Transfers(transfers) => actions.push(Action::Transfers(transfers)),
             MasterMessage::SendTotal => {
                 self.is_total_requested = true;
                 self.send_deferred(actions);
             }
-            MasterMessage::Instruct(instruction) => self.instructions.push_back(instruction),
+            MasterMessage::Instruct(instruction) => self.enqueue_instruction(instruction),
             MasterMessage::Ping => actions.push(Action::Send(AgentMessage::Pong)),
             MasterMessage::Masters(masters) => {
                 if masters != self.masters {
@@ -448,6 +463,7 @@ impl Core {
             boot_counter: self.identity.boot_counter,
             process_nonce: Some(self.nonce),
             transfer_scheme: Some(self.scheme),
+            features: self.features,
             agent_id: self.agent_id.clone(),
             fence: self.fence.clone(),
             info: self.identity.info.clone(),

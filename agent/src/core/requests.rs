@@ -39,6 +39,19 @@ impl Core {
         self.tasks.next_tick()
     }
 
+    /// A kill before the welcome is for a launch that follows it.
+    pub(super) fn enqueue_instruction(&mut self, instruction: Instruction) {
+        if let Instruction::Kill { framework_id, task_id, .. } = &instruction {
+            let name = TaskName { framework_id: framework_id.clone(), task_id: task_id.clone() };
+            if matches!(self.session, Session::Registering(_)) {
+                self.cancelled.insert(name);
+            } else {
+                self.cancelled.remove(&name);
+            }
+        }
+        self.instructions.push_back(instruction);
+    }
+
     /// Executes queued instructions once all earlier orders are done, so that a kill cannot
     /// overtake its launch.
     pub(super) fn execute_instructions(&mut self) {
@@ -47,8 +60,8 @@ impl Core {
         }
         while let Some(instruction) = self.instructions.pop_front() {
             match instruction {
-                Instruction::Kill { framework_id, task_id, grace } => {
-                    self.tasks.kill(&TaskName { framework_id, task_id }, grace);
+                Instruction::Kill { framework_id, task_id, grace, stop } => {
+                    self.tasks.kill(&TaskName { framework_id, task_id }, grace, stop);
                 }
                 Instruction::ShutDownExecutor(name) => self.tasks.shut_down(&name),
                 Instruction::ShutDownFramework(id) => self.tasks.shut_down_framework(&id),
@@ -77,11 +90,13 @@ impl Core {
             | Instruction::AcknowledgeStatus { .. }
             | Instruction::ExecutorMessage { .. } => None,
         });
-        killed.collect()
+        let cancelled = self.cancelled.iter().filter(|it| it.framework_id == *framework_id);
+        killed.chain(cancelled.map(|it| it.task_id.clone())).collect()
     }
 
     /// Checkpoints all task changes, then emits the actions and messages that depend on them.
     pub(super) fn flush_tasks(&mut self, actions: &mut Vec<Action>) {
+        self.resolve_crashes();
         let out = self.tasks.flush();
         if !out.writes.is_empty() {
             let writes = out.writes.into_iter().map(Write::Tasks).collect();

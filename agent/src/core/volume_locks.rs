@@ -99,7 +99,7 @@ impl Core {
     }
 
     /// Ignores the lock of an earlier volume with the same name.
-    fn activity_on(&self, key: &VolumeKey) -> Option<Activity> {
+    pub(super) fn activity_on(&self, key: &VolumeKey) -> Option<Activity> {
         let (create_seq, activity) = self.locks.get(key)?;
         (self.volumes.get(key)?.create_seq == *create_seq).then_some(*activity)
     }

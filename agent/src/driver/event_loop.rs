@@ -18,9 +18,11 @@ use resources::types::time::Timestamp;
 use super::counters::Counters;
 use super::handle::{ExecutorCallError, Input, Signal, State, Stream, StreamId, Subscription};
 use super::reporting::{affects_monitors, ends_executor};
+use super::task_monitor::TaskMonitor;
 use super::view::{ExecutorView, TaskView, View};
 use super::volume_monitor::{UnavailableVolumes, VolumeMonitor};
 use super::{abort, agent_info, volume_monitor};
+use crate::backup::{Backups, Inventory};
 use crate::core::Core;
 use crate::core::event::{Action, Event, Pause, VolumeKey, VolumeStep, Write};
 use crate::core::tasks::event::{Clock, RunnerAction, TaskEvent};
@@ -45,6 +47,7 @@ pub(super) struct EventLoop {
     pub(super) headroom: Headroom,
     pub(super) volumes: Volumes,
     pub(super) transfers: Transfers,
+    pub(super) backups: Backups,
     pub(super) guards: super::volume_locks::Guards,
     pub(super) stream: Option<Stream>,
     pub(super) is_registered: bool,
@@ -62,6 +65,7 @@ pub(super) struct EventLoop {
     pub(super) usage_monitor: UsageMonitor,
     pub(super) usage: watch::Receiver<Usage>,
     pub(super) host: Option<HostCondition>,
+    pub(super) task_monitor: TaskMonitor,
     pub(super) sandbox_gc: SandboxGc,
     pub(super) volume_monitor: VolumeMonitor,
     /// Tasks whose terminal state has been logged.
@@ -76,12 +80,7 @@ impl EventLoop {
         let mut next_input = None;
         while let Some(input) = next_input.take().or_else(|| inbox.blocking_recv()) {
             match input {
-                Input::Event(event @ Event::VolumesChecked(_)) => {
-                    self.check_disk();
-                    let before = self.unavailable_volumes();
-                    self.step(event);
-                    volume_monitor::log_changes(&before, &self.unavailable_volumes());
-                }
+                Input::Event(event @ Event::VolumesChecked(_)) => self.note_volumes(event),
                 Input::Event(event) => self.step(event),
                 Input::Tasks(event) => {
                     let mut events = vec![event];
@@ -110,8 +109,7 @@ impl EventLoop {
                             next_input = coalesce_orders(&mut inbox, id, &fence, orders);
                             self.check_disk();
                         }
-                        self.decode_for_core(&message);
-                        self.step(Event::Received(fence, message));
+                        self.receive(fence, message);
                     }
                 }
                 Input::Closed(id) => {
@@ -132,6 +130,22 @@ impl EventLoop {
                 }
             }
         }
+    }
+
+    fn receive(&mut self, fence: Fence, message: MasterMessage) {
+        let abandoned = self.abandon_unfilled(&fence);
+        self.decode_for_core(&message);
+        self.step(Event::Received(fence, message));
+        if !abandoned.is_empty() {
+            self.note_volumes(Event::VolumesChecked(abandoned));
+        }
+    }
+
+    fn note_volumes(&mut self, checked: Event) {
+        self.check_disk();
+        let before = self.unavailable_volumes();
+        self.step(checked);
+        volume_monitor::log_changes(&before, &self.unavailable_volumes());
     }
 
     /// Passes on the call of a subscribed executor.
@@ -228,6 +242,8 @@ impl EventLoop {
         self.usage_monitor.set(self.core.total().volumes().cloned().collect());
         let live = self.core.executors().map(|(_, row)| row.container.clone());
         self.sandbox_gc.set(live.collect::<BTreeSet<String>>());
+        self.backups.observe(|| Inventory::of(&self.core));
+        self.update_task_monitor();
         self.volume_monitor.set(self.core.recorded_volumes());
     }
 
@@ -254,6 +270,9 @@ impl EventLoop {
         match action {
             Action::Checkpoint(writes) => self.commit(&writes),
             Action::Volumes(step) => {
+                if let Err(error) = self.mark_volumes(&step) {
+                    abort(&format!("cannot record which volumes are unfilled: {error}"));
+                }
                 if self.steps.send(step).is_err() {
                     abort("the thread that changes volumes has ended");
                 }
@@ -272,6 +291,7 @@ impl EventLoop {
                 self.report_usage();
             }
             Action::Masters(masters) => drop(self.masters.send_replace(masters)),
+            Action::Backups(all) => self.backups.assign(all, Inventory::of(&self.core)),
             Action::Transfers(all) => self.transfers.assign(all, &self.core.recorded_volumes()),
             Action::Close { reason, pause } => {
                 self.signal(Signal::Close { reason, pause });
@@ -338,7 +358,8 @@ impl EventLoop {
             if let Some((_, percent)) = work_dir.filter(|_| self.headroom.is_full()) {
                 *percent = Some(100);
             }
-            let report = usage::report(&self.usage.borrow(), host);
+            let tasks = self.task_monitor.usage.borrow().clone();
+            let report = usage::report(&self.usage.borrow(), host, tasks);
             drop(stream.outbox.try_send(AgentMessage::Usage(report)));
         }
     }

@@ -13,10 +13,14 @@ use resources::cluster::usage::HostCondition;
 use resources::task::{ExecutorName, TaskStatus};
 use resources::types::id::{AgentId, TaskId};
 
+use super::hints::Hints;
+use super::principals::PrincipalSync;
 use super::{View, VolumeLock};
 use crate::core::event::{Event, Pause, VolumeKey};
 use crate::core::tasks::event::TaskEvent;
 use crate::core::volume_locks::Activity;
+use crate::names::Directory;
+use crate::secrets::Secrets;
 use crate::transfer::Transfers;
 
 /// Distinguishes a stream from earlier ones.
@@ -120,21 +124,44 @@ pub(crate) enum Input {
 pub(crate) struct Handle {
     /// `None` in an emulated agent.
     pub(crate) transfers: Option<Transfers>,
+    /// `None` in an emulated agent.
+    pub(crate) secrets: Option<Secrets>,
+    /// `None` if the agent has no DNS server.
+    pub(crate) names: Option<Arc<Directory>>,
+    /// `None` in an emulated agent.
+    pub(crate) principals: Option<Arc<PrincipalSync>>,
     /// The name of the master that last accepted a stream.
     pub(crate) master_hostname: Arc<Mutex<Option<String>>>,
+    pub(crate) hints: Arc<Hints>,
     pub(super) inputs: mpsc::Sender<Input>,
     pub(super) state: watch::Receiver<State>,
     pub(super) masters: watch::Receiver<Vec<String>>,
 }
 
 impl Handle {
+    /// Follows the principals on the current session until the result is dropped.
+    pub(crate) fn follow_principals(&self) -> Option<tokio::task::JoinSet<()>> {
+        let link = self.secrets.as_ref()?.link()?;
+        Some([self.principals.clone()?.follow(link)].into_iter().collect())
+    }
+
     /// Creates the handle of an event loop from the outer ends of its channels.
     pub(crate) fn new(
         inputs: mpsc::Sender<Input>,
         state: watch::Receiver<State>,
         masters: watch::Receiver<Vec<String>>,
     ) -> Self {
-        Self { transfers: None, master_hostname: Arc::default(), inputs, state, masters }
+        Self {
+            transfers: None,
+            secrets: None,
+            names: None,
+            principals: None,
+            master_hostname: Arc::default(),
+            hints: Arc::default(),
+            inputs,
+            state,
+            masters,
+        }
     }
     /// Replaces the current stream. The core then registers on the new one.
     pub(crate) async fn opened(&self, stream: Stream) {

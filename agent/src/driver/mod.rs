@@ -7,11 +7,14 @@
 //!
 //! - `event_loop.rs`: the loop
 //! - `handle.rs`: the interface for sessions, the HTTP server and the runner
+//! - `principals.rs`: follows the principals, and reports commands for the audit log
 //! - `view.rs`: a snapshot of the agent for readers
 //! - `agent_info.rs`: the `AgentInfo` message for executors and the HTTP API
 //! - `reporting.rs`, `counters.rs`: log and count checkpointed changes
 //! - `volume_locks.rs`: locks volumes for copies, and rolls back interrupted imports
+//! - `hints.rs`: hints that another master leads
 //! - `host_monitor.rs`: measures the disks and checks the certificate
+//! - `task_monitor.rs`: measures the CPU and memory use of instances
 //! - `volume_monitor.rs`: checks the volumes periodically
 //!
 //! At most 1,024 inputs are queued. A storage failure aborts the process.
@@ -20,8 +23,11 @@ mod agent_info;
 mod counters;
 mod event_loop;
 mod handle;
+mod hints;
 mod host_monitor;
+pub(crate) mod principals;
 mod reporting;
+mod task_monitor;
 mod view;
 mod volume_locks;
 pub(crate) mod volume_monitor;
@@ -34,6 +40,7 @@ use std::time::Instant;
 use tokio::sync::{mpsc, watch};
 use tracing::error;
 
+use resources::cluster::usage::Enforcement;
 use resources::types::id::Seq;
 
 pub(crate) use self::agent_info::agent_info;
@@ -45,9 +52,11 @@ pub(crate) use self::handle::{
 };
 pub(crate) use self::view::{ExecutorView, TaskView, View};
 pub(crate) use self::volume_locks::VolumeLock;
+use crate::backup::{self, Backups};
 use crate::core::event::{Event, VolumeStep};
 use crate::exec::runner::events::EventSender;
 use crate::exec::runner::{Runner, SupervisorCommand, gc};
+use crate::secrets::Secrets;
 use crate::startup::recovery::Recovered;
 use crate::storage::checkpoint::free_space::Headroom;
 use crate::storage::usage::{self, Usage, UsageMonitor};
@@ -71,7 +80,9 @@ impl Driver {
         let (inputs, inbox) = mpsc::channel(INPUTS_MAX);
         let (state_tx, state) = watch::channel(State::Recovering);
         let (masters_tx, masters) = watch::channel(Vec::new());
-        let Recovered { tls, core, checkpoint, volumes, launch_context, gc_policy, started_at } =
+        let secrets = Secrets::default();
+        let backups = start_backups(&recovered, program.clone(), secrets.clone(), inputs.clone())?;
+        let Recovered { tls, core, checkpoint, volumes, launch_context, started_at, .. } =
             recovered;
         let work_dir = &launch_context.work_dir;
         host_monitor::start(work_dir, &core.identity().info, tls.clone(), inputs.clone())?;
@@ -80,6 +91,7 @@ impl Driver {
         let transfers = Transfers::new(&launch_context.work_dir, volumes.clone(), tls, report);
         let handle = Handle {
             transfers: Some(transfers.clone()),
+            secrets: Some(secrets.clone()),
             ..Handle::new(inputs.clone(), state, masters)
         };
         let runtime = tokio::runtime::Handle::current();
@@ -88,15 +100,10 @@ impl Driver {
         let ticks = inputs.clone();
         let timer_thread = spawn("agent-timer", move || run_timer(&deadlines, &ticks))?;
         let (usage_monitor, usage) = measure_usage(volumes.clone(), inputs.clone())?;
-        let sandbox_gc = gc::start(&launch_context.work_dir, gc_policy)?;
+        let sandbox_gc = gc::start(&launch_context.work_dir, recovered.gc_policy)?;
         let monitor = volume_monitor::start(volumes.clone(), inputs.clone())?;
-        let (steps, steps_rx) = thread_channel::channel();
-        let worker = {
-            let (volumes, transfers) = (volumes.clone(), transfers.clone());
-            spawn("agent-volumes", move || {
-                change_volumes(&volumes, &transfers, &steps_rx, &inputs)
-            })?
-        };
+        let (steps, worker) =
+            spawn_volume_thread(volumes.clone(), transfers.clone(), backups.clone(), inputs)?;
         let (trash, trash_thread) = spawn_trash_thread(volumes.clone())?;
         let mut event_loop = EventLoop {
             core,
@@ -105,6 +112,7 @@ impl Driver {
             volumes,
             guards: volume_locks::Guards::new(launch_context.work_dir.clone()),
             transfers,
+            backups,
             stream: None,
             is_registered: false,
             counters: Counters::default(),
@@ -112,13 +120,14 @@ impl Driver {
             trash,
             state: state_tx,
             masters: masters_tx,
-            runner: Runner::new(runtime, events, program, launch_context),
+            runner: Runner::new(runtime, events, program, launch_context, secrets),
             started_at,
             timer,
             alarm_at: None,
             usage_monitor,
             usage,
             host: None,
+            task_monitor: task_monitor::start(handle.inputs.clone())?,
             sandbox_gc,
             volume_monitor: monitor,
             logged_ends: BTreeSet::new(),
@@ -130,6 +139,7 @@ impl Driver {
         let thread = spawn("agent-core", move || {
             event_loop.run(inbox);
             event_loop.transfers.assign(Vec::new(), &[]);
+            event_loop.backups.stop();
             let (volumes, unused) = (event_loop.volumes.clone(), event_loop.core.unused_volumes());
             drop(event_loop);
             [worker, trash_thread, timer_thread].into_iter().for_each(join);
@@ -181,9 +191,39 @@ fn measure_usage(
     usage::start(volumes, move || drop(inputs.blocking_send(Input::UsageChanged)))
 }
 
+fn start_backups(
+    recovered: &Recovered,
+    helper: SupervisorCommand,
+    secrets: Secrets,
+    inputs: mpsc::Sender<Input>,
+) -> std::io::Result<Backups> {
+    Backups::start(backup::Host {
+        config: recovered.backups.clone(),
+        context: recovered.launch_context.clone(),
+        helper,
+        secrets: Box::new(move |job| {
+            let secrets = secrets.clone();
+            Box::pin(async move { secrets.of_job(job).await })
+        }),
+        report: Box::new(move |it| drop(inputs.try_send(Input::Event(Event::Backup(it.into()))))),
+    })
+}
+
+fn spawn_volume_thread(
+    volumes: Volumes,
+    transfers: Transfers,
+    backups: Backups,
+    inputs: mpsc::Sender<Input>,
+) -> std::io::Result<(thread_channel::Sender<VolumeStep>, JoinHandle<()>)> {
+    let (sender, steps) = thread_channel::channel();
+    let run = move || change_volumes(&volumes, &transfers, &backups, &steps, &inputs);
+    Ok((sender, spawn("agent-volumes", run)?))
+}
+
 fn change_volumes(
     volumes: &Volumes,
     transfers: &Transfers,
+    backups: &Backups,
     steps: &thread_channel::Receiver<VolumeStep>,
     inputs: &mpsc::Sender<Input>,
 ) {
@@ -194,12 +234,17 @@ fn change_volumes(
             }
             VolumeStep::Destroy { seq, volumes: destroyed } => {
                 transfers.release(destroyed.iter().map(|(volume, _)| volume));
+                backups.release(destroyed.iter().map(|(volume, _)| volume));
                 if let Err(failure) = volumes.destroy(seq, &destroyed) {
                     abort(&failure.to_string());
                 }
                 Event::VolumesRemoved(seq)
             }
             VolumeStep::Resize { seq, resize } => {
+                // An image may have to be unmounted.
+                if matches!(volumes.space_of(&resize.volume), Some((Enforcement::Image, _))) {
+                    backups.release([&resize.volume].into_iter());
+                }
                 Event::VolumeResized(seq, volumes.resize(&resize))
             }
         };

@@ -3,7 +3,7 @@
 //!
 //! - `storage.rs`: a checkpoint and volume directories that survive restarts
 //! - `processes.rs`: simulated executors and tasks
-//! - `transfers.rs`: simulated copies for moves
+//! - `transfers.rs`: simulated copies for moves and backups
 //!
 //! An emulated agent has no HTTP server and no custom executors.
 
@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
+use resources::cluster::backup::WorkStatus;
 use resources::cluster::message::{AgentInfo, AgentMessage, Fence, MasterMessage, OrderResult};
 use resources::cluster::transfer::TransferStatus;
 use resources::task::{ExecutorName, StatusSource, TaskState, TaskStatus};
@@ -30,7 +31,7 @@ use self::processes::Runner;
 pub use self::processes::{ProcessEvent, Processes};
 use self::storage::EmulatedStorage;
 pub use self::storage::{CheckpointSummary, Directories, SimulatedMachine};
-use self::transfers::Transfers;
+use self::transfers::{Backups, Transfers};
 use crate::config::{Address, Config};
 use crate::core::Core;
 use crate::core::event::{Action, DurableState, Event, Identity, Marker, VolumeStep, Write};
@@ -138,6 +139,7 @@ struct EventLoop<T> {
     /// Only in a simulation; without it tasks start and end at once.
     runner: Option<Runner>,
     transfers: Transfers,
+    backups: Backups,
     /// Whether the disk has failed, after which nothing may be sent.
     is_aborted: bool,
     stream: Option<Stream>,
@@ -164,7 +166,8 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
             core,
             storage,
             runner: None,
-            transfers: Transfers::default(),
+            transfers: Transfers::new(TransferStatus::Running),
+            backups: Backups::new(WorkStatus::Running),
             is_aborted: false,
             stream: None,
             is_registered: false,
@@ -183,7 +186,8 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
             let tick = self.core.next_tick().and_then(|at| self.started_at.checked_add(at));
             let end = self.runner.as_ref().and_then(|runner| runner.processes.next_event());
             let tick = tick.into_iter().chain(end.map(|wait| Instant::now() + wait)).min();
-            let tick = tick.into_iter().chain(self.transfers.due_at()).min();
+            let tick =
+                tick.into_iter().chain(self.transfers.due_at()).chain(self.backups.due_at()).min();
             // All arms are cancel-safe: a directory change takes effect only when its arm
             // completes.
             let input = tokio::select! {
@@ -230,7 +234,12 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
                 let reports = self.transfers.poll(|transfer| {
                     storage.map_or(TransferStatus::Done, |it| it.directories.copy(transfer))
                 });
+                let backups = self.backups.poll(|work| match storage {
+                    Some(storage) => storage.directories.work(work),
+                    None => WorkStatus::Failed("an emulated agent has no data".to_owned()),
+                });
                 reports.into_iter().for_each(|report| self.step(Event::Transfer(report)));
+                backups.into_iter().for_each(|report| self.step(Event::Backup(Box::new(report))));
             }
             // These are stale, or come only from the real agent's HTTP server and driver.
             Input::Received(..)
@@ -314,6 +323,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
                 (self.observer)(EmulatedEvent::Registered);
             }
             Action::Masters(masters) => drop(self.masters.send_replace(masters)),
+            Action::Backups(work) => self.backups.assign(work),
             Action::Transfers(transfers) => {
                 self.storage.iter().for_each(|it| it.directories.assign(&transfers));
                 self.transfers.assign(transfers);
@@ -373,7 +383,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
             RunnerAction::Add { executor, tasks, .. } => {
                 self.accept(&executor, tasks.into_iter().map(|task| task.task_id).collect());
             }
-            RunnerAction::Kill(name, task_id, _) => {
+            RunnerAction::Kill(name, task_id, ..) => {
                 let killed = status(task_id, TaskState::Killed, wall_time());
                 self.emit(&name, SupervisorEventKind::Status(Box::new(killed)));
                 self.emit(&name, SupervisorEventKind::Ended(0));
@@ -384,6 +394,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
             // No custom executors, and nothing survives the process.
             RunnerAction::ExecutorCommand(..)
             | RunnerAction::Recover(..)
+            | RunnerAction::ResolveCrash(..)
             | RunnerAction::Retired => {}
         }
     }

@@ -14,6 +14,7 @@ use super::status;
 use crate::core::tasks::event::{
     ExecutorRecovery, RunnerAction, SupervisorEvent, SupervisorEventKind, TaskEvent,
 };
+use crate::core::tasks::row::{Crash, CrashOutcome};
 
 /// The simulated executors and tasks of one machine.
 pub trait Processes: Send + Sync + 'static {
@@ -23,6 +24,8 @@ pub trait Processes: Send + Sync + 'static {
     fn start(&self, executor: &ExecutorName, resources: &[Resource], tasks: &[TaskInfo]);
     /// Asks one task, or all tasks of the executor, to end.
     fn terminate(&self, executor: &ExecutorName, task: Option<&TaskId>);
+    /// Restarts or ends the executor's task, if it still waits after the crash with this number.
+    fn resolve_crash(&self, executor: &ExecutorName, number: u32, restarts: bool);
     /// Ends the executor and its tasks at once.
     fn destroy(&self, executor: &ExecutorName);
     /// Returns the executor's events so far, or `None` if it was lost in a reboot.
@@ -40,6 +43,8 @@ pub enum ProcessEvent {
     Task(TaskId, TaskState),
     /// A running task passed its health check.
     Healthy(TaskId),
+    /// An instance had the crash with this number, and waits for the agent's decision.
+    Crashed(TaskId, u32),
     /// The executor exited. Always the last entry.
     Ended,
 }
@@ -75,7 +80,12 @@ impl Runner {
             RunnerAction::Add { executor, tasks, .. } => {
                 self.processes.start(&executor, &[], &tasks)
             }
-            RunnerAction::Kill(name, task_id, _) => self.processes.terminate(&name, Some(&task_id)),
+            RunnerAction::Kill(name, task_id, ..) => {
+                self.processes.terminate(&name, Some(&task_id))
+            }
+            RunnerAction::ResolveCrash(name, number, outcome) => {
+                self.processes.resolve_crash(&name, number, outcome == CrashOutcome::Restart);
+            }
             RunnerAction::ShutDown(name) => self.processes.terminate(&name, None),
             RunnerAction::Destroy(name) => self.processes.destroy(&name),
             // There are no custom executors.
@@ -113,6 +123,10 @@ fn event_kind(event: ProcessEvent, now: Timestamp) -> SupervisorEventKind {
         ProcessEvent::Healthy(task_id) => {
             let running = status(task_id, TaskState::Running, now);
             SupervisorEventKind::Status(Box::new(TaskStatus { healthy: Some(true), ..running }))
+        }
+        ProcessEvent::Crashed(task_id, number) => {
+            let killing = Box::new(status(task_id, TaskState::Killing, now));
+            SupervisorEventKind::Crashed(killing, Crash { number, failures: number })
         }
         ProcessEvent::Ended => SupervisorEventKind::Ended(0),
     }

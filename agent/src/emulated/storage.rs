@@ -9,6 +9,7 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::time::{Instant, sleep_until};
 
+use resources::cluster::backup::{BackupWork, WorkStatus};
 use resources::cluster::message::{AgentInfo, Fence};
 use resources::cluster::transfer::{Transfer, TransferStatus};
 use resources::resource::Resource;
@@ -85,6 +86,8 @@ pub trait Directories: Send + Sync + 'static {
     fn assign(&self, transfers: &[Transfer]);
     /// Continues to copy the volumes of a transfer to this machine, and returns its status.
     fn copy(&self, transfer: &Transfer) -> TransferStatus;
+    /// Continues work on a repository, and returns its status.
+    fn work(&self, work: &BackupWork) -> WorkStatus;
 }
 
 /// A summary of a checkpoint, for a simulation's invariant checks.
@@ -169,7 +172,9 @@ impl EmulatedStorage {
         let unavailable = recovery::find_unavailable(check, &durable, &total, &progress);
         recovery::decode_launch_facts(&mut durable);
         let identity = Identity { checkpoint_id, boot_counter, info };
-        let settings = recovery::settings(config, seed);
+        let mut settings = recovery::settings(config, seed);
+        // Short enough that restarts in place race with acknowledgements and kills.
+        settings.leader_timeout = std::time::Duration::from_millis(seed % 100);
         let core = Core::new(identity, settings, durable, total, unavailable);
         Ok((Self { checkpoint, directories, steps: Vec::new() }, core))
     }

@@ -1,29 +1,38 @@
-//! The transfers of an emulated agent. Its machine decides when a copy is done.
+//! The transfers and the backup work of an emulated agent. Its machine decides when each is done.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use resources::cluster::backup::{BackupReport, BackupWork, WorkStatus};
 use resources::cluster::transfer::{Transfer, TransferReport, TransferStatus};
 
 /// Time between attempts, and between reports.
 const INTERVAL: Duration = Duration::from_millis(200);
 
+pub(super) type Transfers = Passes<Transfer, TransferStatus>;
+pub(super) type Backups = Passes<BackupWork, WorkStatus>;
+
 /// The assigned passes, each with its status.
-#[derive(Debug, Default)]
-pub(super) struct Transfers {
-    assigned: Vec<(Transfer, TransferStatus)>,
+#[derive(Debug)]
+pub(super) struct Passes<P, S> {
+    assigned: Vec<(P, S)>,
+    first_status: S,
     due_at: Option<Instant>,
 }
 
-impl Transfers {
-    /// Replaces the transfers. One that was assigned before keeps its status.
-    pub(super) fn assign(&mut self, transfers: Vec<Transfer>) {
+impl<P: PartialEq, S: Clone> Passes<P, S> {
+    pub(super) const fn new(first_status: S) -> Self {
+        Self { assigned: Vec::new(), first_status, due_at: None }
+    }
+
+    /// Replaces the passes. One that was assigned before keeps its status.
+    pub(super) fn assign(&mut self, passes: Vec<P>) {
         let previous = std::mem::take(&mut self.assigned);
-        for transfer in transfers {
-            let known = previous.iter().find(|(known, _)| *known == transfer);
-            let status = known.map_or(TransferStatus::Running, |(_, status)| status.clone());
-            self.assigned.push((transfer, status));
+        for pass in passes {
+            let known = previous.iter().find(|(known, _)| *known == pass);
+            let status = known.map_or(&self.first_status, |(_, status)| status).clone();
+            self.assigned.push((pass, status));
         }
         self.due_at = (!self.assigned.is_empty()).then(|| Instant::now() + INTERVAL);
     }
@@ -33,23 +42,43 @@ impl Transfers {
         self.due_at
     }
 
+    fn due(&mut self) -> &mut [(P, S)] {
+        if self.due_at.is_none_or(|due_at| due_at > Instant::now()) {
+            return &mut [];
+        }
+        self.due_at = Some(Instant::now() + INTERVAL);
+        &mut self.assigned
+    }
+}
+
+impl Transfers {
     /// Continues the unfinished copies to this agent with `copy`, and returns the reports that are
     /// due.
     pub(super) fn poll(
         &mut self,
         copy: impl Fn(&Transfer) -> TransferStatus,
     ) -> Vec<TransferReport> {
-        if self.due_at.is_none_or(|due_at| due_at > Instant::now()) {
-            return Vec::new();
-        }
-        self.due_at = Some(Instant::now() + INTERVAL);
-        let reports = self.assigned.iter_mut().map(|(transfer, status)| {
+        let reports = self.due().iter_mut().map(|(transfer, status)| {
             let is_open = matches!(status, TransferStatus::Running | TransferStatus::Retrying(_));
             if is_open && transfer.source.is_some() {
                 *status = copy(transfer);
             }
             let (move_id, pass) = (transfer.move_id, transfer.pass);
             TransferReport { move_id, pass, bytes: 0, status: status.clone() }
+        });
+        reports.collect()
+    }
+}
+
+impl Backups {
+    /// Continues the unfinished work with `run`, and returns the reports that are due.
+    pub(super) fn poll(&mut self, run: impl Fn(&BackupWork) -> WorkStatus) -> Vec<BackupReport> {
+        let reports = self.due().iter_mut().map(|(work, status)| {
+            if *status == WorkStatus::Running {
+                *status = run(work);
+            }
+            let (job, pass) = (work.job, work.pass);
+            BackupReport { job, pass, bytes: 0, total_bytes: 0, status: status.clone() }
         });
         reports.collect()
     }

@@ -6,9 +6,11 @@ use axum::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use edge::auth::{Action, Realm, Viewer, is_service};
+use proto::convert::agent::LEADER_HINT_PATH;
 use proto::mesos::v1;
 use resources::task::ExecutorName;
 use resources::types::id::{FrameworkId, Principal};
+use resources::types::role::Role;
 
 use super::{Server, plain, render};
 use crate::core::tasks::row::{ExecutorKind, FrameworkRow};
@@ -17,7 +19,7 @@ use crate::driver::{ExecutorView, TaskView, View};
 /// Returns the realm of an endpoint, or `None` if it needs no credentials. Executors use tokens.
 fn realm(path: &str) -> Option<Realm> {
     match path {
-        "/health" | "/version" | "/api/v1/executor" => None,
+        "/health" | "/version" | "/api/v1/executor" | LEADER_HINT_PATH => None,
         _ if path == "/logging/toggle" || path.starts_with("/api/v1") => Some(Realm::Readwrite),
         _ => Some(Realm::Readonly),
     }
@@ -86,19 +88,34 @@ pub(super) fn filter_view(mut view: View, viewer: &Viewer<'_>) -> View {
         (is_service(&framework.name) && viewer.may(Action::ViewFramework, Some(user))).then_some(id)
     });
     let own_services: BTreeSet<&FrameworkId> = own_services.collect();
+    // A team sees its role's executors, also those of frameworks that it does not see.
+    let is_confined = viewer.is_confined();
     let can_view_framework = |id: &FrameworkId| {
-        own_services.contains(id) || viewer.may(Action::ViewFramework, users.framework(id))
+        is_confined
+            || own_services.contains(id)
+            || viewer.may(Action::ViewFramework, users.framework(id))
     };
     let can_view_executor = |executor: &ExecutorView| {
         can_view_framework(&executor.name.framework_id)
-            && viewer.may(Action::ViewExecutor, users.executor(executor))
+            && viewer.may_in(
+                Action::ViewExecutor,
+                users.executor(executor),
+                Some(&executor.row.role),
+            )
     };
     let can_view_task = |task: &TaskView| {
         let task_user = user(task);
         let user = task_user.as_deref().or_else(|| users.framework(&task.name.framework_id));
-        can_view_framework(&task.name.framework_id) && viewer.may(Action::ViewTask, user)
+        can_view_framework(&task.name.framework_id)
+            && viewer.may_in(Action::ViewTask, user, Some(&task.row.role))
     };
-    view.frameworks.retain(|id, _| can_view_framework(id));
+    view.frameworks.retain(|id, row| {
+        if is_confined {
+            viewer.may_in(Action::ViewFramework, None, only_role(id, row).as_ref())
+        } else {
+            can_view_framework(id)
+        }
+    });
     view.executors.retain(can_view_executor);
     view.completed_executors.retain(can_view_executor);
     view.tasks.retain(can_view_task);
@@ -112,6 +129,12 @@ pub(super) fn filter_view(mut view: View, viewer: &Viewer<'_>) -> View {
         completed.operation.as_ref().is_some_and(|operation| viewer.can_view_operation(operation))
     });
     view
+}
+
+/// Returns a framework's role, if it has exactly one.
+pub(super) fn only_role(id: &FrameworkId, row: &FrameworkRow) -> Option<Role> {
+    let info = proto::convert::framework::from_wire(render::framework_info(id, row), None);
+    info.ok()?.only_role().cloned()
 }
 
 /// The Unix users of frameworks and executors, which are the objects of ACLs.

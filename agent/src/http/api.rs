@@ -59,7 +59,7 @@ pub(super) async fn serve(
     }
     let call: Call = decode(headers, &body)?;
     if nested::serves(call.r#type()) {
-        return nested::call(server, caller, headers, call).await;
+        return nested::call(server, caller, parts, call).await;
     }
     refusal.map_or(Ok(()), Err)?;
     let view = current_view(server).await.ok_or_else(recovering)?;

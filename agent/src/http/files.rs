@@ -55,8 +55,11 @@ pub(super) fn served_files(view: &View, server: &Server, viewer: &Viewer<'_>) ->
         view.completed_executors.iter().map(|executor| (executor, Vec::<PathBuf>::new()));
     let live = view.executors.iter();
     let live = live.map(|executor| {
+        // A read-only principal gets no volume data, here or by an export.
+        let may_read = !viewer.is_confined()
+            || viewer.may(Action::ExportVolume, Some(executor.row.role.as_str()));
         let volumes = volumes(view, executor, &server.work_dir);
-        (executor, volumes.into_iter().map(|(_, path)| path).collect())
+        (executor, volumes.into_iter().filter(|_| may_read).map(|(_, path)| path).collect())
     });
     // If an executor has several runs, the latest one gets the alias.
     for (executor, link_targets) in completed.chain(live) {
@@ -64,7 +67,11 @@ pub(super) fn served_files(view: &View, server: &Server, viewer: &Viewer<'_>) ->
         let alias =
             format!("/framework/{}/executor/{}/latest", name.framework_id, name.executor_id);
         attachments.retain(|other| other.name != alias);
-        let is_permitted = viewer.may(Action::AccessSandbox, users.executor(executor));
+        let is_permitted = viewer.may_in(
+            Action::AccessSandbox,
+            users.executor(executor),
+            Some(&executor.row.role),
+        );
         let attachment = |name| Attachment {
             name,
             path: directory.clone(),

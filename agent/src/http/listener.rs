@@ -140,7 +140,9 @@ async fn serve_connection(
             if libprocess::is_message(&request) {
                 return Ok(Box::pin(executors.handle(request.map(Body::new), peer)).await);
             }
-            let response = dispatch(&server, request.map(Body::new)).await;
+            let mut request = request.map(Body::new);
+            request.extensions_mut().insert(peer);
+            let response = dispatch(&server, request).await;
             Ok::<_, Infallible>(request_guard.watch(response, version))
         }
     });

@@ -37,11 +37,12 @@ use std::time::SystemTime;
 use axum::body::{Body, Bytes};
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
-use edge::auth::Viewer;
+use edge::auth::{Revocation, Viewer};
 use edge::encoding::{self, InvalidEncoding};
 use edge::files::Endpoint;
 use edge::timeouts::{BODY_TIME_MAX, BODY_TIMEOUT_MESSAGE};
 use edge::verbosity::Verbosity;
+use proto::convert::agent::LEADER_HINT_PATH;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::{Duration, timeout};
@@ -99,7 +100,19 @@ impl Server {
     }
 }
 
+/// Handles a request, and abandons it if its credential is revoked.
 async fn dispatch(server: &Server, request: Request) -> Response {
+    let revocation = server.access.authenticator.principals().revocation(request.headers());
+    let response = Box::pin(respond(server, request));
+    let Some(revocation) = revocation.filter(Revocation::is_pending) else { return response.await };
+    tokio::select! {
+        biased;
+        () = revocation.clone().wait() => plain(StatusCode::FORBIDDEN, edge::auth::REVOKED),
+        response = response => Revocation::limit(Some(revocation), response),
+    }
+}
+
+async fn respond(server: &Server, request: Request) -> Response {
     if edge::auth::cross_site::is_refused(&request) {
         return plain(StatusCode::FORBIDDEN, edge::auth::cross_site::REFUSAL);
     }
@@ -150,6 +163,7 @@ async fn dispatch(server: &Server, request: Request) -> Response {
             Some(view) => render_containers(view, containers::statistics).await,
             None => recovering(),
         },
+        LEADER_HINT_PATH => leader_hint(server, &parts.method, parts.uri.query()),
         "/logging/toggle" => process::toggle(server, parts.uri.query(), &viewer),
         "/files/browse" => files::serve_files(server, Endpoint::Browse, &parts.uri, &viewer).await,
         "/files/debug" => files::serve_files(server, Endpoint::Debug, &parts.uri, &viewer).await,
@@ -163,6 +177,20 @@ async fn dispatch(server: &Server, request: Request) -> Response {
         _ => StatusCode::NOT_FOUND.into_response(),
     };
     jsonp(parts.uri.query(), response).await
+}
+
+/// Accepts every hint alike, so that the response does not reveal the masters.
+fn leader_hint(server: &Server, method: &Method, query: Option<&str>) -> Response {
+    if method != Method::POST {
+        return method_not_allowed(method);
+    }
+    let query = edge::form::parse(query.unwrap_or_default()).unwrap_or_default();
+    let Some(leader) = query.get("leader") else {
+        return plain(StatusCode::BAD_REQUEST, "Expecting 'leader=host:port' in the query");
+    };
+    let Some(driver) = ready_driver(server) else { return recovering() };
+    driver.hints.add(leader, &driver.masters());
+    StatusCode::ACCEPTED.into_response()
 }
 
 async fn serve_transfer(server: &Server, request: Request) -> Response {
@@ -257,6 +285,7 @@ fn route(path: &str) -> &'static str {
         "/files/read",
         "/flags",
         "/health",
+        LEADER_HINT_PATH,
         "/logging/toggle",
         "/metrics",
         "/metrics/snapshot",

@@ -20,6 +20,7 @@ use edge::auth::{Action, Viewer};
 use edge::files::{Attachment, FileError, Files};
 use edge::form;
 use resources::types::id::{ExecutorId, FrameworkId, TaskId};
+use resources::types::role::Role;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
@@ -29,6 +30,8 @@ use super::api::bad_request;
 use super::{Server, plain, ready_driver, recovering};
 use crate::core::tasks::row::TaskName;
 use crate::driver::{Handle, View};
+use crate::exec::extras::log_prefix;
+use crate::exec::logs;
 use crate::exec::runner::plan::runs_directory;
 use crate::exec::runner::protocol::TASKS;
 
@@ -49,6 +52,7 @@ struct Query {
     /// The executor's container, or `latest`.
     container: ExecutorId,
     stream: &'static str,
+    sidecar: Option<String>,
     follow: bool,
     start: Start,
 }
@@ -93,6 +97,7 @@ impl Query {
                 Some("stderr") => "stderr",
                 Some(other) => return Err(format!("Expecting stdout or stderr, found '{other}'")),
             },
+            sidecar: take("sidecar"),
             follow: value("follow", take("follow"))?.unwrap_or(false),
             start: match (value("tail", take("tail"))?, take("position")) {
                 (None, None) => Start::Oldest,
@@ -124,9 +129,15 @@ async fn open(server: &Server, uri: &Uri, viewer: &Viewer<'_>) -> Result<Respons
         let text = format!("{STREAMS_MAX} logs are being read, which is the limit");
         plain(StatusCode::TOO_MANY_REQUESTS, text)
     })?;
-    let (log, user) = locate(server, &view, &query).await?;
-    if !viewer.may(Action::AccessSandbox, user.as_deref()) {
+    let (log, user, role) = locate(server, &view, &query).await?;
+    if !viewer.may_in(Action::AccessSandbox, user.as_deref(), role.as_ref()) {
         return Err(access::forbidden("read this task's sandbox").into());
+    }
+    if let Some(name) = &query.sidecar
+        && (name.contains('/') || !log.sandbox.join(&log.name).exists())
+    {
+        let text = format!("Task {} has started no sidecar '{name}'", query.task.task_id);
+        return Err(plain(StatusCode::NOT_FOUND, text).into());
     }
     let (start, follow) = (query.start, query.follow);
     let reader = blocking(move || Reader::open(log, start, follow)).await.map_err(|error| {
@@ -149,13 +160,13 @@ async fn blocking<T: Send + 'static>(
     spawn_blocking(work).await?
 }
 
-/// Returns the log and the user whose sandbox it is in. The agent forgets ended tasks before their
-/// sandboxes are deleted; the owner of the directory is the user then.
+/// Returns the log with the user and role of its sandbox. The agent forgets ended tasks before
+/// their sandboxes are deleted; the directory's owner and the framework's role count then.
 async fn locate(
     server: &Server,
     view: &View,
     query: &Query,
-) -> Result<(Log, Option<String>), Box<Response>> {
+) -> Result<(Log, Option<String>, Option<Role>), Box<Response>> {
     let TaskName { framework_id, task_id } = &query.task;
     let mut executors = view.executors.iter().chain(view.completed_executors.iter().rev());
     let executor = executors.find(|executor| {
@@ -172,7 +183,8 @@ async fn locate(
     );
     let sandbox =
         executor.map_or_else(|| runs.join(query.container.as_str()), |it| it.directory.clone());
-    let (in_group, name) = (format!("{TASKS}/{task_id}/"), query.stream);
+    let prefix = query.sidecar.as_deref().map(log_prefix).unwrap_or_default();
+    let (in_group, name) = (format!("{TASKS}/{task_id}/"), format!("{prefix}{}", query.stream));
     let find = move || {
         // Only the agent can create the `tasks` directory of a task group's executor.
         let is_agents = |found: fs::Metadata| found.uid() == rustix::process::geteuid().as_raw();
@@ -191,7 +203,8 @@ async fn locate(
     };
     let task_id = (!log.folder.is_empty()).then_some(task_id.as_str());
     let user = executor.and_then(|executor| Users::of(view).process(view, executor, task_id));
-    Ok((log, user.or(owner)))
+    let of_framework = || access::only_role(framework_id, view.frameworks.get(framework_id)?);
+    Ok((log, user.or(owner), executor.map(|it| it.row.role.clone()).or_else(of_framework)))
 }
 
 /// Waits for more output while the task runs.
@@ -229,7 +242,7 @@ struct Log {
     sandbox: PathBuf,
     /// The task's directory in the sandbox: empty, or ending with a slash.
     folder: String,
-    name: &'static str,
+    name: String,
 }
 
 impl Log {
@@ -253,13 +266,7 @@ impl Log {
 
     /// Returns the numbers of the files, up to the current one.
     fn numbers(&self) -> io::Result<RangeInclusive<u64>> {
-        let number = |entry: fs::DirEntry| {
-            let name = entry.file_name().into_string().ok()?;
-            name.strip_prefix(self.name)?.strip_prefix('.')?.parse::<u32>().ok().map(u64::from)
-        };
-        let entries = fs::read_dir(self.sandbox.join(&self.folder))?;
-        let mut numbers: Vec<u64> = entries.flatten().filter_map(number).collect();
-        numbers.sort_unstable();
+        let numbers = logs::rotated(&self.sandbox.join(&self.folder), &self.name)?;
         let current = numbers.last().map_or(1, |newest| newest + 1);
         let rotated = numbers.iter().rev().zip((1..current).rev()).take_while(|(a, b)| *a == b);
         Ok(rotated.last().map_or(current, |(_, oldest)| oldest)..=current)
@@ -370,7 +377,11 @@ mod tests {
     }
 
     fn reader(sandbox: &TempDir, start: Start) -> io::Result<Reader> {
-        let log = Log { sandbox: sandbox.path().to_owned(), folder: String::new(), name: "stdout" };
+        let log = Log {
+            sandbox: sandbox.path().to_owned(),
+            folder: String::new(),
+            name: "stdout".to_owned(),
+        };
         Reader::open(log, start, true)
     }
 

@@ -26,6 +26,10 @@ impl MasterClient {
         Self { configured: config.masters.clone(), tls }
     }
 
+    pub(super) fn with_tls(self, tls: Tls) -> Self {
+        Self { tls: Some(tls), ..self }
+    }
+
     /// Returns the leader's response, which may be a refusal. `learned` are the masters that the
     /// cluster has listed.
     pub(crate) async fn send(

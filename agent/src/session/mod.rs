@@ -1,11 +1,12 @@
 //! Maintains one gRPC stream to the leading master. It searches again when the stream ends, pings
-//! stop, or the core closes it. The core learns of a stream only after a leader has accepted it, so
-//! a search builds no registrations.
+//! stop, the core closes it, or a hint leads to a newer leader. The core learns of a stream only
+//! after a leader has accepted it, so a search builds no registrations.
 //!
 //! - `leader_finder/`: which master to try next, and when
 //! - `foreign_masters.rs`: masters of another cluster
 //! - `master_client.rs`: single HTTP requests to the leader
 //! - `pool.rs`: connections
+//! - `renewal.rs`: renews the certificate of a joined agent
 //! - `zk.rs`: leader lookup at a `zk://` URL
 //!
 //! A lasting outage logs one warning, and its end one info line. Messages are limited to 16 MiB,
@@ -15,6 +16,7 @@ mod foreign_masters;
 mod leader_finder;
 mod master_client;
 mod pool;
+pub(crate) mod renewal;
 mod zk;
 
 use std::error::Error as _;
@@ -23,6 +25,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use thiserror::Error;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
@@ -33,7 +36,7 @@ use tracing::debug;
 use proto::convert::agent as convert;
 use proto::holdfast::agent::agent_service_client::AgentServiceClient;
 use proto::holdfast::agent::{AgentEnvelope, MasterEnvelope};
-use resources::cluster::message::{MasterMessage, Retry};
+use resources::cluster::message::{Fence, MasterMessage, Retry};
 use resources::types::id::Term;
 
 use self::leader_finder::{AttemptOutcome, LeaderFinder, Timeouts};
@@ -42,6 +45,7 @@ pub use self::pool::{ConnectionPool, Transport};
 use crate::config::{Address, Config};
 use crate::core::event::Pause;
 use crate::driver::{Handle, Signal, Stream, StreamId};
+use crate::secrets::Link;
 
 /// Capacity of the queue of messages to the master.
 const OUTBOX_MAX: usize = 1_024;
@@ -89,8 +93,16 @@ pub(crate) async fn run(
         let target = finder.target();
         let id = StreamId(stream_count);
         let attempt = Attempt { driver: &driver, pool, header: header.as_ref(), id };
+        // Boxed because lookups are rare, and the future is large.
+        let look_up = |master| Box::pin(attempt.look_up(master));
         let outcome = tokio::select! {
             outcome = attempt.run(&target, &mut finder) => outcome,
+            leader = driver.hints.successor(Some(&target), look_up) => {
+                attempt.close().await;
+                pool.evict_address(&target);
+                finder.follow(leader);
+                continue;
+            }
             () = stopped(&mut stop) => {
                 driver.closed(StreamId(stream_count)).await;
                 return Ok(());
@@ -102,6 +114,7 @@ pub(crate) async fn run(
         }
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
+            leader = driver.hints.successor(None, look_up) => finder.follow(leader),
             () = stopped(&mut stop) => return Ok(()),
         }
     }
@@ -138,7 +151,10 @@ impl Attempt<'_> {
         match outcome {
             // The agent returns to the same master, so keep the connection.
             AttemptOutcome::RetryLater(..) => {}
-            AttemptOutcome::NotLeader(_) => self.pool.evict_later(&connection),
+            // A fleet that starts at once would otherwise hold two connections for each agent.
+            AttemptOutcome::NotLeader(_) if !finder.is_first() => {
+                self.pool.evict_later(&connection)
+            }
             _ => self.pool.evict(&connection),
         }
         outcome
@@ -154,11 +170,12 @@ impl Attempt<'_> {
     ) -> AttemptOutcome {
         let (outbox, outbox_rx) = mpsc::channel(OUTBOX_MAX);
         let outgoing = ReceiverStream::new(outbox_rx).map(|message| AgentEnvelope::from(&message));
-        let mut request = Request::new(outgoing);
-        if let Some(header) = self.header {
-            request.metadata_mut().insert("authorization", header.clone());
+        let mut request = self.request(outgoing);
+        let link = self.driver.secrets.as_ref().map(|_| Link::new(channel.clone()));
+        if let Some(link) = &link {
+            link.add_token(&mut request);
         }
-        let mut client = AgentServiceClient::new(channel)
+        let mut client = AgentServiceClient::new(channel.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let response = match timeout(timeouts.response, client.session(request)).await {
@@ -167,16 +184,62 @@ impl Attempt<'_> {
             Ok(Ok(response)) => response,
         };
         finder.set_reconnect_delay(reconnect_delay(response.metadata()));
+        let channel = response.metadata().contains_key("holdfast-serves-names").then_some(channel);
         let accepts_usage = response.metadata().contains_key(convert::ACCEPTS_USAGE);
         let hostname = response.metadata().get(convert::MASTER_HOSTNAME);
         let hostname = hostname.and_then(|name| name.to_str().ok()).unwrap_or(&target.host);
         *self.driver.master_hostname.lock() = Some(hostname.to_owned());
+        self.set_link(link);
         let (signals, signals_rx) = mpsc::unbounded_channel();
         self.driver.opened(Stream { id: self.id, outbox, signals, accepts_usage }).await;
         let outcome =
-            self.forward_messages(response.into_inner(), signals_rx, target, finder).await;
-        self.driver.closed(self.id).await;
+            self.forward_messages(response.into_inner(), signals_rx, channel, target, finder).await;
+        self.close().await;
         outcome
+    }
+
+    async fn close(&self) {
+        self.set_link(None);
+        self.driver.closed(self.id).await;
+    }
+
+    fn request<T>(&self, messages: T) -> Request<T> {
+        let mut request = Request::new(messages);
+        if let Some(header) = self.header {
+            request.metadata_mut().insert("authorization", header.clone());
+        }
+        request
+    }
+
+    /// Returns the term that a master leads, from a session without messages. The connection stays
+    /// open for the registration that may follow.
+    async fn look_up(&self, master: Address) -> Option<Term> {
+        let (connection, channel) = self.pool.get(&master, Timeouts::MAX).await.ok()?;
+        self.pool.evict_later(&connection);
+        let mut client = AgentServiceClient::new(channel);
+        let call = client.session(self.request(futures::stream::empty::<AgentEnvelope>()));
+        let response = timeout(Timeouts::MAX.response, call).await.ok()?.ok()?;
+        response.metadata().get(convert::TERM)?.to_str().ok()?.parse().ok().map(Term)
+    }
+
+    fn set_link(&self, link: Option<Link>) {
+        if let Some(secrets) = &self.driver.secrets {
+            secrets.set_link(link);
+        }
+    }
+
+    /// Follows the names of services until the result is dropped. An older master has no channel.
+    fn follow_names(&self, channel: Option<Channel>, agent_id: &str) -> Option<JoinSet<()>> {
+        let (names, header) = (self.driver.names.clone()?, self.header.cloned());
+        Some(JoinSet::from_iter([names.follow(channel?, header, agent_id.to_owned())]))
+    }
+
+    async fn deliver(&self, fence: Fence, message: MasterMessage) {
+        if let (Some(names), MasterMessage::Orders(_)) = (&self.driver.names, &message) {
+            names.invalidate();
+        }
+        self.driver.hints.set_term(fence.term);
+        self.driver.received(self.id, fence, message).await;
     }
 
     /// Forwards messages until the stream is lost. All arms are cancel-safe.
@@ -184,6 +247,7 @@ impl Attempt<'_> {
         &self,
         mut incoming: Streaming<MasterEnvelope>,
         mut signals: mpsc::UnboundedReceiver<Signal>,
+        names_channel: Option<Channel>,
         target: &Address,
         finder: &mut LeaderFinder,
     ) -> AttemptOutcome {
@@ -196,56 +260,59 @@ impl Attempt<'_> {
         // then, so that the core's signal decides the outcome and not the end of the stream.
         let mut is_finished = false;
         let mut term = Term::default();
+        let (mut _names, mut _principals) = (None, None);
         loop {
             tokio::select! {
-                biased;
-                signal = signals.recv() => match signal {
-                    Some(Signal::Registered { agent_id, ping_interval }) => {
-                        ping_timeout = Some(ping_interval.saturating_mul(MISSED_PINGS_MAX));
-                        deadline = deadline_after(ping_timeout);
-                        finder.registered(target, agent_id.as_str(), term);
-                    }
-                    Some(Signal::Close { reason, pause: Pause::Short }) => {
-                        return AttemptOutcome::Lost(reason);
-                    }
-                    Some(Signal::Close { reason, pause: Pause::Long }) => {
-                        return AttemptOutcome::Refused(reason);
-                    }
-                    Some(Signal::Close { reason, pause: Pause::Told(wait) }) => {
-                        return AttemptOutcome::RetryLater(reason, wait);
-                    }
-                    Some(Signal::Close { reason, pause: Pause::Foreign }) => {
-                        return AttemptOutcome::Foreign(reason);
-                    }
-                    None => return AttemptOutcome::Lost("replaced by another session".to_owned()),
-                },
-                envelope = incoming.next(), if !is_finished => {
-                    let envelope = match envelope {
-                        Some(Ok(envelope)) => envelope,
-                        Some(Err(status)) => return classify_status(&status),
-                        None => {
-                            return AttemptOutcome::Lost("the master ended the session".to_owned());
-                        }
-                    };
-                    match convert::master_from_wire(envelope) {
-                        Ok((_, MasterMessage::Refused { reason, retry: Retry::Duplicate, .. })) => {
-                            return AttemptOutcome::Duplicate(reason);
-                        }
-                        Ok((fence, message)) => {
-                            if matches!(message, MasterMessage::Ping | MasterMessage::Masters(_)) {
-                                deadline = deadline_after(ping_timeout);
+                            biased;
+                            signal = signals.recv() => match signal {
+                                Some(Signal::Registered { agent_id, ping_interval }) => {
+                                    ping_timeout = Some(ping_interval.saturating_mul(MISSED_PINGS_MAX));
+                                    deadline = deadline_after(ping_timeout);
+                                    finder.registered(target, agent_id.as_str(), term);
+            _principals = self.driver.follow_principals();
+                                    _names = self.follow_names(names_channel.clone(), agent_id.as_str());
+                                }
+                                Some(Signal::Close { reason, pause: Pause::Short }) => {
+                                    return AttemptOutcome::Lost(reason);
+                                }
+                                Some(Signal::Close { reason, pause: Pause::Long }) => {
+                                    return AttemptOutcome::Refused(reason);
+                                }
+                                Some(Signal::Close { reason, pause: Pause::Told(wait) }) => {
+                                    return AttemptOutcome::RetryLater(reason, wait);
+                                }
+                                Some(Signal::Close { reason, pause: Pause::Foreign }) => {
+                                    return AttemptOutcome::Foreign(reason);
+                                }
+                                None => return AttemptOutcome::Lost("replaced by another session".to_owned()),
+                            },
+                            envelope = incoming.next(), if !is_finished => {
+                                let envelope = match envelope {
+                                    Some(Ok(envelope)) => envelope,
+                                    Some(Err(status)) => return classify_status(&status),
+                                    None => {
+                                        return AttemptOutcome::Lost("the master ended the session".to_owned());
+                                    }
+                                };
+                                match convert::master_from_wire(envelope) {
+                                    Ok((_, MasterMessage::Refused { reason, retry: Retry::Duplicate, .. })) => {
+                                        return AttemptOutcome::Duplicate(reason);
+                                    }
+                                    Ok((fence, message)) => {
+                                        if matches!(message, MasterMessage::Ping | MasterMessage::Masters(_)) {
+                                            deadline = deadline_after(ping_timeout);
+                                        }
+                                        (term, is_finished) = (fence.term, is_last(&message));
+                                        self.deliver(fence, message).await;
+                                    }
+                                    Err(error) => return AttemptOutcome::Lost(error.to_string()),
+                                }
                             }
-                            (term, is_finished) = (fence.term, is_last(&message));
-                            self.driver.received(self.id, fence, message).await;
+                            () = tokio::time::sleep_until(deadline) => {
+                                let timed_out = |time| AttemptOutcome::Lost(format!("no ping for {time:?}"));
+                                return ping_timeout.map_or(AttemptOutcome::Unanswered, timed_out);
+                            }
                         }
-                        Err(error) => return AttemptOutcome::Lost(error.to_string()),
-                    }
-                }
-                () = tokio::time::sleep_until(deadline) => {
-                    let timed_out = |time| AttemptOutcome::Lost(format!("no ping for {time:?}"));
-                    return ping_timeout.map_or(AttemptOutcome::Unanswered, timed_out);
-                }
-            }
         }
     }
 }

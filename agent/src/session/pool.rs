@@ -2,6 +2,7 @@
 //! may share a pool to save sockets, and a simulation supplies its own network.
 
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::fmt;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,11 +12,12 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use rustix::io::Errno;
 use tls::Tls;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
@@ -89,7 +91,7 @@ impl ConnectionPool {
         let connection = Arc::clone(self.open.lock().entry(target.clone()).or_default());
         let opening =
             connection.channel.get_or_try_init(|| Box::pin(self.connect(target, timeouts)));
-        let timed_out = |_| AttemptOutcome::Unreachable("connection timed out".to_owned());
+        let timed_out = |_| AttemptOutcome::Congested("connection timed out".to_owned());
         // Tonic's connect timeout does not cover the DNS lookup, so an outer one is needed.
         let channel = timeout(timeouts.connect * 2, opening).await.map_err(timed_out)??.clone();
         Ok((connection, channel))
@@ -98,6 +100,11 @@ impl ConnectionPool {
     /// Removes a connection from the pool. It closes when its last session ends.
     pub(super) fn evict(&self, connection: &Arc<Connection>) {
         remove(&self.open, &Arc::downgrade(connection));
+    }
+
+    /// Like `evict`, for the connection to a master.
+    pub(super) fn evict_address(&self, master: &Address) {
+        self.open.lock().remove(master);
     }
 
     /// Like `evict`, but leaves the connection available for a moment.
@@ -124,6 +131,7 @@ impl ConnectionPool {
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)
             .keep_alive_while_idle(true);
+        let deadline = Instant::now() + timeouts.connect;
         let connected = match self.connector.clone() {
             None => endpoint.connect().await,
             Some(connector) => {
@@ -137,7 +145,16 @@ impl ConnectionPool {
         };
         connected.map_err(|error| match tls::reason(&error) {
             Some(reason) => AttemptOutcome::Refused(reason),
+            None if Instant::now() >= deadline || is_out_of_sockets(&error) => {
+                AttemptOutcome::Congested(client::root_cause(&error))
+            }
             None => AttemptOutcome::Unreachable(client::root_cause(&error)),
         })
     }
+}
+
+fn is_out_of_sockets(error: &(dyn Error + 'static)) -> bool {
+    let errno = error.downcast_ref().and_then(Errno::from_io_error);
+    matches!(errno, Some(Errno::MFILE | Errno::NFILE))
+        || error.source().is_some_and(is_out_of_sockets)
 }

@@ -102,7 +102,9 @@ impl AgentService for Master {
                 }
             }
         });
-        Ok(Response::new(ReceiverStream::new(outgoing)))
+        let mut response = Response::new(ReceiverStream::new(outgoing));
+        response.metadata_mut().insert(convert::TERM, term.into());
+        Ok(response)
     }
 }
 
@@ -223,6 +225,32 @@ async fn follows_the_leader_through_a_change() {
     assert_eq!(registration.applied_seq, Seq(1));
     assert_eq!(registration.settled.len(), 1);
     assert_eq!(registration.fence.map(|fence| fence.term), Some(Term(1)));
+    assert_eq!(agent.shut_down().await, Ok(()));
+}
+
+/// The first master keeps its session open, and only the hint leads to the second.
+#[tokio::test]
+async fn a_hint_moves_the_agent_to_a_newer_leader() {
+    let mut old = MockMaster::start(Behaviour::Lead(2)).await;
+    let deposed = MockMaster::start(Behaviour::Lead(1)).await;
+    let mut new = MockMaster::start(Behaviour::Lead(3)).await;
+    let agent = Agent::start(vec![old.address.clone()]);
+    let (_, replies) = old.registration().await;
+    replies.send(Ok(envelope_of(2, &MasterMessage::Ping))).await.unwrap();
+    assert_eq!(old.next().await.0, AgentMessage::Pong);
+    let masters = [deposed.address.to_string(), new.address.to_string()];
+    let registration = loop {
+        for master in &masters {
+            agent.driver.handle().hints.add(master, &masters);
+        }
+        // Hints are repeated, as a leader does.
+        if let Ok((registration, _)) = timeout(Duration::from_secs(2), new.registration()).await {
+            break registration;
+        }
+        assert!(old.received.is_empty(), "the agent has returned to the old leader");
+    };
+    assert_eq!(registration.fence.map(|fence| fence.term), Some(Term(2)));
+    assert!(deposed.received.is_empty());
     assert_eq!(agent.shut_down().await, Ok(()));
 }
 

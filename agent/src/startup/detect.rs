@@ -13,8 +13,6 @@ use resources::set::Resources;
 use crate::RunError;
 use crate::config::{Config, ReconfigurationPolicy};
 
-/// The default port range.
-const PORTS: &str = "[31000-32000]";
 const MB: u64 = 1 << 20;
 const GB_IN_MB: u64 = 1_024;
 
@@ -41,7 +39,7 @@ pub(crate) fn resources(config: &Config, last: &[Resource]) -> Result<Vec<Resour
         detected.push(format!("disk:{}", usable_mb(total, 5 * GB_IN_MB, 10 * GB_IN_MB)));
     }
     if is_absent("ports") {
-        detected.push(format!("ports:{PORTS}"));
+        detected.push(format!("ports:{}", config.default_ports));
     }
     let detected = parse::resources_text(&detected.join(";"), &config.default_role)
         .map_err(|error| RunError::Detection(error.to_string()))?;

@@ -49,7 +49,13 @@ pub(crate) fn compare(
     path: &Path,
 ) -> Result<bool, RunError> {
     let Some((last_boot_id, last)) = &stored.last_start else { return Ok(false) };
-    match difference(last, info, config.reconfiguration_policy) {
+    let mut last = last.clone();
+    // A joined agent that is named after its address follows it when a new token certifies another.
+    let issued = config.identity.as_ref().and_then(|own| own.tls.issued());
+    if last.hostname == last.host && issued.is_some_and(|it| it.grant.host == info.hostname) {
+        last.hostname.clone_from(&info.hostname);
+    }
+    match difference(&last, info, config.reconfiguration_policy) {
         None => Ok(false),
         Some(difference) if last_boot_id == boot_id => {
             Err(RunError::IncompatibleInfo { path: path.display().to_string(), difference })

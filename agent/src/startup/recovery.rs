@@ -2,8 +2,8 @@
 //! declared resources, and verifies each volume's directory.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
-use std::time::Instant;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use edge::version::MESOS_VERSION;
 use rand::Rng as _;
@@ -19,6 +19,7 @@ use resources::types::id::{CheckpointId, ClusterId, Incarnation, Seq, Term};
 
 use crate::RunError;
 use crate::config::Config;
+use crate::config::backups::BackupConfig;
 use crate::core::event::{
     DurableState, Identity, UnavailableVolume, VolumeKey, VolumeRecord, Write,
 };
@@ -28,11 +29,15 @@ use crate::exec::isolation::host::Isolation;
 use crate::exec::runner::gc::GcPolicy;
 use crate::exec::runner::plan;
 use crate::exec::runner::plan::LaunchContext;
+use crate::names::Listeners;
 use crate::startup::progress::Progress;
 use crate::startup::{detect, disks, duplicate, mesos, reconfiguration};
 use crate::storage::checkpoint;
 use crate::storage::checkpoint::{Checkpoint, StartRecord, Stored};
 use crate::storage::volumes::{Volumes, enforcement, root_of};
+
+/// Longer than a failover, so that a new leader normally restarts what has crashed meanwhile.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The recovered state that the driver starts from.
 #[derive(Debug)]
@@ -47,8 +52,12 @@ pub(crate) struct Recovered {
     pub(crate) tls: Option<tls::Tls>,
     /// The agent-wide settings for launching executors.
     pub(crate) launch_context: LaunchContext,
+    /// The settings for backups.
+    pub(crate) backups: BackupConfig,
     /// The rules for removing finished sandboxes.
     pub(crate) gc_policy: GcPolicy,
+    /// The sockets of the DNS server.
+    pub(crate) dns: Listeners,
     /// The time at which recovery began.
     pub(crate) started_at: Instant,
 }
@@ -66,11 +75,8 @@ pub(super) fn random_id() -> CheckpointId {
 /// Recovers the agent from its work directory. Nothing is written until all checks have passed, so
 /// a refused start leaves the work directory unchanged, apart from a completed import from Mesos.
 pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered, RunError> {
-    let (started_at, work_dir) = (Instant::now(), &config.work_dir);
-    std::fs::create_dir_all(work_dir).map_err(|source| RunError::io(work_dir, source))?;
-    let work_dir = &work_dir.canonicalize().map_err(|source| RunError::io(work_dir, source))?;
-    duplicate::check(work_dir)?;
-    mesos::import(config, work_dir)?;
+    let started_at = Instant::now();
+    let work_dir = &prepare_work_dir(config)?;
     let stored = Checkpoint::inspect(work_dir)?.unwrap_or_else(|| Stored::fresh(random_id()));
     let config = &mesos::resume(config, work_dir, stored.origin.as_ref())?;
     progress.expect(stored.durable.volumes.len());
@@ -85,7 +91,7 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let path = checkpoint::path_of(work_dir);
     let forgets_agent_id = reconfiguration::compare(config, &stored, &info, &boot_id, &path)?;
     let total = apply_to_declared(&stored, &info, &path)?;
-    let isolation = probe_isolation(config, work_dir, &info)?;
+    let mut isolation = probe_isolation(config, work_dir, &info)?;
 
     // All checks have passed; writes start here.
     disks::make_roots(work_dir, &info.resources)?;
@@ -112,11 +118,8 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let volumes =
         Volumes::new(work_dir, &checkpoint_id, &*info.resources, |root| unmounted.contains(root))
             .with_enforcement(config.volume_enforcement.clone());
-    drop_stale_intents(
-        |volume, seq| volumes.is_created_after(volume, seq),
-        &mut durable,
-        &checkpoint,
-    )?;
+    let is_stale = |volume: &Resource, seq| volumes.is_created_after(volume, seq);
+    drop_stale_intents(is_stale, &mut durable, &checkpoint)?;
     refresh_records(&volumes, &total, &mut durable, &checkpoint)?;
     volumes.count_leftovers();
     let check = |volume: &Resource, record: &VolumeRecord| volumes.verify(volume, record);
@@ -125,14 +128,35 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
         %checkpoint_id, boot_counter, applied_seq = %durable.applied_seq,
         volumes = durable.volumes.len(), unavailable = unavailable.len(), "checkpoint read"
     );
+    // Not earlier: a query to a bound socket would wait for recovery, and not go to the standby.
+    let dns = Listeners::bind(config, work_dir, &checkpoint_id, isolation.hidden.is_some())?;
+    isolation.resolver = dns.resolver();
     let identity = Identity { checkpoint_id, boot_counter, info };
-    let context = launch_context(config, work_dir, boot_id, &durable, &volumes, isolation);
-    let settings = settings(config, rand::rng().random());
+    let resolves_names = isolation.resolver.is_some();
+    let launch_context = launch_context(config, work_dir, boot_id, &durable, &volumes, isolation);
+    let settings = Settings { resolves_names, ..settings(config, rand::rng().random()) };
     decode_launch_facts(&mut durable);
-    let core = Core::new(identity, settings, durable, total, unavailable);
-    let gc_policy = GcPolicy::new(&config.executors, origin.is_some());
-    let tls = config.identity.as_ref().map(|identity| identity.tls.clone());
-    Ok(Recovered { tls, core, checkpoint, volumes, launch_context: context, gc_policy, started_at })
+    Ok(Recovered {
+        core: Core::new(identity, settings, durable, total, unavailable),
+        gc_policy: GcPolicy::new(&config.executors, origin.is_some()),
+        tls: config.identity.as_ref().map(|identity| identity.tls.clone()),
+        backups: config.backups.clone(),
+        checkpoint,
+        volumes,
+        launch_context,
+        dns,
+        started_at,
+    })
+}
+
+/// Creates or imports the work directory, and returns its canonical path.
+fn prepare_work_dir(config: &Config) -> Result<PathBuf, RunError> {
+    let created =
+        std::fs::create_dir_all(&config.work_dir).and_then(|()| config.work_dir.canonicalize());
+    let work_dir = created.map_err(|source| RunError::io(&config.work_dir, source))?;
+    duplicate::check(&work_dir)?;
+    mesos::import(config, &work_dir)?;
+    Ok(work_dir)
 }
 
 pub(super) fn describe_agent(config: &Config, declared: Vec<Resource>) -> AgentInfo {
@@ -250,6 +274,7 @@ fn launch_context(
     isolation: Isolation,
 ) -> LaunchContext {
     LaunchContext {
+        fills_volumes: false,
         work_dir: work_dir.to_owned(),
         boot_id,
         endpoint: config.advertise.to_string(),
@@ -285,7 +310,9 @@ fn probe_isolation(
 pub(crate) fn settings(config: &Config, nonce: u64) -> Settings {
     let serves_https = config.identity.as_ref().is_some_and(|identity| identity.serves_https);
     Settings {
+        leader_timeout: LEADER_TIMEOUT,
         nonce,
+        resolves_names: false,
         scheme: if serves_https { Scheme::Https } else { Scheme::Http },
         registration_timeout: config.executors.registration_timeout,
         reregistration_timeout: config.executors.reregistration_timeout,

@@ -98,7 +98,7 @@ impl LiveAgent {
 
     pub(crate) async fn kill(&self, task: &str, grace: Option<Duration>) {
         let (framework_id, task_id) = (framework_id(), TaskId::parse(task).unwrap());
-        self.instruct(Instruction::Kill { framework_id, task_id, grace }).await;
+        self.instruct(Instruction::Kill { framework_id, task_id, grace, stop: None }).await;
     }
 
     /// Receives messages and acknowledges statuses until the condition holds.

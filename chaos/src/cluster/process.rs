@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use procfs::FromRead as _;
 use procfs::process::{Stat, StatFlags, Status, all_processes};
@@ -74,6 +75,22 @@ pub fn working_in(folder: &Path) -> Vec<u32> {
     let processes = all_processes().into_iter().flatten().flatten();
     let inside = processes.filter(|process| process.cwd().is_ok_and(|cwd| cwd.starts_with(folder)));
     inside.filter_map(|process| process.pid().try_into().ok()).collect()
+}
+
+/// Kills the processes whose working directory is in `folder`. A supervisor may spawn more when its
+/// agent dies, so this repeats until none is left.
+///
+/// # Errors
+/// Fails if one is left after `deadline`.
+pub async fn kill_all_in(folder: &Path, deadline: Duration) -> anyhow::Result<()> {
+    crate::wait::until("all processes of the agent exit", deadline, async || {
+        let alive = working_in(folder);
+        for pid in &alive {
+            signal(*pid, Signal::KILL).map_err(|error| error.to_string())?;
+        }
+        if alive.is_empty() { Ok(()) } else { Err(format!("processes {alive:?}")) }
+    })
+    .await
 }
 
 /// Spawns `argv` with its output appended to `log`, in its own process group so that terminal

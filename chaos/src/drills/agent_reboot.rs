@@ -71,15 +71,7 @@ async fn reboot(fixture: &mut Fixture, tasks: &mut Tasks, round: usize) -> anyho
     let killed_at = Instant::now();
     let work_dir = std::fs::canonicalize(fixture.work_dir(agent))?;
     fixture.cluster.signal(member, Signal::KILL)?;
-    // A supervisor may spawn processes when its agent dies, so repeat until none is left.
-    wait::until("all processes of the agent exit", DEADLINE, async || {
-        let alive = process::working_in(&work_dir);
-        for pid in &alive {
-            process::signal(*pid, Signal::KILL).map_err(|error| error.to_string())?;
-        }
-        if alive.is_empty() { Ok(()) } else { Err(format!("processes {alive:?}")) }
-    })
-    .await?;
+    process::kill_all_in(&work_dir, DEADLINE).await?;
     fixture.cluster.wait_for_exit(&[member], DEADLINE).await?;
     fixture.cluster.set_flag(member, "boot-id", &format!("{}boot-{round}", fixture.run_prefix));
     fixture.cluster.start(member)?;

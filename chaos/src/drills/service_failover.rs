@@ -92,7 +92,11 @@ async fn run_round(
     }
     fixture.start_dead()?;
     let has_recovered = |state: ServiceState, instance: &InstanceStatus| {
-        let is_new = instance.task_id != before.task_id;
+        // An agent that finds no leader in time restarts the server as the same task.
+        let is_restarted = instance.last_exit.as_ref().map(|it| &it.task_id)
+            == before.task_id.as_ref()
+            && !steps.contains(&Step::Update);
+        let is_new = instance.task_id != before.task_id || is_restarted;
         state == ServiceState::Ready && (is_new || !must_restart)
     };
     database.wait_until(fixture, "the service recovers", has_recovered).await?;

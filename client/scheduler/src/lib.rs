@@ -14,6 +14,8 @@ use client::{Method, Request};
 use proto::mesos::v1::FrameworkId;
 use proto::mesos::v1::scheduler::{Call, Event};
 use proto::recordio::Decoder;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 const PATH: &str = "/api/v1/scheduler";
@@ -59,6 +61,9 @@ pub struct Subscription<E = Event> {
     pub idle_timeout: Duration,
     heard_at: Instant,
     response: reqwest::Response,
+    /// Closed once another master leads.
+    leads: watch::Receiver<()>,
+    _watcher: JoinSet<()>,
     decoder: Decoder,
     events: VecDeque<E>,
 }
@@ -73,7 +78,14 @@ impl<E: EventFormat> Subscription<E> {
         let response = client.open(&request.body(call.to_vec())).await?;
         let stream_id = response.headers().get(STREAM_ID).and_then(|id| id.to_str().ok());
         let missing = || client::Error::Invalid(format!("the response has no {STREAM_ID}"));
+        let ((sender, leads), replaced) = (watch::channel(()), client.replaced(&response));
+        let watcher = async move {
+            replaced.await;
+            drop(sender);
+        };
         Ok(Self {
+            leads,
+            _watcher: JoinSet::from_iter([watcher]),
             address: response.url().authority().to_owned(),
             stream_id: stream_id.ok_or_else(missing)?.to_owned(),
             idle_timeout: Duration::MAX,
@@ -84,16 +96,27 @@ impl<E: EventFormat> Subscription<E> {
         })
     }
 
-    /// Returns the next event, or `None` once the stream has ended for any reason. Cancel-safe.
+    /// Completes once another master leads, so that a call need not wait for its timeout.
+    pub fn replaced(&self) -> impl Future<Output = ()> + use<E> {
+        let mut leads = self.leads.clone();
+        async move { while leads.changed().await.is_ok() {} }
+    }
+
+    /// Returns the next event, or `None` once the stream has ended or another master leads.
+    /// Cancel-safe.
     ///
     /// # Errors
     /// Fails on a malformed record.
     pub async fn next(&mut self) -> io::Result<Option<E>> {
         while self.events.is_empty() {
             let remaining = self.idle_timeout.saturating_sub(self.heard_at.elapsed());
-            let Ok(Ok(Some(bytes))) = timeout(remaining, self.response.chunk()).await else {
-                break;
+            let replaced = self.replaced();
+            let chunk = tokio::select! {
+                biased;
+                chunk = timeout(remaining, self.response.chunk()) => chunk,
+                () = replaced => break,
             };
+            let Ok(Ok(Some(bytes))) = chunk else { break };
             self.heard_at = Instant::now();
             for record in self.decoder.push(&bytes).map_err(io::Error::other)? {
                 self.events.push_back(E::from_record(record)?);

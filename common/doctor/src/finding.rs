@@ -27,6 +27,8 @@ pub enum Kind {
     CertificateExpiry,
     /// A certificate does not name the host of its process.
     CertificateHost,
+    /// A master lacks a key for secrets.
+    SecretsKey,
     /// An agent is not connected.
     AgentAbsent,
     /// An agent's disk differs from the masters' state, as after a restore.
@@ -59,6 +61,18 @@ pub enum Kind {
     MoveBlocked,
     /// A check could not be made.
     Unchecked,
+    /// An instance's last backup failed.
+    BackupFailed,
+    /// A scheduled backup is late.
+    BackupOverdue,
+    /// A backup could not be read back.
+    BackupDamaged,
+    /// Expired backups could not be removed.
+    BackupPruneFailed,
+    /// A backup, restore or recovery waits.
+    BackupJobBlocked,
+    /// An agent has volumes of an instance from before its recovery.
+    VolumeSuperseded,
 }
 
 /// The part of the cluster that a finding is about.

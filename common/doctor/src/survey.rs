@@ -6,8 +6,8 @@ use futures::future::join_all;
 use schema::mesos::Raw;
 use schema::routes::{self, Endpoint};
 use schema::{
-    AgentPresence, AgentRow, Certificate, Diagnostics, DrainStatus, Found, Leader, Member,
-    MoveStatus, Row, Server, ServiceStatus, VolumeRow,
+    AgentPresence, AgentRow, BackupHealth, BackupJob, Certificate, Diagnostics, DrainStatus, Found,
+    Leader, Member, MoveStatus, Row, SecretKeys, Server, ServiceStatus, VolumeRow,
 };
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -79,11 +79,15 @@ pub struct Survey {
     pub(crate) unavailable_volumes: Vec<VolumeRow>,
     /// The masters' certificates, each with the address of its master.
     pub(crate) certificates: Vec<(String, Certificate)>,
+    /// The masters' keys for secrets, in the same form.
+    pub(crate) secret_keys: Vec<(String, SecretKeys)>,
     pub(crate) diagnostics: Diagnostics,
     /// `None` if they could not be read.
     pub(crate) services: Option<Vec<ServiceStatus>>,
     pub(crate) moves: Vec<MoveStatus>,
     pub(crate) drains: Vec<DrainStatus>,
+    pub(crate) backups: Vec<BackupHealth>,
+    pub(crate) backup_jobs: Vec<BackupJob>,
     /// The reads that failed, each with the name of what it was for.
     pub(crate) gaps: Vec<(Subject, String, ReadError)>,
 }
@@ -102,14 +106,15 @@ impl Survey {
 
     /// Reads everything but `masters` and `members`, which the caller has filled in.
     pub async fn complete(&mut self, source: &impl Source) {
-        // These need no leader, and an expired one may be the reason why there is none.
-        self.read_certificates(source).await;
+        // These need no leader, and an expired certificate may be the reason why there is none.
+        self.read_masters(source).await;
         if self.leader().is_some() {
             Box::pin(self.read_cluster(source)).await;
+            Box::pin(self.read_backups(source)).await;
         }
     }
 
-    async fn read_certificates(&mut self, source: &impl Source) {
+    async fn read_masters(&mut self, source: &impl Source) {
         let addresses: Vec<String> = self
             .masters
             .iter()
@@ -123,6 +128,15 @@ impl Survey {
             let what = format!("the certificates of {address}");
             let found = self.take(Subject::Masters, &what, answer);
             self.certificates.extend(found.into_iter().flatten().map(|it| (address.clone(), it)));
+        }
+        let reads: Vec<_> =
+            addresses.iter().map(|it| get(source, Some(it), routes::get_secret_keys())).collect();
+        let answers = join_all(reads).await;
+        // A cluster has no secrets while one of its masters lacks the route.
+        let answers = addresses.iter().zip(answers);
+        for (address, answer) in answers.filter(|(_, it)| *it != Err(ReadError::Unsupported)) {
+            let found = self.take(Subject::Masters, &format!("the keys of {address}"), answer);
+            self.secret_keys.extend(found.map(|it| (address.clone(), it)));
         }
     }
 
@@ -152,6 +166,17 @@ impl Survey {
             // This only adds names to the agents' finding, so a failure hides nothing.
             let found = search(source, &[("state", "unavailable")]).await;
             self.unavailable_volumes = found.map(|page| page.items).unwrap_or_default();
+        }
+    }
+
+    async fn read_backups(&mut self, source: &impl Source) {
+        let read = futures::try_join!(
+            get(source, None, routes::list_backup_health()),
+            get(source, None, routes::list_backup_jobs()),
+        );
+        if read != Err(ReadError::Unsupported) {
+            (self.backups, self.backup_jobs) =
+                self.take(Subject::Services, "the backups", read).unwrap_or_default();
         }
     }
 

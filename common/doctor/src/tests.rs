@@ -72,8 +72,11 @@ fn findings(changes: &[Change]) -> Vec<Finding> {
         volume(&none),
         diagnostics(&none),
         service(&none, &none),
+        ("secret-keys", json!({"key_ids": ["a"]})),
         ("certificates", json!([{"name": "peer", "expires_at": NOW + 14 * DAY}])),
         ("moves", json!([])),
+        ("backup-health", json!([])),
+        ("backup-jobs", json!([])),
         ("drains", json!({"drains": []})),
     ]);
     all.extend(changes.iter().cloned());
@@ -94,6 +97,31 @@ fn check(change: Change, severity: Severity, kind: Kind, text: &str) {
 }
 
 #[test]
+fn backups() {
+    let health = |changes: Value| {
+        let good = json!({"service": "db", "instance": "db-0", "captured_at": NOW - DAY});
+        (
+            "backup-health",
+            json!([with(with(json!(schema::BackupHealth::default()), &good), &changes)]),
+        )
+    };
+    assert_eq!(findings(&[health(json!({}))]), []);
+    assert_eq!(findings(&[("backup-health", json!(404))]), []);
+    let failed = health(json!({"error": "disk full", "overdue": true}));
+    check(failed, Problem, Kind::BackupFailed, "24 hours old: disk full");
+    let overdue = health(json!({"overdue": true, "captured_at": null}));
+    check(overdue, Problem, Kind::BackupOverdue, "it has no backup");
+    check(health(json!({"unverifiable": [3, 5]})), Problem, Kind::BackupDamaged, "3, 5");
+    check(health(json!({"prune_error": "locked"})), Warning, Kind::BackupPruneFailed, "locked");
+    let returned = health(json!({"returned_agents": ["c-S1"]}));
+    check(returned, Warning, Kind::VolumeSuperseded, "service recover db-0 --keep returned");
+    let job = json!({"job_id": 4, "kind": "restore", "state": "STOPPING", "service": "db",
+        "role": "ads", "volumes": {}, "bytes": 0, "reason": "r", "blocked": true, "started_at": 0});
+    check(("backup-jobs", json!([job])), Warning, Kind::BackupJobBlocked, "backup cancel 4");
+    check(("backup-jobs", json!(500)), Problem, Kind::Unchecked, "the backups");
+}
+
+#[test]
 fn services() {
     assert_eq!(findings(&[service(&json!({"desired": 0, "ready": 0}), &json!({}))]), []);
     for (state, ready, severity, kind) in [
@@ -108,6 +136,15 @@ fn services() {
     ] {
         let change = service(&json!({"state": state, "ready": ready, "reason": "why"}), &json!({}));
         check(change, severity, kind, &format!("({ready} of 3 healthy): why"));
+    }
+    for (ready, severity, text) in [
+        (0, Severity::Note, "is stopped"),
+        (1, Problem, "is degraded"),
+        (2, Warning, "has stopped"),
+    ] {
+        let status = json!({"state": "degraded", "ready": ready, "settled": true,
+            "stopped": ready == 0});
+        check(service(&status, &json!({})), severity, Kind::ServiceNotReady, text);
     }
     let instance = json!({"reason": "its agent is reconnecting after a change of leader"});
     let after_failover = service(&json!({"state": "deploying", "ready": 0}), &instance);

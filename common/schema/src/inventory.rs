@@ -94,9 +94,12 @@ pub struct Volume {
     /// The move that has locked the volume or left it behind.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub move_id: Option<u64>,
-    /// Whether it is the incomplete copy of a move.
+    /// Whether it is the incomplete copy of a move or restore.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub incoming: bool,
+    /// Whether a recovery has replaced it. It is kept until an operator decides.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub superseded: bool,
     /// Seconds left to restore the volume, while it is in the trash.
     pub restorable_for: Option<f64>,
     /// The volume, in the form that operations take.

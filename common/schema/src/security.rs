@@ -1,4 +1,4 @@
-//! Access control lists and the audit log.
+//! Access control lists, principals and the audit log.
 
 use std::collections::BTreeMap;
 
@@ -123,4 +123,71 @@ pub struct VerifiedRange {
     pub last: u64,
     /// The digest at `last`.
     pub sha256: String,
+}
+
+string_enum! {
+    /// The rights of a principal. `acls` marks one from the credentials file that is not an
+    /// administrator.
+    PrincipalAccess {
+        Admin = "admin",
+        Team = "team",
+        ReadOnly = "read-only",
+        Acls = "acls",
+    }
+}
+
+string_enum! {
+    /// `file` marks a principal from the credentials file. After a restore of the masters, a
+    /// principal is `suspended` until that is finished, and `revoked` if an agent knows that its
+    /// secret was revoked.
+    PrincipalState {
+        Active = "active",
+        File = "file",
+        Suspended = "suspended",
+        Revoked = "revoked",
+    }
+}
+
+/// A principal, without its secret.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct PrincipalStatus {
+    /// Its name.
+    pub name: String,
+    /// Its rights.
+    pub access: PrincipalAccess,
+    /// The role of a team.
+    pub role: Option<String>,
+    /// Whether its secret is accepted.
+    pub state: PrincipalState,
+    /// The Unix time at which its secret last changed.
+    pub updated_at: Option<f64>,
+    /// The services that it owns.
+    pub services: Vec<String>,
+}
+
+/// A new principal, with either `role` or `admin`. The client generates the secret, so that a retry
+/// cannot lose it.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreatePrincipal {
+    /// Its name.
+    pub name: String,
+    /// The role of a team.
+    pub role: Option<String>,
+    /// Whether it may only view that role.
+    #[serde(default)]
+    pub read_only: bool,
+    /// Whether it may do everything.
+    #[serde(default)]
+    pub admin: bool,
+    /// The SHA-256, in hexadecimal, of a secret with at least 128 random bits.
+    pub secret_sha256: String,
+}
+
+/// The new secret of a principal.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RotatePrincipal {
+    /// The SHA-256, in hexadecimal, of a secret with at least 128 random bits.
+    pub secret_sha256: String,
 }

@@ -32,6 +32,9 @@ pub struct Server {
     pub disk_stalled_seconds: Option<f64>,
     /// Whether the disk is full. Such a master leads only if no other can.
     pub disk_full: bool,
+    /// The error of its last scheduled backup of the state, if that failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshot_error: Option<String>,
     /// The 99th percentile latency of recent log writes, each with one fsync.
     pub fsync_p99_seconds: Option<f64>,
     /// The current minimum election timeout. A slow disk may have raised it.
@@ -177,4 +180,53 @@ pub struct TransferLeader {
     /// The next leader. By default the current one chooses.
     #[schema(minimum = 1)]
     pub to: Option<u64>,
+}
+
+/// One step of a live drill.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DrillRequest {
+    /// A number that the caller chooses for the whole drill.
+    pub id: u32,
+    /// The step.
+    pub action: DrillAction,
+    /// For `transfer` and `isolate` only, the leader's term.
+    pub term: Option<u64>,
+}
+
+string_enum! {
+    /// `end` purges the reservations with the label `holdfast.drill`. The others restart the lease.
+    DrillAction {
+        Start = "start",
+        Renew = "renew",
+        Transfer = "transfer",
+        Isolate = "isolate",
+        End = "end",
+    }
+}
+
+/// The state of live drills.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct DrillStatus {
+    /// The drill that holds the lease, if any.
+    pub running: Option<RunningDrill>,
+    /// The leader's id.
+    pub leader: u64,
+    /// The leader's term.
+    pub term: u64,
+    /// The time for which this master would isolate itself.
+    pub isolation_seconds: f64,
+}
+
+/// A drill that holds the lease.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct RunningDrill {
+    /// The number that it chose.
+    pub id: u32,
+    /// The principal that started it.
+    pub principal: Option<String>,
+    /// The number of its steps so far.
+    pub steps: u64,
+    /// The seconds until it ends, unless it takes another step.
+    pub expires_in: f64,
 }

@@ -1,7 +1,7 @@
 //! Builds the rustls server and client configurations from the certificate files.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -10,6 +10,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use x509_parser::certificate::X509Certificate;
 
 use crate::files::{FileKind, Files, Identity, LoadError};
+use crate::join::Issued;
 
 /// ALPN protocols of listeners, in order of preference.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
@@ -37,8 +38,10 @@ pub(crate) struct Configs {
 #[derive(Debug)]
 pub(crate) struct OwnCertificate {
     pub(crate) leaf: CertificateDer<'static>,
-    /// The Unix time at which the first certificate from the leaf to its CA expires.
-    pub(crate) expires_at: u64,
+    pub(crate) issued: Option<Issued>,
+    /// Unix times: the expiry of the leaf, and the earliest among its issuers.
+    leaf_end: i64,
+    issuers_end: i64,
 }
 
 impl OwnCertificate {
@@ -46,7 +49,7 @@ impl OwnCertificate {
         let end = |it: &X509Certificate<'_>| it.validity().not_after.timestamp();
         let leaf = chain.first()?;
         let mut current = parse(leaf)?;
-        let mut expires_at = end(&current);
+        let (leaf_end, mut issuers_end) = (end(&current), i64::MAX);
         let mut issuers: Vec<_> = chain[1..].iter().chain(cas).filter_map(parse).collect();
         // During a rotation the files hold a CA twice, and the newer one counts.
         issuers.sort_by_key(end);
@@ -54,20 +57,33 @@ impl OwnCertificate {
             && let Some(at) = issuers.iter().rposition(|it| it.subject() == current.issuer())
         {
             current = issuers.remove(at);
-            expires_at = expires_at.min(end(&current));
+            issuers_end = issuers_end.min(end(&current));
         }
-        Some(Self { leaf: leaf.clone(), expires_at: expires_at.try_into().unwrap_or(0) })
+        Some(Self { leaf: leaf.clone(), issued: Issued::from_der(leaf), leaf_end, issuers_end })
+    }
+
+    pub(crate) fn expires_at(&self) -> u64 {
+        let renews = self.issued.as_ref().is_some_and(|it| !it.is_overdue(SystemTime::now()));
+        let end = if renews { self.issuers_end } else { self.issuers_end.min(self.leaf_end) };
+        end.try_into().unwrap_or(0)
     }
 }
 
-fn parse<'a>(der: &'a CertificateDer<'static>) -> Option<X509Certificate<'a>> {
+pub(crate) fn parse<'a>(der: &'a CertificateDer<'static>) -> Option<X509Certificate<'a>> {
     x509_parser::parse_x509_certificate(der).ok().map(|(_, certificate)| certificate)
 }
 
 impl Configs {
     pub(crate) fn load(files: &Files, client_auth: ClientAuth) -> Result<Self, LoadError> {
-        let identity = files.identity()?;
-        let authorities = files.authorities()?;
+        Self::build(files, files.identity()?, files.authorities()?, client_auth)
+    }
+
+    pub(crate) fn build(
+        files: &Files,
+        identity: Option<Identity>,
+        authorities: Option<Vec<CertificateDer<'static>>>,
+        client_auth: ClientAuth,
+    ) -> Result<Self, LoadError> {
         let roots = Arc::new(roots(files, identity.as_ref(), authorities.as_deref())?);
         let verifier =
             || WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider());
@@ -86,7 +102,7 @@ impl Configs {
 
     /// Describes the expiry of our certificate if it is within `time`.
     pub(crate) fn expiry_within(&self, time: Duration) -> Option<String> {
-        let Some(left) = self.own.as_ref()?.expires_at.checked_sub(UnixTime::now().as_secs())
+        let Some(left) = self.own.as_ref()?.expires_at().checked_sub(UnixTime::now().as_secs())
         else {
             return Some("has expired".to_owned());
         };

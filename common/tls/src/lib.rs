@@ -5,22 +5,26 @@
 //! - `configs.rs`: builds the rustls configurations
 //! - `renewal.rs`: reloads changed files and warns before expiry
 //! - `stream.rs`: one stream type for plain and TLS connections
+//! - `silence.rs`: stalls all streams for a failover drill
 //! - `handshake_error.rs`: readable, rate-limited handshake errors
+//! - `join/`: join tokens, and the certificates that masters issue to agents
 
 mod configs;
 mod files;
 mod handshake_error;
+pub mod join;
 mod renewal;
+pub mod silence;
 mod stream;
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
 use rustls::client::verify_server_name;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::{CertificateDer, DnsName, ServerName};
 use rustls::server::ParsedCertificate;
 use rustls::{ClientConfig, InvalidMessage};
 use tokio::io::AsyncWriteExt as _;
@@ -51,6 +55,15 @@ pub fn host(address: &str) -> &str {
     host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }
 
+/// Returns a DNS name or a unicast IP address in the form in which hosts are compared.
+#[must_use]
+pub fn canonical_host(text: &str) -> Option<String> {
+    if let Ok(ip) = text.trim_matches(['[', ']']).parse::<IpAddr>().map(|ip| ip.to_canonical()) {
+        return (!ip.is_unspecified() && !ip.is_multicast()).then(|| ip.to_string());
+    }
+    DnsName::try_from(text).is_ok().then(|| text.trim_end_matches('.').to_ascii_lowercase())
+}
+
 fn names_host(certificate: &CertificateDer<'_>, host: &str) -> bool {
     let parsed = ParsedCertificate::try_from(certificate).ok().zip(ServerName::try_from(host).ok());
     parsed.is_some_and(|(certificate, name)| verify_server_name(&certificate, &name).is_ok())
@@ -75,20 +88,38 @@ impl Tls {
     /// # Errors
     /// Names the unusable file and the problem.
     pub fn load(files: Files, client_auth: ClientAuth) -> Result<Self, LoadError> {
-        let current = RwLock::new(Configs::load(&files, client_auth)?);
-        Ok(Self(Arc::new(Shared {
-            files,
-            client_auth,
-            current,
-            rejections: RejectionLog::default(),
-        })))
+        let configs = Configs::load(&files, client_auth)?;
+        Ok(Self::new(files, client_auth, configs))
+    }
+
+    fn trusting(authorities: Vec<CertificateDer<'static>>) -> Result<Self, LoadError> {
+        let configs =
+            Configs::build(&Files::default(), None, Some(authorities), ClientAuth::Optional)?;
+        Ok(Self::new(Files::default(), ClientAuth::Optional, configs))
+    }
+
+    fn new(files: Files, client_auth: ClientAuth, configs: Configs) -> Self {
+        let (current, rejections) = (RwLock::new(configs), RejectionLog::default());
+        Self(Arc::new(Shared { files, client_auth, current, rejections }))
+    }
+
+    /// Returns the paths of the files.
+    #[must_use]
+    pub fn files(&self) -> &Files {
+        &self.0.files
+    }
+
+    /// Returns our certificate if it is that of a joined agent.
+    #[must_use]
+    pub fn issued(&self) -> Option<join::Issued> {
+        self.0.current.read().own.as_ref()?.issued.clone()
     }
 
     /// Returns the Unix time at which our certificate or one of its issuers expires, or `None` if
-    /// we have no certificate.
+    /// we have no certificate. That of a joined agent counts only while its renewal is overdue.
     #[must_use]
     pub fn expires_at(&self) -> Option<u64> {
-        self.0.current.read().own.as_ref().map(|own| own.expires_at)
+        self.0.current.read().own.as_ref().map(configs::OwnCertificate::expires_at)
     }
 
     /// Returns whether our certificate names `host`.

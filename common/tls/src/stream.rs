@@ -11,6 +11,8 @@ use tokio::io::{AsyncBufRead as _, AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::{client, server};
 
+use crate::silence;
+
 /// A plain or TLS connection.
 #[derive(Debug)]
 pub struct Stream(Kind);
@@ -58,6 +60,12 @@ impl Stream {
     #[must_use]
     pub fn has_peer_certificate(&self) -> bool {
         self.certificate().is_some()
+    }
+
+    /// Returns the peer's certificate if it is that of a joined agent.
+    #[must_use]
+    pub fn issued(&self) -> Option<crate::join::Issued> {
+        crate::join::Issued::from_der(self.certificate()?)
     }
 
     /// Returns the peer's verified certificate.
@@ -128,8 +136,17 @@ impl Socket {
         self.0.as_ref().ok_or_else(|| io::ErrorKind::NotConnected.into())
     }
 
-    fn pinned(&mut self) -> io::Result<Pin<&mut TcpStream>> {
-        self.0.as_mut().map(Pin::new).ok_or_else(|| io::ErrorKind::NotConnected.into())
+    fn poll_pinned(&mut self, context: &Context<'_>) -> Poll<io::Result<Pin<&mut TcpStream>>> {
+        ready!(silence::poll_ended(context));
+        Poll::Ready(self.0.as_mut().map(Pin::new).ok_or_else(|| io::ErrorKind::NotConnected.into()))
+    }
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        if let Some(socket) = self.0.take() {
+            silence::close(socket);
+        }
     }
 }
 
@@ -145,7 +162,7 @@ impl AsyncRead for Socket {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.pinned()?.poll_read(context, buffer)
+        ready!(self.poll_pinned(context))?.poll_read(context, buffer)
     }
 }
 
@@ -155,23 +172,23 @@ impl AsyncWrite for Socket {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.pinned()?.poll_write(context, bytes)
+        ready!(self.poll_pinned(context))?.poll_write(context, bytes)
     }
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.pinned()?.poll_write_vectored(context, slices)
+        ready!(self.poll_pinned(context))?.poll_write_vectored(context, slices)
     }
     fn is_write_vectored(&self) -> bool {
         true
     }
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.pinned()?.poll_flush(context)
+        ready!(self.poll_pinned(context))?.poll_flush(context)
     }
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.pinned()?.poll_shutdown(context)
+        ready!(self.poll_pinned(context))?.poll_shutdown(context)
     }
 }
 

@@ -19,8 +19,10 @@ use super::request::elections::Elections;
 use super::request::error::ApiError;
 use super::request::redirect::{self, LeaderLocation, LeaderWatch};
 use super::request::tickets::Tickets;
-use crate::auth::{Realm, Viewer};
+use crate::auth::{Realm, Revocation, Viewer};
 use crate::config::Config;
+use crate::diagnostics::SnapshotReport;
+use crate::keyring::Keyring;
 use crate::leader::{Consistency, Handle, ReadFailure, View};
 use crate::metrics::Counters;
 use crate::services::memory::Memory;
@@ -37,6 +39,7 @@ pub(crate) struct App {
     pub(super) services: ServiceReports,
     pub(super) audit_buffer: Arc<AuditBuffer>,
     pub(super) tickets: Tickets,
+    pub(super) snapshots: Arc<Mutex<SnapshotReport>>,
     pub(super) started: Instant,
 }
 
@@ -67,6 +70,7 @@ impl App {
             services: ServiceReports::default(),
             audit_buffer: Arc::default(),
             tickets: Tickets::default(),
+            snapshots: Arc::default(),
             started: Instant::now(),
         }
     }
@@ -79,7 +83,25 @@ impl App {
     ) -> Result<Option<Principal>, ApiError> {
         let header = request.header(AUTHORIZATION);
         let principal = self.config.authenticator.http(realm, header).await;
-        principal.map_err(|_| ApiError::Unauthenticated(realm))
+        let principal = principal.map_err(|_| ApiError::Unauthenticated(realm))?;
+        self.check_not_suspended(principal.as_ref()).map_err(ApiError::Forbidden)?;
+        Ok(principal)
+    }
+
+    /// Refuses a principal whose revocation restored masters may have lost.
+    pub(super) fn check_not_suspended(&self, principal: Option<&Principal>) -> Result<(), String> {
+        let suspended =
+            principal.filter(|it| self.config.authenticator.principals().is_suspended(it));
+        let Some(name) = suspended else { return Ok(()) };
+        Err(format!(
+            "principal '{name}' is suspended until an administrator finishes the restore of the \
+             masters or rotates its secret"
+        ))
+    }
+
+    /// Returns the revocation that ends a request's response.
+    pub(super) fn revocation(&self, headers: &http::HeaderMap) -> Option<Revocation> {
+        self.config.authenticator.principals().revocation(headers).filter(Revocation::is_pending)
     }
 
     /// Describes the certificate of each listener that uses TLS.
@@ -99,6 +121,11 @@ impl App {
             })
         });
         described.collect()
+    }
+
+    /// Reads the keys for secrets.
+    pub(super) async fn keyring(&self) -> Keyring {
+        Keyring::load(self.config.secrets_key.as_ref()).await
     }
 
     /// Returns the caller's read permissions.

@@ -43,11 +43,15 @@ pub(crate) mod zk;
 use std::sync::Arc;
 
 use axum::response::Response;
+use http::HeaderName;
+use proto::convert::agent::TERM;
+use resources::types::id::Term;
 use schema::routes::{Realm, Route, ServedBy};
 
 use crate::auth;
 use crate::leader::Consistency;
 
+use self::extension::acls::principals;
 use self::extension::{
     acls, agents, audit, inventory, operations, overview, purges, reconcile, servers, snapshot,
     transaction,
@@ -61,10 +65,11 @@ use self::request::error::{ApiError, ErrorFormat};
 use self::request::redirect::LeaderLocation;
 use self::request::route::{self, Entry, MemberCall, Mesos, Target};
 use self::request::{ApiRequest, staleness};
-use self::services::drains;
+use self::services::backups;
 use self::services::write::Change;
+use self::services::{drains, secrets};
 use self::unversioned::{forms, read};
-use self::write::execute;
+use self::write::{execute, join};
 
 pub(crate) use self::app::App;
 pub(crate) use self::extension::acls::apply_acls;
@@ -77,15 +82,16 @@ type Outcome = Result<Response, ApiError>;
 
 async fn handle_request(app: &App, mut request: ApiRequest) -> Response {
     let error_format = ErrorFormat::of(request.headers());
+    let revocation = app.revocation(request.headers());
     let outcome = dispatch(app, &mut request).await;
     app.audit_buffer.record(&request, outcome.as_ref().err());
     request.discard().await;
-    finish(app, error_format, outcome)
+    auth::Revocation::limit(revocation, finish(app, error_format, outcome))
 }
 
 /// Converts the outcome into a response and counts it in the metrics.
 fn finish(app: &App, error_format: ErrorFormat, outcome: Outcome) -> Response {
-    let response = outcome.unwrap_or_else(|failure| {
+    let mut response = outcome.unwrap_or_else(|failure| {
         if let ApiError::Internal(reason) = &failure {
             tracing::error!(reason, "request failed with an internal error");
         }
@@ -93,6 +99,9 @@ fn finish(app: &App, error_format: ErrorFormat, outcome: Outcome) -> Response {
         tracing::debug!(status, failure = ?failure.without_input(), "request refused");
         failure.into_response(error_format)
     });
+    if let Some(term) = app.leader_watch.term() {
+        response.headers_mut().insert(const { HeaderName::from_static(TERM) }, term.0.into());
+    }
     app.counters.count(response.status());
     response
 }
@@ -147,6 +156,7 @@ async fn admit(app: &App, request: &ApiRequest, entry: &'static Entry) -> Result
 }
 
 /// Calls the handler of a declared route. `id` is the parameter in its path.
+#[allow(clippy::too_many_lines, reason = "one arm for each route")]
 async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> Outcome {
     let reader = Reader { app, request };
     match route {
@@ -161,7 +171,11 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         }
         Route::DecideRestore => snapshot::decide_restore(app, request).await,
         Route::GetServer => agents::server(app, request),
-        Route::ListCertificates => respond::json(request, &app.certificates()),
+        Route::ListCertificates => {
+            let mut all = app.certificates();
+            all.extend(join::issuer::describe(&app.config.identities).await);
+            respond::json(request, &all)
+        }
         Route::GetDiagnostics => reader.state(&|it| overview::diagnostics(app, it, request)).await,
         Route::ListElections => respond::json(request, &app.elections.list()),
         Route::ListServers => servers::list(app, request),
@@ -170,11 +184,21 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::RemoveServer => servers::change(app, request, MemberCall::Remove).await,
         Route::ReplaceServer => servers::change(app, request, MemberCall::Replace).await,
         Route::TransferLeader => servers::change(app, request, MemberCall::TransferLeader).await,
+        Route::GetDrill => reader.state(&|it| write::drills::show(app, it.view, request)).await,
+        Route::StepDrill => Box::pin(write::drills::step(app, request)).await,
         Route::ListAgents => reader.state(&|it| agents::agents(app, it.view, request)).await,
         Route::GetAgent => agents::agent(app, request, request.consistency()?, id).await,
         Route::ReconcileAgent => reconcile::call(app, request, id).await,
         Route::SetAgentPrincipal => agent_commands::set_principal(app, request, id).await,
         Route::KillTask => extension::tasks::kill(app, request).await,
+        Route::ListTokens => {
+            reader.state(&|it| join::tokens::list(app, &it.view.state, request)).await
+        }
+        Route::CreateToken => Box::pin(join::tokens::create(app, request)).await,
+        Route::RevokeToken => Box::pin(join::tokens::revoke(app, request, id)).await,
+        Route::GetAuthorities => join::hosts::authorities(app, request).await,
+        Route::JoinAgent => Box::pin(join::hosts::join(app, request)).await,
+        Route::RenewCertificate => Box::pin(join::hosts::renew(app, request)).await,
         Route::ListReservations => {
             inventory::reservations(app, request, request.consistency()?).await
         }
@@ -196,19 +220,44 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::StartDrain => drains::start(app, request).await,
         Route::GetDrain => reader.state(&|it| drains::show(app, it.view, request, id)).await,
         Route::CancelDrain => drains::cancel(app, request, id).await,
+        Route::ListBackups => reader.state(&|it| backups::list(app, it.view, request)).await,
+        Route::ListBackupHealth => reader.state(&|it| backups::health(app, it.view, request)).await,
+        Route::ListBackupJobs => reader.state(&|it| backups::jobs(app, it.view, request)).await,
+        Route::StartBackupJob => Box::pin(backups::start(app, request)).await,
+        Route::GetBackupJob => reader.state(&|it| backups::job(app, it.view, request, id)).await,
+        Route::CancelBackupJob => backups::cancel(app, request, id).await,
+        Route::CompleteUpload => backups::complete_upload(app, request, id).await,
         Route::ListPurges => reader.state(&|it| purges::list(app, &it.view.state, request)).await,
         Route::StartPurge => purges::start(app, request).await,
         Route::GetPurge => reader.state(&|it| purges::show(app, &it.view.state, request, id)).await,
         Route::CancelPurge => purges::cancel(app, request, id).await,
         Route::ListServices => services::read::call(app, request, None).await,
         Route::GetService => services::read::call(app, request, Some(id)).await,
-        Route::ApplyService => services::write::call(app, request, Change::Apply).await,
+        Route::ApplyService => services::definitions::apply(app, request).await,
+        Route::GetServiceFile => services::definitions::show(app, request, id).await,
+        Route::EditService => services::definitions::edit(app, request, id).await,
+        Route::GetServiceHistory => services::definitions::history(app, request, id).await,
+        Route::GetServiceEvents => services::activity::events(app, request, id).await,
+        Route::GetServiceUsage => services::activity::usage(app, request).await,
+        Route::GetServiceTargets => services::activity::targets(app, request).await,
+        Route::RevertService => services::definitions::revert(app, request, id).await,
         Route::DeleteService => services::write::call(app, request, Change::Delete(id)).await,
         Route::ScaleService => services::write::call(app, request, Change::Scale(id)).await,
+        Route::StopService => services::write::call(app, request, Change::Stop(id)).await,
+        Route::StartService => services::write::call(app, request, Change::Start(id)).await,
         Route::RestartService => services::write::call(app, request, Change::Restart(id)).await,
         Route::ReplaceInstance => services::write::call(app, request, Change::Replace(id)).await,
         Route::GetAcls => reader.state(&|it| acls::show(app, it.view, request)).await,
         Route::SetAcls | Route::PostAcls => acls::write(app, request).await,
+        Route::ListPrincipals => reader.state(&|it| principals::list(app, it.view, request)).await,
+        Route::CreatePrincipal => Box::pin(principals::create(app, request)).await,
+        Route::RotatePrincipal => Box::pin(principals::rotate(app, request, id)).await,
+        Route::DeletePrincipal => Box::pin(principals::delete(app, request, id)).await,
+        Route::ListSecrets => reader.state(&|it| secrets::list(app, it.view, request)).await,
+        Route::SetSecret => Box::pin(secrets::set(app, request)).await,
+        Route::DeleteSecret => Box::pin(secrets::delete(app, request, id)).await,
+        Route::GetSecretKeys => respond::json(request, &secrets::keys(app).await),
+        Route::RekeySecrets => Box::pin(secrets::rekey(app, request)).await,
         Route::CheckPermission => reader.state(&|_| acls::check_permission(app, request)).await,
         Route::ListAuditRecords => audit::list(app, request).await,
         Route::VerifyAuditLog => audit::verify(app, request).await,
@@ -222,14 +271,7 @@ async fn serve_mesos(app: &App, request: &mut ApiRequest, endpoint: Mesos) -> Ou
         Mesos::Version => read::version(request),
         Mesos::Flags => read::flags(app, request),
         Mesos::MetricsSnapshot => read::metrics_snapshot(app, request).await,
-        Mesos::Redirect => {
-            let leader = match app.locate_leader(None).await {
-                LeaderLocation::Local(_) => app.config.advertise.to_string(),
-                LeaderLocation::Remote(advertise) => advertise,
-                LeaderLocation::Unknown => return Err(ApiError::NoLeader),
-            };
-            Err(ApiError::Redirect { location: format!("//{leader}") })
-        }
+        Mesos::Redirect => redirect(app, request).await,
         Mesos::Logging => process::toggle(app, request),
         Mesos::Files(endpoint) => process::files(app, request, endpoint).await,
         Mesos::Slaves => reader.with_offers(&|it| read::slaves(it, request)).await,
@@ -261,6 +303,20 @@ async fn serve_mesos(app: &App, request: &mut ApiRequest, endpoint: Mesos) -> Ou
         }
         Mesos::Machine(mode) => maintenance::write_machines(app, request, mode).await,
     }
+}
+
+/// Redirects to the leader. With `after_term`, it first waits for the leader of a later term.
+async fn redirect(app: &App, request: &ApiRequest) -> Outcome {
+    if let Some(text) = request.query().ok().and_then(|query| query.get("after_term")) {
+        let malformed = |error| ApiError::bad_request(format!("Malformed 'after_term': {error}"));
+        app.leader_watch.wait_for_term_after(Term(text.parse().map_err(malformed)?)).await?;
+    }
+    let leader = match app.locate_leader(None).await {
+        LeaderLocation::Local(_) => app.config.advertise.to_string(),
+        LeaderLocation::Remote(advertise) => advertise,
+        LeaderLocation::Unknown => return Err(ApiError::NoLeader),
+    };
+    Err(ApiError::Redirect { location: format!("//{leader}") })
 }
 
 /// Renders the state at the requested consistency.

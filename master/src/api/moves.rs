@@ -61,11 +61,21 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
     let running = body.instance.as_ref().and_then(|name| view.state.move_of_instance(name));
     if body.to.is_some() {
         scheme(&view, &wanted.target)?;
+        let planner = Planner {
+            state: &view.state,
+            scheme: &|id| view.transfer_scheme(id),
+            features: &|id| view.features(id),
+        };
+        planner.check_release(&wanted.subject, &wanted.target).map_err(rejected)?;
     } else if let Some(job) = running {
         // A retry repeats the first request, and `force` applies to the running move.
         wanted.target = job.request.target.clone();
     } else {
-        let planner = Planner { state: &view.state, scheme: &|id| view.transfer_scheme(id) };
+        let planner = Planner {
+            state: &view.state,
+            scheme: &|id| view.transfer_scheme(id),
+            features: &|id| view.features(id),
+        };
         wanted.target = planner.choose_target(&wanted, &[]).map_err(rejected)?;
     }
     let kind = CommandKind::Move(MoveCommand::Start(Box::new(wanted.clone())));
@@ -73,7 +83,8 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
     if options.run_mode == RunMode::DryRun {
         try_move(&view.state, wanted.clone()).map_err(rejected)?;
         let (from, to) = (wanted.source.to_string(), wanted.target.to_string());
-        return respond::json(request, &MovePreview { dry_run: true, from, to });
+        let warnings = warnings(&view.state, &wanted);
+        return respond::json(request, &MovePreview { dry_run: true, from, to, warnings });
     }
     let state::Response::MoveStarted { move_id } =
         admin::execute_cluster(app, request, options, kind).await?
@@ -85,6 +96,18 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
     let mut response = show(app, &view, request, &move_id.to_string())?;
     *response.status_mut() = StatusCode::ACCEPTED;
     Ok(response)
+}
+
+/// Describes the ports that a move would renumber.
+pub(super) fn warnings(state: &State, wanted: &MoveRequest) -> Vec<String> {
+    let (instance, target) = (wanted.subject.name(), &wanted.target);
+    let describe = |(number, name)| {
+        format!(
+            "port '{name}' of {instance} would get another number, because {number} is not free \
+             on agent {target}"
+        )
+    };
+    state.renumbered_ports(wanted, target).into_iter().map(describe).collect()
 }
 
 /// Handles `POST /api/v1/moves/{id}/cancel` and returns the resulting status, which is `FINISHED`

@@ -10,6 +10,7 @@ use super::agent_gc::AgentGcFlags;
 use super::agent_removal::RemovalFlags;
 use super::description::DescriptionFlags;
 use super::observability::ObservabilityFlags;
+use super::snapshots::SnapshotFlags;
 use super::tls::TlsFlags;
 
 /// The default of `--listen`.
@@ -40,6 +41,10 @@ pub struct Flags {
     /// Join the cluster of this master as a learner, instead of using --peers
     #[arg(long, value_name = "[PRINCIPAL:SECRET@]HOST:PORT")]
     pub join: Option<String>,
+    /// After --join, become a voter in place of the master with this id
+    #[arg(long, value_name = "ID", requires = "join")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    pub replaces: Option<u64>,
     /// Data directory
     #[arg(long, value_name = "DIR")]
     pub work_dir: PathBuf,
@@ -77,6 +82,10 @@ pub struct Flags {
     /// Mesos access control lists: inline JSON, or a file as `path` or `file://path`
     #[arg(long, value_name = "JSON|FILE")]
     pub acls: Option<String>,
+    /// File with the keys for secrets, the same on all masters: 64 hexadecimal digits per line, of
+    /// which the first line encrypts. Changes need no restart
+    #[arg(long, value_name = "FILE")]
+    pub secrets_key: Option<String>,
     /// Size limit of this master's audit log in megabytes; 0 disables it, and this master then
     /// reports no denied requests to the other masters' audit logs
     #[arg(long, value_name = "N", default_value_t = 64)]
@@ -146,6 +155,9 @@ pub struct Flags {
     /// Garbage collection of absent agents
     #[command(flatten)]
     pub forgetting: AgentGcFlags,
+    /// Scheduled backups of the state
+    #[command(flatten)]
+    pub snapshots: SnapshotFlags,
     /// Event stream and log file
     #[command(flatten)]
     pub watching: ObservabilityFlags,

@@ -3,7 +3,7 @@
 //! opens no socket or database. See docs/configuration.md.
 //!
 //! - `flags.rs`: the main flags and their help texts
-//! - `agent_gc.rs`, `agent_removal.rs`, `observability.rs`, `tls.rs`: groups of flags
+//! - `agent_gc.rs`, `agent_removal.rs`, `observability.rs`, `snapshots.rs`, `tls.rs`: flag groups
 //! - `description.rs`: names and the fault domain
 //! - `ignored.rs`: Mesos flags that have no effect
 //! - `members.rs`, `offers.rs`: validation of membership and allocator flags
@@ -20,6 +20,7 @@ mod join;
 mod members;
 mod observability;
 mod offers;
+mod snapshots;
 mod tls;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,6 +82,8 @@ pub struct Config {
     pub peers: BTreeMap<MasterId, Address>,
     /// The existing cluster to join, if any.
     pub join: Option<Join>,
+    /// The member whose place this master takes when it joins.
+    pub replaces: Option<MasterId>,
     /// Data directory.
     pub work_dir: PathBuf,
     /// TLS certificates and trusted authorities.
@@ -89,6 +92,8 @@ pub struct Config {
     pub authenticator: Authenticator,
     /// The access control lists.
     pub authorizer: Authorizer,
+    /// The key file for secrets. A master runs without a usable one, and reports that.
+    pub secrets_key: Option<PathBuf>,
     /// Size limit of the audit log, in bytes.
     pub audit_bytes: u64,
     /// The allowed roles, including `*`; `None` allows all.
@@ -117,6 +122,8 @@ pub struct Config {
     pub removal: leader::RemovalPolicy,
     /// Garbage collection of absent agents.
     pub agent_gc: leader::AgentGcPolicy,
+    /// Scheduled backups of the state.
+    pub snapshots: snapshots::SnapshotFlags,
     /// Maximum number of event stream subscribers.
     pub subscribers_max: usize,
     /// The log file served as `/master/log`.
@@ -276,6 +283,7 @@ impl Flags {
         let entries = self.dormant.entries();
         let ignored = entries.iter().filter(|entry| entry.given.is_some()).map(|e| e.name);
         let description = self.description.validate(&advertise)?;
+        let authenticator = self.authenticator()?;
         Ok(Config {
             id,
             flags: self.values(&listen, &advertise, &peer_listen, join.as_ref()),
@@ -291,9 +299,11 @@ impl Flags {
                 .transpose()?,
             peers,
             join,
+            replaces: self.replaces.map(MasterId),
             identities,
-            authenticator: self.authenticator()?,
-            authorizer: self.authorizer()?,
+            authorizer: self.authorizer()?.with_principals(authenticator.principals()),
+            authenticator,
+            secrets_key: self.secrets_key.as_deref().map(|it| edge::flag_value::path(it).into()),
             audit_bytes: u64::from(self.audit_trail_mb) << 20,
             weights: self.role_weights(whitelist.as_ref())?,
             whitelist,
@@ -305,6 +315,7 @@ impl Flags {
             agent_reregister_timeout: self.agent_reregister_timeout,
             removal: self.removal.removal(),
             agent_gc: self.forgetting.policy(),
+            snapshots: self.snapshots.clone(),
             subscribers_max: self.watching.max_operator_event_stream_subscribers,
             log_file: self.watching.external_log_file,
             verbosity: Verbosity::default(),
@@ -430,7 +441,7 @@ impl Flags {
             // The `Display` form omits the secret.
             put("join", join.to_string());
         }
-        for (name, value) in self.forgetting.values() {
+        for (name, value) in self.forgetting.values().into_iter().chain(self.snapshots.values()) {
             put(name, value);
         }
         for (name, value) in self.removal.values() {
@@ -443,6 +454,7 @@ impl Flags {
             ("peers", &self.peers),
             ("credentials", &self.credentials),
             ("acls", &self.acls),
+            ("secrets_key", &self.secrets_key),
             ("roles", &self.roles),
             ("zk_listen", &self.zk_listen),
         ] {

@@ -19,6 +19,10 @@ pub struct TlsFlags {
     /// CA for client certificates; agents must then present one, and other clients may
     #[arg(long, value_name = "FILE")]
     pub tls_ca: Option<String>,
+    /// Directory with the intermediate CA that certifies joining agents [default: `issuer` beside
+    /// --tls-cert]
+    #[arg(long, value_name = "DIR", requires = "tls_ca")]
+    pub issuer_dir: Option<String>,
     /// Use TLS on --zk-listen too, with --tls-cert; few ZooKeeper clients support it
     #[arg(long, num_args = 0..=1, require_equals = true, requires_if("true", "tls_cert"))]
     #[arg(default_value = "false", default_missing_value = "true")]
@@ -42,6 +46,8 @@ pub struct Identities {
     pub public: Option<Tls>,
     /// Whether agents must present a certificate.
     pub requires_agent_certs: bool,
+    /// The directory of the intermediate CA, which need not exist.
+    pub issuer_dir: PathBuf,
     /// Whether the ZooKeeper listener uses the public identity.
     pub zk_uses_tls: bool,
     /// The identity for peers; `None` without TLS.
@@ -67,6 +73,11 @@ impl TlsFlags {
                 .has_disjoint_cas(&authority(&self.tls_ca)),
             public: identity(public, given, ClientAuth::Optional)?,
             requires_agent_certs: self.tls_ca.is_some(),
+            issuer_dir: match &self.issuer_dir {
+                Some(dir) => path(dir).into(),
+                None => PathBuf::from(path(self.tls_cert.as_deref().unwrap_or_default()))
+                    .with_file_name("issuer"),
+            },
             zk_uses_tls: self.zk_tls,
             peer: identity(peer, peer_paths, ClientAuth::Required)?,
         })
@@ -78,6 +89,7 @@ impl TlsFlags {
             ("tls_cert", &self.tls_cert),
             ("tls_key", &self.tls_key),
             ("tls_ca", &self.tls_ca),
+            ("issuer_dir", &self.issuer_dir),
             ("peer_tls_cert", &self.peer_tls_cert),
             ("peer_tls_key", &self.peer_tls_key),
             ("peer_tls_ca", &self.peer_tls_ca),

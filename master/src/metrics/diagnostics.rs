@@ -20,6 +20,20 @@ pub(super) fn samples(inputs: &MetricInputs) -> Vec<Sample> {
             number(found.unauthorized_services.len()),
         ),
     ];
+    if let Some(report) = &inputs.snapshots {
+        samples.extend([
+            Sample::gauge(
+                "master_scheduled_snapshot_timestamp_seconds",
+                "When this master last saved a scheduled backup of the state.",
+                count(report.saved_at),
+            ),
+            Sample::gauge(
+                "master_scheduled_snapshot_failing",
+                "Whether this master's last scheduled backup of the state failed.",
+                flag(report.error.is_some()),
+            ),
+        ]);
+    }
     let own = inputs.certificates.iter().map(|it| ("listener", it));
     let certificates = own.chain(found.certificates.iter().map(|it| ("agent", it)));
     let mut add = |family, help, value: fn(&Certificate) -> f64| {

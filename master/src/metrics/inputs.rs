@@ -8,6 +8,7 @@ use resources::operation::Operation;
 use resources::types::id::LogIndex;
 
 use super::StateTotals;
+use crate::diagnostics::SnapshotReport;
 use crate::leader::{Counts, MeasuredVolume};
 use crate::services::status::ServiceCounts;
 
@@ -34,6 +35,10 @@ pub(crate) struct MetricInputs {
     pub(crate) state: StateTotals,
     /// The fullest volumes. Empty on a follower.
     pub(crate) volumes: Vec<MeasuredVolume>,
+    /// This master's scheduled backups, if it has `--snapshot-dir`.
+    pub(crate) snapshots: Option<SnapshotReport>,
+    /// The state of the backups of instances. Empty on a follower.
+    pub(crate) backups: Vec<schema::BackupHealth>,
     /// This master's certificates.
     pub(crate) certificates: Vec<schema::Certificate>,
     /// The faults of agents and services. Empty on a follower.

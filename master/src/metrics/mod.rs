@@ -7,8 +7,8 @@
 //! - `agents.rs`, `frameworks.rs`, `operations.rs`: metrics of agents, frameworks and operations
 //! - `amounts.rs`, `roles.rs`, `quota.rs`: resources for the cluster, per role and per quota
 //! - `event_loop.rs`: the leader's messages, queues and allocation cycles
-//! - `volumes.rs`: the usage of volumes
-//! - `services.rs`: services and their instances
+//! - `usage.rs`: the usage of each volume and of each instance of a service
+//! - `services.rs`: services, their instances and their backups
 //! - `diagnostics.rs`: certificates, the agents' disks, crash loops and lost permissions
 
 mod agents;
@@ -25,7 +25,7 @@ mod quota;
 mod roles;
 mod services;
 mod totals;
-mod volumes;
+pub(crate) mod usage;
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ pub(crate) use edge::prometheus::{Sample, render as prometheus};
 pub(crate) use counters::Counters;
 pub(crate) use inputs::{MetricInputs, RaftStats};
 pub(crate) use totals::StateTotals;
-pub(crate) use volumes::VOLUMES_MAX;
+pub(crate) use usage::VOLUMES_MAX;
 
 /// Returns the current value of every metric.
 pub(crate) fn samples(inputs: &MetricInputs, counters: &Counters) -> Vec<Sample> {
@@ -46,8 +46,9 @@ pub(crate) fn samples(inputs: &MetricInputs, counters: &Counters) -> Vec<Sample>
     samples.extend(event_loop::samples(&inputs.counts));
     samples.extend(quota::samples(inputs));
     samples.extend(services::samples(&inputs.services));
+    samples.extend(services::backups(&inputs.backups));
     samples.extend(operations::samples(inputs, counters));
-    samples.extend(volumes::samples(inputs));
+    samples.extend(usage::volume_samples(inputs));
     samples.extend(diagnostics::samples(inputs));
     samples.extend(counters.samples());
     samples.extend(consensus::samples(&inputs.raft));

@@ -1,4 +1,6 @@
-//! Metrics of services and their instances. They have no label per service, to bound cardinality.
+//! Totals of services and their instances.
+
+use schema::BackupHealth;
 
 use super::{Sample, number};
 use crate::services::instance::Phase;
@@ -25,19 +27,38 @@ pub(super) fn samples(counts: &ServiceCounts) -> Vec<Sample> {
     let gauge = |family, help, count: Option<&usize>| {
         Sample::gauge(family, help, number(count.copied().unwrap_or_default()))
     };
-    let services = CONDITIONS.map(|(condition, name)| {
-        let count = counts.services.get(&condition);
-        gauge("master_services", "Services by state.", count).label("state", name)
-    });
-    let instances = PHASES.map(|(phase, name)| {
-        let (help, count) = ("Instances of services by state.", counts.instances.get(&phase));
-        gauge("master_service_instances", help, count).label("state", name)
-    });
+    let services = CONDITIONS.iter().map(|(it, name)| (counts.services.get(it), *name));
+    let services =
+        services.chain([(Some(&counts.stopped_services), "stopped")]).map(|(count, name)| {
+            gauge("master_services", "Services by state.", count).label("state", name)
+        });
+    let instances = PHASES.iter().map(|(it, name)| (counts.instances.get(it), *name));
+    let instances =
+        instances.chain([(Some(&counts.stopped_instances), "stopped")]).map(|(count, name)| {
+            let help = "Instances of services by state.";
+            gauge("master_service_instances", help, count).label("state", name)
+        });
     let help = "Instances of services that are healthy.";
     let healthy = gauge("master_service_instances_healthy", help, Some(&counts.healthy));
     let help = "Tasks of instances that ended without being asked to.";
     let failures = Sample::counter("master_service_failures_total", help, counts.failures);
     let help = "Services that should run and have no healthy instance.";
     let down = gauge("master_services_down", help, Some(&counts.down));
-    services.into_iter().chain(instances).chain([healthy, failures, down]).collect()
+    services.chain(instances).chain([healthy, failures, down]).collect()
+}
+
+pub(super) fn backups(instances: &[BackupHealth]) -> Vec<Sample> {
+    let count = |family, help, counts: fn(&BackupHealth) -> bool| {
+        Sample::gauge(family, help, number(instances.iter().filter(|it| counts(it)).count()))
+    };
+    let help = "Instances whose last backup failed, or that have one that failed verification.";
+    let failed = count("master_backups_failed", help, |it| {
+        it.error.is_some() || !it.unverifiable.is_empty()
+    });
+    let help = "Instances whose scheduled backup is overdue.";
+    let overdue = count("master_backups_overdue", help, |it| it.overdue);
+    let help = "The capture time of the newest backup, for the instance where that is earliest.";
+    let oldest = instances.iter().filter_map(|it| it.captured_at).min_by(f64::total_cmp);
+    let oldest = oldest.map(|at| Sample::gauge("master_backup_oldest_timestamp_seconds", help, at));
+    [failed, overdue].into_iter().chain(oldest).collect()
 }

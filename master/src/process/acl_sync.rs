@@ -1,8 +1,8 @@
-//! Keeps this master's authorizer in sync with the replicated ACLs, on every master and across
-//! restarts.
+//! Keeps this master's authorizer in sync with the replicated ACLs and principals, on every master
+//! and across restarts.
 
 use crate::api::apply_acls;
-use crate::auth::Authorizer;
+use crate::auth::{Authorizer, Principals};
 use crate::leader::Handle;
 
 /// Applies each change of the replicated ACLs. Never returns.
@@ -16,5 +16,15 @@ pub(crate) async fn watch_acls(handle: Handle, authorizer: Authorizer) {
                 break;
             }
         }
+    }
+}
+
+/// Applies each change of the principals. Never returns.
+pub(crate) async fn watch_principals(handle: Handle, principals: Principals) {
+    loop {
+        let mut accounts = handle.accounts();
+        principals.replace(&accounts.borrow_and_update());
+        // An error means that a snapshot replaced the replica, which is a change too.
+        let _replaced = accounts.changed().await;
     }
 }

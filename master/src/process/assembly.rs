@@ -41,6 +41,7 @@ impl World {
 /// A master that runs as tasks on the caller's runtime and stops with it.
 pub struct Master {
     node: Node<Replica>,
+    handle: Handle,
     service: Service,
 }
 
@@ -56,13 +57,19 @@ impl Master {
         tokio::spawn(handle.clone().run_membership_worker());
         let service = service(&handle, &Arc::new(config));
         tokio::spawn(service.schedule_services());
-        Ok(Self { node, service })
+        Ok(Self { node, handle, service })
     }
 
     /// Returns the Raft node.
     #[must_use]
     pub const fn node(&self) -> &Node<Replica> {
         &self.node
+    }
+
+    /// Returns the interface of the leader's loop.
+    #[must_use]
+    pub const fn handle(&self) -> &Handle {
+        &self.handle
     }
 
     /// Serves one public connection until it closes.

@@ -1,11 +1,11 @@
 //! Implements `--join`: asks any master of the cluster to add this one as a learner, following
-//! redirects and retrying until it is a member. Promotion to voter is left to an operator.
+//! redirects and retrying until it is a member. Without `--replaces`, an operator promotes it.
 
 use std::time::Duration;
 
 use client::{Client, ConfigError, Credential};
-use raft::Node;
-use schema::{AddMember, routes};
+use raft::{Node, Role};
+use schema::{AddMember, MemberId, ReplaceMember, routes};
 
 use crate::config::{Config, Join};
 use crate::machine::Replica;
@@ -19,6 +19,7 @@ const DELAY_MAX: Duration = Duration::from_secs(5);
 pub(crate) async fn join_cluster(node: Node<Replica>, join: Join, config: &Config) {
     let id = config.id;
     let is_member = || node.membership().iter().any(|member| member.id == id);
+    let is_voter = || node.membership().iter().any(|it| it.id == id && it.role == Role::Voter);
     let peer = config.peer_address().to_string();
     let mut delay = DELAY_INITIAL;
     let mut last_reason = None;
@@ -35,7 +36,11 @@ pub(crate) async fn join_cluster(node: Node<Replica>, join: Join, config: &Confi
                     Err(error) => tracing::debug!(%error, "cannot list the cluster's members"),
                 }
             }
-            if !is_member() {
+            if let Some(old) = config.replaces.filter(|_| !is_voter()) {
+                let change = ReplaceMember { old: old.0, new: id.0, peer: peer.clone() };
+                replace(&client, change).await.map_err(|error| error.to_string())?;
+                tracing::info!(%id, %old, "this master has replaced another");
+            } else if !is_member() {
                 let add = routes::add_server(&AddMember { id: id.0, peer: peer.clone() });
                 client.call(add).send().await.map_err(|error| error.to_string())?;
                 tracing::info!(%id, peer, cluster = %join, "the cluster has added this master");
@@ -53,6 +58,23 @@ pub(crate) async fn join_cluster(node: Node<Replica>, join: Join, config: &Confi
         tokio::time::sleep(delay).await;
         delay = (delay * 2).min(DELAY_MAX);
     }
+}
+
+/// Takes the place of a member. Each step is safe to repeat.
+async fn replace(client: &Client, change: ReplaceMember) -> Result<(), client::Error> {
+    let members = client.call(routes::list_servers()).send().await?;
+    if let Some(old) = members.iter().find(|it| it.id == change.old) {
+        // Two members cannot have one address, so on the same host the old one leaves first.
+        let call = if old.peer == change.peer {
+            routes::remove_server(&MemberId { id: old.id })
+        } else {
+            routes::replace_server(&change)
+        };
+        client.call(call).send().await?;
+    }
+    let ReplaceMember { new: id, peer, .. } = change;
+    client.call(routes::add_server(&AddMember { id, peer })).send().await?;
+    client.call(routes::promote_server(&MemberId { id })).send().await.map(drop)
 }
 
 fn client(join: &Join, config: &Config) -> Result<Client, ConfigError> {

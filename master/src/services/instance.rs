@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use resources::cluster::capability::Features;
 use resources::cluster::message::AgentInfo;
 use resources::resource::Resource;
 use resources::task::TaskState;
@@ -12,15 +13,22 @@ pub use schema::InstanceState as Phase;
 
 use super::layout::{Layout, Need, Tenant};
 use super::memory::{History, Memory};
+use super::template;
 use crate::state::command::service::Disruption;
 use crate::state::moves::Move;
+use crate::state::moves::backups::Job;
 use crate::state::reservations::safeguards::volume_name;
+use crate::state::services::cycle::StartReason;
 use crate::state::services::holdings::{Holdings, Part, Site};
 use crate::state::services::{Home, Service};
 use crate::state::{Activation, Agent, AgentStatus, Framework, State, Task};
 
 /// The predicate of an agent whose release has no containers.
 const NEEDS_UPGRADE: &str = "must be upgraded to run an image or mount a volume";
+
+/// The predicate of an agent that would ignore the extras of a task.
+const LACKS_EXTRAS: &str = "must be upgraded for secrets, `files`, `init`, `sidecars`, `ready`, \
+                            `stop`, `args`, `limits` and `capabilities`";
 
 /// The predicate of an agent that has yet to find a new leader.
 const RECONNECTING: &str = schema::InstanceStatus::RECONNECTING;
@@ -40,6 +48,8 @@ pub struct Context<'a> {
     pub has_registered: &'a (dyn Fn(&AgentId) -> bool + Sync),
     /// Returns whether an agent runs a release without containers.
     pub is_outdated: &'a (dyn Fn(&AgentId) -> bool + Sync),
+    /// Returns the features of an agent, or `None` if it is not connected.
+    pub features: &'a (dyn Fn(&AgentId) -> Option<Features> + Sync),
     /// Cluster time.
     pub now: Timestamp,
 }
@@ -72,13 +82,15 @@ pub(super) struct Instance<'a> {
     pub(super) phase: Phase,
     pub(super) reason: Option<String>,
     pub(super) want: Want,
+    /// Whether it could start, but is stopped or waits for `order` or `after`.
+    pub(super) awaits_turn: bool,
     /// The operation that waits for it to stop.
     pub(super) disruption: Option<Disruption>,
     /// Whether the disruption budget lets that operation stop it now.
     pub(super) may_stop: bool,
     /// Whether it is behind in an update for which its agent has no room.
     pub(super) lacks_room: bool,
-    /// The live tasks that must end regardless of the budget: those replaced or scaled away.
+    /// The live tasks that must end regardless of the budget: those replaced, removed or stopped.
     pub(super) to_stop: Vec<&'a Task>,
     /// Whether it gives up its home, having no volumes there and an agent that is out of service.
     pub(super) vacates: bool,
@@ -96,20 +108,31 @@ impl Instance<'_> {
 
     /// Returns whether it runs as its revision defines it, and is healthy.
     pub(super) fn is_ready(&self) -> bool {
-        self.is_up_to_date && self.is_healthy && !self.has_old_size()
+        self.is_up_to_date && self.is_healthy && !self.has_old_size() && !self.is_leaving()
     }
 
-    /// Leaves the reservations to a move. The instance may restart until the move stops it.
-    fn yield_to(&mut self, job: &Move) {
+    /// Leaves the reservations to a move or restore. The instance may restart until that stops it.
+    fn yield_to(&mut self, stops_instance: bool, reason: String) {
         let changes = !(self.layout.missing.is_empty() && self.layout.new_volumes.is_empty());
-        if job.stops_instance() || changes {
+        if stops_instance || changes {
             self.want = Want::Nothing;
             if self.phase == Phase::Pending {
                 self.phase = Phase::Waiting;
             }
         }
-        if job.stops_instance() || self.reason.is_none() {
-            self.reason = Some(format!("move {} takes it to {}", job.id, job.request.target));
+        if stops_instance || self.reason.is_none() {
+            self.reason = Some(reason);
+        }
+    }
+
+    fn yield_to_jobs(&mut self, moving: Option<&Move>, restoring: Option<&Job>) {
+        if let Some(job) = moving {
+            let reason = format!("move {} takes it to {}", job.id, job.request.target);
+            self.yield_to(job.stops_instance(), reason);
+        }
+        if let Some(job) = restoring {
+            let reason = format!("{} job {} replaces its volumes", job.kind.name(), job.id);
+            self.yield_to(job.stops_instance(), reason);
         }
     }
 }
@@ -166,16 +189,21 @@ impl<'a> Context<'a> {
             self.instance(index, tasks.get(&index).map_or(&[], Vec::as_slice), history)
         });
         let mut instances: Vec<Instance<'a>> = instances.collect();
+        self.recall_ports(&mut instances);
         self.keep_spread(&mut instances);
+        self.order_stops(&mut instances);
+        self.order_starts(&mut instances, memory);
         self.wait_for_peers(&mut instances);
-        self.schedule_stops(&mut instances);
+        self.schedule_stops(&mut instances, memory);
         instances
     }
 
     fn instance(&self, index: u32, tasks: &[&'a Task], history: History) -> Instance<'a> {
         let Self { state, holdings, service, now, .. } = *self;
         let (revision, definition) = service.target(index);
-        let tenant = Tenant { service, definition, index, keeps_sizes: false };
+        let newest = tasks.iter().copied().max_by_key(|task| task.launched_at);
+        let former = newest.map_or(&[][..], |task| &task.resources);
+        let tenant = Tenant { service, definition, index, keeps_sizes: false, former };
         let home = service.home(state, holdings, index);
         let held = home.site().map(|site| self.held(site)).unwrap_or_default();
         let sites = service.sites(holdings, index);
@@ -192,6 +220,7 @@ impl<'a> Context<'a> {
                 && history.is_healthy(service, task, now)
         };
         let moving = state.move_of_instance(&definition.instance_name(index));
+        let restoring = state.restore_of(service, index);
         let mut instance = Instance {
             tenant,
             revision,
@@ -208,11 +237,14 @@ impl<'a> Context<'a> {
             want: Want::Nothing,
             to_stop,
             vacates: false,
+            awaits_turn: false,
             disruption: None,
             may_stop: false,
             lacks_room: false,
             is_held: false,
-            is_locked: moving.is_some() || matches!(home, Home::Ambiguous(..)),
+            is_locked: moving.is_some()
+                || restoring.is_some()
+                || matches!(home, Home::Ambiguous(..)),
         };
         self.check_room(&mut instance);
         match (task, home) {
@@ -226,13 +258,9 @@ impl<'a> Context<'a> {
             }
             (None, Home::None | Home::At(_)) => self.assess_stopped(&mut instance, &sites, tasks),
         }
-        if let Some(job) = moving {
-            instance.yield_to(job);
-        }
+        instance.yield_to_jobs(moving, restoring);
         if let Some(reason) = state.start_hold(service, holdings, index) {
             (instance.want, instance.is_locked, instance.is_held) = (Want::Nothing, true, true);
-            // It could not start again.
-            instance.to_stop.retain(is_abandoned);
             if task.is_none() {
                 instance.phase = Phase::Waiting;
             }
@@ -250,13 +278,10 @@ impl<'a> Context<'a> {
     }
 
     fn assess_live(&self, instance: &mut Instance<'a>, task: &'a Task) {
-        let is_desired = instance.tenant.index < self.service.desired();
-        if !is_desired {
-            instance.to_stop.push(task);
-        } else if !instance.is_up_to_date && !instance.is_locked {
+        if !instance.is_leaving() && !instance.is_up_to_date && !instance.is_locked {
             // Reserve first, so that an update that does not fit stops nothing.
-            if self.needs_upgrade(instance.tenant.index, &task.agent_id) {
-                instance.reason = Some(format!("its agent {} {NEEDS_UPGRADE}", task.agent_id));
+            if let Some(lack) = self.needs_upgrade(instance.tenant.index, &task.agent_id) {
+                instance.reason = Some(format!("its agent {} {lack}", task.agent_id));
             } else if instance.layout.missing.is_empty() {
                 instance.disruption = task.kill.is_none().then_some(Disruption::Update);
             } else if self.now >= instance.history.not_before {
@@ -272,11 +297,13 @@ impl<'a> Context<'a> {
         instance.phase = if !(self.is_connected)(&task.agent_id) && !is_reconnecting {
             instance.reason = Some(format!(
                 "its agent {} is disconnected, and it may still run there; bring the agent back, \
-                 or give up its data with `holdfast service replace {} --force`",
-                task.agent_id, task.name
+                 or give up its data with `holdfast service replace {} --force`{}",
+                task.agent_id,
+                task.name,
+                self.recovery_advice(instance.tenant.index)
             ));
             Phase::Waiting
-        } else if task.kill.is_some() || task.state == TaskState::Killing || !is_desired {
+        } else if task.kill.is_some() || task.state == TaskState::Killing {
             Phase::Stopping
         } else if task.state == TaskState::Running {
             Phase::Running
@@ -312,12 +339,24 @@ impl<'a> Context<'a> {
         }
     }
 
+    /// Returns a clause for the reason of a lost instance, which is empty if it has no backup.
+    fn recovery_advice(&self, index: u32) -> String {
+        let definition = &self.service.definition;
+        let catalog = self.state.catalog(&definition.role, &definition.name, index);
+        catalog.and_then(|it| it.newest_current()).map_or_else(String::new, |backup| {
+            let (name, id) = (backup.instance(), backup.id);
+            format!("; `holdfast service recover {name}` starts it on backup {id}")
+        })
+    }
+
     /// Returns why an instance cannot start at its home.
     fn home_obstacle(&self, instance: &mut Instance<'a>) -> Option<String> {
         let (site, Tenant { definition, index, .. }) = (instance.home?, instance.tenant);
         let (agent_id, name) = (&site.agent_id, definition.instance_name(index));
-        let replace =
-            format!("`holdfast service replace {name}` gives up its data and starts it elsewhere");
+        let recover = self.recovery_advice(index);
+        let replace = format!(
+            "`holdfast service replace {name}` gives up its data and starts it elsewhere{recover}"
+        );
         let Some(agent) = instance.agent else {
             return Some(format!("its agent {agent_id} is gone, with its volumes; {replace}"));
         };
@@ -336,9 +375,13 @@ impl<'a> Context<'a> {
             };
             return Some(format!("its agent {agent_id} {obstacle}{advice}"));
         }
+        if let Some(lack) = self.needs_upgrade(index, agent_id) {
+            return Some(format!("its agent {agent_id} {lack}"));
+        }
         let (_, id) = volumes.iter().find(|volume| !agent.is_available(volume))?;
         Some(format!(
-            "the directory of its volume {id} on {agent_id} is missing or was replaced or damaged"
+            "the directory of its volume {id} on {agent_id} is missing or was replaced or \
+             damaged, or a job left it incomplete{recover}"
         ))
     }
 
@@ -367,9 +410,18 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Delays every start until all instances have their addresses.
+    /// Delays starts until all instances have their addresses: all with `wait_for_peers`, and
+    /// otherwise those that found a cluster from a template's `peers`.
     fn wait_for_peers(&self, instances: &mut [Instance<'a>]) {
-        if !self.service.definition.wait_for_peers {
+        let definition = &self.service.definition;
+        let waits = |it: &Instance<'a>| {
+            it.want == Want::Start
+                && (definition.wait_for_peers
+                    || self.service.start_reason(it.tenant.index) == StartReason::Bootstrap)
+        };
+        if !instances.iter().any(waits)
+            || !(definition.wait_for_peers || template::reads(definition, "peers"))
+        {
             return;
         }
         let is_late = |it: &&Instance<'a>| {
@@ -379,7 +431,7 @@ impl<'a> Context<'a> {
         };
         let Some(late) = instances.iter().find(is_late) else { return };
         let late = late.tenant.definition.instance_name(late.tenant.index);
-        for instance in instances.iter_mut().filter(|it| it.want == Want::Start) {
+        for instance in instances.iter_mut().filter(|it| waits(it)) {
             if instance.layout.missing.is_empty() {
                 (instance.phase, instance.want) = (Phase::Waiting, Want::Nothing);
                 instance.reason = Some(format!("its peer {late} has no address yet"));
@@ -405,17 +457,21 @@ impl<'a> Context<'a> {
         if abandoned.any(|it| it.index == index && it.checkpoint_id == agent.checkpoint_id) {
             return Err("has yet to release the replaced instance".to_owned());
         }
-        if self.needs_upgrade(index, &agent.id) {
-            return Err(NEEDS_UPGRADE.to_owned());
+        if let Some(lack) = self.needs_upgrade(index, &agent.id) {
+            return Err(lack.to_owned());
         }
         self.service.definition.placement.check(agent, domains).map_err(|it| it.to_string())
     }
 
-    /// Returns whether an instance needs a container, which the agent's release cannot provide.
-    fn needs_upgrade(&self, index: u32, agent_id: &AgentId) -> bool {
+    /// Returns why the agent's release cannot run an instance.
+    fn needs_upgrade(&self, index: u32, agent_id: &AgentId) -> Option<&'static str> {
         let (_, definition) = self.service.target(index);
         let has_mounts = definition.volumes.iter().any(|volume| volume.path.contains('/'));
-        (definition.image.is_some() || has_mounts) && (self.is_outdated)(agent_id)
+        if (definition.image.is_some() || has_mounts) && (self.is_outdated)(agent_id) {
+            return Some(NEEDS_UPGRADE);
+        }
+        let is_old = (self.features)(agent_id).is_some_and(|it| !it.has(Features::TASK_EXTRAS));
+        (is_old && definition.has_task_extras()).then_some(LACKS_EXTRAS)
     }
 }
 

@@ -2,19 +2,17 @@
 //! resources from an offer.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::sync::Arc;
 
 use resources::operation::Operation;
-use resources::resource::value::{Range, Scalar, Value};
-use resources::resource::{Disk, DiskSourceKind, Persistence, Resource, VolumeMode, VolumeMount};
+use resources::resource::Resource;
+use resources::resource::value::{Ranges, Scalar, Value};
 use resources::set::Resources;
-use resources::types::id::VolumeId;
 
 use crate::state::Agent;
 use crate::state::services::Service;
 use crate::state::services::definition::{Definition, Volume};
-use crate::state::services::holdings::{Owner, Part, last_serial, split_serial};
+use crate::state::services::holdings::{Owner, Part, split_serial};
+use crate::state::services::ports::{database_ports, labeled_ports, port_set};
 
 /// A resource that an instance has yet to reserve.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,19 +23,6 @@ pub(super) enum Need {
     Disk(String, Scalar),
     /// Disk to add to a volume, in the volume's own reservation.
     Growth(String, Box<Resource>),
-}
-
-impl fmt::Display for Need {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Amount(name, amount) => write!(f, "{name}:{amount}"),
-            Self::Port(name) => write!(f, "a port for '{name}'"),
-            Self::Disk(name, size) => write!(f, "disk:{size} for volume '{name}'"),
-            Self::Growth(name, disk) => {
-                write!(f, "disk:{} to grow volume '{name}'", disk.value.quantity())
-            }
-        }
-    }
 }
 
 /// An instance's reservations, matched against its definition.
@@ -63,6 +48,8 @@ pub(super) struct Tenant<'a> {
     pub(super) index: u32,
     /// Whether existing volumes are used at their current size.
     pub(super) keeps_sizes: bool,
+    /// The resources of its live or last task, whose port numbers it prefers.
+    pub(super) former: &'a [Resource],
 }
 
 fn with_amount(resource: &Resource, amount: Scalar) -> Resource {
@@ -70,20 +57,7 @@ fn with_amount(resource: &Resource, amount: Scalar) -> Resource {
 }
 
 fn with_port(resource: &Resource, port: u64) -> Resource {
-    let value = Value::Ranges(vec![Range { begin: port, end: port }].into());
-    Resource { value, ..resource.clone() }
-}
-
-/// Returns the name under which a volume appears in the sandbox. A longer path is mounted from it.
-pub(super) fn sandbox_name(volume: &Volume) -> String {
-    if volume.path.contains('/') { format!(".volume-{}", volume.name) } else { volume.path.clone() }
-}
-
-fn mounted(resource: &Resource, volume: &Volume) -> Resource {
-    let mount = VolumeMount { container_path: sandbox_name(volume), mode: VolumeMode::Rw };
-    let disk =
-        Disk { volume: Some(mount), ..resource.disk.as_deref().cloned().unwrap_or_default() };
-    Resource { disk: Some(Arc::new(disk)), ..resource.clone() }
+    Resource { value: Value::Ranges(port_set([port])), ..resource.clone() }
 }
 
 impl Tenant<'_> {
@@ -92,24 +66,13 @@ impl Tenant<'_> {
         let (volumes, mut spare): (Vec<_>, Vec<_>) =
             held.iter().cloned().partition(|(_, resource)| resource.is_persistent_volume());
         let mut layout = Layout::default();
-        for (name, amount) in &self.definition.resources {
+        for (name, amount) in &self.definition.total_resources() {
             let is_match = |it: &Resource| it.name.as_str() == name;
             let (taken, lacking) = take(&mut spare, &Part::Amounts, is_match, *amount);
             layout.task.extend(taken);
             layout.missing.extend(lacking.map(|amount| Need::Amount(name.clone(), amount)));
         }
-        for name in &self.definition.ports {
-            let part = Part::Port(name.clone());
-            let found = spare.iter().position(|(own, _)| *own == part).map(|at| spare.remove(at).1);
-            match found.as_ref().map(|it| (it, &it.value)) {
-                Some((resource, Value::Ranges(ranges))) => {
-                    let port = ranges.iter().next().map_or(0, |range| range.begin);
-                    layout.task.push(with_port(resource, port));
-                    layout.ports.insert(name.clone(), port);
-                }
-                Some(_) | None => layout.missing.push(Need::Port(name.clone())),
-            }
-        }
+        self.keep_ports(&mut spare, &mut layout);
         for volume in &self.definition.volumes {
             let part = Part::Volume(volume.name.clone());
             let existing = volumes.iter().filter(|(own, _)| *own == part).map(|(_, it)| it);
@@ -123,6 +86,45 @@ impl Tenant<'_> {
         layout
     }
 
+    fn keep_ports(&self, spare: &mut [(Part, Resource)], layout: &mut Layout) {
+        let held = labeled_ports(spare.iter().map(|(_, resource)| resource));
+        layout.ports = self.definition.assign_ports(&held, &labeled_ports(self.former));
+        for name in &self.definition.ports {
+            let Some(&number) = layout.ports.get(name) else {
+                layout.missing.push(Need::Port(name.clone()));
+                continue;
+            };
+            for (_, resource) in spare.iter_mut() {
+                if let Value::Ranges(ranges) = &mut resource.value
+                    && ranges.contains(&port_set([number]))
+                {
+                    *ranges = ranges.difference(&port_set([number]));
+                    layout.task.push(with_port(resource, number));
+                }
+            }
+        }
+    }
+
+    /// Describes a need that an agent cannot meet, as a predicate of the agent.
+    pub(super) fn describe(&self, need: &Need, agent: &Agent) -> String {
+        let wanted = match need {
+            Need::Amount(name, amount) => format!("{name}:{amount}"),
+            Need::Port(name) => match self.definition.fixed_port(name) {
+                None => format!("a port for '{name}'"),
+                Some(number) => return describe_fixed_port(name, number, agent),
+            },
+            Need::Disk(name, size) => {
+                let disk = self.definition.volume(name).and_then(|it| it.disk.as_ref());
+                let disk = disk.map(|it| format!(" with `disk: {it}`")).unwrap_or_default();
+                format!("disk:{size} for volume '{name}'{disk}")
+            }
+            Need::Growth(name, disk) => {
+                format!("disk:{} to grow volume '{name}'", disk.value.quantity())
+            }
+        };
+        format!("has too little free for {wanted}")
+    }
+
     fn keep_volume(
         &self,
         volume: &Volume,
@@ -130,7 +132,7 @@ impl Tenant<'_> {
         spare: &mut [(Part, Resource)],
         layout: &mut Layout,
     ) {
-        layout.task.push(mounted(existing, volume));
+        layout.task.push(volume.mounted(existing));
         if self.keeps_sizes {
             return;
         }
@@ -169,11 +171,19 @@ impl Tenant<'_> {
         }
         let mut free = free.filter(|it| !it.is_reserved() && !it.revocable);
         let mut reserved = Vec::new();
+        let mut missing: Vec<&Need> = missing.iter().collect();
+        missing.sort_by_key(|need| match need {
+            Need::Disk(name, _) => self.definition.volume(name).map(Volume::placement_rank),
+            Need::Amount(..) | Need::Port(_) | Need::Growth(..) => None,
+        });
         for need in missing {
             let (part, picked) = match need {
                 Need::Amount(name, amount) => (Part::Amounts, pick_amount(&free, name, *amount)),
                 Need::Port(name) => (Part::Port(name.clone()), self.pick_port(&free, name)),
-                Need::Disk(name, size) => (Part::Volume(name.clone()), pick_disk(&free, *size)),
+                Need::Disk(name, _) => {
+                    let volume = self.definition.volume(name);
+                    (Part::Volume(name.clone()), volume.and_then(|it| it.pick_disk(&free)))
+                }
                 Need::Growth(name, disk) => {
                     let picked = Some(disk.to_unreserved());
                     let is_free = |it: &Resource| !it.is_indivisible() && free.contains_one(it);
@@ -194,11 +204,28 @@ impl Tenant<'_> {
         Ok(reserved)
     }
 
-    /// Picks a free port. The search starts at a different port for each instance, because agents
-    /// on one machine may offer the same range.
+    /// Picks a free port: the fixed number, else the former one, else preferably one that nothing
+    /// else is likely to need.
     fn pick_port(&self, free: &Resources, name: &str) -> Option<Resource> {
         let resource = free.iter().find(|it| it.name.as_str() == "ports")?;
-        let Value::Ranges(ranges) = &resource.value else { return None };
+        let Value::Ranges(free) = &resource.value else { return None };
+        if let Some(number) = self.definition.fixed_port(name) {
+            return free.contains(&port_set([number])).then(|| with_port(resource, number));
+        }
+        let free = free.difference(&self.definition.fixed_port_set());
+        let ordinary = free.difference(&database_ports());
+        let former = labeled_ports(self.former);
+        let own = former
+            .iter()
+            .find(|(it, label)| *label == name && ordinary.contains(&port_set([**it])));
+        let own = port_set(own.map(|(number, _)| *number));
+        let choices = [own, ordinary.difference(&port_set(former.into_keys())), ordinary, free];
+        Some(with_port(resource, choices.iter().find_map(|it| self.search_port(it, name))?))
+    }
+
+    /// Picks a number. The search starts at a different one for each instance, because agents on
+    /// one machine may offer the same range.
+    fn search_port(&self, ranges: &Ranges, name: &str) -> Option<u64> {
         let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         let hash = self.service.name().bytes().fold(0xcbf2_9ce4_8422_2325, mix) >> 16;
         let ports = &self.definition.ports;
@@ -207,37 +234,34 @@ impl Tenant<'_> {
         let (first, last) = (ranges.iter().next()?.begin, ranges.iter().last()?.end);
         let start = first + offset % (last - first).saturating_add(1);
         let range = ranges.iter().find(|range| range.end >= start)?;
-        Some(with_port(resource, start.max(range.begin)))
-    }
-
-    /// Returns the id for a new volume. If an earlier volume, such as one in the trash, has the
-    /// usual id on this agent, a serial number is appended.
-    pub(super) fn volume_id(&self, agent: &Agent, volume: &Volume) -> Option<VolumeId> {
-        let usual = format!("{}-{}", self.definition.instance_name(self.index), volume.name);
-        let role = &self.definition.role;
-        let volumes = agent.total.volumes().filter(|it| it.reservation_role() == Some(role));
-        match last_serial(volumes, &usual) {
-            None => VolumeId::parse(usual).ok(),
-            Some(last) => VolumeId::parse(format!("{usual}.{}", last.saturating_add(1))).ok(),
-        }
+        Some(start.max(range.begin))
     }
 
     /// Returns the volumes that a CREATE makes from the reserved disk.
     pub(super) fn new_volumes(&self, agent: &Agent, layout: &Layout) -> Vec<Resource> {
         let volumes = layout.new_volumes.iter().filter_map(|(volume, disk)| {
-            let (id, principal) = (self.volume_id(agent, volume)?, self.service.principal.clone());
-            let persistence = Some(Persistence { id, principal });
-            let info = Disk { persistence, ..disk.disk.as_deref().cloned().unwrap_or_default() };
-            Some(mounted(&Resource { disk: Some(Arc::new(info)), ..disk.clone() }, volume))
+            let id = self.definition.new_volume_id(self.index, agent, volume)?;
+            Some(volume.created_from(disk, id, self.service))
         });
         volumes.collect()
+    }
+}
+
+fn describe_fixed_port(name: &str, number: u64, agent: &Agent) -> String {
+    let port = Value::Ranges(port_set([number]));
+    let mut declared = agent.info.resources.iter().filter(|it| it.name.as_str() == "ports");
+    if declared.any(|it| it.value.contains(&port)) {
+        format!("has port {number} for '{name}' already taken")
+    } else {
+        format!("does not offer port {number} for '{name}' (see its --resources)")
     }
 }
 
 fn add_volume(volume: &Volume, spare: &mut [(Part, Resource)], layout: &mut Layout) {
     let part = Part::Volume(volume.name.clone());
     let mut disks = spare.iter_mut().filter(|(own, _)| *own == part).map(|(_, disk)| disk);
-    let Some(disk) = disks.find(|disk| disk.value.quantity() >= volume.size) else {
+    let Some(disk) = disks.find(|disk| disk.value.quantity() >= volume.size && volume.allows(disk))
+    else {
         layout.missing.push(Need::Disk(volume.name.clone(), volume.size));
         return;
     };
@@ -269,17 +293,4 @@ fn take(
 
 fn pick_amount(free: &Resources, name: &str, amount: Scalar) -> Option<Resource> {
     Some(Resource::plain(name, Value::Scalar(amount))).filter(|it| free.contains_one(it))
-}
-
-/// Picks disk for a volume: from the work directory, else from a PATH disk, else the smallest MOUNT
-/// disk that is large enough, which is taken whole.
-fn pick_disk(free: &Resources, size: Scalar) -> Option<Resource> {
-    let disks = free.iter().filter(|it| it.name.as_str() == "disk" && it.value.quantity() >= size);
-    let ranked = disks.filter_map(|disk| match disk.disk_source().map(|source| source.kind) {
-        None => Some((0, with_amount(disk, size))),
-        Some(DiskSourceKind::Path) => Some((1, with_amount(disk, size))),
-        Some(DiskSourceKind::Mount) => Some((2, disk.clone())),
-        Some(DiskSourceKind::Block | DiskSourceKind::Raw) => None,
-    });
-    ranked.min_by_key(|(rank, disk)| (*rank, disk.value.quantity())).map(|(_, disk)| disk)
 }

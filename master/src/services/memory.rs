@@ -5,16 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use resources::task::restarts::Restarts;
 use resources::types::id::TaskId;
 use resources::types::time::Timestamp;
 
 use crate::state::services::Service;
+use crate::state::services::cycle::UNCHECKED_READY_AFTER;
+use crate::state::services::definition::Definition;
 use crate::state::{Framework, Task};
 
 /// An instance that has been healthy for this long has no consecutive failures any more.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
-/// An instance without a health check is healthy once it has run for this long.
-const UNCHECKED_HEALTHY_AFTER: Duration = Duration::from_secs(1);
+/// The default of `health.grace`.
+pub const HEALTH_GRACE_MS: u64 = 60_000;
+/// The bounds of a grace period that has grown: a second, and 30 days.
+const GROWN_GRACE_MS: (u64, u64) = (1_000, 30 * 24 * 3_600_000);
 /// The delay after the second consecutive failure. It doubles with each further one.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
@@ -31,6 +36,8 @@ pub struct Memory {
     next_completed: Option<u64>,
     /// Only desired instances have an entry.
     pub(super) instances: BTreeMap<u32, History>,
+    /// The services in `after` that pass their checks, and from when they count as ready.
+    pub(super) dependencies: BTreeMap<String, Timestamp>,
     /// The instances that wanted an offer in the last pass, and whether to start on it.
     pub(super) demand: BTreeSet<(u32, bool)>,
     /// The time at which the demand last grew or was partly met.
@@ -38,12 +45,18 @@ pub struct Memory {
     pub(super) revived_at: Timestamp,
     /// The last time that no agent had room for an unplaced instance.
     pub(super) no_room_at: Option<Timestamp>,
+    /// The services in `after` that the principal may not view, which the driver sets.
+    pub hidden_services: BTreeSet<String>,
     /// The error of the last subscription, if it failed.
     pub subscribe_error: Option<String>,
+    /// The revisions whose secrets this leader cannot decrypt, each with the reason.
+    pub key_errors: BTreeMap<u64, String>,
     /// The error of the last release, with its time.
     pub release_error: Option<(String, Timestamp)>,
     /// Failures since the driver last read this field.
     pub new_failures: u64,
+    /// The counted restarts in place of the live tasks that have any.
+    restarts: BTreeMap<TaskId, u32>,
 }
 
 /// The recent past of one instance.
@@ -52,6 +65,8 @@ pub(super) struct History {
     /// The revision that the counts refer to.
     revision: u64,
     pub(super) failures: u32,
+    /// Tasks that the health check has ended since the instance was last healthy.
+    pub(super) slow_starts: u32,
     /// ACCEPTs since the instance last had a task of that revision.
     attempts: u32,
     /// Those of the ACCEPTs that tried to resize a volume.
@@ -93,7 +108,7 @@ impl History {
     /// Returns whether the instance counts as healthy with this task.
     pub(super) fn is_healthy(&self, service: &Service, task: &Task, now: Timestamp) -> bool {
         let has_settled = |(id, since): &(TaskId, Timestamp)| {
-            *id == task.task_id && now.since(*since) >= UNCHECKED_HEALTHY_AFTER
+            *id == task.task_id && now.since(*since) >= UNCHECKED_READY_AFTER
         };
         service.is_passing(task)
             && (service.has_check(&task.task_id) || self.passing.as_ref().is_some_and(has_settled))
@@ -104,7 +119,25 @@ impl History {
         self.attempts >= ATTEMPTS_STUCK
     }
 
+    /// Doubles the health check's grace period for each start that it has cut short, so that a long
+    /// crash recovery finishes in the end.
+    pub(super) fn with_grown_grace(&self, definition: &Arc<Definition>) -> Arc<Definition> {
+        let mut definition = Arc::clone(definition);
+        if self.slow_starts > 0
+            && let Some(health) = &mut Arc::make_mut(&mut definition).health
+        {
+            let (min, max) = GROWN_GRACE_MS;
+            let grace = health.grace_ms.unwrap_or(HEALTH_GRACE_MS).max(min / 2);
+            let factor = 2_u64.saturating_pow(self.slow_starts);
+            health.grace_ms = Some(grace.saturating_mul(factor).min(max));
+        }
+        definition
+    }
+
     fn record_exit(&mut self, task: &Arc<Task>, now: Timestamp) {
+        if was_unhealthy(task) && self.passing.as_ref().is_none_or(|(id, _)| *id != task.task_id) {
+            self.slow_starts = self.slow_starts.saturating_add(1);
+        }
         let ran_for = task.status().map_or(Duration::ZERO, |it| it.at.since(task.launched_at));
         let was_stable = ran_for >= STABLE_AFTER && !was_unhealthy(task);
         self.failures = if was_stable { 1 } else { self.failures.saturating_add(1) };
@@ -117,6 +150,7 @@ impl History {
         if !service.is_passing(task) {
             return;
         }
+        self.slow_starts = 0;
         if self.passing.as_ref().is_none_or(|(id, _)| *id != task.task_id) {
             self.passing = Some((task.task_id.clone(), since));
         }
@@ -151,10 +185,24 @@ impl Memory {
                 None => {}
             }
         }
+        for (_, history) in self.instances.iter_mut().filter(|(it, _)| service.is_stopped(**it)) {
+            (history.failures, history.last_exit) = (0, None);
+            if history.attempts == 0 {
+                history.not_before = now;
+            }
+        }
         self.next_completed = Some(framework.completed_tasks.last().map_or(0, |(it, _)| it + 1));
         // A new leader trusts what is running, unless an update depends on it.
         let since = if is_first && service.rollout.is_none() { Timestamp::default() } else { now };
+        let counted = std::mem::take(&mut self.restarts);
         for task in framework.tasks.values().filter(|task| !task.is_ended()) {
+            if let Some(Restarts { count, .. }) = task.status().and_then(|it| Restarts::of(it.wire))
+            {
+                let known = counted.get(&task.task_id).copied().unwrap_or(0);
+                self.new_failures +=
+                    if is_first { 0 } else { u64::from(count.saturating_sub(known)) };
+                self.restarts.insert(task.task_id.clone(), count);
+            }
             let Some((index, revision)) = service.parse_task_id(&task.task_id) else { continue };
             let Some(history) = self.instances.get_mut(&index) else { continue };
             if revision == history.revision {

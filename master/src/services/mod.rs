@@ -15,13 +15,17 @@
 //!
 //! - `file/`: parses and renders service files
 //! - `layout.rs`: compares an instance's reservations with its definition
+//! - `names.rs`: the DNS names of instances
 //! - `memory.rs`: failures, backoff and timers
 //! - `instance.rs`: the condition of each instance, and what it needs
 //! - `room.rs`: whether updates and resizes fit their agents
+//! - `order.rs`: stopped instances, and the order of starts and stops
 //! - `stops.rs`: turns in an update, and stops within the disruption budget
 //! - `offers.rs`: places and starts instances on offers
+//! - `template/`: renders the templates of a definition
 //! - `plan.rs`: one pass: updates, kills, releases and the demand for offers
 //! - `status.rs`: the state of a service and its instances, for users
+//! - `events.rs`: the sentences of events
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -30,6 +34,7 @@
     clippy::match_wildcard_for_single_variants
 )]
 
+pub mod events;
 #[allow(
     clippy::float_arithmetic,
     clippy::wildcard_enum_match_arm,
@@ -40,11 +45,14 @@ pub mod file;
 pub mod instance;
 mod layout;
 pub mod memory;
+pub mod names;
 pub mod offers;
+mod order;
 pub mod plan;
 mod room;
 pub mod status;
 mod stops;
+mod template;
 #[cfg(test)]
 #[allow(clippy::wildcard_enum_match_arm, reason = "the tests look for one kind of response")]
 mod tests;

@@ -12,8 +12,9 @@ use resources::types::id::{AgentId, OfferId, TaskId};
 use resources::types::role::Role;
 
 use super::instance::{Context, Instance, Want, host};
-use super::layout::sandbox_name;
-use super::memory::task_id;
+use super::memory::{Memory, task_id};
+use super::template::launch::{Addresses, LAUNCHES_MAX};
+use super::template::{OUTPUT_BYTES_MAX, has_templates};
 use crate::leader::types::scheduler::Offer;
 use crate::state::Agent;
 use crate::state::codec::encoded_bytes;
@@ -51,16 +52,18 @@ pub struct Launch {
     pub task_id: TaskId,
     /// The instance's index.
     pub index: u32,
-    /// The definition to run.
+    /// The definition to run, with plain text in place of its templates.
     pub definition: Arc<Definition>,
     /// The task's resources.
     pub resources: Vec<Resource>,
     /// The reserved ports by name.
     pub ports: BTreeMap<String, u64>,
-    /// The complete environment.
+    /// The environment, apart from secrets.
     pub environment: BTreeMap<String, String>,
     /// Volumes with a longer path: the name in the sandbox, and the path to mount it at.
     pub mounts: Vec<(String, String)>,
+    /// The same launch for `start == "restart"`, if its templates give another text then.
+    pub once_ready: Option<Box<Self>>,
 }
 
 /// The offers of one agent and role, and the call that is being built from them.
@@ -85,14 +88,17 @@ struct Matcher<'a, 'c> {
     context: &'c Context<'a>,
     pools: BTreeMap<(AgentId, Role), Pool<'a>>,
     /// The host and ports of each instance, including those placed in this pass.
-    addresses: BTreeMap<u32, (&'a str, BTreeMap<String, u64>)>,
+    addresses: Addresses<'a>,
     number: u64,
+    /// The number of launches that have templates.
+    renderings: usize,
 }
 
 /// Returns the ACCEPT calls and the offers to decline. `number` makes the task ids unique.
 pub(super) fn assign<'a>(
     context: &Context<'a>,
     instances: &[Instance<'a>],
+    memory: &mut Memory,
     offers: &[Offer],
     number: u64,
 ) -> (Vec<Acceptance>, Vec<OfferId>) {
@@ -111,14 +117,8 @@ pub(super) fn assign<'a>(
     if pools.is_empty() && wanting().all(|it| it.home.is_none()) {
         return (Vec::new(), declined);
     }
-    let desired = instances.iter().filter(|it| it.tenant.index < context.service.desired());
-    let addresses = desired.filter_map(|it| {
-        // An instance on a gone agent stays a member until it is replaced.
-        let gone = || Some(&context.state.gone_agent(&it.home?.agent_id)?.info);
-        let info = it.agent.map(|agent| &agent.info).or_else(gone)?;
-        Some((it.tenant.index, (host(info), it.layout.ports.clone())))
-    });
-    let mut matcher = Matcher { context, pools, addresses: addresses.collect(), number };
+    let addresses = context.addresses(instances);
+    let mut matcher = Matcher { context, pools, addresses, number, renderings: 0 };
     let mut unserved = Vec::new();
     // Instances that have a home go first, because they can use only one agent.
     for (instance, site) in wanting().filter_map(|it| Some((it, it.home?))) {
@@ -138,7 +138,23 @@ pub(super) fn assign<'a>(
     let peers = matcher.peers();
     let mut calls = Vec::new();
     for Pool { mut call, .. } in offered.into_values().chain(matcher.pools.into_values()) {
-        call.launches.iter_mut().for_each(|launch| launch.environment.extend(peers.clone()));
+        call.launches.retain_mut(|launch| {
+            let Err(error) = context.render(launch, &matcher.addresses, &memory.hidden_services)
+            else {
+                return true;
+            };
+            // The instance keeps its reservations, and tries again after a growing delay.
+            memory.record_error(launch.index, &error);
+            if call.operations.is_empty() {
+                call.indexes.retain(|index| *index != launch.index);
+                memory.record_attempt(launch.index, false, context.now);
+            }
+            false
+        });
+        for launch in &mut call.launches {
+            launch.environment.extend(peers.clone());
+            launch.once_ready.iter_mut().for_each(|it| it.environment.extend(peers.clone()));
+        }
         if call.indexes.is_empty() { declined.extend(call.offer_ids) } else { calls.push(call) }
     }
     (calls, declined)
@@ -215,7 +231,9 @@ impl<'a> Matcher<'a, '_> {
     /// Adds an instance's steps to the call of a pool, if all of them fit.
     fn serve(&mut self, instance: &Instance<'a>, key: &(AgentId, Role)) -> Option<()> {
         let (tenant, pool) = (instance.tenant, self.pools.get_mut(key)?);
-        if pool.call.indexes.len() >= instances_per_call(tenant.definition) {
+        if pool.call.indexes.len() >= instances_per_call(tenant.definition)
+            || self.renderings >= LAUNCHES_MAX
+        {
             return None;
         }
         let reserved = tenant.reserve(&instance.layout.missing, &pool.remaining).ok()?;
@@ -239,13 +257,14 @@ impl<'a> Matcher<'a, '_> {
             let needed: Resources = resources.iter().collect();
             remaining.contains(&needed).then_some(())?;
             remaining.subtract_all(&needed);
+            self.renderings += usize::from(has_templates(tenant.definition));
             let ports = layout.ports.clone();
             pool.call.launches.push(launch(instance, resources, ports, address, self.number));
         }
         pool.remaining = remaining;
         pool.call.operations.extend(operations);
         pool.call.indexes.push(tenant.index);
-        self.addresses.insert(tenant.index, (address, layout.ports));
+        self.addresses.insert(tenant.index, (&pool.agent.id, address, layout.ports));
         Some(())
     }
 
@@ -254,7 +273,7 @@ impl<'a> Matcher<'a, '_> {
         let definition = &self.context.service.definition;
         let mut peers: BTreeMap<String, Vec<String>> = BTreeMap::new();
         let listed = self.addresses.iter().filter(|_| definition.instances <= PEERS_MAX);
-        for (index, (host, ports)) in listed {
+        for (index, (_, host, ports)) in listed {
             let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
             let host = if is_bare_ipv6 { format!("[{host}]") } else { (*host).to_owned() };
             for (name, port) in ports {
@@ -270,10 +289,13 @@ impl<'a> Matcher<'a, '_> {
 /// Returns how many instances one ACCEPT may serve, so that it fits a log entry.
 fn instances_per_call(definition: &Definition) -> usize {
     let ports = definition.ports.len() as u64;
-    let resources = (definition.resources.len() + definition.volumes.len()) as u64 + ports;
+    let resources = (definition.total_resources().len() + definition.volumes.len()) as u64 + ports;
     let peers = if definition.instances <= PEERS_MAX { definition.instances } else { 0 };
-    let own = encoded_bytes(definition) + u64::from(peers) * ports * PEER_BYTES;
-    let count = COMMAND_BYTES_MAX / 2 / (own + resources * RESOURCE_BYTES);
+    // The commands of the checks repeat the rendered environment.
+    let rendered = if has_templates(definition) { 2 * OUTPUT_BYTES_MAX as u64 } else { 0 };
+    let own = encoded_bytes(definition) + rendered + u64::from(peers) * ports * PEER_BYTES;
+    let copies = 1 + u64::from(super::template::reads(definition, "start"));
+    let count = COMMAND_BYTES_MAX / 2 / (copies * own + resources * RESOURCE_BYTES);
     usize::try_from(count).unwrap_or(usize::MAX).max(1)
 }
 
@@ -285,9 +307,11 @@ fn launch(
     number: u64,
 ) -> Launch {
     let (service, index) = (instance.tenant.service, instance.tenant.index);
-    let definition = Arc::clone(service.target(index).1);
+    let definition = instance.history.with_grown_grace(service.target(index).1);
     let name = definition.instance_name(index);
-    let mut environment = definition.env.clone();
+    let plain =
+        definition.env.iter().filter_map(|(name, it)| Some((name.clone(), it.plain()?.to_owned())));
+    let mut environment: BTreeMap<String, String> = plain.collect();
     let own = [
         ("HOLDFAST_SERVICE", service.name().to_owned()),
         ("HOLDFAST_INSTANCE", name.clone()),
@@ -296,11 +320,18 @@ fn launch(
         ("HOLDFAST_HOST", host.to_owned()),
     ];
     environment.extend(own.map(|(variable, value)| (variable.to_owned(), value)));
+    // Files of earlier releases may set this variable themselves.
+    let start = service.start_reason(index).as_str();
+    environment.entry("HOLDFAST_START".to_owned()).or_insert_with(|| start.to_owned());
+    if service.has_hostnames {
+        let hostname = environment.entry("HOLDFAST_HOSTNAME".to_owned());
+        hostname.or_insert_with(|| super::names::instance_name(service.name(), index));
+    }
     for (name, port) in &ports {
         environment.insert(format!("PORT_{}", port_variable(name)), port.to_string());
     }
-    let mounts = definition.volumes.iter().map(|it| (sandbox_name(it), it.path.clone()));
+    let mounts = definition.volumes.iter().map(|it| (it.sandbox_name(), it.path.clone()));
     let mounts = mounts.filter(|(name, path)| name != path).collect();
     let task_id = task_id(&name, instance.revision, number);
-    Launch { task_id, index, definition, resources, ports, environment, mounts }
+    Launch { task_id, index, definition, resources, ports, environment, mounts, once_ready: None }
 }

@@ -65,10 +65,13 @@ pub fn plan(
     if let Some(framework) = context.framework() {
         memory.observe(service, framework, now);
     }
+    context.observe_dependencies(memory);
     let mut instances = context.survey(memory);
     count(context, &instances, counts);
     let mut plan = Plan::default();
-    if let Some(indexes) = context.next_in_update(&instances) {
+    if let Some(indexes) = context.next_in_update(&instances)
+        && !memory.key_errors.contains_key(&service.revision)
+    {
         // They would start on the revision that they are about to leave.
         let advancing = instances.iter_mut().filter(|it| indexes.contains(&it.tenant.index));
         advancing.for_each(|instance| instance.want = Want::Nothing);
@@ -92,7 +95,7 @@ pub fn plan(
         plan.releases = releases(context, &instances);
         memory.release_error.take_if(|_| plan.releases.is_empty());
     }
-    (plan.accepts, plan.declines) = assign(context, &instances, offers, number);
+    (plan.accepts, plan.declines) = assign(context, &instances, memory, offers, number);
     let served: BTreeSet<u32> = plan.accepts.iter().flat_map(|it| &it.indexes).copied().collect();
     for instance in instances.iter().filter(|it| served.contains(&it.tenant.index)) {
         let is_resize = instance.want == Want::Start && !instance.layout.resizes.is_empty();

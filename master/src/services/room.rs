@@ -1,12 +1,15 @@
 //! Compares what instances need with what their agents have free. A change that does not fit, or a
 //! resize that fails, must keep no instance from running as it is.
 
+use std::collections::BTreeMap;
+
 use resources::operation::Operation;
 
 use super::instance::{Context, Instance};
 use super::layout::{Need, Tenant};
 use crate::state::Agent;
 use crate::state::operations::{OperationRecord, OperationState};
+use crate::state::services::framework_name;
 
 /// ACCEPTs with a resize after which an instance starts without it, although no agent has reported
 /// a failure. The master may be refusing it.
@@ -33,7 +36,7 @@ impl<'a> Context<'a> {
             let layout = next.layout(&instance.held);
             let is_same = layout.missing.is_empty() && layout.resizes.is_empty();
             let obstacle = match shortage(next, &layout.missing, agent) {
-                Some(need) => Some(format!("has too little free for {need}")),
+                Some(need) => Some(next.describe(&need, agent)),
                 None => self.obstacle(agent).filter(|_| !is_active && !is_same).map(str::to_owned),
             };
             instance.lacks_room = obstacle.is_some();
@@ -55,6 +58,27 @@ impl<'a> Context<'a> {
         }
     }
 
+    /// Lets the instances that lack ports prefer the numbers of their last tasks.
+    pub(super) fn recall_ports(&self, instances: &mut [Instance<'a>]) {
+        let lacks_port = |it: &Instance<'_>| {
+            it.tenant.former.is_empty() && it.layout.ports.len() < it.tenant.definition.ports.len()
+        };
+        if !instances.iter().any(lacks_port) {
+            return;
+        }
+        // A service that was deleted and applied again has a new framework.
+        let name = framework_name(self.service.name());
+        let earlier = self.state.completed_frameworks().filter(|it| it.info.name == name);
+        let tasks = earlier.chain(self.framework()).flat_map(|it| it.completed_tasks.values());
+        let last: BTreeMap<_, _> =
+            tasks.filter_map(|it| Some((self.service.parse_task_id(&it.task_id)?.0, it))).collect();
+        for Instance { tenant, .. } in instances.iter_mut().filter(|it| lacks_port(it)) {
+            if let Some(&task) = last.get(&tenant.index) {
+                tenant.former = &task.resources;
+            }
+        }
+    }
+
     /// Returns the latest failure of a resize that an instance still needs. Scans all operations.
     fn failed_resize(&self, instance: &Instance<'_>) -> Option<&'a OperationRecord> {
         let agent_id = &instance.agent?.id;
@@ -70,8 +94,9 @@ impl<'a> Context<'a> {
     /// Explains an instance that runs with a volume at its old size.
     pub(super) fn old_size_reason(&self, instance: &Instance<'_>) -> Option<String> {
         let volume = resized(instance.layout.resizes.first().filter(|_| instance.has_old_size())?)?;
-        let need = shortage(instance.tenant, &instance.layout.missing, instance.agent?);
-        let cause = need.map(|need| format!("its agent has too little free for {need}"));
+        let (tenant, agent) = (instance.tenant, instance.agent?);
+        let need = shortage(tenant, &instance.layout.missing, agent);
+        let cause = need.map(|need| format!("its agent {}", tenant.describe(&need, agent)));
         let cause = cause.or_else(|| Some(self.failed_resize(instance)?.failure().to_string()));
         Some(format!(
             "its volume {volume} could not be resized and keeps its old size{}; restart the \

@@ -3,12 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use resources::resource::value::Scalar;
+use resources::task::TaskState;
+use resources::task::restarts::Restarts;
 use resources::types::id::{AgentId, VolumeId};
 pub use schema::ServiceState as Condition;
 use schema::{InstanceExit, InstanceStatus, KeptVolume, ServiceStatus};
 
 use super::instance::{Context, Instance, Phase, Want, host};
 use super::memory::{Memory, was_unhealthy};
+use super::names::{instance_name, service_name};
 use super::room::shortage;
 use crate::allocator::obstacle::{Evidence, Finding, Holder, Obstacle};
 use crate::state::Agent;
@@ -33,6 +36,10 @@ pub struct ServiceCounts {
     pub instances: BTreeMap<Phase, usize>,
     /// The number of services that should run and have no healthy instance.
     pub down: usize,
+    /// The number of stopped services, which `services` leaves out.
+    pub stopped_services: usize,
+    /// The number of stopped instances, which `instances` leaves out.
+    pub stopped_instances: usize,
     /// The number of healthy instances.
     pub healthy: usize,
     /// Tasks of instances that ended without being asked to, while this process led.
@@ -40,10 +47,11 @@ pub struct ServiceCounts {
 }
 
 /// Returns the state of a service, and the index in `instances` of the one that is the cause.
+/// Stopped instances count as ready here.
 fn condition(context: &Context<'_>, instances: &[Instance<'_>]) -> (Condition, Option<usize>) {
     let service = context.service;
     let find = |test: &dyn Fn(&Instance<'_>) -> bool| instances.iter().position(test);
-    let is_ready = |it: &Instance<'_>| it.is_ready();
+    let is_ready = |it: &Instance<'_>| it.is_ready() || it.is_stopped();
     let unready = find(&|it| !is_ready(it) || it.tenant.index >= service.desired());
     if service.lifecycle != Lifecycle::Active {
         return (Condition::Deleting, unready);
@@ -63,7 +71,8 @@ fn condition(context: &Context<'_>, instances: &[Instance<'_>]) -> (Condition, O
     }
     let failing = find(&|it| {
         let is_reconnecting = it.agent.is_some_and(|agent| context.is_reconnecting(&agent.id));
-        let is_stuck = matches!(it.phase, Phase::Waiting | Phase::Backoff) || it.has_old_size();
+        let is_stuck = matches!(it.phase, Phase::Waiting | Phase::Backoff) && !it.awaits_turn
+            || it.has_old_size();
         let is_frozen = it.task.is_some_and(|task| service.is_frozen(&task.task_id, context.now));
         let has_failed = it.history.failures > 0 && !is_reconnecting;
         !is_ready(it) && (is_stuck || is_frozen || has_failed)
@@ -79,15 +88,39 @@ fn condition(context: &Context<'_>, instances: &[Instance<'_>]) -> (Condition, O
     }
 }
 
+/// Like `condition`, but a stopped instance degrades the service. Released clients decode no
+/// further state, and must not take the service for ready.
+fn visible_condition(
+    context: &Context<'_>,
+    instances: &[Instance<'_>],
+) -> (Condition, Option<usize>) {
+    match (condition(context, instances), instances.iter().position(Instance::is_stopped)) {
+        ((Condition::Ready, _), Some(at)) => (Condition::Degraded, Some(at)),
+        (other, _) => other,
+    }
+}
+
+/// Returns whether an operator has stopped the whole service, and all its tasks have ended.
+fn is_stopped(context: &Context<'_>, instances: &[Instance<'_>]) -> bool {
+    context.service.is_all_stopped() && instances.iter().all(|it| it.task.is_none())
+}
+
 /// Adds a service and its instances to the counts.
 pub(super) fn count(context: &Context<'_>, instances: &[Instance<'_>], counts: &mut ServiceCounts) {
-    if context.service.lifecycle != Lifecycle::Deleted {
-        *counts.services.entry(condition(context, instances).0).or_default() += 1;
+    if is_stopped(context, instances) {
+        counts.stopped_services += 1;
+    } else if context.service.lifecycle != Lifecycle::Deleted {
+        *counts.services.entry(visible_condition(context, instances).0).or_default() += 1;
     }
     let has_healthy = instances.iter().any(|it| it.is_healthy);
-    counts.down += usize::from(context.service.desired() > 0 && !has_healthy);
+    let should_run = context.service.desired() > 0 && !context.service.is_all_stopped();
+    counts.down += usize::from(should_run && !has_healthy);
     for instance in instances {
-        *counts.instances.entry(instance.phase).or_default() += 1;
+        if instance.is_stopped() {
+            counts.stopped_instances += 1;
+        } else {
+            *counts.instances.entry(instance.phase).or_default() += 1;
+        }
         counts.healthy += usize::from(instance.is_healthy);
     }
 }
@@ -110,7 +143,7 @@ pub fn agents_to_explain(context: &Context<'_>, memory: &Memory) -> Vec<AgentId>
 #[must_use]
 pub fn status(context: &Context<'_>, memory: &Memory, findings: &[Finding]) -> ServiceStatus {
     let (service, instances) = (context.service, context.survey(memory));
-    let (state, cause) = condition(context, &instances);
+    let (state, cause) = visible_condition(context, &instances);
     let explainer = Explainer { context, findings, domains: context.domains() };
     let has_stuck = instances.iter().any(|it| it.history.is_stuck());
     let failed = if has_stuck { failed_operations(context) } else { BTreeMap::new() };
@@ -139,6 +172,7 @@ pub fn status(context: &Context<'_>, memory: &Memory, findings: &[Finding]) -> S
     let release_error = memory.release_error.as_ref().map(|(error, _)| error.clone());
     ServiceStatus {
         name: service.name().to_owned(),
+        dns_name: Some(service_name(service.name())),
         role: service.definition.role.to_string(),
         principal: service.principal.as_ref().map(ToString::to_string),
         revision: service.revision,
@@ -146,6 +180,8 @@ pub fn status(context: &Context<'_>, memory: &Memory, findings: &[Finding]) -> S
         state,
         reason: (memory.subscribe_error.clone().or(cause).or(release_error))
             .or_else(|| deletion_delay(context)),
+        stopped: is_stopped(context, &instances),
+        settled: condition(context, &instances).0 == Condition::Ready,
         desired: service.desired(),
         running: instances.iter().filter(|it| it.phase == Phase::Running).count(),
         ready: instances.iter().filter(|it| it.is_healthy).count(),
@@ -195,14 +231,20 @@ fn delay(context: &Context<'_>, instance: &Instance<'_>) -> Option<String> {
             None => format!("its last start did not succeed; retry in {seconds} s"),
         });
     }
-    let has_check = instance.tenant.definition.health.is_some();
+    let has_check = instance.tenant.definition.has_check();
+    let is_unready = instance.task.and_then(|it| it.status()?.passes_check()) == Some(false);
+    let check = if is_unready { "readiness" } else { "health" };
     let is_failing = instance.phase == Phase::Running && !instance.is_healthy && has_check;
     let status = instance.task.and_then(|task| task.status());
+    // The message of a starting task names its init step.
+    if let Some(starting) = status.filter(|it| it.state == TaskState::Starting) {
+        return starting.message.map(str::to_owned);
+    }
     // The message of a running task has its check's last result and the agent's warnings.
     let message = status.and_then(|it| it.message).filter(|_| instance.phase == Phase::Running);
     match message.filter(|it| !it.is_empty()) {
-        Some(message) if is_failing => Some(format!("its health check does not pass: {message}")),
-        None if is_failing => Some("its health check does not pass".to_owned()),
+        Some(message) if is_failing => Some(format!("its {check} check does not pass: {message}")),
+        None if is_failing => Some(format!("its {check} check does not pass")),
         message => message.filter(|it| it.contains("warning: ")).map(str::to_owned),
     }
 }
@@ -214,10 +256,12 @@ fn describe(context: &Context<'_>, it: &Instance<'_>, reason: Option<String>) ->
         name: it.tenant.definition.instance_name(it.tenant.index),
         index: it.tenant.index,
         state: it.phase,
+        stopped: it.is_stopped(),
         healthy: it.is_healthy,
         up_to_date: it.is_up_to_date && it.revision == context.service.revision,
         agent_id: agent_id.map(ToString::to_string),
         host: agent.map(|agent| host(&agent.info).to_owned()),
+        dns_name: agent_id.map(|_| instance_name(context.service.name(), it.tenant.index)),
         ports: it.layout.ports.clone(),
         task_id: it.task.map(|task| task.task_id.to_string()),
         volumes: it
@@ -229,13 +273,23 @@ fn describe(context: &Context<'_>, it: &Instance<'_>, reason: Option<String>) ->
         reason,
         // Clients judge an update by this count, so it leaves out earlier revisions.
         failures: if it.revision == context.service.revision { it.history.failures } else { 0 },
-        last_exit: it.history.last_exit.as_ref().map(|task| InstanceExit {
-            task_id: task.task_id.to_string(),
-            agent_id: task.agent_id.to_string(),
-            state: task.state.to_string(),
-            message: task.status().and_then(|it| it.message).unwrap_or_default().to_owned(),
-        }),
+        slow_starts: it.history.slow_starts,
+        last_exit: last_exit(it),
     }
+}
+
+/// Returns the crash after which its agent restarted the live task, or else the last failed task.
+fn last_exit(instance: &Instance<'_>) -> Option<InstanceExit> {
+    let in_place = instance
+        .task
+        .and_then(|task| Restarts::of(task.status()?.wire).map(|it| (task, it.state, it.message)));
+    let (task, state, message) = in_place.or_else(|| {
+        let task = instance.history.last_exit.as_deref()?;
+        let message = task.status().and_then(|it| it.message).unwrap_or_default();
+        Some((task, task.state, message.to_owned()))
+    })?;
+    let (task_id, agent_id) = (task.task_id.to_string(), task.agent_id.to_string());
+    Some(InstanceExit { task_id, agent_id, state: state.to_string(), message })
 }
 
 fn kept_volumes(context: &Context<'_>, instances: &[Instance<'_>]) -> Vec<KeptVolume> {
@@ -305,7 +359,7 @@ impl Explainer<'_, '_> {
             return Some(constraint);
         }
         if let Some(need) = shortage(tenant, &instance.layout.missing, agent) {
-            return Some(format!("has too little free for {need}"));
+            return Some(tenant.describe(&need, agent));
         }
         let role = &tenant.definition.role;
         let finding = self.findings.iter().find(|finding| {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use super::instance::{Context, Instance, Phase};
 use super::layout::Tenant;
+use super::memory::Memory;
 use crate::state::Task;
 use crate::state::command::service::Disruption;
 use crate::state::services::budget::Budget;
@@ -32,20 +33,39 @@ impl<'a> Context<'a> {
     }
 
     /// Returns the operations that wait for an instance to stop and could use that now.
-    fn disruptions(&self, instance: &mut Instance<'_>) -> Vec<Disruption> {
+    fn disruptions(&self, instance: &mut Instance<'_>, memory: &Memory) -> Vec<Disruption> {
         let (state, index) = (self.state, instance.tenant.index);
+        // Its stop is decided already, and has its own order.
+        if instance.is_leaving() {
+            return Vec::new();
+        }
         let has_target = || {
             let job = state.move_of_instance(&self.service.definition.instance_name(index));
-            let target = job.and_then(|job| state.agent_by_checkpoint(&job.target));
+            let restore = state.restore_of(self.service, index).map(|job| &job.agent);
+            let target = job.map(|job| &job.target).or(restore);
+            let target = target.and_then(|id| state.agent_by_checkpoint(id));
             target.is_some_and(|agent| (self.is_connected)(&agent.id))
         };
-        let causes = [Disruption::Drain, Disruption::Move, Disruption::Restart].into_iter();
+        let causes =
+            [Disruption::Drain, Disruption::Move, Disruption::Restore, Disruption::Restart]
+                .into_iter();
         let causes = causes.filter(|cause| {
             state.needs_stop(self.service, index, instance.task, *cause)
-                && (*cause != Disruption::Move || has_target())
+                && (!matches!(cause, Disruption::Move | Disruption::Restore) || has_target())
         });
         let mut causes: Vec<_> =
             causes.chain(instance.disruption).filter(|_| !instance.is_held).collect();
+        if let Some((cause, error)) = causes.first().zip(memory.key_errors.get(&instance.revision))
+            && instance.task.is_some()
+        {
+            instance.reason = Some(format!("its {cause} waits for its secrets: {error}"));
+            return Vec::new();
+        }
+        if let Some(error) = memory.key_errors.get(&self.service.revision)
+            && instance.revision != self.service.revision
+        {
+            instance.reason.get_or_insert(format!("its update waits for its secrets: {error}"));
+        }
         let restarts =
             |cause: &Disruption| matches!(cause, Disruption::Restart | Disruption::Update);
         if let Some(cause) = causes.iter().copied().find(restarts)
@@ -58,8 +78,8 @@ impl<'a> Context<'a> {
     }
 
     /// Marks the instances that may stop now, and tells the others what they wait for.
-    pub(super) fn schedule_stops(&self, instances: &mut [Instance<'a>]) {
-        let wanted: Vec<_> = instances.iter_mut().map(|it| self.disruptions(it)).collect();
+    pub(super) fn schedule_stops(&self, instances: &mut [Instance<'a>], memory: &Memory) {
+        let wanted: Vec<_> = instances.iter_mut().map(|it| self.disruptions(it, memory)).collect();
         if wanted.iter().all(Vec::is_empty) && self.service.rollout.is_none() {
             return;
         }
@@ -103,7 +123,7 @@ impl<'a> Context<'a> {
         }
         switching.retain(|it| {
             let was_never_placed = it.home.is_none() && it.task.is_none();
-            !(was_never_placed || it.is_ready() && it.history.failures == 0)
+            !(was_never_placed || it.is_stopped() || it.is_ready() && it.history.failures == 0)
         });
         if behind.is_empty() {
             return switching.is_empty().then(BTreeSet::new);

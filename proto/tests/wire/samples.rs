@@ -131,6 +131,7 @@ pub(super) fn registration() -> Registration {
         boot_counter: 3,
         process_nonce: None,
         transfer_scheme: None,
+        features: Default::default(),
         imported: None,
         agent_id: Some(AgentId::parse("c-S0").unwrap()),
         fence: Some(fence()),

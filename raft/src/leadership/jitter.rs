@@ -9,17 +9,29 @@ use tokio::time::Instant;
 const PERIOD: Duration = Duration::from_secs(120);
 /// Safety factor on each measured delay.
 const MARGIN: u32 = 4;
+/// The time in which the connections of a returning node recover or are replaced by the keepalive.
+const REJOIN_TIME: Duration = Duration::from_millis(1_500);
 
 /// The longest recent gap between two messages of one leader.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Gaps {
     period_start: Option<Instant>,
+    rejoined_at: Option<Instant>,
     current: Duration,
     previous: Duration,
 }
 
 impl Gaps {
+    /// Ignores the gaps that begin soon after `now`. When a partition heals, each connection
+    /// resumes at its own next TCP retransmission, which says nothing about later delays.
+    pub(super) const fn rejoin(&mut self, now: Instant) {
+        self.rejoined_at = Some(now);
+    }
+
     pub(super) fn record(&mut self, gap: Duration, now: Instant) {
+        if self.rejoined_at.is_some_and(|at| now < at + REJOIN_TIME + gap) {
+            return;
+        }
         if self.period_start.is_none_or(|start| now >= start + PERIOD) {
             self.period_start = Some(now);
             self.previous = std::mem::take(&mut self.current);
@@ -39,6 +51,16 @@ impl Gaps {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn gaps_while_rejoining_add_no_allowance() {
+        let (ms, start, mut gaps) = (Duration::from_millis, Instant::now(), Gaps::default());
+        gaps.rejoin(start);
+        for (at, gap, expected) in [(800, 800, 0), (1_900, 700, 0), (2_075, 175, 200)] {
+            gaps.record(ms(gap), start + ms(at));
+            assert_eq!(gaps.allowance(ms(100), ms(0)), ms(expected), "at {at} ms");
+        }
+    }
 
     #[test]
     fn allowance_follows_the_longest_recent_delay() {

@@ -128,6 +128,9 @@ impl LeaderContact {
             if let Some(last) = last.filter(|last| last.term == term) {
                 first_at = last.first_at;
                 gaps.record(at - last.at, at);
+            } else if last.map_or(0, |last| last.term) + 1 < term {
+                // This node did not follow the previous leader: it was that leader, or was away.
+                gaps.rejoin(at);
             }
             *last = Some(Contact { term, leader, boot, at, first_at, gaps, is_marked_dead: false });
         }

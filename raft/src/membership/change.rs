@@ -1,5 +1,7 @@
 //! Executes a `MemberChange`, or validates it as a dry run.
 
+use resources::types::id::MasterId;
+
 use super::{MemberChange, MembershipError, MembershipView, Role};
 use crate::error::ProposeError;
 use crate::machine::Machine;
@@ -80,6 +82,28 @@ impl<M: Machine> Node<M> {
             }
             MemberChange::TransferLeader { to } => view.check_successor(*to),
         }
+    }
+
+    /// Checks that every voter answers this leader now, has caught up and would vote.
+    ///
+    /// # Errors
+    /// Names the first voter that does not.
+    pub async fn check_voters(&self) -> Result<(), MembershipError> {
+        let others =
+            |view: &MembershipView| view.voters_with(&[], &[view.own_id]).into_iter().map(MasterId);
+        let check = |view: &MembershipView| {
+            others(view).try_for_each(|id| view.check_responsive(id).and(view.check_caught_up(id)))
+        };
+        let view = self.wait_for_view(self.inner.config.election_timeout_max(), check).await?;
+        for id in others(&view) {
+            // A master in quarantine still acknowledges heartbeats.
+            let hello = self.identify_peer(id, &view.check_member(id)?.addr).await?;
+            if !hello.unhealthy.is_empty() {
+                let reason = format!("master {id} cannot vote: {}", hello.unhealthy);
+                return Err(MembershipError::Impossible { reason });
+            }
+        }
+        Ok(())
     }
 }
 

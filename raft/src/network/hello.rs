@@ -165,6 +165,7 @@ impl Handshake {
             you: if to == 0 { 0 } else { self.members.store_id_of(to) },
             stores: Vec::new(),
             committed: None,
+            unhealthy: String::new(),
         }
     }
 

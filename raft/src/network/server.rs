@@ -235,7 +235,9 @@ impl<M: Machine> RaftService for PeerService<M> {
         if origin(&request).is_known {
             self.handshake.check_greeting(request.metadata())?;
         }
-        Ok(self.respond(self.handshake.greeting_response()))
+        let unhealthy =
+            self.check_healthy().err().map(|it| it.message().to_owned()).unwrap_or_default();
+        Ok(self.respond(wire::Hello { unhealthy, ..self.handshake.greeting_response() }))
     }
 
     async fn relay(

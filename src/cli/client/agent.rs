@@ -38,6 +38,11 @@ impl Client {
     /// Asks the leader for an agent's address and returns a client for it.
     pub(crate) async fn agent(&mut self, agent_id: &str) -> Result<AgentClient, Failure> {
         let address = &self.get(schema::routes::get_agent(agent_id)).await?.value.address;
+        Ok(self.agent_at(address))
+    }
+
+    /// Returns a client for the agent at `host:port`.
+    pub(crate) fn agent_at(&self, address: &str) -> AgentClient {
         let mut transport = self.api.transport().clone();
         if let Some(credential) = &self.agents.credential {
             transport = transport.with_credential(credential.clone());
@@ -47,7 +52,7 @@ impl Client {
         } else {
             transport.url(address, "")
         };
-        Ok(AgentClient { transport, base })
+        AgentClient { transport, base }
     }
 }
 

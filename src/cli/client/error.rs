@@ -22,7 +22,7 @@ pub(super) fn of_config(error: ConfigError) -> Failure {
     })
 }
 
-pub(super) fn of_call(error: Error, masters: &[String]) -> Failure {
+pub(crate) fn of_call(error: Error, masters: &[String]) -> Failure {
     match error {
         Error::Refused(response) => failure(response.status, &response.body),
         Error::Unavailable(Cause::Status(it))

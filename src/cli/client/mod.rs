@@ -5,12 +5,14 @@
 //! - `target.rs`, `context.rs`: connection flags and saved contexts
 //! - `call.rs`: calls of Mesos' operator API
 //! - `agent.rs`: logs, exec and volume data on an agent's port
+//! - `stale.rs`: reads without a leader
 //! - `error.rs`: error messages and their exit codes
 
 pub(super) mod agent;
 pub(super) mod call;
 pub(super) mod context;
 pub(super) mod error;
+mod stale;
 pub(super) mod target;
 
 use std::io::{IsTerminal as _, Write as _};

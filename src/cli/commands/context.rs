@@ -1,6 +1,8 @@
 //! `holdfast context list|show|use|set|import|remove`. Edits keep the file's comments and layout.
 
 use std::fs;
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::{ArgMatches, Subcommand};
@@ -12,6 +14,10 @@ use crate::cli::client::target::{id, is_on_command_line};
 use crate::cli::listing::Listing;
 use crate::cli::output::{Output, print, print_data, print_line, table, text};
 use crate::exit::Failure;
+
+/// The keys with which a context for `import` holds its secret and its CA's certificate.
+pub(super) const SECRET: &str = "secret";
+pub(super) const CA_DATA: &str = "tls-ca-data";
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
@@ -41,7 +47,7 @@ pub(crate) enum Command {
     /// Save the contexts in a file, replacing those with the same names
     #[command(after_help = "Example: holdfast context import production/clients/context.toml")]
     Import {
-        /// File with contexts, as written by `holdfast init`
+        /// File with contexts, as written by `holdfast init` or `holdfast principal create`
         #[arg(value_name = "FILE")]
         path: PathBuf,
     },
@@ -74,7 +80,7 @@ pub(crate) fn run(output: Output, command: Command, matches: &ArgMatches) -> Res
             print_line(&format!("the current context is {name}{}", masters.unwrap_or_default()))
         }
         Command::Set { name } => save(&file, vec![(name, flags_table(matches)?)]),
-        Command::Import { path } => save(&file, read_contexts(&path)?),
+        Command::Import { path } => save(&file, read_contexts(&path, &file)?),
         Command::Remove { name } => {
             file.context(&name, "context remove")?;
             let mut document = document(&file)?;
@@ -85,6 +91,10 @@ pub(crate) fn run(output: Output, command: Command, matches: &ArgMatches) -> Res
                 document.remove(CURRENT);
             }
             write(&file.path, &document)?;
+            for path in embedded_paths(&file, &name).iter().flatten().filter(|it| it.exists()) {
+                fs::remove_file(path)
+                    .map_err(|error| Failure::Refused(format!("{}: {error}", path.display())))?;
+            }
             print_line(&format!("{}: removed {name}", file.path.display()))
         }
     }
@@ -110,10 +120,11 @@ fn save(file: &File, new: Vec<(String, Table)>) -> Result<(), Failure> {
 }
 
 /// Reads the contexts of another file. Their paths are relative to that file.
-fn read_contexts(path: &Path) -> Result<Vec<(String, Table)>, Failure> {
+fn read_contexts(path: &Path, config: &File) -> Result<Vec<(String, Table)>, Failure> {
     let usage = |reason: &str| Failure::Usage(format!("{}: {reason}", path.display()));
     let text = edge::input::read_file(path).map_err(|error| usage(&error.to_string()))?;
-    let (source, folder) = (File::parse(path.to_owned(), text)?, path.with_file_name(""));
+    let (mut source, folder) = (File::parse(path.to_owned(), text)?, path.with_file_name(""));
+    let embedded = take_embedded(&mut source, config).map_err(|reason| usage(&reason))?;
     let mut contexts = Vec::new();
     for name in source.names() {
         let flags = source.context(name, "context import")?;
@@ -122,7 +133,50 @@ fn read_contexts(path: &Path) -> Result<Vec<(String, Table)>, Failure> {
     if contexts.is_empty() {
         return Err(usage("expected a table such as [context.production]"));
     }
+    for (path, content) in embedded {
+        let written = fs::create_dir_all(path.with_file_name("")).and_then(|()| {
+            let file =
+                fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&path);
+            file?.write_all(content.as_bytes())
+        });
+        written.map_err(|error| Failure::Refused(format!("{}: {error}", path.display())))?;
+    }
     Ok(contexts)
+}
+
+/// Returns the paths for the credential and the CA that were embedded in a context.
+fn embedded_paths(config: &File, name: &str) -> Result<[PathBuf; 2], String> {
+    resources::cluster::account::check_name(name)
+        .map_err(|rule| format!("context '{name}': {rule}"))?;
+    let folder = config.path.with_file_name("imported");
+    Ok(["json", "pem"].map(|extension| folder.join(format!("{name}.{extension}"))))
+}
+
+/// Replaces embedded values by the paths of files, and returns the files to write.
+fn take_embedded(source: &mut File, config: &File) -> Result<Vec<(PathBuf, String)>, String> {
+    let mut files = Vec::new();
+    let contexts = source.table.get_mut(CONTEXTS).and_then(toml::Value::as_table_mut);
+    for (name, context) in contexts.into_iter().flatten() {
+        let Some(context) = context.as_table_mut() else { continue };
+        let text = |key: &str, value: Option<&toml::Value>| {
+            let text =
+                value.and_then(toml::Value::as_str).filter(|it| !it.is_empty()).map(str::to_owned);
+            text.ok_or_else(|| format!("key '{CONTEXTS}.{name}.{key}': expected some text"))
+        };
+        if let Some(secret) = context.remove(SECRET) {
+            let [path, _] = embedded_paths(config, name)?;
+            let (principal, secret) =
+                (text("principal", context.get("principal"))?, text(SECRET, Some(&secret))?);
+            context.insert("credential".to_owned(), path.display().to_string().into());
+            files.push((path, json!({"principal": principal, "secret": secret}).to_string()));
+        }
+        if let Some(certificates) = context.remove(CA_DATA) {
+            let [_, path] = embedded_paths(config, name)?;
+            context.insert("tls-ca".to_owned(), path.display().to_string().into());
+            files.push((path, text(CA_DATA, Some(&certificates))?));
+        }
+    }
+    Ok(files)
 }
 
 /// Returns a context as JSON.

@@ -32,7 +32,7 @@ pub(crate) fn all() -> Command {
         }
         "stop-tasks" => STOP_TASKS.command::<agent::config::Flags>(),
         "dev" => dev::command(),
-        "drill" => drill::command(),
+        "drill" => drill::command().subcommands(listed.get_subcommands().cloned()),
         "bench" => bench::command(),
         _ => listed,
     })

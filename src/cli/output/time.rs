@@ -25,6 +25,12 @@ pub(crate) fn duration(nanos: i64) -> String {
     format!("{:#}", SignedDuration::from_nanos(nanos))
 }
 
+/// Formats the time since a Unix time as `1h 30m 5s`.
+pub(crate) fn age(seconds: f64) -> String {
+    let then = timestamp(seconds).unwrap_or_default().as_second();
+    format!("{:#}", SignedDuration::from_secs((Timestamp::now().as_second() - then).max(0)))
+}
+
 /// Converts Unix seconds, dropping the fraction.
 fn timestamp(seconds: f64) -> Option<Timestamp> {
     let since_epoch = SignedDuration::try_from_secs_f64(seconds).ok()?;

@@ -57,7 +57,9 @@ pub(in crate::cli) async fn find(
     agent: Option<&str>,
     role: Option<&str>,
 ) -> Result<Raw<Volume>, Failure> {
-    let is_copy = |entry: &Volume| entry.incoming || entry.move_id.is_some() && is_trashed(entry);
+    let is_copy = |entry: &Volume| {
+        entry.incoming || entry.superseded || entry.move_id.is_some() && is_trashed(entry)
+    };
     find_preferring(client, name, agent, role, |entry| !is_copy(entry)).await
 }
 

@@ -165,8 +165,35 @@ async fn services(api: &Client) {
     assert_eq!(refusal(api.replace_instance("s", "s").send().await), 400);
     let kill = KillTask { framework_id: service.framework_id, task_id: "t".into(), grace: None };
     assert_eq!(refusal(api.kill_task(&kill).send().await), 404);
+    basic_definitions(api, service.definition.resources).await;
     assert_eq!(api.delete_service("s").send().await.unwrap().change, ServiceChange::Deleted);
     assert_eq!(api.service("other").await.unwrap(), None);
+}
+
+/// A literal that was written for 0.2.0 compiles, and removes no newer key.
+async fn basic_definitions(api: &Client, resources: ServiceResources) {
+    let basic = ServiceDefinition {
+        name: "s".into(),
+        role: "web".into(),
+        instances: Some(0),
+        user: None,
+        image: None,
+        command: Some("true".into()),
+        env: [].into(),
+        uris: vec![],
+        resources,
+        ports: vec![],
+        volumes: vec![],
+        health: None,
+        placement: None,
+        wait_for_peers: false,
+        stop_grace: None,
+    };
+    assert_eq!(api.apply_service(&basic).send().await.unwrap().change, ServiceChange::Updated);
+    let stored = api.call(routes::get_service("s")).send().await.unwrap().definition;
+    let full = FullServiceDefinition { max_unavailable: Some(2), ..stored };
+    api.call(routes::apply_service(&full)).send().await.unwrap();
+    assert_eq!(refusal(api.apply_service(&basic).send().await), 400);
 }
 
 async fn administration(api: &Client, agent: &str) {

@@ -14,7 +14,7 @@ use super::registry::Registry;
 use super::support::{
     Isolated, read_when_written, sandbox_volume, task, with_image, with_resource, with_volumes,
 };
-use crate::support::harness::{command, free_port};
+use crate::support::harness::{DEADLINE, command, free_port};
 
 const IDLE: &str = "echo > $MESOS_SANDBOX/up; while :; do sleep 0.02; done";
 
@@ -159,4 +159,16 @@ async fn modes_do_not_depend_on_the_umask_of_the_agent() {
     let mut task = task("t", "umask", 32.0);
     task["command"]["user"] = json!("nobody");
     assert_eq!(agent.output_of(task).await, "0022\n");
+}
+
+#[tokio::test]
+async fn stop_tasks_removes_the_cgroup_of_a_killed_supervisor() {
+    let Some(mut agent) = Isolated::start(&["--isolation=auto"]).await else { return };
+    start(&mut agent, "t", task("t", IDLE, 32.0)).await;
+    agent.kill_agent().await;
+    let work_dir = agent.dev.work_dir(0).canonicalize().unwrap();
+    chaos::cluster::process::kill_all_in(&work_dir.join("meta/runs"), DEADLINE).await.unwrap();
+    assert_ne!(agent.cgroups.executors().len(), 0);
+    assert!(command(&["stop-tasks", "--work-dir"]).arg(work_dir).status().unwrap().success());
+    assert_eq!(agent.cgroups.executors().len(), 0);
 }

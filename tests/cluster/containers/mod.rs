@@ -10,12 +10,14 @@
 //! - `images.rs`: pulling, caching and collecting images
 //! - `fetcher.rs`: downloads and archives
 //! - `pods.rs`: task groups with shared volumes
+//! - `instances.rs`: the files, init steps, sidecars and stop command of a service
 //! - `logs.rs`: log rotation
 //! - `exec.rs`: nested containers and attach
 
 mod exec;
 mod fetcher;
 mod images;
+mod instances;
 mod lifecycle;
 mod limits;
 mod logs;

@@ -55,6 +55,12 @@ async fn a_container_has_its_image_its_volumes_and_its_limits() {
     let second = with_resource(with_image(task("second", line, 32.0), &image), &volume);
     assert_eq!(agent.output_of(with_volumes(second, &volumes)).await, "row\n");
 
+    let line = "hostname; cat /etc/hostname; grep -c '^nameserver 127' /etc/resolv.conf";
+    let mut named = with_image(task("named", line, 32.0), &image);
+    let variable = json!({"name": "HOLDFAST_HOSTNAME", "value": "db-0.db.holdfast"});
+    named["command"]["environment"] = json!({"variables": [variable]});
+    assert_eq!(agent.output_of(named).await, "db-0.db.holdfast\ndb-0.db.holdfast\n2\n");
+
     agent.run(with_image(task("code", "exit 7", 32.0), &image)).await;
     assert_eq!(agent.ended("code").await["message"], "Command exited with status 7");
     agent.run(with_image(task("memory", MEMORY_HOG, 48.0), &image)).await;

@@ -57,6 +57,36 @@ async fn make_volume(dev: &DevCluster, id: &str) -> PathBuf {
 }
 
 #[tokio::test]
+async fn scheduled_backups_report_a_failure_and_keep_the_newest() {
+    let parent = tempfile::tempdir().unwrap();
+    let directory = parent.path().join("backups");
+    fs::write(&directory, "not a directory").unwrap();
+    let flag = format!("--master-flag=snapshot-dir={}", directory.display());
+    let flags = [&flag, "--master-flag=snapshot-interval=1secs", "--master-flag=snapshot-keep=1"];
+    let dev = DevCluster::start_with(1, 1, &flags);
+    let masters = dev.cluster.masters().join(",");
+    let is_reported = || {
+        let findings = holdfast(&["--master", &masters, "-o", "json", "doctor"]).stdout;
+        String::from_utf8_lossy(&findings).contains("master 1 cannot save a backup")
+    };
+    let reported = async || is_reported().then_some(()).ok_or_else(String::new);
+    wait::until("the finding", DEADLINE, reported).await.unwrap();
+
+    fs::remove_file(&directory).unwrap();
+    let newest = || {
+        let paths = fs::read_dir(&directory).into_iter().flatten().map(|it| it.unwrap().path());
+        paths.filter(|it| it.extension().is_some_and(|it| it == "snap")).max()
+    };
+    let saved = async || newest().ok_or_else(String::new);
+    let first = wait::until("a backup", DEADLINE, saved).await.unwrap();
+    let deleted = async || (!first.exists()).then_some(()).ok_or_else(String::new);
+    wait::until("its deletion", DEADLINE, deleted).await.unwrap();
+    assert!(!is_reported());
+    dev.cluster.stop_members(&[Member::Master(0)]).await.unwrap();
+    assert_success(&snapshot(&dev, &["verify", newest().unwrap().to_str().unwrap()]));
+}
+
+#[tokio::test]
 async fn lost_masters_are_restored_from_a_backup() {
     let mut dev = DevCluster::start(3, 1);
     let directory = make_volume(&dev, "v1").await;

@@ -3,6 +3,7 @@
 //! - `consensus.rs`, `servers.rs`: damaged files, peer authentication and membership changes
 //! - `backups.rs`, `recovery.rs`: restoring a backup, and recovering from quorum loss
 //! - `disk_full.rs`, `divergence.rs`, `power_cut.rs`: storage faults
+//! - `live_drill.rs`: failovers that the masters inject themselves
 //! - `mesos_flags.rs`: a cluster with the configuration of Mesos
 //! - `release.rs`: compatibility with the data of an earlier release
 
@@ -10,6 +11,7 @@ mod backups;
 mod consensus;
 mod disk_full;
 mod divergence;
+mod live_drill;
 mod mesos_flags;
 mod power_cut;
 mod recovery;

@@ -17,12 +17,15 @@ const SERVICES_ARCHIVE: &[u8] = include_bytes!("../../data/release-604c3a8e/clus
 const ROLES: [&str; 2] = ["in-snapshot", "in-log"];
 /// Keys whose values depend on the agent's current port or on sessions, which only a leader knows.
 const VOLATILE: [&str; 5] = ["pid", "port", "reregistered_time", "active", "recovered_slaves"];
+/// The resources of the releases' agents. With others, an agent would register under a new id.
+const RESOURCES: &str = "--agent-resources=cpus:4;mem:4096;disk:20480;ports:[31000-32000]";
 /// Keys whose values count down in seconds.
 const COUNTDOWNS: [&str; 2] = ["expires_in", "restorable_for"];
 
 /// Returns a stopped cluster with the release's work directories, and the recorded responses.
 async fn unpack_release() -> (DevCluster, Value) {
-    let flags = ["--agent-flag=hostname=release-agent", "--master-flag=audit-trail-mb=64"];
+    let flags =
+        [RESOURCES, "--agent-flag=hostname=release-agent", "--master-flag=audit-trail-mb=64"];
     unpack(ARCHIVE, DevCluster::start_with(3, 1, &flags)).await
 }
 
@@ -214,7 +217,8 @@ async fn restores_backup_of_the_release() {
 
 #[tokio::test]
 async fn finishes_a_move_from_work_directories_of_the_release() {
-    let (mut dev, responses) = unpack(SERVICES_ARCHIVE, DevCluster::start(3, 2)).await;
+    let (mut dev, responses) =
+        unpack(SERVICES_ARCHIVE, DevCluster::start_with(3, 2, &[RESOURCES])).await;
     let _ports = resume_on_ports(&mut dev, 8470);
     assert_move_finishes(&dev, &responses).await;
     drop(dev);
@@ -222,7 +226,8 @@ async fn finishes_a_move_from_work_directories_of_the_release() {
 
 #[tokio::test]
 async fn finishes_a_move_from_a_backup_of_the_release() {
-    let (mut dev, responses) = unpack(SERVICES_ARCHIVE, DevCluster::start(3, 2)).await;
+    let (mut dev, responses) =
+        unpack(SERVICES_ARCHIVE, DevCluster::start_with(3, 2, &[RESOURCES])).await;
     resume_from_backup(&mut dev);
     assert_move_finishes(&dev, &responses).await;
 }

@@ -1,6 +1,8 @@
-//! Runs each file of `examples/` as it is: writes through the service's own client, restarts the
-//! service, and reads the data back. `readme.rs` runs `counter.yaml`.
+//! Runs files of `examples/` as they are: writes through the service's own client, restarts the
+//! service, and reads the data back. `readme.rs` runs `counter.yaml`, and `tests/workloads` the
+//! clustered databases.
 
+use std::fs;
 use std::path::Path;
 
 use super::cli::{run, stdout};
@@ -29,6 +31,10 @@ fn check(dev: &DevCluster, name: &str, write: &str, (reader, read): (usize, &str
     let exec = |index: usize, script: &str| {
         stdout(run(dev, &["task", "exec", &format!("{name}-{index}"), "--", "sh", "-c", script]))
     };
+    let password = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&password, "it's a \\secret\n").unwrap();
+    let (secret, path) = (format!("{name}-password"), password.path().to_str().unwrap());
+    stdout(run(dev, &["secret", "set", &secret, "--role=db", "--from-file", path]));
     stdout(run(dev, &["service", "apply", "-f", &file, "--wait", "--timeout=2m"]));
     exec(0, write);
     stdout(run(dev, &["service", "restart", name, "--wait", "--timeout=2m"]));
@@ -39,8 +45,8 @@ fn check(dev: &DevCluster, name: &str, write: &str, (reader, read): (usize, &str
 #[test]
 fn postgres_keeps_its_rows() {
     if is_installed(&["/usr/lib/postgresql", "/usr/bin/psql"]) {
-        let write = "psql -p $PORT_MAIN -c \"CREATE TABLE t AS SELECT 'kept' AS v\"";
-        let read = "psql -p $PORT_MAIN -Atc 'SELECT v FROM t'";
+        let write = "psql -c \"CREATE TABLE t AS SELECT 'kept' AS v\"";
+        let read = "psql -Atc 'SELECT v FROM t'";
         check(&cluster(1, &[]), "postgres", write, (0, read));
     }
 }
@@ -76,12 +82,8 @@ fn redis_from_an_image_keeps_its_keys() {
 
 #[test]
 fn etcd_members_find_each_other_and_keep_their_keys() {
-    if is_installed(&["/usr/bin/etcd", "/usr/bin/curl", "/usr/bin/jq"]) {
-        let curl = "curl -fsS --noproxy '*' 127.0.0.1:$PORT_CLIENT/v3/kv";
-        // The key is "k" and the value "kept", in Base64.
-        let write = format!(r#"{curl}/put -d '{{"key": "aw==", "value": "a2VwdA=="}}'"#);
-        let read =
-            format!(r#"{curl}/range -d '{{"key": "aw=="}}' | jq -r '.kvs[0].value | @base64d'"#);
-        check(&cluster(2, &[]), "etcd", &write, (2, &read));
+    if is_installed(&["/usr/bin/etcd", "/usr/bin/etcdctl"]) {
+        let read = "etcdctl get k --print-value-only";
+        check(&cluster(2, &[]), "etcd", "etcdctl put k kept", (2, read));
     }
 }

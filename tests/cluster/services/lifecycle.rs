@@ -353,7 +353,7 @@ async fn quota_and_acls_hold() {
         db.dev.request(Method::PUT, "/api/v1/acls?force=true", &[], &acls.to_string()).await;
     reply.expect("acls", 200, "");
     db.post("", &db.definition).await.expect("apply", 403, "run tasks");
-    db.crash("db-0");
+    db.cli(&["task", "kill", "db-0"]);
     db.reason(0, "run tasks").await;
     (db.definition["name"], db.definition["role"]) = ("other".into(), "other".into());
     db.post("", &db.definition).await.expect("apply", 403, "manage services");

@@ -3,15 +3,29 @@
 //! - `lifecycle.rs`: placement, restarts, rolling updates and deletion
 //! - `cli.rs`: `holdfast service`
 //! - `access.rs`: the view of a team, and values that must stay private
+//! - `activity.rs`: usage, events and targets for Prometheus
+//! - `secrets.rs`: the delivery, confidentiality and keys of secrets
 //! - `bad_input.rs`: invalid definitions
+//! - `cycle.rs`: the order of starts and stops, and their reasons
+//! - `definitions.rs`: several services in a file, templates, history and revert
+//! - `backups/`: backups, restores and recoveries
 //! - `examples.rs`: the files in `examples/`
 //! - `hosts.rs`: overlapping drains and updates on separate hosts
+//! - `names.rs`: DNS names on separate hosts
+//! - `quorum.rs`: restarts, logs and exec without a quorum
 //! - `readme.rs`: the README's example
 
 mod access;
+mod activity;
+mod backups;
 mod bad_input;
 mod cli;
+mod cycle;
+mod definitions;
 mod examples;
 mod hosts;
 mod lifecycle;
+mod names;
+mod quorum;
 mod readme;
+mod secrets;

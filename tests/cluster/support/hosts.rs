@@ -3,6 +3,8 @@
 //! file system.
 
 use std::fs::{self, Permissions};
+use std::net::UdpSocket;
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Command;
@@ -76,6 +78,11 @@ fn init(dir: &str, agents: usize) -> Layout {
 impl Hosts {
     /// Starts a cluster and waits for its agents. Skips the test if it cannot have namespaces.
     pub(crate) async fn start(agents: usize) -> Option<Self> {
+        Self::start_with(agents, &[]).await
+    }
+
+    /// Like `start`, with these flags and values for the agents.
+    pub(crate) async fn start_with(agents: usize, flags: &[(&str, &str)]) -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
             test_support::skip("needs root");
             return None;
@@ -96,6 +103,9 @@ impl Hosts {
         let cluster = Cluster::new(dir.clone(), init(dir.to_str().unwrap(), agents));
         let mut hosts = Self { cluster, operator, namespaces: Vec::new(), folder };
         for member in hosts.cluster.members() {
+            for (name, value) in flags.iter().filter(|_| matches!(member, Member::Agent(_))) {
+                hosts.cluster.set_flag(member, name, value);
+            }
             hosts.boot(member);
         }
         hosts.until("agent list", |all| all[agents - 1]["active"] == true).await;
@@ -158,6 +168,31 @@ impl Hosts {
             }
         };
         wait::until(line, 2 * DEADLINE, probe).await.unwrap()
+    }
+
+    /// Kills all masters and agents. Tasks keep running.
+    pub(crate) async fn kill_all(&self) {
+        let members: Vec<_> = self.cluster.members().collect();
+        self.cluster.terminate(&members, &[Signal::KILL]).await.unwrap();
+    }
+
+    /// Starts the killed processes that `is_selected` accepts.
+    pub(crate) fn start_again(&mut self, is_selected: impl Fn(Member) -> bool) {
+        for (member, host) in self.cluster.members().zip(&self.namespaces) {
+            if is_selected(member) {
+                self.cluster.start_under(member, &host.wrapper()).unwrap();
+            }
+        }
+    }
+
+    /// Binds a UDP socket on the operator's host.
+    pub(crate) fn udp_socket(&self, port: u16) -> UdpSocket {
+        let network = fs::File::open(format!("/proc/{}/ns/net", self.operator.pid())).unwrap();
+        let bind = move || {
+            rustix::thread::move_into_link_name_space(network.as_fd(), None).unwrap();
+            UdpSocket::bind((OPERATOR, port)).unwrap()
+        };
+        std::thread::spawn(bind).join().unwrap()
     }
 
     /// Kills the leader, and starts it again once another master leads.

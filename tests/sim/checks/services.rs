@@ -36,6 +36,9 @@ pub(crate) struct ServiceObservations {
     pub(crate) awaits_convergence: bool,
     /// How often an instance was started.
     pub(crate) starts: u64,
+    /// Whether agents may restart instances in place, and how often they did.
+    pub(crate) has_restarts: bool,
+    pub(crate) restarts: u64,
     /// The last log position that was checked.
     checked: LogIndex,
 }

@@ -19,6 +19,7 @@ use raft_test_support::disk::SimDisk;
 use raft_test_support::network::{RefusedAddresses, SimNetwork};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use resources::cluster::backup::{BackupWork, WorkStatus};
 use resources::cluster::transfer::{Transfer, TransferStatus};
 use resources::resource::Resource;
 use resources::types::id::Seq;
@@ -290,6 +291,22 @@ impl Directories for VolumeDirs {
             0..6 => TransferStatus::Retrying("the connection was reset".to_owned()),
             _ => self.observations.lock().copy(self.id, transfer),
         }
+    }
+
+    fn work(&self, work: &BackupWork) -> WorkStatus {
+        let (roll, mut status) =
+            (self.state.lock().random.random_range(0..20), WorkStatus::Running);
+        match roll {
+            0 => status = WorkStatus::Failed("the target is full".to_owned()),
+            1..7 => {}
+            _ => {
+                self.observations.lock().record_routine(format!("a{} does {work}", self.id), |it| {
+                    status = it.work(self.id, work);
+                    Ok(())
+                })
+            }
+        }
+        status
     }
 
     fn find(&self, volume: &Resource) -> Option<u64> {

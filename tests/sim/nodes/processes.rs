@@ -25,6 +25,8 @@ pub(crate) struct ProcessTable {
     random: Mutex<StdRng>,
     executors: Mutex<BTreeMap<ExecutorName, Executor>>,
     started_count: Mutex<u64>,
+    /// Whether instances crash often, and then wait for their agent's decision.
+    has_restarts: bool,
 }
 
 #[derive(Default)]
@@ -36,6 +38,11 @@ struct Executor {
     exit_delay: Duration,
     ends_at: Option<Timestamp>,
     history: Vec<ProcessEvent>,
+    /// Whether it runs an instance that may restart in place and was not told to stop.
+    may_restart: bool,
+    crashes: u32,
+    /// Whether its task has crashed. The checks still count it as running, because it may restart.
+    is_waiting: bool,
 }
 
 struct Task {
@@ -60,8 +67,23 @@ impl Executor {
         self.is_alive() && self.volumes.iter().chain(from_tasks).any(|used| used == volume)
     }
 
+    /// Makes the next exit final, or the one that has happened.
+    fn forbid_restarts(&mut self, now: Timestamp) {
+        self.may_restart = false;
+        if std::mem::take(&mut self.is_waiting) {
+            self.tasks.values_mut().for_each(|task| task.end = Some((now, TaskState::Failed)));
+        }
+    }
+
     /// Ends the processes and passes the health checks that are due at `now`.
     fn advance(&mut self, now: Timestamp) {
+        for (id, task) in self.tasks.iter_mut().filter(|_| self.may_restart) {
+            if task.end.take_if(|(at, _)| *at <= now).is_some() {
+                (self.is_waiting, task.healthy_at) = (true, None);
+                self.crashes += 1;
+                self.history.push(ProcessEvent::Crashed(id.clone(), self.crashes));
+            }
+        }
         let is_due = |_: &TaskId, task: &mut Task| task.end.is_some_and(|(at, _)| at <= now);
         for (id, task) in self.tasks.extract_if(.., is_due) {
             self.history.extend(task.end.map(|(_, state)| ProcessEvent::Task(id, state)));
@@ -83,8 +105,10 @@ impl Executor {
 impl ProcessTable {
     pub(crate) fn new(machine: u64, seed: u64, observations: Arc<Mutex<Observations>>) -> Self {
         let random = Mutex::new(StdRng::seed_from_u64(seed));
+        let has_restarts = observations.lock().services.has_restarts;
         Self {
             machine,
+            has_restarts,
             observations,
             random,
             executors: Mutex::default(),
@@ -165,6 +189,25 @@ impl ProcessTable {
         healthy_at
     }
 
+    fn run_task(&self, executor: &mut Executor, id: &TaskId, volumes: Vec<String>) {
+        let healthy_at = self.is_routine().then(|| self.start_routine_instance(id));
+        executor.tasks.insert(id.clone(), Task { volumes, end: self.natural_end(), healthy_at });
+        executor.history.push(ProcessEvent::Task(id.clone(), TaskState::Running));
+    }
+
+    /// Runs a crashed instance again, with the checks of a launch.
+    fn restart(&self, executor: &mut Executor) {
+        let Some((id, task)) = executor.tasks.pop_first() else { return };
+        for volume in &task.volumes {
+            self.expect_unused(volume, &format!("the restart of {id}"));
+            self.observations.lock().record_launch_on(self.machine, volume.clone());
+        }
+        self.expect_instance_stopped(&id);
+        self.observations.lock().services.restarts += 1;
+        executor.is_waiting = false;
+        self.run_task(executor, &id, task.volumes);
+    }
+
     /// Returns zero one time in five, and otherwise a random delay below `max_ms`.
     fn random_delay(&self, max_ms: u64) -> Duration {
         let mut random = self.random.lock();
@@ -174,14 +217,20 @@ impl ProcessTable {
 
     /// Decides whether and when a task exits without being killed.
     fn natural_end(&self) -> Option<(Timestamp, TaskState)> {
+        // A long series of crashes would have a backoff that outlasts the run.
+        let crashes_often = self.has_restarts && self.started_count() <= 4;
         // Frequent crashes would leave no disruption budget for routine operations.
-        let outcomes = if self.is_routine() { 40 } else { 6 };
+        let (outcomes, delay_max_ms) = match (self.is_routine(), crashes_often) {
+            (true, true) => (4, 2_000),
+            (true, false) => (40, 600),
+            (false, _) => (6, 600),
+        };
         let state = match self.random.lock().random_range(0..outcomes) {
             0 => TaskState::Finished,
             1 => TaskState::Failed,
             _ => return None,
         };
-        Some((self.now() + self.random_delay(600), state))
+        Some((self.now() + self.random_delay(delay_max_ms), state))
     }
 }
 
@@ -206,17 +255,15 @@ impl Processes for ProcessTable {
         let ids = tasks.iter().map(|task| task.task_id.clone());
         executor.history.push(ProcessEvent::Accepted(ids.collect()));
         for info in tasks {
-            let healthy_at = self.is_routine().then(|| self.start_routine_instance(&info.task_id));
-            let task =
-                Task { volumes: volumes(&info.resources), end: self.natural_end(), healthy_at };
-            executor.tasks.insert(info.task_id.clone(), task);
-            executor.history.push(ProcessEvent::Task(info.task_id.clone(), TaskState::Running));
+            executor.may_restart = self.has_restarts && info.task_id.as_str().contains('.');
+            self.run_task(&mut executor, &info.task_id, volumes(&info.resources));
         }
         self.executors.lock().insert(name.clone(), executor);
     }
 
     fn terminate(&self, name: &ExecutorName, target: Option<&TaskId>) {
         let mut executors = self.executors.lock();
+        executors.get_mut(name).into_iter().for_each(|it| it.forbid_restarts(self.now()));
         let tasks = executors.get_mut(name).into_iter().flat_map(|executor| &mut executor.tasks);
         let delay_max_ms = if self.is_routine() { 300 } else { 1_000 };
         for (id, task) in tasks.filter(|(id, _)| target.is_none_or(|target| target == *id)) {
@@ -230,6 +277,18 @@ impl Processes for ProcessTable {
             task.end
                 .get_or_insert((self.now() + self.random_delay(delay_max_ms), TaskState::Killed));
         }
+    }
+
+    fn resolve_crash(&self, name: &ExecutorName, number: u32, restarts: bool) {
+        let Some(mut executor) = self.executors.lock().remove(name) else { return };
+        if executor.is_waiting && executor.crashes == number {
+            if restarts {
+                self.restart(&mut executor)
+            } else {
+                executor.forbid_restarts(self.now())
+            }
+        }
+        self.executors.lock().insert(name.clone(), executor);
     }
 
     fn destroy(&self, name: &ExecutorName) {

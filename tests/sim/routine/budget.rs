@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use master::state::State;
+use resources::task::TaskState;
 use resources::types::id::{LogIndex, TaskId};
 use resources::types::time::Timestamp;
 
@@ -52,11 +53,19 @@ impl Budget {
     /// Records which tasks the agents have reported as healthy or ended.
     pub(super) fn record_reports(&mut self, applied: LogIndex, state: &State) {
         let Some(service) = state.service(SERVICE) else { return };
+        // A deletion needs no budget.
+        self.members.retain(|_, _| service.desired() > 0);
         for member in self.members.values_mut() {
             let Some(task) = state.task(&service.framework_id, &member.task_id) else { continue };
             let is_healthy = task.status().is_some_and(|it| it.healthy == Some(true));
             if task.is_ended() && member.healthy_at.take().is_some() {
                 member.down_from = Some(applied);
+            } else if task.kill.is_none()
+                && (task.state == TaskState::Killing
+                    || task.state == TaskState::Running && !is_healthy)
+            {
+                // It is starting or has crashed, and may have been restarted in place since.
+                member.serving_at = None;
             } else if is_healthy && task.kill.is_none() {
                 member.serving_at = Some(applied);
             }

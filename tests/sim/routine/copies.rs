@@ -17,6 +17,13 @@ pub(crate) struct Copies {
     versions: BTreeMap<Directory, u64>,
     /// The last version that each instance has written.
     newest: BTreeMap<u64, u64>,
+    /// The versions that jobs have switched away from since each instance's last start.
+    replaced: BTreeMap<u64, Vec<u64>>,
+    /// Those of them to which restored masters may return, because they lack the switch.
+    tolerated: BTreeMap<u64, Vec<u64>>,
+    /// The versions that recoveries have replaced, until the operator chooses a copy.
+    pub(super) superseded: BTreeMap<u64, Vec<u64>>,
+    pub(super) are_masters_restored: bool,
     /// The transfers that each machine takes part in.
     pub(crate) transfers: BTreeMap<u64, Vec<Transfer>>,
     /// Whether a directory was removed or overwritten since the last check.
@@ -35,7 +42,29 @@ impl Copies {
 
     pub(super) fn is_newest(&self, directory: &Directory) -> bool {
         let newest = self.newest.get(&index_of(&directory.1)).unwrap_or(&0);
-        self.versions.get(directory) == Some(newest)
+        let tolerated = self.tolerated.get(&index_of(&directory.1)).into_iter().flatten();
+        tolerated.chain([newest]).any(|version| self.versions.get(directory) == Some(version))
+    }
+
+    pub(super) fn version(&self, directory: &Directory) -> u64 {
+        self.versions.get(directory).copied().unwrap_or_default()
+    }
+
+    /// Overwrites a directory from a backup.
+    pub(super) fn fill(&mut self, directory: &Directory, version: u64) {
+        self.versions.entry(directory.clone()).and_modify(|it| *it = version);
+        self.has_changed = true;
+    }
+
+    /// Records that an instance must go on with another version.
+    pub(super) fn switch(&mut self, index: u64, version: u64, keeps_old: bool) {
+        let old = self.newest.insert(index, version).unwrap_or_default();
+        self.replaced.entry(index).or_default().push(old);
+        self.superseded.entry(index).or_default().extend(keeps_old.then_some(old));
+    }
+
+    pub(super) fn record_restore(&mut self) {
+        (self.tolerated, self.are_masters_restored) = (self.replaced.clone(), true);
     }
 
     /// Records that an instance starts on a directory.
@@ -44,6 +73,8 @@ impl Copies {
             let (machine, volume) = directory;
             return Err(format!("a task starts on a stale or empty {volume} on a{machine}"));
         }
+        self.replaced.remove(&index_of(&directory.1));
+        self.tolerated.remove(&index_of(&directory.1));
         let newest = self.newest.entry(index_of(&directory.1)).or_default();
         *newest += 1;
         self.versions.insert(directory, *newest);
@@ -77,6 +108,16 @@ impl Copies {
     pub(super) fn newest_exist(&mut self) -> Result<(), Violation> {
         if !std::mem::take(&mut self.has_changed) {
             return Ok(());
+        }
+        for (index, versions) in &self.superseded {
+            let exists = |kept: &u64| {
+                self.versions
+                    .iter()
+                    .any(|(it, version)| index_of(&it.1) == *index && version == kept)
+            };
+            if !versions.iter().all(exists) {
+                return Err(format!("the superseded copy of {SERVICE}-{index}-data was destroyed"));
+            }
         }
         for index in self.newest.keys() {
             if !self.versions.keys().any(|it| index_of(&it.1) == *index && self.is_newest(it)) {

@@ -3,18 +3,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use master::state::command::backup::JobError;
+use master::state::moves::backups::JobPhase;
 use master::state::{Activation, Agent, State};
 use resources::types::id::TaskId;
 
 use super::{Parameters, SERVICE, index_of, revision_of};
 
 /// The counters that the seeds of the corpus must reach together.
-pub(crate) const REQUIRED: [&str; 15] = [
+pub(crate) const REQUIRED: [&str; 21] = [
     "stops within the budget",
     "starts after a move",
     "starts after an update",
     "stops for a restart",
     "starts of the added instance",
+    "restarts in place",
     "scale-downs",
     "resizes",
     "failed resizes",
@@ -25,6 +28,11 @@ pub(crate) const REQUIRED: [&str; 15] = [
     "restores",
     "reconciliations",
     "choices of a copy",
+    "restore jobs FINISHED",
+    "recover jobs FINISHED",
+    "removals of backups",
+    "overlaps of move and backup",
+    "overlaps of update and switching job",
 ];
 
 #[derive(Debug)]
@@ -90,7 +98,14 @@ impl Coverage {
         jobs.extend(restarting.map(|_| "restart"));
         jobs.extend(state.is_restore_open().then_some("restore"));
         jobs.extend(service.rollout.as_ref().map(|_| "update"));
+        jobs.extend(state.running_jobs().any(|it| it.kind.switches()).then_some("switching job"));
+        jobs.extend(state.running_jobs().any(|it| !it.kind.switches()).then_some("backup"));
         let mut conditions = BTreeSet::new();
+        if state.jobs().any(|it| it.phase == JobPhase::Failed(JobError::InstanceChanged))
+            && service.desired() == 0
+        {
+            conditions.insert("jobs ended by a deletion".to_owned());
+        }
         for (at, one) in jobs.iter().enumerate() {
             conditions
                 .extend(jobs[at + 1..].iter().map(|it| format!("overlaps of {one} and {it}")));

@@ -4,6 +4,8 @@
 //!
 //! - `operator.rs`: the operator
 //! - `runbook.rs`: the operator's backup and restore
+//! - `jobs.rs`: the operator's backups, restores and recoveries of instances
+//! - `repositories.rs`: checks their snapshots and switches
 //! - `budget.rs`: checks the disruption budget
 //! - `copies.rs`: checks that the newest copy of a volume is neither lost nor passed over
 //! - `coverage.rs`: counts the operations that took effect, and their overlaps
@@ -13,7 +15,9 @@
 mod budget;
 mod copies;
 pub(crate) mod coverage;
+mod jobs;
 pub(crate) mod operator;
+mod repositories;
 mod runbook;
 
 use resources::types::id::{LogIndex, TaskId};
@@ -21,11 +25,19 @@ use resources::types::id::{LogIndex, TaskId};
 use self::budget::Budget;
 use self::copies::Copies;
 use self::coverage::Coverage;
+use self::repositories::Repositories;
 use crate::checks::Violation;
 use crate::nodes::master::Masters;
 
 /// This seed and all higher ones run the scenario.
 pub(crate) const FIRST_SEED: u64 = 1_000_000;
+/// From this seed on, instances are stopped and may start serially. Lower seeds in the corpus keep
+/// the operations with which they once failed.
+pub(crate) const FIRST_STOP_SEED: u64 = 1_000_450;
+/// From this seed on, the service has backups.
+pub(crate) const FIRST_BACKUP_SEED: u64 = 2_000_000;
+/// From this seed on, instances crash often, and their agents may restart them.
+pub(crate) const FIRST_CRASH_SEED: u64 = 3_000_000;
 const SERVICE: &str = "db";
 
 /// The parameters that a seed selects.
@@ -35,6 +47,8 @@ pub(crate) struct Parameters {
     pub(crate) members: u64,
     pub(crate) max_unavailable: usize,
     pub(crate) has_restore: bool,
+    pub(crate) has_backups: bool,
+    pub(crate) has_stops: bool,
 }
 
 /// The observations of the scenario.
@@ -45,6 +59,10 @@ pub(crate) struct Routine {
     pub(crate) coverage: Coverage,
     /// Set by the operator, and taken by the simulation loop.
     pub(crate) backup_to_restore: Option<Vec<u8>>,
+    pub(crate) machine_to_lose: Option<u64>,
+    /// The last such machine, if its power was cut.
+    pub(crate) lost_machine: Option<u64>,
+    repositories: Repositories,
     checked: LogIndex,
 }
 
@@ -55,6 +73,9 @@ impl Routine {
             copies: Copies::default(),
             coverage: Coverage::new(parameters),
             backup_to_restore: None,
+            machine_to_lose: None,
+            lost_machine: None,
+            repositories: Repositories::default(),
             checked: LogIndex(0),
         }
     }
@@ -67,8 +88,10 @@ impl Routine {
                     self.checked = applied;
                     self.budget.record_reports(applied, replica.state());
                     self.coverage.record_jobs(replica.state());
+                    self.check_backups(replica.state())?;
                 }
-            });
+                Ok::<(), Violation>(())
+            })?;
         }
         self.copies.newest_exist()
     }
@@ -76,6 +99,7 @@ impl Routine {
     pub(crate) fn record_restore(&mut self) {
         self.checked = LogIndex(0);
         self.budget.record_restore();
+        self.copies.record_restore();
         self.coverage.count("restores");
     }
 }

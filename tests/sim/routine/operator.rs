@@ -29,10 +29,10 @@ pub(crate) struct RoutineOperator {
     /// The agent id of each machine.
     pub(super) agents: BTreeMap<u64, String>,
     shared: ClientContext,
-    parameters: Parameters,
+    pub(super) parameters: Parameters,
     leader: LeaderClient,
     /// The service's current file.
-    definition: Value,
+    pub(super) definition: Value,
     volume_mb: u64,
     /// The machine from which each instance was last asked to move.
     origins: BTreeMap<u64, u64>,
@@ -49,6 +49,7 @@ impl RoutineOperator {
     ) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let volume_mb = 16;
+        let is_serial = parameters.has_stops && !seed.is_multiple_of(2);
         let definition = json!({
             "name": SERVICE,
             "role": "services",
@@ -57,6 +58,7 @@ impl RoutineOperator {
             "resources": {"mem": 32},
             "volumes": [{"name": "data", "size": volume_mb}],
             "health": {"command": "check"},
+            "order": if is_serial { "serial" } else { "parallel" },
             "placement": {"spread": "agent"},
             "max_unavailable": parameters.max_unavailable,
         });
@@ -79,6 +81,9 @@ impl RoutineOperator {
         for agent in self.get("/agents").await?.as_array().unwrap() {
             let machine = machine_number(agent["hostname"].as_str().unwrap());
             self.agents.insert(machine, agent["id"].as_str().unwrap().to_owned());
+        }
+        if self.parameters.has_backups {
+            self.enable_backups().await;
         }
         self.apply().await?;
         self.operate(2..10).await?;
@@ -106,9 +111,14 @@ impl RoutineOperator {
 
     /// Starts a number of random operations.
     pub(super) async fn operate(&mut self, count: Range<u32>) -> Result<(), Violation> {
+        let mut has_stopped = false;
         for _ in 0..self.random.random_range(count) {
             self.pause(0..600).await;
             let index = self.random.random_range(0..self.definition["instances"].as_u64().unwrap());
+            if self.parameters.has_backups {
+                self.operate_on_backups(index).await?;
+                self.pause(0..300).await;
+            }
             let restart = format!("/services/{SERVICE}/restart");
             match self.random.random_range(0..20) {
                 0..7 => self.start_move(index).await?,
@@ -119,6 +129,11 @@ impl RoutineOperator {
                 16 => {
                     self.post(&restart, json!({"instance": format!("{SERVICE}-{index}")})).await?
                 }
+                17 if self.parameters.has_stops => {
+                    has_stopped = true;
+                    let body = json!({"instance": format!("{SERVICE}-{index}")});
+                    self.post(&format!("/services/{SERVICE}/stop"), body).await?
+                }
                 _ => {
                     let members = self.parameters.members;
                     self.scale(members + u64::from(self.definition["instances"] == members)).await?
@@ -128,6 +143,9 @@ impl RoutineOperator {
                 let machine = self.drained.remove(0);
                 self.reactivate(machine).await?;
             }
+        }
+        if has_stopped {
+            self.post(&format!("/services/{SERVICE}/start"), json!({})).await?;
         }
         Ok(())
     }
@@ -233,6 +251,7 @@ impl RoutineOperator {
             if matches!(service["state"].as_str(), Some("ready" | "halted" | "degraded"))
                 && instances.iter().all(|it| it["healthy"] == true)
                 && state.running_moves().next().is_none()
+                && !state.running_jobs().any(|job| job.kind.switches())
             {
                 return Ok(());
             }
@@ -251,7 +270,7 @@ impl RoutineOperator {
         format!("{}ms", self.random.random_range(0..2_500))
     }
 
-    fn machine_of(&self, index: u64) -> Option<u64> {
+    pub(super) fn machine_of(&self, index: u64) -> Option<u64> {
         self.observe(|it| it.coverage.machine_of(index))
     }
 
@@ -279,7 +298,12 @@ impl RoutineOperator {
     }
 
     /// Returns whether a change was accepted. Many are refused, such as a move without a target.
-    async fn change(&mut self, method: Method, path: &str, body: Value) -> Result<bool, Violation> {
+    pub(super) async fn change(
+        &mut self,
+        method: Method,
+        path: &str,
+        body: Value,
+    ) -> Result<bool, Violation> {
         let call = format!("{method} {path} {body}");
         let request = HttpRequest { method, ..HttpRequest::post(&format!("/api/v1{path}"), &body) };
         let response = self.leader.send(request, &mut self.random).await?;

@@ -54,8 +54,8 @@ use crate::nodes::processes::ProcessTable;
 use crate::nodes::threads::DelayedThreadPool;
 use crate::nodes::{agent, master};
 use crate::observations::Observations;
-use crate::routine::Routine;
 use crate::routine::operator::RoutineOperator;
+use crate::routine::{FIRST_CRASH_SEED, FIRST_SEED, Routine};
 
 /// Simulated time within which the cluster must become quiescent after the last fault.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -116,6 +116,7 @@ impl World {
             masters.insert(id, machine.clone());
             sim.host(master::name(id), move || machine.clone().run(size.masters));
         }
+        observations.lock().services.has_restarts = !(FIRST_SEED..FIRST_CRASH_SEED).contains(&seed);
         let agents = agents(&mut sim, &mut random, &profile, &refused_addresses, &observations);
         let shared = ClientContext {
             observations: observations.clone(),
@@ -312,6 +313,8 @@ impl World {
             end.push(format!("covered moves undone: {undone}"));
         }
         end.push(format!("covered starts of instances: {}", observations.services.starts));
+        let restarts = Some(observations.services.restarts).filter(|it| *it > 0);
+        end.extend(restarts.map(|it| format!("covered restarts in place: {it}")));
         end.push(format!("leaders {:?}", self.checker.leaders()));
         for (id, (checkpoint, _)) in &disks {
             end.push(format!("a{id} at {}: {}", checkpoint.applied_seq, checkpoint.total));

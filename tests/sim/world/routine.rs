@@ -13,7 +13,7 @@ use resources::types::id::MasterId;
 
 use super::{SETTLE_TIMEOUT, World};
 use crate::checks::{InvariantChecker, Violation};
-use crate::nodes::master;
+use crate::nodes::{agent, master};
 
 impl World {
     /// Injects faults while the operator makes changes, and runs until the service has recovered.
@@ -33,12 +33,24 @@ impl World {
             if let Some(backup) = backup {
                 self.restore_masters(&backup);
             }
+            self.lose_machine();
             self.recover(self.elapsed());
             if self.elapsed() > SETTLE_TIMEOUT {
                 return Err(format!("the service has not recovered after {SETTLE_TIMEOUT:?}"));
             }
         }
         Ok(())
+    }
+
+    fn lose_machine(&mut self) {
+        let wanted = self.observations.lock().routine.as_mut().unwrap().machine_to_lose.take();
+        let Some(id) = wanted else { return };
+        let until = self.elapsed() + self.random_duration(400..2_000);
+        self.trace_event(&format!("a{id} is lost"));
+        self.power_off(&agent::name(id), until);
+        // A machine that has another fault takes no power cut.
+        let is_off = self.agents[&id].processes.running().is_empty();
+        self.observations.lock().routine.as_mut().unwrap().lost_machine = wanted.filter(|_| is_off);
     }
 
     fn restore_masters(&mut self, backup: &[u8]) {

@@ -3,9 +3,11 @@
 //!
 //! - `authority`: a certificate authority
 //! - `damage`: corrupted input for decoders
+//! - `restic`: repositories for backups
 
 pub mod authority;
 pub mod damage;
+pub mod restic;
 
 use std::io::Write as _;
 

@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::catalog::Action;
+use super::edit;
 use crate::api::Error;
 use crate::context::{Context, filtered};
 use crate::url::Params;
@@ -19,9 +20,16 @@ use crate::view::cell;
 /// Returns the request that carries a body from [`body`].
 pub(super) fn request(action: Action, params: &Params, body: &Value) -> Result<Request, Error> {
     Ok(match action {
+        Action::Edit => routes::edit_service(params.get("service"), &decode(body)?).into(),
+        Action::Revert => routes::revert_service(params.get("service"), &decode(body)?).into(),
         Action::Scale => routes::scale_service(params.get("service"), &decode(body)?).into(),
+        Action::Stop => routes::stop_service(params.get("service"), &decode(body)?).into(),
+        Action::Start => routes::start_service(params.get("service"), &decode(body)?).into(),
         Action::Restart => routes::restart_service(params.get("service"), &decode(body)?).into(),
         Action::Move => routes::start_move(&decode(body)?).into(),
+        Action::BackUp | Action::Verify | Action::RestoreBackup => {
+            routes::start_backup_job(&decode(body)?).into()
+        }
         Action::Evacuate => routes::start_drain(&decode(body)?).into(),
         Action::CancelDrain => routes::cancel_drain(params.get("agent")).into(),
         _ => match decode(body) {
@@ -38,7 +46,11 @@ pub(super) fn decode<T: DeserializeOwned>(body: &Value) -> Result<T, Error> {
 /// Fills in the current or usual value of a form's main input.
 pub(super) async fn prefill(cx: &Context, action: Action, form: &mut Params) -> Result<(), Error> {
     let (name, value) = match action {
+        Action::Edit => return edit::prefill(cx, form).await,
         Action::Create => ("path", "data".to_owned()),
+        Action::BackUp | Action::RestoreBackup => {
+            ("instance", format!("{}-0", form.get("service")))
+        }
         Action::Resize => ("size", volume(cx, form).await?.size.to_string()),
         Action::Scale => {
             let service = cx.api.get(routes::get_service(form.get("service"))).await?;
@@ -50,10 +62,12 @@ pub(super) async fn prefill(cx: &Context, action: Action, form: &mut Params) -> 
     Ok(())
 }
 
-/// Builds the call's body. It also normalizes the form: agents get their full ids.
-pub(super) async fn body(cx: &Context, action: Action, form: &mut Params) -> Result<Value, Error> {
+/// Trims and checks the inputs, and gives agents their full ids.
+async fn normalize(cx: &Context, action: Action, form: &mut Params) -> Result<(), Error> {
     for field in action.spec().fields {
         let value = match (field.name, form.get(field.name).trim(), field.choices) {
+            // Line breaks at the end of a YAML block are part of its value.
+            (edit::TEXT, ..) => continue,
             (_, "", [first, ..]) => first.0.to_owned(),
             (name, value, [_, ..]) if field.choices.iter().all(|choice| choice.0 != value) => {
                 return Err(Error::invalid(format!("'{value}' is not a choice.")).at(name));
@@ -68,7 +82,12 @@ pub(super) async fn body(cx: &Context, action: Action, form: &mut Params) -> Res
         };
         form.0.insert(field.name.to_owned(), value);
     }
-    let form = &*form;
+    Ok(())
+}
+
+/// Normalizes the form, and builds the call's body.
+pub(super) async fn body(cx: &Context, action: Action, form: &mut Params) -> Result<Value, Error> {
+    normalize(cx, action, form).await?;
     Ok(match action {
         Action::Reserve => reserve(cx, form)?,
         Action::Unreserve => unreserve(cx, form).await?,
@@ -90,9 +109,11 @@ pub(super) async fn body(cx: &Context, action: Action, form: &mut Params) -> Res
             let (volume, to) = (Some(VolumeName { agent_id, role, id }), given(form, "to"));
             json!(StartMove { volume, to: to.map(Into::into), ..StartMove::default() })
         }
-        Action::Scale => {
-            let invalid = |_| Error::invalid("Enter a whole number, 0 or more.").at("instances");
-            json!(ScaleService { instances: form.get("instances").parse().map_err(invalid)? })
+        Action::Edit => json!(edit::body(cx, form).await?),
+        Action::Revert => json!(RevertService { version: integer(form, "version")? }),
+        Action::Scale => json!(ScaleService { instances: integer(form, "instances")? }),
+        Action::Stop | Action::Start => {
+            json!(InstanceChoice { instance: given(form, "instance").map(Into::into) })
         }
         Action::Restart => {
             json!(RestartService { instance: given(form, "instance").map(Into::into) })
@@ -103,6 +124,9 @@ pub(super) async fn body(cx: &Context, action: Action, form: &mut Params) -> Res
             let period = json!({"seconds": grace.as_secs(), "nanos": grace.subsec_nanos()});
             call(form, "DRAIN_AGENT", json!({"max_grace_period": period}))
         }
+        Action::BackUp => json!(StartBackupJob::Backup { instance: form.get("instance").into() }),
+        Action::Verify => json!(StartBackupJob::Verify { backup_id: integer(form, "backup")? }),
+        Action::RestoreBackup => restore_backup(form)?,
         Action::Evacuate => evacuate(form)?,
         Action::CancelDrain => json!({}),
         Action::Reactivate => call(form, "REACTIVATE_AGENT", json!({})),
@@ -111,6 +135,10 @@ pub(super) async fn body(cx: &Context, action: Action, form: &mut Params) -> Res
 
 fn given<'a>(form: &'a Params, name: &str) -> Option<&'a str> {
     Some(form.get(name)).filter(|value| !value.is_empty())
+}
+
+fn integer<T: std::str::FromStr>(form: &Params, name: &'static str) -> Result<T, Error> {
+    form.get(name).parse().map_err(|_| Error::invalid("Enter a whole number, 0 or more.").at(name))
 }
 
 fn number(form: &Params, name: &'static str) -> Result<f64, Error> {
@@ -291,6 +319,13 @@ async fn resize(cx: &Context, form: &Params) -> Result<Value, Error> {
     } else {
         after_reserving(form, disk_like(&volume, missing), Operation::grow(volume, addition))
     })
+}
+
+fn restore_backup(form: &Params) -> Result<Value, Error> {
+    let backup_id = given(form, "backup").map(str::parse).transpose();
+    let backup_id = backup_id.map_err(|_| Error::invalid("Enter a backup's id.").at("backup"))?;
+    let instance = form.get("instance").to_owned();
+    Ok(json!(StartBackupJob::Restore { instance, backup_id, upload: Vec::new(), to: None }))
 }
 
 fn evacuate(form: &Params) -> Result<Value, Error> {

@@ -1,5 +1,6 @@
 //! The texts, inputs and permission of each action.
 
+use super::edit;
 use crate::url::{self, Params};
 use crate::view::Link;
 
@@ -14,8 +15,15 @@ pub(crate) enum Action {
     Move,
     Destroy,
     Restore,
+    Edit,
+    Revert,
     Scale,
+    Stop,
+    Start,
     Restart,
+    BackUp,
+    Verify,
+    RestoreBackup,
     Drain,
     Evacuate,
     CancelDrain,
@@ -178,6 +186,26 @@ static SPECS: &[Spec] = &[
         fields: &[],
     },
     Spec {
+        action: Action::Edit,
+        name: "edit",
+        label: "Edit",
+        title: "Update service",
+        about: "Applies a new definition. If instances must restart, they do so in turn.",
+        done: "Definition applied",
+        acl: "manage_services",
+        fields: &[text(edit::TEXT, "Definition", "A service file in YAML. Comments are not kept.")],
+    },
+    Spec {
+        action: Action::Revert,
+        name: "revert",
+        label: "Revert",
+        title: "Revert service",
+        about: "Applies an earlier definition again. It restores neither data nor secrets.",
+        done: "Service reverted",
+        acl: "manage_services",
+        fields: &[text("version", "Version", "Its number in the history.")],
+    },
+    Spec {
         action: Action::Scale,
         name: "scale",
         label: "Scale",
@@ -188,6 +216,26 @@ static SPECS: &[Spec] = &[
         fields: &[text("instances", "Instances", "")],
     },
     Spec {
+        action: Action::Stop,
+        name: "stop",
+        label: "Stop",
+        title: "Stop service",
+        about: "Stops instances until you start them. They keep their resources and volumes.",
+        done: "Stop requested",
+        acl: "manage_services",
+        fields: &[text("instance", "Instance", "Leave empty for all instances.")],
+    },
+    Spec {
+        action: Action::Start,
+        name: "start",
+        label: "Start",
+        title: "Start service",
+        about: "Starts stopped instances, on the same agents.",
+        done: "Start requested",
+        acl: "manage_services",
+        fields: &[text("instance", "Instance", "Leave empty for all instances.")],
+    },
+    Spec {
         action: Action::Restart,
         name: "restart",
         label: "Restart",
@@ -196,6 +244,39 @@ static SPECS: &[Spec] = &[
         done: "Restart started",
         acl: "manage_services",
         fields: &[text("instance", "Instance", "Leave empty for all instances.")],
+    },
+    Spec {
+        action: Action::BackUp,
+        name: "back-up",
+        label: "Back up",
+        title: "Back up instance",
+        about: "Stores the instance's volumes in the target of the service file, while it runs.",
+        done: "Backup started",
+        acl: "backup_services",
+        fields: &[text("instance", "Instance", "")],
+    },
+    Spec {
+        action: Action::Verify,
+        name: "verify",
+        label: "Verify",
+        title: "Verify backup",
+        about: "Reads back all data of a backup. The instance keeps running.",
+        done: "Verification started",
+        acl: "backup_services",
+        fields: &[text("backup", "Backup", "Its id.")],
+    },
+    Spec {
+        action: Action::RestoreBackup,
+        name: "restore-backup",
+        label: "Restore",
+        title: "Restore instance",
+        about: "Restarts the instance on the data of a backup. Its volumes go to the trash.",
+        done: "Restore started",
+        acl: "restore_services",
+        fields: &[
+            text("instance", "Instance", ""),
+            text("backup", "Backup", "Its id. Leave empty for the instance's newest."),
+        ],
     },
     Spec {
         action: Action::Drain,
@@ -254,7 +335,11 @@ impl Action {
     }
 
     pub(super) fn class(self) -> &'static str {
-        if matches!(self, Self::Destroy | Self::Unreserve | Self::Drain) { "danger" } else { "" }
+        if matches!(self, Self::Destroy | Self::Unreserve | Self::Drain | Self::RestoreBackup) {
+            "danger"
+        } else {
+            ""
+        }
     }
 
     /// Returns the list that the action belongs to, and the entry that it changes.
@@ -263,7 +348,15 @@ impl Action {
             Self::Reserve => ("Reservations", &[]),
             Self::Unreserve => ("Reservations", &["agent", "reservation"]),
             Self::Create => ("Volumes", &[]),
-            Self::Scale | Self::Restart => ("Services", &["service"]),
+            Self::Edit
+            | Self::Revert
+            | Self::Scale
+            | Self::Stop
+            | Self::Start
+            | Self::Restart
+            | Self::BackUp
+            | Self::Verify
+            | Self::RestoreBackup => ("Services", &["service"]),
             Self::Drain | Self::Evacuate | Self::CancelDrain | Self::Reactivate => {
                 ("Agents", &["agent"])
             }

@@ -4,9 +4,11 @@
 //!
 //! - `catalog.rs`: the texts, inputs and permission of each action
 //! - `calls.rs`: turns a form into a call
+//! - `edit.rs`: the editor of a service's definition
 
 mod calls;
 mod catalog;
+mod edit;
 
 use axum::response::{IntoResponse as _, Redirect};
 use http::StatusCode;
@@ -26,6 +28,19 @@ use crate::view::{Body, Button, Form, Input, Link, Notice, Page, Reply, cell};
 const SUBJECT: [&str; 5] = ["agent", "role", "id", "reservation", "service"];
 
 impl Action {
+    pub(crate) fn label(self) -> &'static str {
+        self.spec().label
+    }
+
+    /// Returns the URL of the form, with some values filled in.
+    pub(crate) fn href(self, given: &[(&str, &str)]) -> String {
+        url::query(&url::page(&["actions", self.spec().name]), given)
+    }
+
+    pub(crate) async fn is_available(self, cx: &Context, object: &str) -> bool {
+        self.button(cx, &[], object).await.obstacle.is_empty()
+    }
+
     /// Returns the button that starts this action. `object` is its object in the ACLs.
     pub(crate) async fn button(self, cx: &Context, given: &[(&str, &str)], object: &str) -> Button {
         let spec = self.spec();
@@ -40,7 +55,7 @@ impl Action {
         } else {
             ""
         };
-        let link = Link::new(spec.label, url::query(&url::page(&["actions", spec.name]), given));
+        let link = Link::new(spec.label, self.href(given));
         Button { link, class: self.class(), is_post: spec.fields.is_empty(), obstacle }
     }
 }
@@ -70,6 +85,10 @@ pub(crate) async fn serve(cx: &Context, name: &str, is_post: bool) -> Result<Rep
         Some(error) => error.field == "confirmation",
         None => step != "edit",
     };
+    if let Some(error) = error.as_mut().filter(|_| action == Action::Edit) {
+        // The details before the hint only repeat the message.
+        error.details = error.details.pop().into_iter().collect();
+    }
     let (list, subject) = action.subject(&params);
     let mut page = Page::detail(list, spec.title, "").subtitle(spec.about);
     page.status = error.as_ref().map_or(StatusCode::OK, |error| error.status);
@@ -78,11 +97,15 @@ pub(crate) async fn serve(cx: &Context, name: &str, is_post: bool) -> Result<Rep
     form.action = url::query(&cx.path, &SUBJECT.map(|name| (name, params.get(name))));
     form.cancel = page.crumbs.last().map(|crumb| crumb.href.clone()).unwrap_or_default();
     for field in spec.fields {
-        let own = error.take_if(|error| error.field == field.name);
+        // Below the editor, an error would be out of sight.
+        let is_editor = field.name == edit::TEXT && !is_previewed;
+        let own = error.take_if(|error| is_editor || error.field == field.name);
         form.inputs.push(input(cx, field, params.get(field.name), own).await);
     }
     form.errors.extend(error.as_ref().map(Notice::from));
-    Ok(Reply::Page(page.section("", Body::Form(Box::new(form)))))
+    let current =
+        if action == Action::Edit { edit::complete(cx, &params, &mut form).await } else { None };
+    Ok(Reply::Page(page.section("", Body::Form(Box::new(form))).with(current)))
 }
 
 async fn input(cx: &Context, field: &Field, value: &str, error: Option<Error>) -> Input {
@@ -102,6 +125,7 @@ async fn input(cx: &Context, field: &Field, value: &str, error: Option<Error>) -
         label: field.label,
         help: field.help,
         value: value.to_owned(),
+        is_multiline: field.name == edit::TEXT,
         choices: field.choices.iter().map(|it| (it.0, it.1, it.0 == value)).collect(),
         suggestions,
         error: error.as_ref().map(Notice::from),
@@ -126,6 +150,10 @@ async fn preview(cx: &Context, action: Action, params: &mut Params) -> Result<()
     }
     if action == Action::Move {
         body = json!(StartMove { to: Some(decode::<MovePreview>(&answer)?.to), ..decode(&body)? });
+    }
+    if action == Action::RestoreBackup {
+        // A backup that ends before the confirmation is not the one that was shown.
+        body["restore"]["backup_id"] = answer["jobs"][0]["backup_id"].clone();
     }
     *params = normalized;
     params.0.extend([
@@ -177,6 +205,13 @@ fn confirmation(action: Action, params: &Params) -> Form {
     changes.extend(service.iter().flat_map(|it| &it.differences).map(|it| ("note", it.clone())));
     for (name, target) in decode::<DrainPreview>(&answer).into_iter().flat_map(|it| it.targets) {
         changes.push(("note", format!("{name} would move to agent {}.", cell::suffix(&target))));
+    }
+    let jobs = decode::<schema::StartedBackupJobs>(&answer).into_iter().flat_map(|it| it.jobs);
+    for job in jobs.filter(|_| action == Action::RestoreBackup) {
+        changes.extend(job.backup_id.zip(job.captured_at).map(|(id, at)| {
+            let (age, time) = (format::duration((format::now() - at).ceil()), format::utc(at));
+            ("note", format!("Backup {id} is {age} old, and lacks all writes after {time}."))
+        }));
     }
     let note = match (action, params.get("grace")) {
         (Action::Destroy, "none") => "The data is deleted at once and cannot be restored.".into(),

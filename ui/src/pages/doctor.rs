@@ -59,7 +59,9 @@ pub(super) async fn findings(cx: &Context) -> Result<Vec<Notice>, Error> {
     survey.members = cx.api.get(routes::list_servers()).await?;
     survey.masters = join_all(survey.members.iter().map(|member| probe(cx, member))).await;
     survey.complete(cx).await;
-    let mut notices: Vec<_> = doctor::examine(&survey, format::now()).iter().map(notice).collect();
+    let mut findings = doctor::examine(&survey, format::now());
+    findings.sort_by_key(|it| (it.severity, !matches!(it.subject, Subject::Service(_))));
+    let mut notices: Vec<_> = findings.iter().map(notice).collect();
     if cx.api.is_stale() {
         let notice = Notice::new("warn", "Could not check agents, volumes and services");
         notices.push(notice.line("Only the leader knows their current state."));
@@ -80,11 +82,15 @@ fn notice(finding: &Finding) -> Notice {
         (Subject::Services, _) => ("View services", url::page(&["services"])),
         (Subject::Service(name), _) => ("View service", url::page(&["services", name])),
     };
+    unlinked(finding).link(label, href)
+}
+
+pub(super) fn unlinked(finding: &Finding) -> Notice {
     let tone = match finding.severity {
         Severity::Problem => "bad",
         Severity::Warning => "warn",
         Severity::Note => "info",
     };
     let notice = Notice::new(tone, &format::capitalize(&finding.message));
-    notice.line(format::capitalize(&finding.advice)).link(label, href)
+    notice.line(format::capitalize(&finding.advice))
 }

@@ -1,7 +1,8 @@
 //! Tables with search, sorting and paging. All three are in the URL: `q`, `sort` and `page`. Any
 //! other parameter filters by the field of that name.
 
-use schema::{Found, Row};
+use client::Filters;
+use schema::{Found, Row, SearchKind};
 use serde_json::Value;
 
 use crate::actions::Action;
@@ -14,7 +15,7 @@ use crate::view::{Body, Link, Page, Search, Section, Table};
 
 const PAGE_ROWS: usize = 50;
 /// The rows of a table within another page.
-const RELATED_ROWS: &str = "8";
+const RELATED_ROWS: usize = 8;
 /// The changes that lead back to the first page. `from` is the cursor of the audit log.
 const FIRST_PAGE: [(&str, &str); 2] = [("page", ""), ("from", "")];
 
@@ -51,11 +52,10 @@ impl<T: Row> List<T> {
         filters: &[(&str, &str)],
     ) -> Result<Option<Section>, Error> {
         let kind = self.title.to_lowercase();
-        let pairs = [&[("sort", self.sort), ("limit", RELATED_ROWS)], filters].concat();
-        let found = cx.search(&pairs).await?;
-        let mut section = Section::new(self.title, self.plain(&found.items));
-        let all = format!("View all ({})", format::number(found.total.unwrap_or(0) as f64));
-        section.links.push(Link::new(all, url::query(&url::page(&[&kind]), filters)));
+        let pairs = [&[("sort", self.sort)], filters].concat();
+        let found = live_first(cx, &pairs, 0, RELATED_ROWS).await?;
+        let section = Section::new(self.title, self.plain(&found.items))
+            .view_all(found.total.unwrap_or(0), url::query(&url::page(&[&kind]), filters));
         Ok((found.total != Some(0)).then_some(section))
     }
 }
@@ -81,12 +81,14 @@ impl<T> List<T> {
         if let Some(name) = api_only.into_iter().find(|name| cx.params.0.contains_key(*name)) {
             return Err(Error::invalid(format!("Cannot filter by '{name}'.")));
         }
-        let (offset, limit) = (offset(cx)?.to_string(), PAGE_ROWS.to_string());
-        let paging =
-            [("page", ""), ("sort", self.sort(cx)), ("offset", &offset), ("limit", &limit)];
-        let all = cx.params.with(&paging).0;
+        let all = cx.params.with(&[("page", ""), ("sort", self.sort(cx))]).0;
         let pairs: Vec<_> = all.iter().map(|it| (it.0.as_str(), it.1.as_str())).collect();
-        cx.search(&pairs).await
+        let offset = offset(cx)?;
+        if cx.params.get("sort").is_empty() {
+            live_first(cx, &pairs, offset, PAGE_ROWS).await
+        } else {
+            window(cx, &pairs, offset, PAGE_ROWS).await
+        }
     }
 
     /// Searches, sorts and pages a list that the API returns as a whole. `fields` returns an
@@ -97,6 +99,16 @@ impl<T> List<T> {
         items: Vec<T>,
         fields: fn(&T) -> Value,
     ) -> Result<Body, Error> {
+        self.paged(cx, &self.select(cx, items, fields)?)
+    }
+
+    /// Returns the items that `local` shows.
+    pub(super) fn select(
+        &self,
+        cx: &Context,
+        items: Vec<T>,
+        fields: fn(&T) -> Value,
+    ) -> Result<Found<T>, Error> {
         let (text, sort) = (cx.params.get("q").to_lowercase(), self.sort(cx));
         let keys: Vec<_> = self.columns.iter().map(|it| it.1.trim_start_matches('-')).collect();
         let (key, filters) = (sort.trim_start_matches('-'), filters(cx));
@@ -122,7 +134,7 @@ impl<T> List<T> {
         }
         let total = Some(items.len());
         let items = items.into_iter().skip(offset(cx)?).take(PAGE_ROWS).map(|it| it.1).collect();
-        self.paged(cx, &Found { total, items, sums: None, next: None })
+        Ok(Found { total, items, sums: None, next: None })
     }
 
     /// Shows items without controls.
@@ -199,6 +211,36 @@ impl<T> List<T> {
             ..Table::default()
         })
     }
+}
+
+async fn window<R: Row>(
+    cx: &Context,
+    pairs: Filters<'_>,
+    offset: usize,
+    limit: usize,
+) -> Result<Found<R>, Error> {
+    let (offset, limit) = (offset.to_string(), limit.to_string());
+    cx.search(&[pairs, &[("offset", offset.as_str()), ("limit", limit.as_str())]].concat()).await
+}
+
+/// Like `window`, with live tasks before ended ones. That takes two searches, because the API sorts
+/// by one field.
+async fn live_first<R: Row>(
+    cx: &Context,
+    pairs: Filters<'_>,
+    offset: usize,
+    limit: usize,
+) -> Result<Found<R>, Error> {
+    if R::KIND != SearchKind::Tasks || pairs.iter().any(|it| it.0 == "ended") {
+        return window(cx, pairs, offset, limit).await;
+    }
+    let [live, ended] = ["false", "true"].map(|value| [pairs, &[("ended", value)]].concat());
+    let mut found = window::<R>(cx, &live, offset, limit).await?;
+    let (count, room) = (found.total.unwrap_or(0), limit.saturating_sub(found.items.len()));
+    let rest = window::<R>(cx, &ended, offset.saturating_sub(count), room).await?;
+    found.items.extend(rest.items);
+    found.total = rest.total.map(|total| total + count);
+    Ok(found)
 }
 
 fn filters(cx: &Context) -> Vec<(&str, &str)> {

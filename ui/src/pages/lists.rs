@@ -84,7 +84,7 @@ pub(super) static FRAMEWORKS: List<FrameworkRow> = List {
 
 pub(super) static TASKS: List<TaskRow> = List {
     title: "Tasks",
-    about: "Running and recently ended tasks of all frameworks.",
+    about: "The running tasks of all frameworks, and then those that ended recently.",
     columns: &[
         ("Task", "name", |it| {
             let name = if it.name.is_empty() { &it.id } else { &it.name };

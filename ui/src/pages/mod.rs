@@ -1,6 +1,6 @@
 //! The content of each URL. `list.rs` builds tables with search, sorting and paging, `lists.rs`
 //! defines those that several pages show, and `doctor.rs` gathers findings. Each other file has the
-//! pages of one subject.
+//! pages of one subject, as has `services/`.
 
 mod agents;
 mod doctor;
@@ -38,6 +38,8 @@ pub(crate) async fn serve(cx: &Context, path: &[&str]) -> Result<Reply, Error> {
         ["roles", ref role @ ..] => roles::detail(cx, role.join("/")).boxed(),
         ["services"] => services::list(cx).boxed(),
         ["services", name] => services::detail(cx, name).boxed(),
+        ["services", name, "events"] => services::activity::events(cx, name).boxed(),
+        ["services", name, "backups"] => services::backups::list(cx, name).boxed(),
         ["frameworks"] => lists::FRAMEWORKS.page(cx).boxed(),
         ["frameworks", id] => frameworks::detail(cx, id).boxed(),
         ["frameworks", id, "offers"] => frameworks::offers(cx, id).boxed(),

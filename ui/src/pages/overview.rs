@@ -1,18 +1,18 @@
-//! The start page: capacity, findings, the largest roles and recent operations.
+//! The start page: services, findings, capacity, the largest roles and recent operations.
 
-use schema::{AgentRow, Found, RoleRow, SearchKind, routes};
+use schema::{AgentRow, Found, RoleRow, SearchKind, TaskRow, routes};
 
-use super::doctor;
 use super::list::List;
 use super::lists::OPERATIONS;
+use super::{doctor, services};
 use crate::actions::Action;
 use crate::api::Error;
 use crate::context::Context;
 use crate::view::cell;
-use crate::view::format::{self, Text as _};
-use crate::view::{Body, Link, Notice, Page, Section};
+use crate::view::format;
+use crate::view::{Body, Notice, Page, Section};
 
-const SUMS: &str = "tasks,cpus,mem,disk,gpus,reserved_cpus,reserved_mem,reserved_disk,\
+const SUMS: &str = "cpus,mem,disk,gpus,reserved_cpus,reserved_mem,reserved_disk,\
                     reserved_gpus,used_cpus,used_mem,used_disk,used_gpus";
 
 /// Each role with the sums over all agents.
@@ -29,21 +29,23 @@ static SHARES: List<(RoleRow, AgentRow)> = List {
 
 pub(super) async fn page(cx: &Context) -> Result<Page, Error> {
     let sums = routes::search(SearchKind::Agents).query([("sum", SUMS), ("limit", "0")]);
-    let (agents, roles, operations, mut findings) = futures::try_join!(
+    let (agents, tasks, roles, operations, mut findings, services) = futures::try_join!(
         cx.api.get(sums.returning::<Found<AgentRow, AgentRow>>()),
+        cx.search::<TaskRow>(&[("ended", "false"), ("limit", "0")]),
         cx.search::<RoleRow>(&[("sort", "-consumed_mem"), ("limit", "8")]),
         OPERATIONS.related(cx, &[]),
         doctor::findings(cx),
+        async { Ok(services::summary(cx).await) },
     )?;
     let sums = &agents.sums.unwrap_or_default();
     let count = cell::link(format::number(agents.total.unwrap_or(0) as f64), "/ui/agents");
-    let tasks = format!("Tasks: {}", format::number(sums.tasks));
+    let tasks = format!("Tasks: {}", format::number(tasks.total.unwrap_or(0) as f64));
     let mut tiles = vec![("Agents", count.note(tasks))];
     tiles.extend(super::agents::capacity(sums));
 
     let shares: Vec<_> = roles.items.into_iter().map(|role| (role, sums.clone())).collect();
-    let mut shares = Section::new("Capacity by role", SHARES.plain(&shares));
-    shares.links.push(Link::new(format!("View all ({})", roles.total.text()), "/ui/roles"));
+    let shares = Section::new("Capacity by role", SHARES.plain(&shares))
+        .view_all(roles.total.unwrap_or(0), "/ui/roles");
 
     let attention = if findings.is_empty() { "" } else { "Needs attention" };
     if findings.is_empty() {
@@ -51,8 +53,9 @@ pub(super) async fn page(cx: &Context) -> Result<Page, Error> {
     }
     let operations = operations.unwrap_or_else(|| Section::new("", OPERATIONS.plain(&[])));
     let mut page = Page::new("Overview")
-        .section("", Body::Tiles(tiles))
+        .with(services)
         .section(attention, Body::Notices(findings))
+        .section("Capacity", Body::Tiles(tiles))
         .with(shares)
         .with(Section { title: "Recent operations".to_owned(), ..operations });
     for action in [Action::Reserve, Action::Create] {

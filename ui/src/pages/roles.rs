@@ -39,7 +39,7 @@ fn quota_tags(pairs: &[String]) -> Cell {
 fn consumption(role: &RoleRow, name: &str, consumed: f64) -> Cell {
     let (reserved, used) = cell::share(&role.shares, name, consumed).legend.unwrap_or_default();
     let (text, note) =
-        (format::amount(name, consumed), format!("{reserved} reserved, {used} used"));
+        (format::amount(name, consumed), format!("{reserved} reserved, {used} allocated"));
     let Some((_, limit)) = quota(&role.limits).into_iter().find(|it| it.0 == name) else {
         return cell::text(text).note(note);
     };

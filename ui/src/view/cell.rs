@@ -98,7 +98,7 @@ pub(crate) fn state(name: &str) -> Cell {
         "failed" | "error" | "lost" | "dropped" | "unreachable" | "unavailable" | "refused"
         | "inconsistent" | "halted" | "degraded" | "backoff" => "badge bad",
         "pending" | "disconnected" | "draining" | "trash" | "waiting" | "candidate" | "killing"
-        | "deleting" => "badge warn",
+        | "deleting" | "superseded" => "badge warn",
         "protected" | "moving" | "incoming" | "deploying" | "updating" | "staging" | "starting"
         | "copying" => "badge info",
         _ => "badge",
@@ -146,12 +146,16 @@ pub(crate) fn fullness(percent: Option<u64>) -> Cell {
     let Some(percent) = percent.map(|it| it as f64) else {
         return Cell::default().note("not measured");
     };
-    let class = match percent {
+    text(format!("{percent}%")).bar(fill(percent), percent, 100.0)
+}
+
+/// Returns the class of a bar that warns when it is nearly full.
+pub(crate) const fn fill(percent: f64) -> &'static str {
+    match percent {
         ..90.0 => "fill",
         ..95.0 => "fill warn",
         _ => "fill bad",
-    };
-    text(format!("{percent}%")).bar(class, percent, 100.0)
+    }
 }
 
 /// Returns the id suffix that commands accept, such as `S0`.

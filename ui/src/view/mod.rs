@@ -2,8 +2,10 @@
 //!
 //! - `format.rs`: fields, amounts and times as text
 //! - `cell.rs`: one value in a table or a list of properties
+//! - `diff.rs`: the lines in which two texts differ
 
 pub(crate) mod cell;
+pub(crate) mod diff;
 pub(crate) mod format;
 
 use axum::response::Response;
@@ -67,6 +69,12 @@ pub(crate) struct Section {
 impl Section {
     pub(crate) fn new(title: &str, body: Body) -> Self {
         Self { title: title.to_owned(), links: Vec::new(), body }
+    }
+
+    /// Links to the whole list, of which this section shows a part.
+    pub(crate) fn view_all(mut self, count: usize, href: impl ToString) -> Self {
+        self.links.push(Link::new(format!("View all ({})", format::number(count as f64)), href));
+        self
     }
 }
 
@@ -182,6 +190,10 @@ pub(crate) struct Form {
     pub(crate) errors: Vec<Notice>,
     /// The lines of a successful dry run: `removed`, `added` or `note`, and a text.
     pub(crate) changes: Vec<(&'static str, String)>,
+    /// The changed lines of an edited text, in the same form.
+    pub(crate) lines: Vec<(&'static str, String)>,
+    /// Whether the text that is being edited has changed on the masters.
+    pub(crate) is_outdated: bool,
     /// The label and the class of the button that executes the call, once it has been previewed.
     pub(crate) confirm: Option<(&'static str, &'static str)>,
     /// The text that the viewer must type to confirm, or empty.
@@ -193,6 +205,7 @@ pub(crate) struct Input {
     pub(crate) label: &'static str,
     pub(crate) help: &'static str,
     pub(crate) value: String,
+    pub(crate) is_multiline: bool,
     /// Value, label and whether it is selected. Empty for a text field.
     pub(crate) choices: Vec<(&'static str, &'static str, bool)>,
     pub(crate) suggestions: Vec<String>,

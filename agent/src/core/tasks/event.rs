@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use resources::cluster::message::StopNotice;
 use resources::cluster::transfer::Scheme;
 use resources::resource::Resource;
 use resources::task::{ExecutorName, StatusReason, TaskInfo, TaskState, TaskStatus};
@@ -11,7 +12,8 @@ use resources::types::raw_message::RawMessage;
 use resources::types::time::Timestamp;
 
 use super::row::{
-    ExecutorKind, ExecutorRow, FrameworkRow, FrameworkTraits, StatusRow, TaskName, TaskRow,
+    Crash, CrashOutcome, ExecutorKind, ExecutorRow, FrameworkRow, FrameworkTraits, StatusRow,
+    TaskName, TaskRow,
 };
 
 /// The current time, supplied by the driver.
@@ -26,6 +28,8 @@ pub(crate) struct Clock {
 /// The executor settings and the per-process nonce.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Settings {
+    /// Whether tasks resolve the names of services.
+    pub(crate) resolves_names: bool,
     /// A random number that makes container ids and status UUIDs unique.
     pub(crate) nonce: u64,
     /// The protocol of the agent's port.
@@ -36,6 +40,8 @@ pub(crate) struct Settings {
     pub(crate) reregistration_timeout: Duration,
     /// Time between asking an executor to shut down and killing it.
     pub(crate) shutdown_grace: Duration,
+    /// Time without an answer from a leader after which crashed instances restart in place.
+    pub(crate) leader_timeout: Duration,
     /// Whether to kill the executors of earlier runs.
     pub(crate) is_cleanup: bool,
 }
@@ -117,6 +123,8 @@ pub(crate) enum SupervisorEventKind {
     Accepted(Vec<TaskId>),
     /// A task's status changed.
     Status(Box<TaskStatus>),
+    /// All processes of an instance have ended without an order. The status is not terminal.
+    Crashed(Box<TaskStatus>, Crash),
     /// The executor exited with this `wait(2)` status. Always the last event.
     Ended(i32),
     /// The executor was killed for exceeding a limit: the reason, the message, and the other fields
@@ -179,7 +187,9 @@ pub(crate) enum RunnerAction {
         unshared: Vec<Resource>,
     },
     /// Kill a task, with an optional grace period.
-    Kill(ExecutorName, TaskId, Option<Duration>),
+    Kill(ExecutorName, TaskId, Option<Duration>, Option<StopNotice>),
+    /// End or restart an instance, if it still waits after the crash with this number.
+    ResolveCrash(ExecutorName, u32, CrashOutcome),
     /// Kill all tasks, each with its grace period, then the executor.
     ShutDown(ExecutorName),
     /// Kill the executor and its tasks immediately.
@@ -226,9 +236,13 @@ impl fmt::Display for RunnerAction {
                 write!(f, "find {name} {} after {last_event}", row.container)
             }
             Self::Add { executor, tasks, .. } => write!(f, "add [{}] to {executor}", ids(tasks)),
-            Self::Kill(name, task_id, grace_period) => {
+            Self::Kill(name, task_id, grace_period, stop) => {
                 write!(f, "kill {task_id} of {name}")?;
+                stop.map_or(Ok(()), |stop| write!(f, " ({stop})"))?;
                 grace(f, grace_period.as_ref())
+            }
+            Self::ResolveCrash(name, number, outcome) => {
+                write!(f, "resolve crash {number} of {name}: {outcome:?}")
             }
             Self::ShutDown(name) => write!(f, "shut down {name}"),
             Self::Destroy(name) => write!(f, "destroy {name}"),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use resources::cluster::message::ExecutorExit;
+use resources::cluster::message::{ExecutorExit, StopNotice};
 use resources::resource::Resource;
 use resources::task::{ExecutorName, StatusReason, TaskState, TaskStatus};
 use resources::types::id::{FrameworkId, TaskId};
@@ -54,7 +54,12 @@ impl Tasks {
     }
 
     /// Kills a task on the leader's instruction.
-    pub(in crate::core) fn kill(&mut self, name: &TaskName, grace: Option<Duration>) {
+    pub(in crate::core) fn kill(
+        &mut self,
+        name: &TaskName,
+        grace: Option<Duration>,
+        stop: Option<StopNotice>,
+    ) {
         let Some(task) = self.tasks.get_mut(name) else { return };
         if !is_live(task) || task.kill == Some(grace) {
             return;
@@ -65,7 +70,7 @@ impl Tasks {
         let Some(executor) = self.executors.get(&executor_name) else { return };
         match (executor.row.kind, executor.phase) {
             (ExecutorKind::Command | ExecutorKind::Default, _) => {
-                let run = RunnerAction::Kill(executor_name, name.task_id.clone(), grace);
+                let run = RunnerAction::Kill(executor_name, name.task_id.clone(), grace, stop);
                 self.out.runs.push(run);
             }
             (ExecutorKind::Custom, _) if is_queued => {
@@ -171,9 +176,10 @@ impl Tasks {
             match kind {
                 SupervisorEventKind::Accepted(tasks) => self.mark_delivered(name, &tasks),
                 SupervisorEventKind::Status(status) => {
-                    let framework_id = name.framework_id.clone();
-                    let task = TaskName { framework_id, task_id: status.task_id.clone() };
-                    self.queue_status(&task, *status);
+                    self.on_supervisor_status(name, *status, None)
+                }
+                SupervisorEventKind::Crashed(status, crash) => {
+                    self.on_supervisor_status(name, *status, Some(crash));
                 }
                 SupervisorEventKind::Exceeded(reason, message, wire) => {
                     for task in self.tasks_of(name, is_live) {
@@ -310,6 +316,7 @@ impl Tasks {
                 name.clone(),
                 task.task_id,
                 Some(Duration::ZERO),
+                None,
             ));
         }
     }

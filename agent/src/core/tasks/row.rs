@@ -122,6 +122,27 @@ pub(crate) struct StatusRow {
     pub(crate) last: Option<TaskStatus>,
     /// The UUIDs of recent statuses, for deduplicating an executor's retries.
     pub(crate) seen: VecDeque<UpdateId>,
+    /// Set while the latest status reports a crash.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) crash: Option<Crash>,
+}
+
+/// An exit of a service's instance, after which its supervisor waits for a [`CrashOutcome`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Crash {
+    /// The position among the task's crashes, from 1.
+    pub(crate) number: u32,
+    /// The crashes since the task last ran stably, including this one.
+    pub(crate) failures: u32,
+}
+
+/// The agent's decision about a crashed instance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum CrashOutcome {
+    /// The task ends, and the leader launches the next one.
+    End,
+    /// The supervisor runs the same task again.
+    Restart,
 }
 
 impl StatusRow {
@@ -133,6 +154,7 @@ impl StatusRow {
             queue: VecDeque::new(),
             last: None,
             seen: VecDeque::new(),
+            crash: None,
         }
     }
 }

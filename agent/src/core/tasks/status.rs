@@ -9,8 +9,9 @@ use resources::task::{
 use resources::types::id::UpdateId;
 use resources::types::raw_message::RawMessage;
 
-use super::event::{ExecutorCommand, RunnerAction};
-use super::row::TaskName;
+use super::crashes::skip_past_crashes;
+use super::event::{ExecutorCommand, RunnerAction, executor_name};
+use super::row::{ExecutorKind, TaskName};
 use super::{ACK_WRITE_DELAY, Tasks, is_live};
 
 /// The first retry interval. It doubles up to `RETRY_MAX`.
@@ -121,6 +122,7 @@ impl Tasks {
             return;
         }
         task.status.queue.pop_front();
+        self.crashes.postpone(name, self.clock.elapsed);
         self.dirty.lazy.insert(name.clone());
         self.lazy_flush_at.get_or_insert(self.clock.elapsed.saturating_add(ACK_WRITE_DELAY));
         if let Some((at, _)) = task.retry.take() {
@@ -148,6 +150,12 @@ impl Tasks {
         for (name, task) in &mut self.tasks {
             if task.status.queue.is_empty() {
                 continue;
+            }
+            let executor = executor_name(&name.framework_id, &task.row.executor_id);
+            if self.executors.get(&executor).is_some_and(|it| it.row.kind == ExecutorKind::Command)
+                && skip_past_crashes(&mut task.status.queue)
+            {
+                self.dirty.statuses.insert(name.clone());
             }
             if let Some((at, _)) = task.retry.take() {
                 self.retries.remove(&(at, name.clone()));

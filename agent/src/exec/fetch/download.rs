@@ -29,18 +29,7 @@ pub(super) struct Downloader<'a> {
 
 impl<'a> Downloader<'a> {
     pub(super) fn new(plan: &'a FilePlan, cancel: &'a Cancel) -> io::Result<Self> {
-        let mut builder = Client::builder()
-            .user_agent(concat!("holdfast/", env!("CARGO_PKG_VERSION")))
-            .redirect(Policy::none())
-            .connect_timeout(CONNECT_TIMEOUT);
-        for root in rustls_native_certs::load_native_certs().certs {
-            // One unusable certificate in the host's store would make the client fail to build.
-            if rustls::RootCertStore::empty().add(root.clone()).is_ok() {
-                let root = Certificate::from_der(&root).map_err(describe)?;
-                builder = builder.add_root_certificate(root);
-            }
-        }
-        Ok(Self { client: builder.build().map_err(describe)?, plan, cancel })
+        Ok(Self { client: http_client()?, plan, cancel })
     }
 
     pub(super) fn write_to(&self, file: &mut File) -> io::Result<()> {
@@ -109,6 +98,22 @@ impl<'a> Downloader<'a> {
     }
 }
 
+/// Returns a client that trusts the host's root certificates and follows no redirect.
+pub(crate) fn http_client() -> io::Result<Client> {
+    let mut builder = Client::builder()
+        .user_agent(concat!("holdfast/", env!("CARGO_PKG_VERSION")))
+        .redirect(Policy::none())
+        .connect_timeout(CONNECT_TIMEOUT);
+    for root in rustls_native_certs::load_native_certs().certs {
+        // One unusable certificate in the host's store would make the client fail to build.
+        if rustls::RootCertStore::empty().add(root.clone()).is_ok() {
+            let root = Certificate::from_der(&root).map_err(describe)?;
+            builder = builder.add_root_certificate(root);
+        }
+    }
+    builder.build().map_err(describe)
+}
+
 /// Resolves a redirect. As in curl, the user and password of the first URL go only to its scheme,
 /// host and port.
 pub(super) fn redirect_target(first: &Url, current: &Url, location: &[u8]) -> io::Result<Url> {
@@ -128,7 +133,7 @@ pub(super) fn redirect_target(first: &Url, current: &Url, location: &[u8]) -> io
 }
 
 /// Joins an error with its causes, of which the last is usually the informative one.
-fn describe(error: reqwest::Error) -> io::Error {
+pub(crate) fn describe(error: reqwest::Error) -> io::Error {
     let error = error.without_url();
     let first: &dyn Error = &error;
     let causes = std::iter::successors(Some(first), |error| (*error).source());

@@ -33,6 +33,7 @@ use self::budget::Budget;
 pub(crate) use self::cancel::Cancel;
 use self::destination::Destination;
 use self::download::Downloader;
+pub(crate) use self::download::{describe, http_client};
 pub(crate) use self::uri::{FilePlan, plan};
 use super::supervisor::user::User;
 

@@ -46,14 +46,18 @@ impl Defaults {
             return Err("the image's STOPSIGNAL is unknown until its registry answers".to_owned());
         }
         let Some(text) = &self.stop_signal else { return Ok(Signal::TERM) };
-        let name = format!("SIG{}", text.to_ascii_uppercase().trim_start_matches("SIG"));
-        let named = || (1..32).find(|it| signal_hook::low_level::signal_name(*it) == Some(&name));
-        let signal = text.parse().ok().or_else(named).and_then(Signal::from_named_raw);
-        let signal = signal.or((name == "SIGPWR").then_some(Signal::POWER));
-        signal.ok_or_else(|| {
+        parse_signal(text).ok_or_else(|| {
             format!("the image's STOPSIGNAL {} is not supported", truncate::text(text))
         })
     }
+}
+
+/// Parses the name or number of a signal.
+pub(crate) fn parse_signal(text: &str) -> Option<Signal> {
+    let name = format!("SIG{}", text.to_ascii_uppercase().trim_start_matches("SIG"));
+    let named = || (1..32).find(|it| signal_hook::low_level::signal_name(*it) == Some(&name));
+    let signal = text.parse().ok().or_else(named).and_then(Signal::from_named_raw);
+    signal.or((name == "SIGPWR").then_some(Signal::POWER))
 }
 
 /// A user, resolved with the image's own `/etc/passwd` and `/etc/group`.

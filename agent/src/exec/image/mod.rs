@@ -22,6 +22,7 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 pub(crate) use self::defaults::Defaults;
+pub(crate) use self::defaults::parse_signal;
 pub(crate) use self::gc::{prune, start_gc};
 pub(crate) use self::pull::acquire;
 pub(crate) use self::request::{ImagePlan, plan};

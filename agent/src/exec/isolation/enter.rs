@@ -21,6 +21,7 @@ use rustix::net::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::capabilities::Capabilities;
 use super::cgroup::Cgroup;
 use super::mounts::{self, Namespace};
 use super::rlimits::Rlimit;
@@ -43,6 +44,7 @@ pub(crate) struct Launch {
     pub(crate) user: User,
     pub(crate) cgroup: Option<Cgroup>,
     pub(crate) rlimits: Vec<Rlimit>,
+    pub(crate) capabilities: Capabilities,
     pub(crate) view: View,
     /// Whether the command leads a session, with its standard input as the terminal.
     pub(crate) has_terminal: bool,
@@ -88,7 +90,7 @@ impl Launch {
         streams: Streams,
     ) -> io::Result<Starting> {
         let is_plain = self.cgroup.is_none() && self.rlimits.is_empty() && !self.has_terminal;
-        if is_plain && self.view == View::Inherited {
+        if is_plain && self.view == View::Inherited && self.capabilities.set().is_empty() {
             let mut command = self.command(streams)?;
             let child = self.user.run_as(|| command.process_group(0).spawn())?;
             return Ok(Starting { child, helper: None });
@@ -144,17 +146,17 @@ impl Launch {
                     rustix::thread::set_no_new_privs(true)?;
                 }
                 if is_container {
-                    for name in ["ipc", "cgroup"] {
+                    for name in ["ipc", "uts", "cgroup"] {
                         let namespace = open_namespace(pid, started, name)?;
                         rustix::thread::move_into_link_name_space(namespace.as_fd(), None)?;
                     }
-                    runtime::restrict_privileges()?;
+                    runtime::restrict_privileges(self.capabilities)?;
                 }
                 mounts::join(&mount_namespace)?;
             }
         }
         self.rlimits.iter().try_for_each(|limit| limit.apply())?;
-        self.user.switch()
+        self.capabilities.switch_to(&self.user)
     }
 }
 

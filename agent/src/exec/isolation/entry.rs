@@ -13,6 +13,7 @@ use proto::mesos::v1;
 use rustix::mount::{MountPropagationFlags, UnmountFlags};
 use serde::{Deserialize, Serialize};
 
+use super::capabilities::Capabilities;
 use super::cgroup::Cgroup;
 use super::enter::{Launch, Starting, Streams, View, open_namespace};
 use super::rlimits::Rlimit;
@@ -22,7 +23,7 @@ use crate::exec::runner::protocol::{Program, VolumePlan, read_file, write_file};
 use crate::exec::runner::{SupervisorCommand, process, script};
 use crate::exec::supervisor::user::User;
 
-const ENTRIES: &str = "entries";
+pub(crate) const ENTRIES: &str = "entries";
 /// The name of a command task or custom executor. A task of a group has its container id as name.
 pub(crate) const MAIN: &str = "main";
 
@@ -45,6 +46,8 @@ pub(crate) struct Entry {
     pub(crate) cgroup: Option<Cgroup>,
     pub(crate) rlimits: Vec<Rlimit>,
     pub(crate) confinement: Confinement,
+    #[serde(default)]
+    pub(crate) capabilities: Capabilities,
 }
 
 /// The namespaces that set a process apart from the agent.
@@ -139,6 +142,7 @@ impl Entry {
             user: exec.user.unwrap_or_else(|| self.user.clone()),
             cgroup: self.cgroup.clone(),
             rlimits: self.rlimits.clone(),
+            capabilities: self.capabilities,
             view,
             has_terminal: exec.has_terminal,
         };
@@ -194,7 +198,10 @@ impl Entry {
         })
     }
 
-    fn in_mount_namespace(&self, work: impl FnOnce() -> io::Result<()> + Send) -> io::Result<()> {
+    pub(super) fn in_mount_namespace(
+        &self,
+        work: impl FnOnce() -> io::Result<()> + Send,
+    ) -> io::Result<()> {
         let namespace = open_namespace(self.pid, self.started, "mnt")?;
         on_own_thread(|| mounts::join(&namespace).and_then(|()| work()))
     }

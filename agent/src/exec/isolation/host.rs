@@ -15,6 +15,7 @@ use super::runtime::Runtime;
 use super::{context, mounts, on_own_thread};
 use crate::config::isolation::{IsolationConfig, Isolator};
 use crate::exec::runner::protocol::{read_file, write_file};
+use crate::names::resolver::Resolver;
 
 /// The file in a run directory with the settings of its supervisor.
 const RECORD_FILE: &str = "isolation";
@@ -32,6 +33,9 @@ pub(crate) struct Isolation {
     /// The paths within which tasks may mount from the host; `None` allows all.
     #[serde(default)]
     pub(crate) host_paths: Option<Vec<PathBuf>>,
+    /// Set if tasks resolve the names of services.
+    #[serde(default)]
+    pub(crate) resolver: Option<Resolver>,
 }
 
 impl Isolation {
@@ -103,6 +107,7 @@ impl Isolation {
             hidden: may_mount.then(|| outermost(agent_directories)),
             runtime,
             host_paths: config.host_paths.clone(),
+            resolver: None,
         })
     }
 

@@ -11,15 +11,19 @@
 //! - `cgroup.rs`: cgroups v1 and v2
 //! - `disk.rs`: disk quotas by periodic measurement
 //! - `rlimits.rs`: POSIX resource limits
+//! - `capabilities.rs`: additional Linux capabilities
 //! - `paths.rs`, `mounts.rs`: link-free path resolution, and a task's mount namespace
+//! - `dns.rs`: a task's `resolv.conf`, and the standby DNS server
 //! - `runtime.rs`: containers under runc
 //! - `enter.rs`: the helper process that isolates itself and then becomes a command
 //! - `entry.rs`: the record of a running task, through which other commands join it
 //! - `freeze.rs`: suspends a task
 //! - `usage.rs`: statistics
 
+pub(crate) mod capabilities;
 pub(crate) mod cgroup;
 pub(crate) mod disk;
+pub(crate) mod dns;
 pub(crate) mod enter;
 pub(crate) mod entry;
 pub(crate) mod freeze;

@@ -16,8 +16,8 @@ use rustix::mount::{MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeF
 use rustix::thread::UnshareFlags;
 use serde::{Deserialize, Serialize};
 
-use super::context;
 use super::paths::{self, Missing, open_beneath};
+use super::{context, dns};
 use crate::exec::runner::protocol::VolumePlan;
 use crate::exec::runner::volume::{Owner, PRIVATE, set_access};
 use crate::exec::supervisor::user::User;
@@ -47,6 +47,8 @@ pub(crate) enum Source {
     },
     /// A file with these bytes, which never reach a disk.
     Secret(Vec<u8>),
+    /// The same, with a given owner and mode.
+    SecretFile { bytes: Vec<u8>, owner: Owner, mode: u32 },
 }
 
 impl From<&VolumePlan> for MountPlan {
@@ -85,6 +87,8 @@ pub(crate) struct Namespace {
     pub(crate) user: User,
     /// The allowed host paths; `None` allows all.
     pub(crate) host_paths: Option<Vec<PathBuf>>,
+    #[serde(default)]
+    pub(crate) dns: Option<dns::Files>,
 }
 
 /// The detached mounts of a namespace whose hidden directories are covered.
@@ -98,6 +102,7 @@ impl Namespace {
     /// Moves the calling thread into this namespace, on the host's root file system.
     pub(super) fn enter(&self) -> io::Result<()> {
         unshare()?;
+        self.dns.iter().try_for_each(|files| dns::mount_files(&files.directory))?;
         let Detached { sandbox, volumes, covers } = self.detach()?;
         let (absolute, relative): (Vec<_>, Vec<_>) =
             volumes.iter().partition(|(plan, _)| plan.target.is_absolute());
@@ -210,21 +215,31 @@ impl Namespace {
                 clone(&open_beneath(base, beneath, missing)?)
             }
             Source::Secret(bytes) => {
-                // The cover is in memory and belongs to this namespace alone.
-                let cover = self.hidden.iter().find(|hidden| self.sandbox.starts_with(hidden));
-                let cover = cover.ok_or_else(|| io::Error::other("the sandbox is not hidden"))?;
-                let directory = cover.join(".secrets");
-                DirBuilder::new().recursive(true).mode(PRIVATE).create(&directory)?;
-                let file = directory.join(index.to_string());
-                fs::write(&file, bytes)?;
-                set_access(
-                    &file,
-                    self.user.owner(),
-                    if plan.is_read_only { 0o400 } else { 0o600 },
-                )?;
-                clone_path(&file)
+                let mode = if plan.is_read_only { 0o400 } else { 0o600 };
+                self.clone_secret(index, bytes, self.user.owner(), mode)
+            }
+            Source::SecretFile { bytes, owner, mode } => {
+                self.clone_secret(index, bytes, *owner, *mode)
             }
         }
+    }
+
+    fn clone_secret(
+        &self,
+        index: usize,
+        bytes: &[u8],
+        owner: Owner,
+        mode: u32,
+    ) -> io::Result<OwnedFd> {
+        // The cover is in memory and belongs to this namespace alone.
+        let cover = self.hidden.iter().find(|hidden| self.sandbox.starts_with(hidden));
+        let cover = cover.ok_or_else(|| io::Error::other("the sandbox is not hidden"))?;
+        let directory = cover.join(".secrets");
+        DirBuilder::new().recursive(true).mode(PRIVATE).create(&directory)?;
+        let file = directory.join(index.to_string());
+        fs::write(&file, bytes)?;
+        set_access(&file, owner, mode)?;
+        clone_path(&file)
     }
 
     /// Attaches a volume at an absolute path. Nothing is created on the host's file system.
@@ -295,7 +310,7 @@ fn clone(source: &OwnedFd) -> io::Result<OwnedFd> {
 }
 
 /// Mounts an empty file system over a directory, and opens it.
-fn cover(directory: &Path) -> io::Result<OwnedFd> {
+pub(super) fn cover(directory: &Path) -> io::Result<OwnedFd> {
     let flags = MountFlags::NOSUID | MountFlags::NODEV;
     rustix::mount::mount("tmpfs", directory, "tmpfs", flags, c"mode=755")
         .map_err(context("cover", directory))?;

@@ -56,7 +56,7 @@ pub(crate) fn open_beneath(base: &Path, path: &Path, missing: Missing) -> io::Re
         current = opened.map_err(context("open", &reached))?;
         if file_type(&current)? == FileType::Symlink {
             return Err(io::Error::other(format!(
-                "{} is a symbolic link, which the path of a volume must not contain",
+                "{} is a symbolic link, which the path of a volume or file must not contain",
                 reached.display()
             )));
         }

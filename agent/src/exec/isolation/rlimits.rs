@@ -4,9 +4,12 @@ use std::io;
 
 use proto::mesos::v1;
 use proto::mesos::v1::r_limit_info::r_limit::Type;
+use rustix::io::Errno;
 use rustix::process::Resource;
+use rustix::thread::CapabilitySet;
 use serde::{Deserialize, Serialize};
 
+use super::capabilities;
 use super::limits::UNLIMITED;
 
 /// The usual soft limit on open files. Above it `select` fails, and some programs spend time or
@@ -59,9 +62,8 @@ impl Rlimit {
         self.kind().as_str_name().replace("RLMT_", "RLIMIT_")
     }
 
-    /// Applies the limit to this process.
-    pub(super) fn apply(self) -> io::Result<()> {
-        let resource = match self.kind() {
+    fn resource(self) -> io::Result<Resource> {
+        Ok(match self.kind() {
             Type::RlmtAs => Resource::As,
             Type::RlmtCore => Resource::Core,
             Type::RlmtCpu => Resource::Cpu,
@@ -79,18 +81,38 @@ impl Rlimit {
             Type::RlmtSigpending => Resource::Sigpending,
             Type::RlmtStack => Resource::Stack,
             Type::Unknown => return Err(io::Error::other("an rlimit has an unknown type")),
-        };
-        let finite = |value: u64| (value != UNLIMITED).then_some(value);
-        let limit =
-            rustix::process::Rlimit { current: finite(self.soft), maximum: finite(self.hard) };
-        rustix::process::setrlimit(resource, limit).map_err(|errno| {
-            let text =
-                |value: Option<u64>| value.map_or("unlimited".to_owned(), |it| it.to_string());
-            let (name, own) = (self.name(), text(rustix::process::getrlimit(resource).maximum));
-            io::Error::other(format!(
-                "cannot set {name} to {}: {errno}; the agent's hard limit is {own}",
-                text(limit.maximum)
-            ))
         })
     }
+
+    /// Refuses a limit that this process may not set. A container runtime would not name it.
+    pub(crate) fn check(self) -> io::Result<()> {
+        let resource = self.resource()?;
+        let is_raised =
+            rustix::process::getrlimit(resource).maximum.is_some_and(|own| own < self.hard);
+        if is_raised && !capabilities::held().contains(CapabilitySet::SYS_RESOURCE) {
+            return Err(self.failure(resource, Errno::PERM));
+        }
+        Ok(())
+    }
+
+    /// Applies the limit to this process.
+    pub(super) fn apply(self) -> io::Result<()> {
+        let resource = self.resource()?;
+        let limit =
+            rustix::process::Rlimit { current: finite(self.soft), maximum: finite(self.hard) };
+        rustix::process::setrlimit(resource, limit).map_err(|errno| self.failure(resource, errno))
+    }
+
+    fn failure(self, resource: Resource, errno: Errno) -> io::Error {
+        let text = |value: Option<u64>| value.map_or("unlimited".to_owned(), |it| it.to_string());
+        let (name, own) = (self.name(), text(rustix::process::getrlimit(resource).maximum));
+        io::Error::other(format!(
+            "cannot set {name} to {}: {errno}; the agent's hard limit is {own}",
+            text(finite(self.hard))
+        ))
+    }
+}
+
+fn finite(value: u64) -> Option<u64> {
+    (value != UNLIMITED).then_some(value)
 }

@@ -20,9 +20,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tracing::warn;
 
+use super::capabilities::Capabilities;
 use super::enter::{Launch, Streams, View};
 use super::rlimits::Rlimit;
-use super::{context, mounts, paths};
+use super::{context, dns, mounts, paths};
 use crate::exec::image;
 use crate::exec::runner::protocol::Program;
 use crate::exec::runner::volume::{Owner, set_access};
@@ -65,7 +66,7 @@ pub(crate) struct Runtime {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Container {
     pub(crate) runtime: Runtime,
-    /// A directory that does not exist yet.
+    /// The container's own directory.
     pub(crate) bundle: PathBuf,
     /// The unpacked image, which is never written.
     pub(crate) image: PathBuf,
@@ -107,7 +108,7 @@ impl Container {
         let staged = namespace.stage(&self.bundle, &self.runtime.sandbox_directory)?;
         // The configuration holds the environment, which may hold secrets.
         let config = self.bundle.join("config.json");
-        fs::write(&config, self.config(launch, &staged).to_string())?;
+        fs::write(&config, self.config(launch, &staged, namespace.dns.as_ref()).to_string())?;
         let pid_file = self.bundle.join("pid");
         let [stdin, stdout, stderr] = streams;
         let mut create = self.command("create");
@@ -162,9 +163,16 @@ impl Container {
     }
 
     /// Builds the configuration in the format of the OCI runtime specification.
-    fn config(&self, launch: &Launch, staged: &[(PathBuf, PathBuf)]) -> Value {
+    fn config(
+        &self,
+        launch: &Launch,
+        staged: &[(PathBuf, PathBuf)],
+        dns: Option<&dns::Files>,
+    ) -> Value {
         let cgroup = launch.cgroup.as_ref();
         let mut namespaces = vec!["mount", "pid", "ipc"];
+        let hostname = dns.and_then(|files| files.hostname.as_ref());
+        namespaces.extend(hostname.map(|_| "uts"));
         // On v2 this makes the task's own cgroup the root of `/sys/fs/cgroup`.
         namespaces.extend(cgroup.filter(|cgroup| cgroup.is_unified).map(|_| "cgroup"));
         let namespaces: Vec<Value> = namespaces.iter().map(|name| json!({"type": name})).collect();
@@ -172,7 +180,8 @@ impl Container {
             "ociVersion": "1.0.2",
             "root": {"path": "rootfs"},
             "process": self.process(launch),
-            "mounts": self.mounts(staged),
+            "hostname": hostname,
+            "mounts": self.mounts(staged, dns),
             "linux": {
                 "namespaces": namespaces,
                 "cgroupsPath": cgroup.map(|cgroup| text(&Path::new("/").join(&cgroup.path))),
@@ -198,12 +207,15 @@ impl Container {
             }
             Program::Entrypoint(all) => arguments.extend(all.iter().map(String::as_str)),
         }
-        let bounding: Vec<String> =
-            CAPABILITIES.iter_names().map(|(name, _)| format!("CAP_{name}")).collect();
+        let names = |set: CapabilitySet| -> Vec<String> {
+            set.iter_names().map(|(name, _)| format!("CAP_{name}")).collect()
+        };
+        let added = launch.capabilities.set();
+        let (bounding, added) = (names(CAPABILITIES | added), names(added));
         let (user, held) = match &launch.user {
             User::Agent => (json!({"uid": 0, "gid": 0}), bounding.as_slice()),
             User::Other { uid, gid, groups } => {
-                let held = if *uid == 0 { bounding.as_slice() } else { &[] };
+                let held = if *uid == 0 { bounding.as_slice() } else { added.as_slice() };
                 (json!({"uid": uid, "gid": gid, "additionalGids": groups}), held)
             }
         };
@@ -221,11 +233,14 @@ impl Container {
             "user": user,
             "rlimits": rlimits.collect::<Vec<_>>(),
             "noNewPrivileges": true,
-            "capabilities": {"bounding": bounding, "effective": held, "permitted": held},
+            "capabilities": {
+                "bounding": bounding, "effective": held, "permitted": held,
+                "inheritable": added, "ambient": added,
+            },
         })
     }
 
-    fn mounts(&self, staged: &[(PathBuf, PathBuf)]) -> Vec<Value> {
+    fn mounts(&self, staged: &[(PathBuf, PathBuf)], dns: Option<&dns::Files>) -> Vec<Value> {
         let mount = |kind: &str, source: &str, target: &str, options: &str| {
             let options: Vec<&str> = options.split(',').collect();
             json!({"type": kind, "source": source, "destination": target, "options": options})
@@ -244,9 +259,11 @@ impl Container {
         all.extend(
             self.runtime.init.iter().map(|init| mount("bind", &text(init), INIT, "bind,ro")),
         );
-        let network = ["/etc/hosts", "/etc/hostname", "/etc/resolv.conf"].into_iter();
-        let network = network.filter(|path| Path::new(path).exists());
-        all.extend(network.map(|path| mount("bind", path, path, "bind,ro")));
+        for name in ["hosts", "hostname", "resolv.conf"] {
+            let (own, path) = (dns.map(|it| it.directory.join(name)), Path::new("/etc").join(name));
+            let source = own.iter().chain([&path]).find(|it| it.exists());
+            all.extend(source.map(|it| mount("bind", &text(it), &text(&path), "bind,ro")));
+        }
         // A bind mount is read-only if its source is.
         let volumes = staged.iter();
         all.extend(
@@ -261,9 +278,9 @@ fn text(path: &Path) -> String {
 }
 
 /// Limits the program that this thread executes next to the privileges of a container.
-pub(super) fn restrict_privileges() -> io::Result<()> {
+pub(super) fn restrict_privileges(added: Capabilities) -> io::Result<()> {
     let all = (0..u64::BITS).map(|bit| CapabilitySet::from_bits_retain(1 << bit));
-    for capability in all.filter(|capability| !CAPABILITIES.contains(*capability)) {
+    for capability in all.filter(|capability| !(CAPABILITIES | added.set()).contains(*capability)) {
         match rustix::thread::remove_capability_from_bounding_set(capability) {
             // The kernel has no further capabilities.
             Err(Errno::INVAL) => break,

@@ -41,6 +41,8 @@ pub(crate) struct Memory {
     pub(crate) total: u64,
     pub(crate) anonymous: u64,
     pub(crate) cache: u64,
+    /// Shared memory and tmpfs, which are part of `cache` but cannot be dropped.
+    pub(crate) shared: u64,
     pub(crate) limit: Option<u64>,
 }
 
@@ -94,6 +96,7 @@ fn memory(cgroup: &Cgroup) -> Option<Memory> {
         total: cgroup.number(cgroup.pick("memory.usage_in_bytes", "memory.current"))?,
         anonymous: cgroup.field("memory.stat", cgroup.pick("total_rss", "anon"))?,
         cache: cgroup.field("memory.stat", cgroup.pick("total_cache", "file"))?,
+        shared: cgroup.field("memory.stat", cgroup.pick("total_shmem", "shmem")).unwrap_or(0),
         limit: cgroup.memory_limit(),
     })
 }

@@ -48,15 +48,17 @@ impl Drop for Logs {
 /// Opens the logs in `directory`. Without rotation, the streams are the files themselves.
 pub(crate) fn start(
     directory: &Path,
+    prefix: &str,
     user: &User,
     config: LogConfig,
 ) -> io::Result<(Logs, Streams)> {
+    let [out_name, err_name] = ["stdout", "stderr"].map(|name| format!("{prefix}{name}"));
     if config.max_size == 0 {
-        let stdout = open(directory, "stdout", user)?.into();
-        let stderr = open(directory, "stderr", user)?.into();
+        let stdout = open(directory, &out_name, user)?.into();
+        let stderr = open(directory, &err_name, user)?.into();
         return Ok((Logs(None), Streams { stdout, stderr }));
     }
-    let connect = |name| -> io::Result<(Stream, OwnedFd)> {
+    let connect = |name: &str| -> io::Result<(Stream, OwnedFd)> {
         let (pipe, writer) = io::pipe()?;
         // A process may reopen its output as /dev/stdout, which only the pipe's owner can do.
         fchown(&writer, Some(user.owner().uid), None)?;
@@ -64,11 +66,23 @@ pub(crate) fn start(
         let file = RotatingFile::open(directory, name, user, config)?;
         Ok((Stream { pipe, file }, writer.into()))
     };
-    let ((out, stdout), (err, stderr)) = (connect("stdout")?, connect("stderr")?);
+    let ((out, stdout), (err, stderr)) = (connect(&out_name)?, connect(&err_name)?);
     let (stopped, stop) = io::pipe()?;
     let thread = thread::Builder::new().name("logs".to_owned());
     let thread = thread.spawn(move || copy_until_stopped(vec![out, err], &stopped))?;
     Ok((Logs(Some((stop, thread))), Streams { stdout, stderr }))
+}
+
+/// Returns the numbers of the rotated files of a log, in ascending order.
+pub(crate) fn rotated(directory: &Path, log: &str) -> io::Result<Vec<u64>> {
+    let number = |entry: std::fs::DirEntry| {
+        let name = entry.file_name().into_string().ok()?;
+        name.strip_prefix(log)?.strip_prefix('.')?.parse::<u32>().ok().map(u64::from)
+    };
+    let mut numbers: Vec<u64> =
+        std::fs::read_dir(directory)?.flatten().filter_map(number).collect();
+    numbers.sort_unstable();
+    Ok(numbers)
 }
 
 /// Opens `stdout` or `stderr` for appending, as the user. A fetched archive may have put anything
@@ -155,7 +169,7 @@ mod tests {
     fn drop_writes_pending_output_although_a_writer_survives() {
         let directory = tempfile::tempdir().unwrap();
         let config = LogConfig { max_size: 1 << 20, max_files: 2 };
-        let (logs, streams) = start(directory.path(), &User::Agent, config).unwrap();
+        let (logs, streams) = start(directory.path(), "", &User::Agent, config).unwrap();
         let (mut stdout, mut stderr) = (File::from(streams.stdout), File::from(streams.stderr));
         stdout.write_all(&vec![b'x'; 300_000]).unwrap();
         stderr.write_all(b"last").unwrap();

@@ -35,7 +35,8 @@ impl RotatingFile {
             file: open(directory, name, user)?,
             user: user.clone(),
             config,
-            newest: 0,
+            // An init step or a sidecar's earlier run may have rotated this log.
+            newest: super::rotated(directory, name)?.pop().unwrap_or_default(),
             is_at_line_start: true,
             dropped: 0,
         })

@@ -21,7 +21,7 @@ pub(super) async fn start(
     let (directory, user) = (context.directory.clone(), context.entry.user.clone());
     let open = move || {
         user.run_as(|| fs::create_dir_all(&directory))?;
-        logs::start(&directory, &user, config)
+        logs::start(&directory, "", &user, config)
     };
     let (logs, streams) = spawn_blocking(open).await?.map_err(|error| {
         io::Error::other(format!("cannot create {}: {error}", context.directory.display()))

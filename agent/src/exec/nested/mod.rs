@@ -17,7 +17,9 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use edge::auth::Revocation;
 use parking_lot::Mutex;
+use resources::types::role::Role;
 use rustix::process::Signal;
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -29,6 +31,7 @@ pub use self::keeper::keep_nested;
 use self::keeper::{Keeper, Plan};
 use self::streams::Output;
 pub(crate) use self::streams::{Chunk, Input, Stream, Subscription, WindowSize};
+use super::isolation::enter::Streams;
 use super::isolation::entry::Entry;
 use super::runner::protocol::Program;
 use crate::config::logs::LogConfig;
@@ -50,6 +53,8 @@ pub(crate) struct Context {
     pub(crate) entry: Entry,
     /// The name of that task's user.
     pub(crate) owner: Option<String>,
+    /// The role of that task.
+    pub(crate) role: Role,
     /// The user to run as instead of the owner.
     pub(crate) user: Option<String>,
     /// Variables in addition to the task's.
@@ -69,6 +74,8 @@ pub(crate) struct Launch {
     pub(crate) terminal: Option<WindowSize>,
     /// Whether it ends with the connection that launched it.
     pub(crate) is_session: bool,
+    /// The revocation of the caller's credential, which kills it.
+    pub(crate) revocation: Option<Revocation>,
 }
 
 /// A nested container did not start.
@@ -109,6 +116,13 @@ impl Container {
         let mut exit = self.exit.subscribe();
         let exit = exit.wait_for(Option::is_some).await.ok().and_then(|exit| exit.clone());
         exit.expect("the container holds the sender")
+    }
+
+    async fn kill_at(self: Arc<Self>, revocation: Revocation) {
+        tokio::select! {
+            () = revocation.wait() => self.kill.notify_one(),
+            _ = self.wait() => {}
+        }
     }
 
     pub(crate) fn is_running(&self) -> bool {
@@ -152,7 +166,7 @@ impl Containers {
 
     /// Starts a container, and returns its session if it is one. Cancelling this kills a session.
     pub(crate) async fn launch(&self, launch: Launch) -> Result<Option<Session>, LaunchError> {
-        let Launch { name, context, program, terminal, is_session } = launch;
+        let Launch { name, context, program, terminal, is_session, revocation } = launch;
         let (input, readers, stdio) = streams::open(terminal, context.entry.user.owner().uid)?;
         let (output, first_subscription) = Output::new();
         let (signals, signal_queue) = mpsc::channel(SIGNALS_MAX);
@@ -174,6 +188,9 @@ impl Containers {
             exit: watch::Sender::new(None),
         });
         self.insert(&name, &container)?;
+        if let Some(revocation) = revocation {
+            tokio::spawn(Arc::clone(&container).kill_at(revocation));
+        }
         let (session, logged) = if is_session {
             (Some(Session { output: first_subscription, container: container.clone() }), None)
         } else {
@@ -252,4 +269,30 @@ impl Containers {
         self.all.lock().retain(|other, child| !other.starts_with(name) || child.is_running());
         Ok(())
     }
+}
+
+/// Runs a command of the agent's own inside a task. Cancelling this kills it.
+pub(crate) async fn run(
+    entry: Entry,
+    program: Program,
+    environment: BTreeMap<String, String>,
+    streams: Streams,
+) -> io::Result<Exit> {
+    let plan = Plan { entry, user: None, environment, program, has_terminal: false };
+    let (mut report, exit) = oneshot::channel();
+    // A task of its own reaps the keeper even after a cancellation.
+    tokio::spawn(async move {
+        let kill = tokio::sync::Notify::new();
+        let mut running = std::pin::pin!(async {
+            io::Result::Ok(Keeper::start(plan, streams).await?.run(mpsc::channel(1).1, &kill).await)
+        });
+        tokio::select! {
+            exit = &mut running => drop(report.send(exit)),
+            () = report.closed() => {
+                kill.notify_one();
+                drop(running.await);
+            }
+        }
+    });
+    exit.await.map_err(io::Error::other)?
 }

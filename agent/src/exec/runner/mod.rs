@@ -1,7 +1,7 @@
 //! Executes the core's executor actions: starts supervisors, forwards their events to the core, and
 //! sends events to custom executors. All decisions are the core's.
 //!
-//! - `plan.rs`, `check.rs`, `volume_plan.rs`: translate a framework's messages into plans
+//! - `plan/`, `check.rs`, `volume_plan.rs`: translate a framework's messages into plans
 //! - `allocation.rs`: the limits of tasks and executors
 //! - `protocol.rs`: the messages and files shared with supervisors
 //! - `monitor.rs`: one async task per executor
@@ -20,7 +20,7 @@ pub(crate) mod events;
 pub(crate) mod executor_stream;
 pub(crate) mod gc;
 mod links;
-mod monitor;
+pub(crate) mod monitor;
 pub(super) mod ownership;
 pub(crate) mod plan;
 pub(crate) mod process;
@@ -28,7 +28,7 @@ pub(crate) mod protocol;
 pub(super) mod script;
 pub(crate) mod shutdown;
 pub(super) mod volume;
-pub(super) mod volume_plan;
+pub(crate) mod volume_plan;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -38,6 +38,7 @@ use tokio::runtime::Handle as Runtime;
 use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
+use proto::holdfast::task::Extras;
 use resources::resource::Resource;
 use resources::task::{ExecutorName, StatusReason, StatusSource, TaskInfo, TaskState, TaskStatus};
 use resources::types::id::{TaskId, UpdateId};
@@ -52,9 +53,10 @@ use crate::config::fetcher::FetcherConfig;
 use crate::core::Core;
 use crate::core::event::VolumeKey;
 use crate::core::tasks::event::{ExecutorCommand, ExecutorLaunch, RunnerAction, TaskEvent};
-use crate::core::tasks::row::{ExecutorKind, ExecutorRow};
+use crate::core::tasks::row::{CrashOutcome, ExecutorKind, ExecutorRow};
 use crate::exec::isolation::entry::Entry;
 use crate::exec::isolation::host::Isolation;
+use crate::secrets::Secrets;
 
 /// The command that starts a supervisor.
 #[derive(Debug, Clone)]
@@ -82,6 +84,7 @@ pub(crate) struct Runner {
     runtime: Runtime,
     events: EventSender,
     program: SupervisorCommand,
+    secrets: Secrets,
     context: LaunchContext,
     executors: BTreeMap<ExecutorName, mpsc::UnboundedSender<JobOrder>>,
     streams: BTreeMap<ExecutorName, executor_stream::Stream>,
@@ -93,9 +96,10 @@ impl Runner {
         events: EventSender,
         program: SupervisorCommand,
         context: LaunchContext,
+        secrets: Secrets,
     ) -> Self {
         let (executors, streams) = (BTreeMap::new(), BTreeMap::new());
-        Self { runtime, events, program, context, executors, streams }
+        Self { runtime, events, program, secrets, context, executors, streams }
     }
 
     /// Sets the agent id used in sandbox paths and task environments.
@@ -124,9 +128,18 @@ impl Runner {
                     Err(reason) => self.fail(&launch.name, &launch.tasks, &reason),
                 }
             }
-            RunnerAction::Kill(name, task_id, grace) => {
+            RunnerAction::Kill(name, task_id, grace, stop) => {
                 self.thaw(&name, Some(&task_id), core);
-                self.send_order(&name, JobOrder::Kill { task_id: task_id.to_string(), grace });
+                self.send_order(
+                    &name,
+                    JobOrder::Kill { task_id: task_id.to_string(), grace, stop },
+                );
+            }
+            RunnerAction::ResolveCrash(name, number, outcome) => {
+                if outcome == CrashOutcome::Restart {
+                    warn!(task = %name, number, "no leader answers; restarting a crashed instance");
+                }
+                self.send_order(&name, JobOrder::ResolveCrash(number, outcome));
             }
             RunnerAction::ShutDown(name) => {
                 self.thaw(&name, None, core);
@@ -235,8 +248,10 @@ impl Runner {
         self.executors.retain(|_, orders| !orders.is_closed());
         match plan::job(&self.context, &launch) {
             Ok(job) => {
+                let with_secrets =
+                    launch.tasks.into_iter().find(has_secrets).map(|task| task.task_id);
                 let monitor = self.new_monitor(launch.name, launch.row, 0);
-                self.runtime.spawn(monitor.launch(job));
+                self.runtime.spawn(monitor.launch(job, with_secrets, self.secrets.clone()));
             }
             Err(reason) => {
                 let (events, name) = (self.events.clone(), launch.name);
@@ -335,8 +350,12 @@ fn is_in_use(core: &Core, volume: &Resource) -> bool {
 
 /// The event that fails one task of a running executor before it has started.
 pub(crate) fn launch_failure(executor: &ExecutorName, task_id: TaskId, reason: &str) -> TaskEvent {
+    TaskEvent::Updated(executor.clone(), Box::new(failed_status(task_id, reason)))
+}
+
+fn failed_status(task_id: TaskId, reason: &str) -> TaskStatus {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let status = TaskStatus {
+    TaskStatus {
         task_id,
         state: TaskState::Failed,
         agent_id: None,
@@ -350,8 +369,7 @@ pub(crate) fn launch_failure(executor: &ExecutorName, task_id: TaskId, reason: &
         healthy: None,
         data: RawMessage::default(),
         wire: RawMessage::default(),
-    };
-    TaskEvent::Updated(executor.clone(), Box::new(status))
+    }
 }
 
 /// A version 4 UUID; some clients check the version.
@@ -365,4 +383,8 @@ fn random_uuid() -> [u8; 16] {
 /// Returns whether this is a custom executor.
 pub(crate) fn is_custom(row: &ExecutorRow) -> bool {
     row.kind == ExecutorKind::Custom
+}
+
+fn has_secrets(task: &TaskInfo) -> bool {
+    matches!(Extras::of(&task.wire), Ok(Some(extras)) if !extras.secrets().is_empty())
 }

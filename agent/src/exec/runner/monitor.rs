@@ -16,7 +16,7 @@ use tokio::task::spawn_blocking;
 use tracing::{debug, error, info, warn};
 
 use proto::mesos::v1;
-use resources::task::{ExecutorName, StatusSource, TaskStatus};
+use resources::task::{ExecutorName, StatusReason, StatusSource, TaskState, TaskStatus};
 use resources::types::id::TaskId;
 use resources::types::raw_message::RawMessage;
 use resources::types::time::Timestamp;
@@ -31,8 +31,10 @@ use crate::core::tasks::event::{
     ExecutorRecovery, SupervisorEvent, SupervisorEventKind, TaskEvent,
 };
 use crate::core::tasks::row::ExecutorRow;
+use crate::exec::extras::remove_secrets;
 use crate::exec::isolation::host::Isolation;
 use crate::exec::isolation::runtime::BUNDLES;
+use crate::secrets::{SecretValues, Secrets};
 use crate::storage::failpoint;
 
 /// Pause after a thread could not be started.
@@ -56,7 +58,18 @@ pub(super) struct ExecutorMonitor {
 
 impl ExecutorMonitor {
     /// Starts the supervisor and monitors it until it exits.
-    pub(super) async fn launch(mut self, job: Job) {
+    pub(super) async fn launch(
+        mut self,
+        mut job: Job,
+        with_secrets: Option<TaskId>,
+        secrets: Secrets,
+    ) {
+        if let Some(task_id) = with_secrets {
+            let Some(values) = Box::pin(self.fetch_secrets(&task_id, &secrets)).await else {
+                return;
+            };
+            job.secrets = values;
+        }
         let (run_dir, program) = (self.run_dir.clone(), self.program.clone());
         let spawned = spawn_blocking(move || spawn_supervisor(&run_dir, &program, job)).await;
         let spawned = spawned.unwrap_or_else(|error| Err(io::Error::other(error)));
@@ -71,6 +84,31 @@ impl ExecutorMonitor {
                 self.events.send(TaskEvent::LaunchFailed(self.name, reason)).await;
             }
         }
+    }
+
+    /// Waits for the secrets of a task. Reports its end if they are refused or it is killed first.
+    async fn fetch_secrets(&mut self, task_id: &TaskId, secrets: &Secrets) -> Option<SecretValues> {
+        let end = tokio::select! {
+            values = secrets.of_task(&self.name.framework_id, task_id) => match values {
+                Ok(values) => return Some(values),
+                Err(reason) => TaskEvent::LaunchFailed(self.name.clone(), reason),
+            },
+            // Every order for a command task ends it. Without one, the agent is stopping.
+            order = self.orders.recv() => order.map(|_| self.killed_early(task_id))?,
+        };
+        self.events.send(end).await;
+        None
+    }
+
+    fn killed_early(&self, task_id: &TaskId) -> TaskEvent {
+        let status = TaskStatus {
+            state: TaskState::Killed,
+            reason: Some(StatusReason::TaskKilledDuringLaunch),
+            ..super::failed_status(task_id.clone(), "killed before it was started")
+        };
+        let kinds = [SupervisorEventKind::Status(Box::new(status)), SupervisorEventKind::Ended(0)];
+        let events = (1..).zip(kinds).map(|(number, kind)| SupervisorEvent { number, kind });
+        TaskEvent::SupervisorEvents(self.name.clone(), events.collect())
     }
 
     /// Recovers an executor of an earlier run of the agent.
@@ -121,6 +159,7 @@ impl ExecutorMonitor {
                 self.monitor(stream, None, identity.version).await;
             }
             (None, identity) => {
+                remove_secrets(&self.run_dir);
                 if !self.forward_events().await {
                     if identity.boot_id == self.boot_id {
                         self.kill_leftovers(Some((identity.pid, Some(identity.started)))).await;
@@ -252,10 +291,13 @@ impl ExecutorMonitor {
                     let ids = tasks.into_iter().filter_map(|id| TaskId::parse(id).ok());
                     SupervisorEventKind::Accepted(ids.collect())
                 }
-                kind @ protocol::EventKind::Status { .. } => match self.status(at, kind) {
-                    Some(status) => SupervisorEventKind::Status(Box::new(status)),
-                    None => continue,
-                },
+                kind @ protocol::EventKind::Status { crash, .. } => {
+                    match (self.status(at, kind).map(Box::new), crash) {
+                        (Some(status), Some(crash)) => SupervisorEventKind::Crashed(status, crash),
+                        (Some(status), None) => SupervisorEventKind::Status(status),
+                        (None, _) => continue,
+                    }
+                }
             };
             events.push(SupervisorEvent { number, kind });
         }
@@ -282,6 +324,8 @@ impl ExecutorMonitor {
             is_unchecked,
             nested,
             limitation,
+            restarted,
+            ..
         } = kind
         else {
             return None;
@@ -299,6 +343,7 @@ impl ExecutorMonitor {
             limitation: limitation.map(|limitation| limitation.to_wire()),
             ..Default::default()
         };
+        let labels = restarted.map(|it| it.into_field()).unwrap_or_default();
         Some(TaskStatus {
             task_id: TaskId::parse(task_id).ok()?,
             state,
@@ -312,7 +357,7 @@ impl ExecutorMonitor {
             unreachable_at: None,
             healthy,
             data: RawMessage::default(),
-            wire: RawMessage::from(wire.encode_to_vec()),
+            wire: RawMessage::from([labels, wire.encode_to_vec()].concat()),
         })
     }
 }
@@ -357,7 +402,7 @@ fn check_status(result: &ProbeResult, is_unchecked: bool) -> v1::CheckStatusInfo
 }
 
 /// Creates the run directory, starts the supervisor and sends it the job.
-fn spawn_supervisor(
+pub(crate) fn spawn_supervisor(
     run_dir: &Path,
     program: &SupervisorCommand,
     job: Job,
@@ -391,7 +436,7 @@ fn claim_of_another_boot() -> SupervisorIdentity {
 
 /// Connects to a supervisor's socket; `None` if it has exited. The path may exceed the length limit
 /// of a socket address, so it goes through the directory's descriptor.
-pub(super) fn connect(run_dir: &Path) -> io::Result<Option<std::os::unix::net::UnixStream>> {
+pub(crate) fn connect(run_dir: &Path) -> io::Result<Option<std::os::unix::net::UnixStream>> {
     let directory = std::fs::File::open(run_dir)?;
     let path = format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd());
     match std::os::unix::net::UnixStream::connect(path) {
@@ -442,6 +487,7 @@ fn kill_leftovers(supervisor: Option<(u32, Option<u64>)>, container: &str, run_d
         process::with_descendants(&table, found.map(|it| it.pid).collect())
     });
     cgroup.iter().for_each(|cgroup| cgroup.destroy());
+    remove_secrets(run_dir);
     if let Err(error) = gc::remove_tree(&run_dir.join(BUNDLES)) {
         warn!(%error, run = %run_dir.display(), "the files of a container stay with its sandbox");
     }
@@ -489,6 +535,7 @@ mod tests {
                 mounts: Vec::new(),
                 rlimits: Vec::new(),
                 container: None,
+                extras: Default::default(),
             };
             assert_eq!(is_safe_in_version_1(&plan, passwd), is_safe, "{user:?} {fetches}");
             let reused = ProcessPlan { directory: used.path().to_owned(), ..plan };

@@ -23,16 +23,21 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use resources::cluster::message::StopNotice;
+use resources::task::restarts::Restarts;
 use resources::task::{StatusReason, TaskState};
 
 use super::process;
 use crate::config::logs::LogConfig;
+use crate::core::tasks::row::{Crash, CrashOutcome};
+use crate::exec::extras::{ProcessExtras, TaskExtras};
 use crate::exec::fetch::FilePlan;
 use crate::exec::image::ImagePlan;
 use crate::exec::isolation::host::Isolation;
 use crate::exec::isolation::limits::{Allocation, Limitation};
 use crate::exec::isolation::mounts::{MountPlan, Source};
 use crate::exec::isolation::rlimits::Rlimit;
+use crate::secrets::SecretValues;
 
 /// File names in a run directory.
 pub(crate) const CLAIM_FILE: &str = "proof";
@@ -62,6 +67,9 @@ pub(crate) enum JobOrder {
         task_id: String,
         /// Time between SIGTERM and SIGKILL; `None` uses the task's plan.
         grace: Option<Duration>,
+        /// The input of its stop command.
+        #[serde(default)]
+        stop: Option<StopNotice>,
     },
     /// Kill all tasks, each with its grace period, then exit.
     ShutDown,
@@ -72,6 +80,11 @@ pub(crate) enum JobOrder {
     Keep,
     /// The first message to a helper that starts a command in isolation.
     Enter,
+    /// The first message to a helper of `exec/helper.rs`.
+    Help,
+    /// End or restart the instance that waits after the crash with this number. Only a supervisor
+    /// that has reported a crash gets this.
+    ResolveCrash(u32, CrashOutcome),
 }
 
 /// The description of the executor that a supervisor runs.
@@ -104,6 +117,12 @@ pub(crate) struct Job {
     /// The grace period of the custom executor.
     #[serde(default)]
     pub(crate) executor_grace: Duration,
+    /// The values of the secrets that the plans name.
+    #[serde(default)]
+    pub(crate) secrets: SecretValues,
+    /// Set for an instance that may restart in place: its plan once it has been ready.
+    #[serde(default)]
+    pub(crate) restart: Option<TaskPlan>,
 }
 
 /// The settings of a DEFAULT executor, apart from its tasks.
@@ -141,6 +160,8 @@ pub(crate) struct ProcessPlan {
     /// Set if the process has an image.
     #[serde(default)]
     pub(crate) container: Option<ContainerPlan>,
+    #[serde(default)]
+    pub(crate) extras: ProcessExtras,
 }
 
 impl ProcessPlan {
@@ -217,6 +238,8 @@ pub(crate) struct TaskPlan {
     /// The task's check and health check.
     #[serde(default)]
     pub(crate) checks: Vec<CheckPlan>,
+    #[serde(default)]
+    pub(crate) extras: TaskExtras,
     /// The task's resources.
     #[serde(default)]
     pub(crate) allocation: Allocation,
@@ -320,6 +343,12 @@ pub(crate) enum EventKind {
         /// The breach that ended it.
         #[serde(default)]
         limitation: Option<Limitation>,
+        /// Set if the task now waits for [`JobOrder::ResolveCrash`].
+        #[serde(default)]
+        crash: Option<Crash>,
+        /// The crash before the task's last restart in place.
+        #[serde(default)]
+        restarted: Option<Box<Restarts>>,
     },
     /// Nothing could be started, for this reason. Always the last event.
     Failed(String),
@@ -380,6 +409,11 @@ impl Claim {
             }
             Self::Supervisor(_) | Self::Void => None,
         }
+    }
+
+    /// Returns whether a run was claimed, and has no supervisor now.
+    pub(crate) fn has_ended(run_dir: &Path) -> bool {
+        run_dir.join(CLAIM_FILE).exists() && Self::running(run_dir).is_none()
     }
 
     fn parse(text: &str) -> io::Result<Self> {

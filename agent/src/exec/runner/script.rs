@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use proto::mesos::v1;
+
 use super::protocol::Program;
 use crate::exec::isolation::paths::metadata_in_root;
 
@@ -30,6 +32,25 @@ pub(super) fn program(script: String) -> Result<Program, String> {
     })?;
     let arguments = words.iter().copied().chain([option, script.as_str()]);
     Ok(Program::Exec(words[0].to_owned(), arguments.map(str::to_owned).collect()))
+}
+
+/// Passes the `arguments` of a shell command to its script, as `"$@"`.
+pub(super) fn add_parameters(program: &mut Program, command: &v1::CommandInfo) {
+    if !command.shell() || command.arguments.is_empty() {
+        return;
+    }
+    if let Program::Shell(script) = program {
+        let words = ["sh", "-c", script.as_str()].map(str::to_owned);
+        *program = Program::Exec("/bin/sh".to_owned(), words.into());
+    }
+    let Program::Exec(_, words) = program else { return };
+    // A shell takes the next word as `$0`, and interpreters with `-e` go on reading options.
+    let separator = match &words[..] {
+        [.., option, _] if option == "-e" => Some("--"),
+        [interpreter @ .., _] if interpreter.iter().any(|it| it.contains("python")) => None,
+        _ => Some("sh"),
+    };
+    words.extend(separator.map(str::to_owned).into_iter().chain(command.arguments.clone()));
 }
 
 /// Dash drops variables such as `discovery.type`, and bash passes them on. Replaces the one with
@@ -61,4 +82,25 @@ pub(crate) fn keep_variables(
     let bash = [BASH, "-O", "xpg_echo"].map(str::to_owned);
     *program = Program::Exec(BASH.to_owned(), bash.into_iter().chain(arguments).collect());
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_interpreter_takes_the_arguments_as_those_of_the_script() {
+        let command = v1::CommandInfo { arguments: vec!["-x".to_owned()], ..Default::default() };
+        for (script, expected) in [
+            ("python", "sh -c SCRIPT sh -x"),
+            ("#!/bin/bash -e\n", "/bin/bash -e -c SCRIPT sh -x"),
+            ("#!/usr/bin/env python3\n", "/usr/bin/env python3 -c SCRIPT -x"),
+            ("#!/usr/bin/perl\n", "/usr/bin/perl -e SCRIPT -- -x"),
+        ] {
+            let mut found = program(script.to_owned()).unwrap();
+            add_parameters(&mut found, &command);
+            let Program::Exec(_, words) = found else { panic!("{found:?}") };
+            assert_eq!(words.join(" ").replace(script, "SCRIPT"), expected);
+        }
+    }
 }

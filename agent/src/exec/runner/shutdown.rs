@@ -10,6 +10,7 @@ use super::monitor::connect;
 use super::plan::run_directory;
 use super::process::Backoff;
 use super::protocol::{Claim, JobOrder, encode_frame};
+use crate::exec::isolation::host::Isolation;
 
 /// Stops all tasks at the same time, each with its grace period, and waits until they have ended.
 /// The agent reports their end when it runs again.
@@ -30,6 +31,15 @@ pub fn stop_tasks(work_dir: &Path) -> io::Result<()> {
     let mut backoff = Backoff::default();
     while runs.iter().any(|run| Claim::running(run).is_some()) {
         backoff.wait();
+    }
+    // A supervisor that was killed has left its cgroup, and no agent may come to remove it.
+    for run in fs::read_dir(run_directory(work_dir, "")).into_iter().flatten().flatten() {
+        let run = run.path();
+        if Claim::has_ended(&run)
+            && let Some(cgroup) = Isolation::recorded(&run).cgroup_of(&run)
+        {
+            cgroup.destroy();
+        }
     }
     Ok(())
 }

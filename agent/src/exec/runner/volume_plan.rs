@@ -138,6 +138,12 @@ impl Layout {
         }
     }
 
+    /// Returns the directory of the volume that a path leads into, and the rest of the path.
+    pub(super) fn in_volume(&self, path: &Path) -> Option<(PathBuf, PathBuf)> {
+        let (Source::Path { base, beneath, .. }, _) = find(self.all(), path)? else { return None };
+        Some((base, beneath))
+    }
+
     fn resolve(&self, path: &Path) -> (Source, bool) {
         find(self.all(), path).unwrap_or_else(|| {
             let (base, beneath) = (self.sandbox.clone(), path.to_owned());
@@ -168,6 +174,9 @@ pub(super) fn persistent(
     let Some(mount) = resource.disk.as_ref().and_then(|disk| disk.volume.as_ref()) else {
         return Ok(None);
     };
+    if !context.fills_volumes {
+        context.volumes.check_filled(resource)?;
+    }
     let source = context.volumes.path_of(resource)?;
     let name = &mount.container_path;
     if !is_single_name(Path::new(name)) {
@@ -184,8 +193,8 @@ pub(super) fn persistent(
     }))
 }
 
-fn is_of_service(volume: &Resource) -> bool {
-    volume
+pub(crate) fn is_of_service(resource: &Resource) -> bool {
+    resource
         .reservations
         .iter()
         .flat_map(|it| it.labels.as_slice())
@@ -198,7 +207,7 @@ pub(crate) fn is_single_name(path: &Path) -> bool {
 }
 
 /// Removes `.` and repeated slashes, and refuses `..`.
-fn normalized(text: &str) -> Result<PathBuf, String> {
+pub(super) fn normalized(text: &str) -> Result<PathBuf, String> {
     let components = Path::new(text).components().filter(|it| *it != Component::CurDir);
     let path: PathBuf = components.collect();
     if text.contains('\0') || path.components().any(|it| it == Component::ParentDir) {

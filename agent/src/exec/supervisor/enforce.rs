@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::Input;
 use super::prepare::Slot;
 use super::sandbox::ENDED_TASK;
-use super::tasks::{Cause, Executor, ProcessSet};
+use super::tasks::{Cause, Executor, ProcessSet, Task};
 use crate::exec::isolation::disk;
 use crate::exec::isolation::entry::MAIN;
 use crate::exec::isolation::limits::{Allocation, Limitation};
@@ -23,7 +23,10 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 impl ProcessSet {
     pub(super) fn start_watching(&mut self, now: Instant) {
         let isolation = &self.launcher.isolation;
-        self.poll_at = isolation.cgroups.as_ref().map(|_| now + POLL_INTERVAL);
+        // A backup freezes a service's task even without a cgroup, and may be killed meanwhile.
+        let mut volumes = self.tasks.iter().flat_map(|task| &task.plan.process.volumes);
+        let is_polled = isolation.cgroups.is_some() || volumes.any(|it| it.hands_over_files);
+        self.poll_at = is_polled.then(|| now + POLL_INTERVAL);
         self.measure_at = isolation.disk.and_then(|disk| now.checked_add(disk.interval));
     }
 
@@ -40,7 +43,10 @@ impl ProcessSet {
 
     fn poll(&mut self, now: Instant) {
         let executor = self.executor.iter_mut().map(|executor| (&mut executor.running, None));
-        let tasks = self.tasks.iter_mut().map(|task| (&mut task.running, Some(&mut task.probes)));
+        let tasks = self.tasks.iter_mut().flat_map(|task| {
+            let sidecars = task.instance.sidecars.iter_mut().map(|it| (&mut it.running, None));
+            sidecars.chain([(&mut task.running, Some(&mut task.probes))])
+        });
         for (running, probes) in executor.chain(tasks) {
             let Some(running) = running else { continue };
             if let Some(limitation) = self.launcher.memory_breach(&running.process) {
@@ -90,7 +96,9 @@ impl ProcessSet {
     fn sandbox_paths(&self) -> Vec<PathBuf> {
         let upper = |name: &str| self.launcher.bundle(name).join(UPPER);
         if !self.runs_groups {
-            return vec![self.sandbox.clone(), upper(MAIN)];
+            let layers = self.tasks.iter().flat_map(Task::processes).map(|it| &*it.process.name);
+            let layers = layers.filter(|name| *name != MAIN).chain([MAIN]).map(upper);
+            return layers.chain([self.sandbox.clone()]).collect();
         }
         let shared = fs::read_dir(&self.sandbox).into_iter().flatten().flatten().filter(|entry| {
             let name = entry.file_name();

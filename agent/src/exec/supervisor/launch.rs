@@ -2,13 +2,16 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::fchown;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::thread::{self, JoinHandle};
 
 use resources::types::truncate;
 use rustix::process::Signal;
 
+use super::instance::files::Files;
 use super::prepare::Prepared;
 use super::process::{signal_group, watch};
 use super::sandbox::SandboxBuilder;
@@ -17,7 +20,8 @@ use crate::config::isolation::Isolator;
 use crate::config::logs::LogConfig;
 use crate::exec::image::Image;
 use crate::exec::isolation::cgroup::Cgroup;
-use crate::exec::isolation::enter::{Launch, View};
+use crate::exec::isolation::dns;
+use crate::exec::isolation::enter::{Launch, Streams, View};
 use crate::exec::isolation::entry::{Confinement, Entry};
 use crate::exec::isolation::host::{Isolation, needs};
 use crate::exec::isolation::limits::{Allocation, Limitation, Limits};
@@ -31,7 +35,7 @@ const WARNINGS_MAX: usize = 8;
 
 /// A running task or custom executor.
 pub(super) struct Process {
-    name: String,
+    pub(super) name: String,
     pub(super) entry: Entry,
     /// The process between the supervisor and this one, in a group or a container.
     pub(super) keeper: Option<u32>,
@@ -41,7 +45,7 @@ pub(super) struct Process {
     pub(super) warnings: Vec<String>,
     logs: Logs,
     /// Keeps the image from being collected.
-    image: Option<Image>,
+    image: Option<Arc<Image>>,
 }
 
 impl Process {
@@ -74,8 +78,9 @@ pub(super) struct Launcher {
     logs: LogConfig,
     /// The executor's cgroup.
     cgroup: Option<Cgroup>,
-    /// Whether tasks get keepers, as those of a DEFAULT executor do.
-    runs_groups: bool,
+    /// Whether processes get keepers, because several run side by side.
+    has_keepers: bool,
+    pub(super) files: Files,
     inputs: Sender<Input>,
     /// Threads that delete the writable layers of containers.
     removals: Vec<JoinHandle<()>>,
@@ -89,7 +94,9 @@ impl Launcher {
             run_dir: job.run.clone(),
             logs: job.logs,
             cgroup: job.isolation.cgroup_of(&job.run),
-            runs_groups: job.group.is_some(),
+            has_keepers: job.group.is_some()
+                || job.tasks.iter().any(|task| !task.extras.sidecars.is_empty()),
+            files: Files::new(job),
             inputs,
             removals: Vec::new(),
         }
@@ -119,6 +126,9 @@ impl Launcher {
             return Err(needs("an image", Isolator::Runtime));
         }
         self.isolation.check_limits(limits)?;
+        if plan.container.is_some() {
+            plan.rlimits.iter().try_for_each(|it| it.check()).map_err(|it| it.to_string())?;
+        }
         self.sandboxes.check(plan)
     }
 
@@ -126,19 +136,27 @@ impl Launcher {
     pub(super) fn start(&mut self, request: Request<'_>) -> Result<Process, String> {
         let name = request.name;
         // Volumes come after the fetcher, so that no archive can write to them.
-        let view = self.sandboxes.place_volumes(request.plan, &request.prepared)?;
-        self.spawn(request, view).map_err(|error| {
+        let plan = &self.files.complete(request.plan, request.prepared.owner.owner())?;
+        let view = self.sandboxes.place_volumes(plan, &request.prepared)?;
+        let Request { task_id, allocation, prepared, .. } = request;
+        self.spawn(Request { name, task_id, plan, allocation, prepared }, view).map_err(|error| {
             self.discard(name);
-            format!("cannot start the command: {error}")
+            match &plan.program {
+                Program::Exec(path, _) => {
+                    format!("cannot start the command: {}: {error}", truncate::text(path))
+                }
+                Program::Shell(_) | Program::Entrypoint(_) => {
+                    format!("cannot start the command: {error}")
+                }
+            }
         })
     }
 
     fn spawn(&self, request: Request<'_>, view: View) -> io::Result<Process> {
         let Request { name, task_id, plan, allocation, prepared } = request;
-        let Prepared { user, image } = prepared;
         let cgroup = self.create_leaf(name, allocation)?;
-        let (logs, output) = logs::start(&plan.directory, &user, self.logs)?;
-        let streams = [File::open("/dev/null")?.into(), output.stdout, output.stderr];
+        let (logs, streams) = self.open_streams(plan, &prepared)?;
+        let Prepared { user, image, .. } = prepared;
         let mut launch = Launch {
             program: plan.program.clone(),
             environment: plan.environment.clone(),
@@ -146,6 +164,7 @@ impl Launcher {
             user,
             cgroup,
             rlimits: plan.rlimits.clone(),
+            capabilities: plan.extras.capabilities,
             view,
             has_terminal: false,
         };
@@ -155,14 +174,17 @@ impl Launcher {
             }
             None => None,
         };
+        if let Some(resolver) = &self.isolation.resolver {
+            let bundle = container.as_ref().map(|it| &*it.bundle);
+            dns::configure(resolver, &mut launch, &self.run_dir, bundle)?;
+        }
         let root = image.as_ref().map_or(Path::new("/"), |image| &image.rootfs);
         let dropped = script::keep_variables(&mut launch.program, &launch.environment, root);
         let of_image = image.iter().flat_map(|image| image_warnings(image, plan));
         let warnings = of_image.chain(dropped).collect();
-        let stop_signal =
-            image.as_ref().and_then(|it| it.defaults.stop_signal().ok()).unwrap_or(Signal::TERM);
+        let stop_signal = stop_signal(plan, image.as_deref());
         let has_init = container.as_ref().is_some_and(|it| it.runtime.init.is_some());
-        let (pid, keeper) = if self.runs_groups || container.is_some() {
+        let (pid, keeper) = if self.has_keepers || container.is_some() {
             let (pid, keeper) =
                 subreaper::start(&launch, container.as_ref(), &streams, &self.inputs)?;
             (pid, Some(keeper))
@@ -189,19 +211,25 @@ impl Launcher {
             cgroup,
             rlimits,
             confinement,
+            capabilities: plan.extras.capabilities,
         };
         // On a full disk the task still runs, but cannot be entered or frozen.
         let _written = entry.write();
-        Ok(Process {
-            name: name.to_owned(),
-            entry,
-            keeper,
-            has_init,
-            stop_signal,
-            warnings,
-            logs,
-            image,
-        })
+        let name = name.to_owned();
+        Ok(Process { name, entry, keeper, has_init, stop_signal, warnings, logs, image })
+    }
+
+    fn open_streams(&self, plan: &ProcessPlan, prepared: &Prepared) -> io::Result<(Logs, Streams)> {
+        let Prepared { user, owner, .. } = prepared;
+        let (logs, output) =
+            logs::start(&plan.directory, &plan.extras.log_prefix, owner, self.logs)?;
+        // The files belong to the owner of the sandbox, but the process may reopen its pipes.
+        if user != owner && self.logs.max_size > 0 {
+            for pipe in [&output.stdout, &output.stderr] {
+                fchown(pipe, Some(user.owner().uid), None)?;
+            }
+        }
+        Ok((logs, [File::open("/dev/null")?.into(), output.stdout, output.stderr]))
     }
 
     fn create_leaf(&self, name: &str, allocation: &Allocation) -> io::Result<Option<Cgroup>> {
@@ -298,11 +326,18 @@ impl Launcher {
     }
 }
 
+fn stop_signal(plan: &ProcessPlan, image: Option<&Image>) -> Signal {
+    let own = plan.extras.stop_signal.and_then(Signal::from_named_raw);
+    own.or_else(|| image?.defaults.stop_signal().ok()).unwrap_or(Signal::TERM)
+}
+
 /// Returns whether a task's own command has files or volumes that are only in the sandbox. Many
 /// base images set `WORKDIR /`, where a relative path to a volume would lead to discarded files.
 fn relies_on_sandbox(plan: &ProcessPlan) -> bool {
     let has_volume = plan.volumes.iter().any(|volume| plan.absolute_path_of(volume).is_none());
-    !matches!(plan.program, Program::Entrypoint(_)) && (has_volume || !plan.files.is_empty())
+    let has_file =
+        !plan.files.is_empty() || plan.extras.files.iter().any(|it| it.target.is_relative());
+    !matches!(plan.program, Program::Entrypoint(_)) && (has_volume || has_file)
 }
 
 fn image_warnings(image: &Image, plan: &ProcessPlan) -> Vec<String> {
@@ -313,6 +348,6 @@ fn image_warnings(image: &Image, plan: &ProcessPlan) -> Vec<String> {
         let path = truncate::text(path);
         format!("no volume covers the image's VOLUME {path}, so a restart discards its data")
     });
-    let signal = image.defaults.stop_signal().err();
+    let signal = image.defaults.stop_signal().err().filter(|_| plan.extras.stop_signal.is_none());
     uncovered.chain(signal.map(|reason| format!("{reason}, so it gets SIGTERM"))).collect()
 }

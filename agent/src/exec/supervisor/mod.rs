@@ -7,6 +7,7 @@
 //!
 //! - `tasks.rs`, `start.rs`, `enforce.rs`: the task state machine
 //! - `stop.rs`: signals and grace periods
+//! - `instance/`: the files, init steps, sidecars and stop command of a service's instance
 //! - `event_log.rs`: the event log
 //! - `prepare.rs`, `sandbox.rs`, `user.rs`: images, URIs, sandbox setup and credentials
 //! - `launch.rs`, `process.rs`, `subreaper.rs`: starting, reaping and killing processes
@@ -18,6 +19,7 @@
 mod enforce;
 mod event_log;
 mod exit_text;
+mod instance;
 mod launch;
 mod port_probe;
 mod prepare;
@@ -50,7 +52,7 @@ use self::probe::Finding;
 use self::process::Exit;
 use self::tasks::ProcessSet;
 use crate::exec::isolation::limits::Limitation;
-use crate::exec::isolation::{enter, rlimits};
+use crate::exec::isolation::{dns, enter, rlimits};
 use crate::exec::runner::protocol::{
     Claim, EventKind, Job, JobOrder, SOCKET, SUPERVISOR_VERSION, SupervisorIdentity, read_frame,
 };
@@ -101,6 +103,9 @@ fn run() -> io::Result<()> {
     if !matches!(&first, Some(JobOrder::Begin(job)) if job.group.is_some()) {
         rlimits::reset_open_files()?;
     }
+    if matches!(first, Some(JobOrder::Help)) {
+        return crate::exec::helper::run(agent);
+    }
     if matches!(first, Some(JobOrder::Enter)) {
         return enter::run_helper(agent);
     }
@@ -139,6 +144,10 @@ fn run() -> io::Result<()> {
             let _ended = signal_inputs.send(Input::Order(JobOrder::ShutDown));
         }
     })?;
+    if let Some(resolver) = job.isolation.resolver.clone() {
+        // After a failure the lock passes to the next supervisor.
+        spawn(move || drop(dns::run_standby(&resolver)))?;
+    }
     run_job(&job, may_mount, &mut log, &inputs, &inbox, &is_signalled)
 }
 

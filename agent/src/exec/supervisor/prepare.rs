@@ -3,24 +3,31 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::thread::{self, JoinHandle};
 
 use super::Input;
 use super::user::User;
+use crate::exec::extras::Companion;
 use crate::exec::fetch::{Cancel, fetch};
 use crate::exec::image::{self, Image};
 use crate::exec::logs;
 use crate::exec::runner::protocol::ProcessPlan;
-use crate::exec::runner::volume::{PRIVATE, set_access};
+use crate::exec::runner::volume::{Owner, PRIVATE, group_of, set_access};
 
 /// The index of a task, or `None` for the custom executor.
 pub(super) type Slot = Option<usize>;
 
 /// The user and image of a process that is ready to start.
+#[derive(Clone)]
 pub(super) struct Prepared {
     pub(super) user: User,
-    pub(super) image: Option<Image>,
+    /// The owner of the sandbox. For an init step or a sidecar it is the task's user.
+    pub(super) owner: User,
+    pub(super) image: Option<Arc<Image>>,
+    /// The same for each of the task's init steps and sidecars.
+    pub(super) companions: Vec<Self>,
 }
 
 /// The preparations whose threads have not reported yet.
@@ -33,16 +40,18 @@ impl Preparations {
         &mut self,
         slot: Slot,
         plan: ProcessPlan,
+        companions: Vec<Companion>,
         inputs: &Sender<Input>,
     ) -> Option<Result<Prepared, String>> {
         let cancel = Cancel::default();
-        if plan.files.is_empty() && plan.container.is_none() {
-            return Some(prepare(&plan, &cancel));
+        if plan.files.is_empty() && plan.container.is_none() && companions.is_empty() {
+            return Some(prepare(&plan, &[], &cancel));
         }
         let (inputs, own) = (inputs.clone(), cancel.clone());
         let spawned = thread::Builder::new().spawn(move || {
             // An error means that the supervisor is exiting.
-            let _ended = inputs.send(Input::Prepared(slot, Box::new(prepare(&plan, &own))));
+            let _ended =
+                inputs.send(Input::Prepared(slot, Box::new(prepare(&plan, &companions, &own))));
         });
         match spawned {
             Ok(thread) => {
@@ -80,8 +89,8 @@ impl Preparations {
     }
 }
 
-/// Fills the new directory of a process. The error is for the framework.
-fn prepare(plan: &ProcessPlan, cancel: &Cancel) -> Result<Prepared, String> {
+/// Pulls the image of a process and resolves its user.
+fn resolve(plan: &ProcessPlan, cancel: &Cancel) -> Result<Prepared, String> {
     let image = plan.container.as_ref().map(|it| image::acquire(&it.image, cancel)).transpose()?;
     let mut user = User::resolve(plan.user.as_deref(), image.as_ref().map(|it| &*it.rootfs))?;
     // An image can lower the privileges of a task, but never raise them.
@@ -92,9 +101,29 @@ fn prepare(plan: &ProcessPlan, cancel: &Cancel) -> Result<Prepared, String> {
         user = User::with_ids(own.uid, own.gid, own.groups.clone())?;
     }
     user.add_groups(plan.volumes.iter().filter_map(|volume| volume.group));
-    let directory = &plan.directory;
+    Ok(Prepared { owner: user.clone(), user, image: image.map(Arc::new), companions: Vec::new() })
+}
+
+/// Fills the new directory of a process. The error is for the framework.
+fn prepare(
+    plan: &ProcessPlan,
+    companions: &[Companion],
+    cancel: &Cancel,
+) -> Result<Prepared, String> {
+    let mut prepared = resolve(plan, cancel)?;
+    let (directory, user) = (&plan.directory, prepared.user.clone());
+    let (mut owner, mut mode) = (user.owner(), PRIVATE);
+    for Companion { name, process } in companions {
+        let mut own = resolve(process, cancel).map_err(|reason| format!("'{name}': {reason}"))?;
+        // Another user reaches the sandbox through a group that only this instance has.
+        if ![0, owner.uid].contains(&own.user.owner().uid) {
+            (owner, mode) = (Owner { gid: group_of(directory), ..owner }, 0o770);
+            own.user.add_groups([owner.gid].into_iter());
+        }
+        prepared.companions.push(Prepared { owner: user.clone(), ..own });
+    }
     let restrict = || {
-        set_access(directory, user.owner(), PRIVATE).map_err(|error: io::Error| {
+        set_access(directory, owner, mode).map_err(|error: io::Error| {
             format!("cannot change the owner of {}: {error}", directory.display())
         })
     };
@@ -106,5 +135,5 @@ fn prepare(plan: &ProcessPlan, cancel: &Cancel) -> Result<Prepared, String> {
     // An archive's entry for "." changes the mode of the directory.
     restrict()?;
     fetched?;
-    Ok(Prepared { user, image })
+    Ok(prepared)
 }

@@ -18,7 +18,7 @@ use super::port_probe::{Addresses, probe_port};
 use super::process::{Exit, signal_group, watch};
 use crate::exec::isolation::entry::{Confinement, Entry, Exec};
 use crate::exec::runner::SupervisorCommand;
-use crate::exec::runner::protocol::{CheckPlan, Probe, ProbeResult, Program};
+use crate::exec::runner::protocol::{CheckPlan, Probe, ProbeResult, Program, TaskPlan};
 
 /// The HTTP status codes that count as healthy by default.
 const HEALTHY_STATUSES: std::ops::Range<u32> = 200..400;
@@ -37,6 +37,8 @@ pub(super) struct Probes {
     addresses: Arc<Addresses>,
     /// Frameworks, unlike services, expect no update during the grace period.
     is_service: bool,
+    /// Whether this is an instance whose readiness check has yet to pass for the first time.
+    awaits_readiness: bool,
 }
 
 struct Check {
@@ -52,7 +54,7 @@ struct Check {
     failures: u32,
     last: Option<ProbeResult>,
     is_healthy: Option<bool>,
-    /// The last reported failure of a health check, until it passes.
+    /// The last reported failure of a health or readiness check, until it passes.
     failure: Option<String>,
 }
 
@@ -81,10 +83,12 @@ impl Probes {
             is_healthy: None,
             failure: None,
         };
+        let is_service = environment.contains_key("HOLDFAST_INSTANCE");
         Self {
             checks: plans.iter().map(check).collect(),
             addresses: Arc::new(Addresses::new(environment)),
-            is_service: environment.contains_key("HOLDFAST_INSTANCE"),
+            is_service,
+            awaits_readiness: is_service && plans.iter().any(|plan| plan.health.is_none()),
         }
     }
 
@@ -128,10 +132,35 @@ impl Probes {
         self.checks.iter().find_map(|check| check.is_healthy)
     }
 
-    /// Describes the last result of a health check that is failing.
+    /// Returns whether all checks pass.
+    pub(super) fn all_pass(&self) -> bool {
+        self.checks.iter().all(|check| {
+            let is_ready = check.last.as_ref().is_some_and(|it| is_success(&check.plan.probe, it));
+            is_ready || check.is_healthy == Some(true)
+        })
+    }
+
+    /// Returns the checks for the next run. A port probe cannot be interrupted, so the result
+    /// of one that still runs is awaited and discarded.
+    pub(super) fn renewed(&self, plan: &TaskPlan) -> Self {
+        let mut new = Self::new(&plan.checks, &plan.process.environment);
+        for (new, old) in new.checks.iter_mut().zip(&self.checks) {
+            new.is_running = old.is_running && !matches!(old.plan.probe, Probe::Command(..));
+            new.is_void = new.is_running;
+        }
+        new
+    }
+
+    /// Notes the end of a probe whose task does not run.
+    pub(super) fn discard(&mut self, index: usize) {
+        (self.checks[index].is_running, self.checks[index].is_void) = (false, false);
+    }
+
+    /// Describes the last result of a failing health check, or else readiness check.
     pub(super) fn failure(&self) -> Option<String> {
-        let text = self.checks.iter().find_map(|check| check.failure.as_ref())?;
-        Some(format!("health check failed: {text}"))
+        let check = self.checks.iter().find(|check| check.failure.is_some())?;
+        let kind = if check.plan.health.is_some() { "health" } else { "readiness" };
+        Some(format!("{kind} check failed: {}", check.failure.as_ref()?))
     }
 
     /// Returns the last result of the task's check, or a failure of its type before the first.
@@ -173,7 +202,7 @@ impl Probes {
             check.due = now.checked_add(check.plan.timeout);
             match &check.plan.probe {
                 Probe::Command(program, environment) => {
-                    match start_command(program, environment, entry, inputs) {
+                    match start_command(program, environment, entry, [None, None], inputs) {
                         Ok(pid) => check.pid = Some(pid),
                         Err(error) => {
                             let text = format!("cannot start the command: {error}");
@@ -230,6 +259,9 @@ impl Probes {
         }
         let Some(health) = &check.plan.health else {
             let is_new = check.last.as_ref() != Some(&result);
+            let has_failed = !is_success(&check.plan.probe, &result);
+            self.awaits_readiness &= has_failed;
+            check.failure = (self.is_service && has_failed).then_some(text);
             check.last = Some(result);
             return is_new.then_some(ProbeOutcome::Changed);
         };
@@ -239,7 +271,12 @@ impl Probes {
             return (was_healthy != Some(true)).then_some(ProbeOutcome::Health);
         }
         let age = check.started_at.map(|started_at| now.saturating_duration_since(started_at));
-        if check.is_healthy.is_none() && age.is_some_and(|age| age < health.grace) {
+        if self.awaits_readiness && check.is_healthy == Some(true) {
+            (check.is_healthy, check.failure) = (Some(false), Some(text));
+            return Some(ProbeOutcome::Health);
+        }
+        let is_in_grace = check.is_healthy.is_none() && age.is_some_and(|age| age < health.grace);
+        if is_in_grace || self.awaits_readiness {
             if !self.is_service || age < Some(EXPLAIN_AFTER) {
                 return None;
             }
@@ -257,11 +294,12 @@ impl Probes {
 }
 
 /// Starts a command inside the task, without waiting: the task may be frozen. Its output is
-/// discarded.
-fn start_command(
+/// discarded unless a file is given.
+pub(super) fn start_command(
     program: &Program,
     environment: &BTreeMap<String, String>,
     entry: &Entry,
+    [stdout, stderr]: [Option<File>; 2],
     inputs: &Sender<Input>,
 ) -> io::Result<u32> {
     let mut entry = entry.clone();
@@ -271,7 +309,8 @@ fn start_command(
     let (program, environment) = (program.clone(), environment.clone());
     let exec = Exec { program, environment, user: None, has_terminal: false };
     let null = File::options().read(true).write(true).open("/dev/null")?;
-    let streams = [null.try_clone()?.into(), null.try_clone()?.into(), null.into()];
+    let or_null = |file: Option<File>| file.map_or_else(|| null.try_clone(), Ok);
+    let streams = [or_null(None)?.into(), or_null(stdout)?.into(), or_null(stderr)?.into()];
     let starting = entry.spawn(&SupervisorCommand::of_this_process(), exec, streams)?;
     watch(starting.id(), move || starting.wait_until_started()?.wait(), inputs)
 }
@@ -290,5 +329,33 @@ fn is_success(probe: &Probe, result: &ProbeResult) -> bool {
             Probe::Http { statuses, .. } if !statuses.is_empty() => statuses.contains(status),
             _ => HEALTHY_STATUSES.contains(status),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::exec::runner::protocol::HealthPlan;
+
+    #[test]
+    fn health_kills_an_instance_only_after_it_has_been_ready() {
+        let (zero, now) = (Duration::ZERO, Instant::now());
+        let plans = [Some(HealthPlan { failures_max: 1, grace: zero }), None].map(|health| {
+            CheckPlan { probe: Probe::Tcp(1), delay: zero, interval: zero, timeout: zero, health }
+        });
+        let mut probes = Probes::new(&plans, &[("HOLDFAST_INSTANCE".into(), "db-0".into())].into());
+        probes.start(now);
+        let mut kills = |check, is_open| {
+            let finding = Finding { result: ProbeResult::Tcp(is_open), text: "refused".to_owned() };
+            probes.evaluate(check, finding, now) == Some(ProbeOutcome::FailedTooOften)
+        };
+        let (health, ready) = (0, 1);
+        for is_healthy in [false, true, false, false] {
+            assert!(!kills(health, is_healthy) && !kills(ready, false));
+        }
+        assert!(!kills(ready, true) && !kills(ready, false));
+        assert!(kills(health, false));
+        assert!(!kills(health, true));
+        assert_eq!(probes.failure().unwrap(), "readiness check failed: refused");
     }
 }

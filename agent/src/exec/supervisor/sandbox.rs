@@ -31,7 +31,7 @@ use crate::exec::runner::volume_plan::is_single_name;
 /// The prefix of the directories of tasks whose id was reused.
 pub(super) const ENDED_TASK: &str = "ended-task-";
 /// Others may pass through the directory, but not list it.
-const SEARCH_ONLY: u32 = 0o711;
+pub(super) const SEARCH_ONLY: u32 = 0o711;
 /// The number of directories between the work directory and a sandbox.
 const SANDBOX_DEPTH: usize = 7;
 
@@ -150,7 +150,7 @@ impl SandboxBuilder {
         let problem = |mount: &MountPlan| {
             let feature = match mount.source {
                 _ if !is_single_name(&mount.target) => "a container path that is not a single name",
-                Source::Secret(_) => "a secret",
+                Source::Secret(_) | Source::SecretFile { .. } => "a secret",
                 Source::Path { .. } if mount.is_read_only => "a read-only sandbox path",
                 Source::Path { .. } => return None,
             };
@@ -165,7 +165,7 @@ impl SandboxBuilder {
     pub(super) fn place_volumes(
         &mut self,
         plan: &ProcessPlan,
-        Prepared { user, image }: &Prepared,
+        Prepared { user, image, .. }: &Prepared,
     ) -> Result<View, String> {
         let (directory, owner) = (&plan.directory, user.owner());
         // The same volume may be mounted read-only already, for another task.
@@ -184,7 +184,14 @@ impl SandboxBuilder {
             mounts.sort_by(|left, right| left.target.cmp(&right.target));
             let (sandbox, user, host_paths) =
                 (directory.clone(), user.clone(), self.host_paths.clone());
-            return Ok(View::New(Namespace { hidden, sandbox, mounts, user, host_paths }));
+            return Ok(View::New(Namespace {
+                hidden,
+                sandbox,
+                mounts,
+                user,
+                host_paths,
+                dns: None,
+            }));
         }
         for mount in &mounts {
             if let Source::Path { base, beneath, is_host: true, .. } = &mount.source {

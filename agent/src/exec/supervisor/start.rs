@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use resources::task::{StatusReason, TaskState};
 
+use super::instance::restart::RestartState;
 use super::launch::Request;
 use super::prepare::{Prepared, Slot};
 use super::tasks::{ProcessSet, Running};
@@ -15,6 +16,9 @@ use crate::exec::runner::protocol::{EventKind, Job, ProcessPlan};
 impl ProcessSet {
     /// Starts the job, whose tasks must already be accepted.
     pub(super) fn begin(&mut self, job: &Job) -> Vec<EventKind> {
+        if let Some(task) = self.tasks.first_mut() {
+            task.restarts = job.restart.clone().map(RestartState::new);
+        }
         let total = self.total();
         if let Err(reason) = self.launcher.open(job, &total.limits) {
             self.final_event = Some(EventKind::Failed(reason));
@@ -40,6 +44,10 @@ impl ProcessSet {
             let (plan, launcher) = (task.plan.process.clone(), &mut self.launcher);
             let mut ready = resized.clone();
             ready = ready.and_then(|()| launcher.check(&plan, &task.plan.allocation.limits));
+            for other in task.plan.extras.companions() {
+                ready = ready
+                    .and_then(|()| launcher.check(&other.process, &task.plan.allocation.limits));
+            }
             if ready.is_ok() && self.runs_groups {
                 ready = launcher.sandboxes.make_task_directory(&self.sandbox, &plan.directory);
             }
@@ -57,7 +65,9 @@ impl ProcessSet {
         if sandbox_bytes > 0 && self.launcher.isolation.disk.is_some_and(|disk| disk.is_enforced) {
             plan.files.iter_mut().for_each(|file| file.limit_size(sandbox_bytes));
         }
-        let result = self.preparations.start(slot, plan, &self.inputs);
+        let companions = slot.iter().flat_map(|index| self.tasks[*index].plan.extras.companions());
+        let result =
+            self.preparations.start(slot, plan, companions.cloned().collect(), &self.inputs);
         result.map_or_else(Vec::new, |result| self.on_prepared(slot, result))
     }
 
@@ -96,7 +106,7 @@ impl ProcessSet {
     }
 
     /// Starts the tasks of a group if all are prepared.
-    fn start_group(&mut self, group: usize) -> Vec<EventKind> {
+    pub(super) fn start_group(&mut self, group: usize) -> Vec<EventKind> {
         let members = self.members(group);
         if members.iter().any(|index| self.tasks[*index].prepared.is_none()) {
             return Vec::new();
@@ -105,27 +115,43 @@ impl ProcessSet {
         for index in members {
             let task = &mut self.tasks[index];
             // The failure of an earlier task has ended this one.
-            let Some(prepared) = task.prepared.take() else { continue };
-            let request = Request {
-                name: task.name(),
-                task_id: Some(&task.plan.task_id),
-                plan: &task.plan.process,
-                allocation: &task.plan.allocation,
-                prepared,
-            };
-            match self.launcher.start(request) {
-                Ok(mut process) => {
-                    task.warnings = std::mem::take(&mut process.warnings);
-                    let now = Instant::now();
-                    let timeout_at = task.plan.time_max.and_then(|max| now.checked_add(max));
-                    task.running = Some(Running::new(process, timeout_at));
-                    task.probes.start(now);
-                    events.push(task.running_status(None));
-                }
-                Err(reason) => events.extend(self.fail(index, reason)),
+            if task.prepared.is_none() {
+                continue;
             }
+            events.extend(match task.set_up(&mut self.launcher) {
+                Ok(()) => self.start_next(index),
+                Err(reason) => self.fail(index, reason),
+            });
         }
         events
+    }
+
+    /// Starts the next init step of a prepared task, or after the last one its command.
+    pub(super) fn start_next(&mut self, index: usize) -> Vec<EventKind> {
+        let task = &mut self.tasks[index];
+        if let Some(started) = task.start_step(&mut self.launcher) {
+            return started.map_or_else(|reason| self.fail(index, reason), |status| vec![status]);
+        }
+        let Some(prepared) = task.prepared.take() else { return Vec::new() };
+        let request = Request {
+            name: task.name(),
+            task_id: Some(&task.plan.task_id),
+            plan: &task.plan.process,
+            allocation: &task.plan.allocation,
+            prepared,
+        };
+        match self.launcher.start(request) {
+            Ok(mut process) => {
+                task.warnings = std::mem::take(&mut process.warnings);
+                let now = Instant::now();
+                let timeout_at = task.plan.time_max.and_then(|max| now.checked_add(max));
+                task.running = Some(Running::new(process, timeout_at));
+                task.probes.start(now);
+                task.restarts.iter_mut().for_each(|it| it.run.started_at = Some(now));
+                vec![task.running_status(None)]
+            }
+            Err(reason) => self.fail(index, reason),
+        }
     }
 
     /// Fails a task that has not started, and with it its group.
@@ -133,6 +159,9 @@ impl ProcessSet {
         let code = Some(StatusReason::ContainerLaunchFailed);
         let mut events = vec![self.end_unstarted(index, TaskState::Failed, code, reason)];
         self.clean_up();
+        if let Some(crash) = self.tasks[index].withhold_end(&events[0]) {
+            return vec![crash];
+        }
         events.extend(self.kill_group(self.tasks[index].group));
         events
     }

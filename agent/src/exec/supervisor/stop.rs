@@ -1,8 +1,9 @@
 //! Stops the processes of one task or custom executor. Every stop goes through [`Stop`].
 //!
-//! The task is thawed, and its main process gets the stop signal. Without an image, so does its
-//! process group, as in Mesos. Any other process gets the signal once no process is left that could
-//! stop it in order. The stop lasts until all have exited or the grace period is over.
+//! The task is thawed, and its stop command runs if it has one. Then its main process gets the stop
+//! signal. Without an image, so does its process group, as in Mesos. Any other process gets the
+//! signal once no process is left that could stop it in order. The stop lasts until all have exited
+//! or the grace period is over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -26,7 +27,10 @@ type Identity = (u32, u64);
 
 /// A stop in progress.
 pub(super) struct Stop {
-    kill_at: Option<Instant>,
+    pub(super) kill_at: Option<Instant>,
+    /// The pid of the stop command while it runs, and the time at which it is killed.
+    pub(super) command: Option<u32>,
+    command_until: Option<Instant>,
     look_at: Instant,
     pause: Duration,
     /// The process that runs the command, once it has been seen.
@@ -42,6 +46,8 @@ impl Stop {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             kill_at: None,
+            command: None,
+            command_until: None,
             look_at: now,
             pause: PAUSE_MIN,
             main: None,
@@ -54,6 +60,13 @@ impl Stop {
     /// Sets the grace period. A repeated stop can only shorten it.
     pub(super) fn limit(&mut self, now: Instant, grace: Duration) {
         self.kill_at = self.kill_at.into_iter().chain(now.checked_add(grace)).min();
+        // A stop command that hangs must leave time for a clean exit.
+        let until = now.checked_add(grace / 3 * 2);
+        self.command_until = self.command_until.into_iter().chain(until).min();
+    }
+
+    pub(super) fn is_command_late(&self, now: Instant) -> bool {
+        self.command_until.is_some_and(|at| at <= now)
     }
 
     /// Returns the time for the next call of [`Self::advance`].
@@ -84,13 +97,20 @@ impl Stop {
             let may_run = members.is_empty() || (has_main && has_zombies && !is_first);
             process::signal(init, if may_run { Signal::CONT } else { Signal::STOP });
         }
-        let is_group = is_first && task.entry.confinement != Confinement::Container;
-        self.signal(&members, task.stop_signal, is_group.then_some(task.entry.pid));
+        match self.command {
+            Some(pid) if self.is_command_late(now) => signal_group(pid, Signal::KILL),
+            Some(_) => {}
+            None => {
+                let is_group =
+                    self.due.is_empty() && task.entry.confinement != Confinement::Container;
+                self.signal(&members, task.stop_signal, is_group.then_some(task.entry.pid));
+            }
+        }
         let is_late = self.kill_at.is_some_and(|at| at <= now);
         if is_late {
             task.kill();
         }
-        self.is_over = is_late || members.is_empty();
+        self.is_over = is_late || (members.is_empty() && self.command.is_none());
         self.look_at = Instant::now() + self.pause;
         self.pause = (self.pause * 2).min(PAUSE_MAX);
     }
@@ -167,4 +187,20 @@ fn reads_output(pid: u32, members: &BTreeMap<u32, Stat>) -> bool {
     let writes =
         |other: &u32| *other != pid && (pipe(*other, 1) == input || pipe(*other, 2) == input);
     input.is_some() && members.keys().any(writes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stop_command_leaves_a_third_of_the_shortest_grace_period() {
+        let (now, seconds) = (Instant::now(), Duration::from_secs);
+        let mut stop = Stop::new(now);
+        for (grace, limit) in [(30, 20), (60, 20), (9, 6)] {
+            stop.limit(now, seconds(grace));
+            assert!(!stop.is_command_late(now + seconds(limit - 1)));
+            assert!(stop.is_command_late(now + seconds(limit)));
+        }
+    }
 }

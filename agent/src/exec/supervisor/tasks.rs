@@ -11,6 +11,8 @@ use rustix::process::Signal;
 use super::Input;
 use super::event_log::EventLog;
 use super::exit_text::describe_exit;
+use super::instance::Instance;
+use super::instance::restart::RestartState;
 use super::launch::{Launcher, Process};
 use super::prepare::{Preparations, Prepared};
 use super::probe::{Finding, ProbeOutcome, Probes};
@@ -51,14 +53,23 @@ pub(super) struct Task {
     pub(super) group: usize,
     /// For a task of a DEFAULT executor, its container id within the executor's.
     nested: Option<String>,
-    /// Set while the task waits for the rest of its group.
+    /// Set while the task waits for the rest of its group, or for its init steps.
     pub(super) prepared: Option<Prepared>,
+    /// The task's command, or its current init step.
     pub(super) running: Option<Running>,
     pub(super) probes: Probes,
+    /// Set from the end of the command until that of the sidecars.
+    pub(super) ending: Option<Ending>,
+    pub(super) instance: Instance,
+    /// Set for an instance that may restart in place.
+    pub(super) restarts: Option<RestartState>,
     pub(super) has_ended: bool,
     /// Likely mistakes, which each `TASK_RUNNING` repeats because the masters keep only the last.
     pub(super) warnings: Vec<String>,
 }
+
+/// The wait status of a command, and the reason for killing it.
+pub(super) struct Ending(i32, Option<Cause>);
 
 pub(super) struct Executor {
     pub(super) plan: ProcessPlan,
@@ -70,7 +81,7 @@ pub(super) struct Running {
     pub(super) process: Process,
     /// The time at which `max_completion_time` expires.
     timeout_at: Option<Instant>,
-    stop: Option<Stop>,
+    pub(super) stop: Option<Stop>,
     /// The wait status of the main process. During a stop, others may outlive it.
     status: Option<i32>,
     /// The reason for killing it.
@@ -126,6 +137,9 @@ impl ProcessSet {
                 prepared: None,
                 running: None,
                 probes: Probes::new(&plan.checks, &plan.process.environment),
+                ending: None,
+                instance: Instance::default(),
+                restarts: None,
                 has_ended: false,
                 warnings: Vec::new(),
             };
@@ -150,7 +164,7 @@ impl ProcessSet {
     /// Kills the processes and undoes the mounts that belong to no running task.
     pub(super) fn clean_up(&mut self) {
         self.preparations.with_helpers(self.pids(), kill_descendants_except);
-        let running = self.tasks.iter().filter(|task| task.running.is_some());
+        let running = self.tasks.iter().filter(|task| task.processes().next().is_some());
         self.launcher.sandboxes.retain_volumes(running.flat_map(|task| &task.plan.process.volumes));
     }
 
@@ -162,12 +176,14 @@ impl ProcessSet {
     pub(super) fn execute(&mut self, order: JobOrder) -> Vec<EventKind> {
         let destroyed = Some(EventKind::Ended(Signal::KILL.as_raw()));
         match order {
-            JobOrder::Begin(_) | JobOrder::Keep | JobOrder::Enter => Vec::new(),
+            JobOrder::Begin(_) | JobOrder::Keep | JobOrder::Enter | JobOrder::Help => Vec::new(),
             JobOrder::Add(_) => self.prepare_group(self.group_count.saturating_sub(1)),
-            JobOrder::Kill { task_id, grace } => {
+            JobOrder::ResolveCrash(number, outcome) => self.resolve_crash(number, outcome),
+            JobOrder::Kill { task_id, grace, stop } => {
                 // An ended task may have had the same id.
                 let position = self.tasks.iter().rposition(|task| task.plan.task_id == task_id);
                 let Some(index) = position else { return Vec::new() };
+                self.tasks[index].instance.notice = stop;
                 self.stop(index, grace, Cause::Requested)
             }
             JobOrder::ShutDown => {
@@ -209,10 +225,23 @@ impl ProcessSet {
         if task.has_ended {
             return Vec::new();
         }
+        if cause == Cause::Requested
+            && let Some(end) = task.forbid_restarts()
+        {
+            self.end_if_done();
+            return vec![end];
+        }
+        if task.ending.is_some() {
+            task.instance.stop_sidecars(grace);
+            return Vec::new();
+        }
         let Some(running) = &mut task.running else { return self.abandon(index, &cause) };
         let is_repeated = running.cause.is_some();
         task.probes.stop();
         running.stop(grace, cause);
+        if !is_repeated && !grace.is_zero() {
+            task.run_stop_command(&self.inputs);
+        }
         if is_repeated || !task.plan.reports_killing {
             return Vec::new();
         }
@@ -240,6 +269,7 @@ impl ProcessSet {
     }
 
     pub(super) fn exited(&mut self, exit: &Exit) -> Vec<EventKind> {
+        self.tasks.iter_mut().for_each(|task| task.on_stop_command_exit(exit));
         let is_match =
             |running: &&mut Running| running.status.is_none() && running.pid() == exit.pid;
         let found = self.all_running().find(is_match);
@@ -258,16 +288,12 @@ impl ProcessSet {
 
     fn all_running(&mut self) -> impl Iterator<Item = &mut Running> {
         let executor = self.executor.iter_mut().map(|executor| &mut executor.running);
-        executor.chain(self.tasks.iter_mut().map(|task| &mut task.running)).flatten()
+        executor.chain(self.tasks.iter_mut().flat_map(Task::slots)).flatten()
     }
 
     /// Reports the end of the executor or tasks that have no process left to wait for.
     fn collect_ended(&mut self) -> Vec<EventKind> {
-        let take = |slot: &mut Option<Running>| {
-            let running =
-                slot.as_ref().filter(|it| it.stop.as_ref().is_none_or(|it| it.is_over))?;
-            Some((running.status?, slot.take()?))
-        };
+        let take = Running::take_ended;
         if let Some((status, running)) = self.executor.as_mut().and_then(|it| take(&mut it.running))
         {
             self.final_event = Some(EventKind::Ended(status));
@@ -279,18 +305,43 @@ impl ProcessSet {
         let mut events = Vec::new();
         for index in 0..self.tasks.len() {
             if let Some((status, running)) = take(&mut self.tasks[index].running) {
-                events.extend(self.end_task(index, running, status));
+                events.extend(self.end_process(index, running, status));
+            }
+            events.extend(self.collect_sidecars(index));
+            let task = &mut self.tasks[index];
+            if task.processes().next().is_none()
+                && let Some(ending) = task.ending.take()
+            {
+                events.extend(self.end_task(index, ending));
             }
         }
         events
     }
 
-    fn end_task(&mut self, index: usize, running: Running, wait_status: i32) -> Vec<EventKind> {
-        self.tasks[index].has_ended = true;
+    /// Handles the end of a task's command or init step.
+    fn end_process(&mut self, index: usize, running: Running, status: i32) -> Vec<EventKind> {
         self.tasks[index].probes.stop();
+        let kill_at = running.stop.as_ref().and_then(|stop| stop.kill_at);
         let cause = self.retire(running);
+        let task = &mut self.tasks[index];
+        if cause.is_none() && status == 0 && task.finish_step() {
+            let events = self.start_next(index);
+            self.end_if_done();
+            return events;
+        }
+        task.note_exit();
+        let left = kill_at.map(|at| at.saturating_duration_since(Instant::now()));
+        task.instance.stop_sidecars(left.unwrap_or(task.plan.kill_grace));
+        task.ending = Some(Ending(status, cause));
+        // A crashed instance must not count as running while its sidecars stop.
+        let is_delayed = task.processes().next().is_some() && task.plan.reports_killing;
+        is_delayed.then(|| task.status(TaskState::Killing, None, None)).into_iter().collect()
+    }
+
+    fn end_task(&mut self, index: usize, Ending(wait_status, cause): Ending) -> Vec<EventKind> {
+        self.tasks[index].has_ended = true;
         let task = &self.tasks[index];
-        let mut message = describe_exit(wait_status);
+        let mut message = task.describe_end(describe_exit(wait_status));
         if let Some(failure) = task.probes.failure().filter(|_| cause == Some(Cause::Unhealthy)) {
             message = format!("Killed because its {failure}; {message}");
         }
@@ -307,6 +358,9 @@ impl ProcessSet {
                 status(TaskState::Killed, None)
             }
         }];
+        if let Some(crash) = self.tasks[index].withhold_end(&events[0]) {
+            return vec![crash];
+        }
         if !is_finished {
             events.extend(self.kill_group(self.tasks[index].group));
         }
@@ -322,7 +376,7 @@ impl ProcessSet {
     ///
     /// The volumes and ports of a task are free once its end is reported, so everything that
     /// belongs to no running task goes first: its daemons, its checks and what they left.
-    fn retire(&mut self, running: Running) -> Option<Cause> {
+    pub(super) fn retire(&mut self, running: Running) -> Option<Cause> {
         let Running { process, cause, .. } = running;
         process.kill();
         self.clean_up();
@@ -340,12 +394,14 @@ impl ProcessSet {
     ) -> Vec<EventKind> {
         let (task, now) = (&mut self.tasks[index], Instant::now());
         let Some(running) = task.running.as_ref().filter(|running| running.cause.is_none()) else {
+            task.probes.discard(check);
             return Vec::new();
         };
         if running.process.entry.thaw_unless_held() {
             task.probes.pause(now);
         }
         let Some(outcome) = task.probes.evaluate(check, result, now) else { return Vec::new() };
+        task.note_readiness();
         let reason = match outcome {
             ProbeOutcome::Changed => StatusReason::TaskCheckStatusUpdated,
             ProbeOutcome::Health | ProbeOutcome::FailedTooOften => {
@@ -369,6 +425,7 @@ impl ProcessSet {
         }
         let mut events = self.collect_ended();
         for index in 0..self.tasks.len() {
+            events.extend(self.start_sidecars(index, now));
             let task = &mut self.tasks[index];
             let Some(running) = &mut task.running else { continue };
             let is_timed_out =
@@ -389,17 +446,22 @@ impl ProcessSet {
             [timeout_at, running.stop_deadline(), task.probes.due()].into_iter().flatten().min()
         });
         let executor = self.executor.as_ref().and_then(|it| it.running.as_ref()?.stop_deadline());
-        tasks.chain(executor).chain(self.poll_at).chain(self.measure_at).min()
+        let sidecars = self.tasks.iter().filter_map(Task::sidecar_deadline);
+        tasks.chain(executor).chain(sidecars).chain(self.poll_at).chain(self.measure_at).min()
     }
 
     /// The executor, and the running tasks with their keepers and checks. Each is waited for by
     /// a thread or a keeper of its own.
     fn pids(&self) -> Vec<u32> {
-        let own = |running: &Running| [running.pid()].into_iter().chain(running.process.keeper);
+        let own = |running: &Running| {
+            let stop_command = running.stop.as_ref().and_then(|stop| stop.command);
+            [running.pid()].into_iter().chain(running.process.keeper).chain(stop_command)
+        };
         let executor = self.executor.iter().filter_map(|it| it.running.as_ref()).flat_map(own);
-        let tasks = self.tasks.iter().filter_map(|task| Some((task, task.running.as_ref()?)));
-        let tasks = tasks.flat_map(|(task, running)| own(running).chain(task.probes.pids()));
-        executor.chain(tasks).collect()
+        let running = self.tasks.iter().filter(|task| task.running.is_some());
+        let probes = running.flat_map(|task| task.probes.pids());
+        let tasks = self.tasks.iter().flat_map(Task::processes).flat_map(own);
+        executor.chain(tasks).chain(probes).collect()
     }
 
     pub(super) fn end_if_done(&mut self) {
@@ -421,12 +483,13 @@ impl ProcessSet {
         }
         if let Some(final_event) = self.final_event.clone() {
             let executor = self.executor.iter_mut().map(|executor| &mut executor.running);
-            let all = executor.chain(self.tasks.iter_mut().map(|task| &mut task.running));
+            let all = executor.chain(self.tasks.iter_mut().flat_map(Task::slots));
             let left: Vec<Running> = all.filter_map(Option::take).collect();
             left.iter().for_each(|running| running.process.kill());
             self.launcher.close();
             self.clean_up();
             left.into_iter().for_each(|running| self.launcher.release(running.process));
+            self.launcher.files.remove_secrets();
             events.push(final_event);
         }
         log.append(events);
@@ -445,6 +508,12 @@ impl Running {
         Self { process, timeout_at, stop: None, status: None, cause: None }
     }
 
+    /// Empties a slot that has no process left to wait for. Returns the wait status too.
+    pub(super) fn take_ended(slot: &mut Option<Self>) -> Option<(i32, Self)> {
+        let running = slot.as_ref().filter(|it| it.stop.as_ref().is_none_or(|it| it.is_over))?;
+        Some((running.status?, slot.take()?))
+    }
+
     fn pid(&self) -> u32 {
         self.process.entry.pid
     }
@@ -456,7 +525,7 @@ impl Running {
         self.stop.get_or_insert_with(|| Stop::new(now)).limit(now, grace);
     }
 
-    fn stop_deadline(&self) -> Option<Instant> {
+    pub(super) fn stop_deadline(&self) -> Option<Instant> {
         self.stop.as_ref().map(Stop::deadline)
     }
 }
@@ -484,17 +553,23 @@ impl Task {
             is_unchecked: self.probes.is_unchecked(),
             nested: self.nested.clone(),
             limitation: None,
+            crash: None,
+            restarted: self.restarts.as_ref().and_then(|it| it.last.clone()),
         }
     }
 
     pub(super) fn running_status(&self, reason: Option<StatusReason>) -> EventKind {
-        let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));
+        let warnings = self
+            .warnings
+            .iter()
+            .chain(self.instance.warnings())
+            .map(|warning| format!("warning: {warning}"));
         let parts: Vec<String> = self.probes.failure().into_iter().chain(warnings).collect();
         self.status(TaskState::Running, reason, (!parts.is_empty()).then(|| parts.join("; ")))
     }
 
     fn limited_status(&self, found: Limitation) -> EventKind {
-        let message = Some(found.message.clone());
+        let message = Some(self.describe_end(found.message.clone()));
         let mut status = self.status(TaskState::Failed, Some(found.reason()), message);
         if let EventKind::Status { limitation, .. } = &mut status {
             *limitation = Some(found);

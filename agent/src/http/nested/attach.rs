@@ -181,7 +181,7 @@ pub(in crate::http) async fn input(
     let first = first.map_err(|_| bad_request(BODY_TIMEOUT_MESSAGE))??;
     let id = first.and_then(|first| first.container_id);
     let id = id.ok_or_else(|| invalid("Expecting 'container_id' in the first record"))?;
-    let request = Request { server, caller, headers, kind: Type::AttachContainerInput };
+    let request = Request { server, caller, headers, kind: Type::AttachContainerInput, peer: None };
     let container = request.find(&id, Action::AttachInput)?;
     let Ok(mut input) = container.input.try_lock() else {
         let text = "Multiple input connections are not allowed";

@@ -10,13 +10,16 @@ use tracing::info;
 
 use super::attach::{self, Framing};
 use super::{Caller, Outcome, Request, invalid, not_found};
+use crate::driver::principals::ExecRecord;
 use crate::exec::isolation::entry::Entry;
 use crate::exec::nested::{Context, Launch, LaunchError, WindowSize};
 use crate::exec::runner::plan;
 use crate::exec::runner::protocol::{Program, TASKS};
 use crate::http::access::{self, Users};
-use crate::http::{current_view, plain, recovering};
+use crate::http::{current_view, plain, ready_driver, recovering};
 
+/// The audit log keeps this much of a description.
+const DESCRIPTION_BYTES_MAX: usize = 200;
 /// The size of a terminal for which the call names none.
 const DEFAULT_SIZE: WindowSize = WindowSize { rows: 24, columns: 80 };
 
@@ -43,26 +46,9 @@ pub(super) async fn nested(request: Request<'_>, call: LaunchNestedContainer) ->
 
     let parent_name = &name[..name.len() - 1];
     let mut context = parent(request, parent_name, &container_id).await?;
-    let (under_parent, as_user) = if is_session {
-        (Action::LaunchSession, Action::LaunchSessionAsUser)
-    } else {
-        (Action::LaunchNested, Action::LaunchNestedAsUser)
-    };
-    request.caller.authorize_in(under_parent, &context)?;
-    if let Some(user) = command.user.filter(|user| !user.is_empty()) {
-        context.user = Some(user).filter(|user| Some(user) != context.owner.as_ref());
-    }
-    request.caller.authorize(as_user, context.user.as_deref().or(context.owner.as_deref()))?;
-    let principal = match request.caller {
-        Caller::Client(viewer) => viewer.principal(),
-        Caller::Executor(_) => None,
-    };
-    if context.user.is_some() && principal.is_none() {
-        // Otherwise every task could become root, whatever the masters allow.
-        let text = "run as another user than the task's without a credential; the agent needs \
-                    --authenticate-http-readwrite for that";
-        return Err(access::forbidden(text).into());
-    }
+    let permitted = authorize(request, &mut context, command.user);
+    audit(request, &context, &program, permitted.is_err()).await;
+    permitted?;
     context.environment.extend(variables);
     context.directory = context.directory.join("containers").join(&container_id.value);
 
@@ -72,7 +58,9 @@ pub(super) async fn nested(request: Request<'_>, call: LaunchNestedContainer) ->
         _ => "the command".to_owned(),
     };
     let task = context.entry.task_id.clone();
-    let launch = Launch { name, context, program, terminal, is_session };
+    let revocation = request.server.access.authenticator.principals().revocation(request.headers);
+    let revocation = revocation.filter(|_| request.caller.principal().is_some());
+    let launch = Launch { name, context, program, terminal, is_session, revocation };
     let session = request.server.nested.launch(launch).await.map_err(|error| {
         let status = match error {
             LaunchError::Exists if is_session => StatusCode::CONFLICT,
@@ -83,12 +71,61 @@ pub(super) async fn nested(request: Request<'_>, call: LaunchNestedContainer) ->
         };
         plain(status, format!("Cannot launch {program_name}: {error}"))
     })?;
-    let principal = principal.map(|principal| principal.as_str());
+    let principal = request.caller.principal().map(|principal| principal.as_str());
     info!(container = id, task, user, principal, is_session, "nested container started");
     Ok(match framing.zip(session) {
         Some((framing, session)) => attach::stream_session(framing, session),
         None => StatusCode::OK.into_response(),
     })
+}
+
+/// Authorizes a launch in `context`, and sets the user that it runs as.
+fn authorize(
+    request: Request<'_>,
+    context: &mut Context,
+    user: Option<String>,
+) -> Result<(), Box<Answer>> {
+    let (under_parent, as_user) = if request.kind == Type::LaunchNestedContainerSession {
+        (Action::LaunchSession, Action::LaunchSessionAsUser)
+    } else {
+        (Action::LaunchNested, Action::LaunchNestedAsUser)
+    };
+    request.caller.authorize_in(under_parent, context)?;
+    if let Some(user) = user.filter(|user| !user.is_empty()) {
+        context.user = Some(user).filter(|user| Some(user) != context.owner.as_ref());
+    }
+    request.caller.authorize(
+        as_user,
+        context.user.as_deref().or(context.owner.as_deref()),
+        &context.role,
+    )?;
+    if context.user.is_some() && request.caller.principal().is_none() {
+        // Otherwise every task could become root, whatever the masters allow.
+        let text = "run as another user than the task's without a credential; the agent needs \
+                    --authenticate-http-readwrite for that";
+        return Err(access::forbidden(text).into());
+    }
+    Ok(())
+}
+
+/// Records a client's launch before it starts. Arguments and scripts may hold passwords.
+async fn audit(request: Request<'_>, context: &Context, program: &Program, is_refused: bool) {
+    let sync = ready_driver(request.server).and_then(|driver| driver.principals);
+    let (Some(sync), Caller::Client(viewer)) = (sync, request.caller) else { return };
+    let user = context.user.as_ref().or(context.owner.as_ref()).map_or("unknown", String::as_str);
+    let task = context.entry.task_id.as_deref().unwrap_or("an executor");
+    let program = if let Program::Exec(path, _) = program { path.as_str() } else { "a script" };
+    let mut description = format!("{task} of role {} as {user}: {program}", context.role);
+    description.truncate(description.floor_char_boundary(DESCRIPTION_BYTES_MAX));
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let record = ExecRecord {
+        unix_nanos: u64::try_from(now.as_nanos()).unwrap_or_default(),
+        principal: viewer.principal().map(ToString::to_string),
+        source: request.peer.map(|peer| peer.ip().to_string()).unwrap_or_default(),
+        description,
+        is_refused,
+    };
+    sync.record(record).await;
 }
 
 fn refuse_if(is_set: bool, field: &str) -> Result<(), Box<Answer>> {
@@ -149,5 +186,12 @@ async fn parent(
         Some(task_id) if name.len() > 1 => executor.directory.join(TASKS).join(task_id),
         _ => executor.directory.clone(),
     };
-    Ok(Context { entry, owner, user: None, environment: Default::default(), directory })
+    Ok(Context {
+        entry,
+        owner,
+        role: executor.row.role.clone(),
+        user: None,
+        environment: Default::default(),
+        directory,
+    })
 }

@@ -6,8 +6,10 @@
 mod attach;
 mod launch;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response as Answer};
 use edge::auth::{Action, Viewer};
@@ -15,7 +17,8 @@ use edge::media;
 use proto::mesos::v1;
 use proto::mesos::v1::agent::call::{KillContainer, NestedContainer, Type};
 use proto::mesos::v1::agent::{Call, Response, response};
-use resources::types::id::ExecutorId;
+use resources::types::id::{ExecutorId, Principal};
+use resources::types::role::Role;
 use rustix::process::Signal;
 
 pub(super) use self::attach::{input as attach_input, is_streamed};
@@ -38,7 +41,14 @@ pub(super) enum Caller<'a> {
     Executor(&'a str),
 }
 
-impl Caller<'_> {
+impl<'a> Caller<'a> {
+    const fn principal(self) -> Option<&'a Principal> {
+        match self {
+            Self::Client(viewer) => viewer.principal(),
+            Self::Executor(_) => None,
+        }
+    }
+
     /// Checks what does not depend on the container's users.
     fn admit(self, server: &Server, name: &Name) -> Result<(), Box<Answer>> {
         match self {
@@ -48,10 +58,15 @@ impl Caller<'_> {
         }
     }
 
-    fn authorize(self, action: Action, user: Option<&str>) -> Result<(), Box<Answer>> {
+    fn authorize(self, action: Action, user: Option<&str>, role: &Role) -> Result<(), Box<Answer>> {
         match self {
-            Self::Client(viewer) if !viewer.may(action, user) => {
-                let text = format!("do this: it needs a rule in '{}'", action.key());
+            Self::Client(viewer) if !viewer.may_in(action, user, Some(role)) => {
+                let text = if viewer.is_confined() {
+                    "do this: it needs write access to the role, and a user other than root"
+                        .to_owned()
+                } else {
+                    format!("do this: it needs a rule in '{}'", action.key())
+                };
                 Err(access::forbidden(&text).into())
             }
             Self::Client(_) | Self::Executor(_) => Ok(()),
@@ -60,10 +75,10 @@ impl Caller<'_> {
 
     /// Authorizes access to a container: for its task's user, and for the user that it runs as.
     fn authorize_in(self, action: Action, context: &Context) -> Result<(), Box<Answer>> {
-        self.authorize(action, context.owner.as_deref())?;
+        self.authorize(action, context.owner.as_deref(), &context.role)?;
         match (&context.user, self) {
             (None, _) => Ok(()),
-            (Some(user), Self::Client(_)) => self.authorize(action, Some(user)),
+            (Some(user), Self::Client(_)) => self.authorize(action, Some(user), &context.role),
             (Some(_), Self::Executor(_)) => {
                 Err(access::forbidden("use a container of another user").into())
             }
@@ -93,11 +108,11 @@ pub(super) const fn serves(kind: Type) -> bool {
 pub(super) async fn call(
     server: &Server,
     caller: Caller<'_>,
-    headers: &HeaderMap,
+    Parts { headers, extensions, .. }: &Parts,
     call: Call,
 ) -> Outcome {
     let kind = call.r#type();
-    let request = Request { server, caller, headers, kind };
+    let request = Request { server, caller, headers, kind, peer: extensions.get().copied() };
     match kind {
         Type::LaunchNestedContainer => {
             launch::nested(request, request.argument(call.launch_nested_container)?).await
@@ -129,6 +144,7 @@ struct Request<'a> {
     caller: Caller<'a>,
     headers: &'a HeaderMap,
     kind: Type,
+    peer: Option<SocketAddr>,
 }
 
 impl Request<'_> {

@@ -107,8 +107,11 @@ fn prepare(lock: &VolumeLock, users: &[User], work_dir: &Path) -> io::Result<Pre
                  by an earlier version; try again, or restart the task"
             )));
         }
-        for entry in entries {
+        for entry in &entries {
             frozen.push(entry.freeze().map_err(busy)?);
+        }
+        if Entry::list(work_dir, &user.container)?.iter().any(|it| !entries.contains(it)) {
+            return Err(busy("a process of the task started during the freeze; try again".into()));
         }
     }
     Ok(Prepared { root, estimate, frozen })

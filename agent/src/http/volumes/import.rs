@@ -25,6 +25,7 @@ pub(super) async fn respond(admitted: Admitted, mut body: BodyDataStream) -> Res
         let limits = Limits { bytes_max, allows_external_links };
         let import = |root| lock.import_marker.import(&root, pipe::reader(&mut body), limits);
         let imported = lock.open().and_then(import);
+        let imported = imported.and_then(|summary| lock.clear_unfilled().map(|()| summary));
         drop(lock);
         match imported {
             Ok(summary) => {

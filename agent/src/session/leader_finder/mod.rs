@@ -11,6 +11,9 @@
 //! A long reconnect delay means a large cluster. Pauses then grow up to that delay, and double
 //! whenever a master accepts the call but does not answer. Otherwise an overloaded leader would
 //! spend all its time on calls that have already timed out.
+//!
+//! An agent that has just started does not know the size of the cluster. It takes repeated timeouts
+//! as a sign that many others are starting, and then retries at a random time in a growing window.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -33,6 +36,11 @@ const PAUSE_SLOW_MIN: Duration = Duration::from_millis(60);
 const PAUSE_SLOW_MAX: Duration = Duration::from_millis(500);
 /// Well below the masters' default of 75 s after which an agent is unreachable.
 const PAUSE_UNANSWERED_MAX: Duration = Duration::from_secs(30);
+/// Bounds of the window over which first registrations are spread after timeouts.
+const STAGGER_MIN: Duration = Duration::from_millis(500);
+const STAGGER_MAX: Duration = Duration::from_secs(16);
+/// The reconnect delay from which later registrations are spread too: that of the 400th agent.
+const STAGGERED_DELAY_MIN: Duration = Duration::from_millis(100);
 const PAUSE_REFUSED_MIN: Duration = Duration::from_millis(50);
 const PAUSE_REFUSED_MAX: Duration = Duration::from_secs(60);
 /// Each registration costs the other cluster a log entry.
@@ -60,6 +68,8 @@ pub(super) enum AttemptOutcome {
     NotLeader(Address),
     /// The connection failed.
     Unreachable(String),
+    /// Connecting timed out, or no socket was available.
+    Congested(String),
     /// The master accepted the call or registration but did not answer in time.
     Unanswered,
     /// A broken or silent stream, or a lower fence.
@@ -83,6 +93,10 @@ pub(super) struct Timeouts {
     pub(super) connect: Duration,
     /// Time from connecting until the master responds.
     pub(super) response: Duration,
+}
+
+impl Timeouts {
+    pub(super) const MAX: Self = Self { connect: CONNECT_MAX, response: RESPONSE_MAX };
 }
 
 /// The state of the search for the leader.
@@ -109,6 +123,8 @@ pub(super) struct LeaderFinder {
     slow_pauses: u32,
     refusals: u32,
     unanswered: u32,
+    /// Recent timeouts of this search.
+    timeout_count: u32,
     unreachable: BTreeMap<Address, Instant>,
     foreign: ForeignMasters,
     /// Consecutive unreachable masters since the last pause or response.
@@ -141,6 +157,7 @@ impl LeaderFinder {
             slow_pauses: 0,
             refusals: 0,
             unanswered: 0,
+            timeout_count: 0,
             unreachable: BTreeMap::new(),
             foreign: ForeignMasters::default(),
             unreachable_in_row: 0,
@@ -181,6 +198,28 @@ impl LeaderFinder {
         }
     }
 
+    /// Returns whether this process has yet to register.
+    pub(super) const fn is_first(&self) -> bool {
+        self.is_first
+    }
+
+    /// Makes a confirmed new leader the next target. The reconnect delay does not apply, because
+    /// the leader paces its hints.
+    pub(super) fn follow(&mut self, leader: Address) {
+        info!(master = %leader, "another master has become the leader");
+        self.search_started_at.get_or_insert_with(Instant::now);
+        self.hint = Some(leader);
+    }
+
+    /// Returns the window for the next try of a registration, once there have been more
+    /// timeouts than a silent minority of the masters explains.
+    fn stagger_window(&self) -> Option<Duration> {
+        let excess = self.timeout_count.checked_sub(self.master_count() / 2 + 1)?;
+        // An election while a fleet starts sends its registered agents into the same congestion.
+        let is_staggered = self.is_first || self.reconnect_delay >= STAGGERED_DELAY_MIN;
+        is_staggered.then(|| backoff(STAGGER_MIN, excess, STAGGER_MAX))
+    }
+
     /// Returns the master to try now.
     pub(super) fn target(&mut self) -> Address {
         self.redirect_target = self.hint.take();
@@ -193,6 +232,10 @@ impl LeaderFinder {
 
     /// Returns the timeouts for the current attempt.
     pub(super) fn timeouts(&self) -> Timeouts {
+        // Waiting costs a busy leader nothing, whereas a retry discards the work done so far.
+        if let Some(window) = self.stagger_window() {
+            return Timeouts { connect: CONNECT_MAX + window / 2, response: RESPONSE_MAX + window };
+        }
         let rounds = self.failures / self.master_count();
         // After a long reconnect delay, many agents are ahead of this one and the masters are busy.
         let scaled = |min: Duration, max| backoff(min.max(self.reconnect_delay), rounds, max);
@@ -208,8 +251,9 @@ impl LeaderFinder {
 
     /// Returns how long a registration may take. The reconnect delay estimates the leader's work on
     /// the agents ahead of this one, and registering again would only add to that work.
-    pub(super) const fn welcome_timeout(&self) -> Duration {
-        WELCOME_MIN.saturating_add(self.reconnect_delay)
+    pub(super) fn welcome_timeout(&self) -> Duration {
+        (WELCOME_MIN + self.stagger_window().unwrap_or_default())
+            .saturating_add(self.reconnect_delay)
     }
 
     /// Stores the reconnect delay that the master sent when it opened the session.
@@ -232,6 +276,7 @@ impl LeaderFinder {
         self.slow_pauses = 0;
         self.refusals = 0;
         self.unanswered = 0;
+        self.timeout_count = 0;
         self.unreachable.clear();
         self.foreign = ForeignMasters::default();
         self.deprioritize_last_master();
@@ -256,7 +301,31 @@ impl LeaderFinder {
         now: Instant,
     ) -> Result<Duration, Stop> {
         debug!(master = %target, ?end, "session ended");
-        if !matches!(end, AttemptOutcome::Unreachable(_)) {
+        match end {
+            AttemptOutcome::Congested(_) | AttemptOutcome::Unanswered => {
+                self.timeout_count += u32::from(self.stagger_window() < Some(STAGGER_MAX));
+            }
+            // These suggest an outage rather than load.
+            AttemptOutcome::Lost(_) | AttemptOutcome::Unreachable(_) => {
+                self.timeout_count = self.timeout_count.saturating_sub(1);
+            }
+            _ => {}
+        }
+        let pause = self.pause_after(target, end, now)?;
+        // A redirect is followed at once, and the leader spreads the retries that it asks for.
+        Ok(match self.stagger_window().filter(|_| self.hint.is_none()) {
+            Some(window) => pause.max(self.rng.random_range(Duration::ZERO..=window)),
+            None => pause,
+        })
+    }
+
+    fn pause_after(
+        &mut self,
+        target: &Address,
+        end: AttemptOutcome,
+        now: Instant,
+    ) -> Result<Duration, Stop> {
+        if !matches!(end, AttemptOutcome::Unreachable(_) | AttemptOutcome::Congested(_)) {
             self.unreachable_in_row = 0;
         }
         if let AttemptOutcome::NotLeader(leader) = &end
@@ -283,7 +352,7 @@ impl LeaderFinder {
                 Ok(self.record_failure(target, &reason, now).max(PAUSE_FOREIGN_MIN))
             }
             AttemptOutcome::Duplicate(reason) => Err(Stop::Duplicate(reason)),
-            AttemptOutcome::Unreachable(reason) => {
+            AttemptOutcome::Unreachable(reason) | AttemptOutcome::Congested(reason) => {
                 self.unreachable.insert(target.clone(), now);
                 self.unreachable_in_row += 1;
                 let pause = self.record_failure(target, &reason, now);

@@ -275,3 +275,32 @@ fn agent_exits_only_when_every_master_leads_to_another_cluster() {
     };
     assert_eq!(search_among(rebuilt), Some(Stop::Refused("other cluster".to_owned())));
 }
+
+#[test]
+fn first_registrations_spread_out_only_after_repeated_timeouts() {
+    let (masters, now) = (["a:1", "b:1", "c:1"].map(address), Instant::now());
+    let mut agents_by_second = [0; 16];
+    for seed in 0..1_600 {
+        let mut finder = LeaderFinder::new(masters.to_vec(), seed);
+        let time_out = |finder: &mut LeaderFinder| {
+            finder.next(&masters[0], AttemptOutcome::Congested(String::new()), now).unwrap()
+        };
+        let pauses = [(); 7].map(|()| time_out(&mut finder));
+        assert!(pauses[0].is_zero(), "one silent master is skipped at once");
+        agents_by_second[usize::try_from(pauses[6].as_secs()).unwrap()] += 1;
+        assert!(finder.timeouts().response.min(finder.welcome_timeout()) > STAGGER_MAX);
+        let redirect = AttemptOutcome::NotLeader(masters[2].clone());
+        assert_eq!(finder.next(&masters[1], redirect, now), Ok(Duration::ZERO));
+        finder.registered(&masters[0], "S0", Term(1));
+        assert!((0..7).all(|_| time_out(&mut finder) <= PAUSE_FAST_MAX));
+    }
+    assert!(agents_by_second.iter().all(|it| (50..150).contains(it)), "{agents_by_second:?}");
+}
+
+#[test]
+fn large_cluster_spreads_its_retries_after_connect_timeouts() {
+    let (master, now) = (address("a:1"), Instant::now());
+    let mut finder = after_reconnect_delay(STAGGERED_DELAY_MIN, now);
+    let pause = |_| finder.next(&master, AttemptOutcome::Congested(String::new()), now).unwrap();
+    assert!((0..30).map(pause).max().unwrap() > STAGGER_MAX / 2);
+}

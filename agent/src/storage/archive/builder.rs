@@ -215,11 +215,16 @@ impl Builder {
 
     /// Sets the remaining attributes, and makes the whole tree durable.
     pub(super) fn finish(mut self) -> io::Result<Summary> {
-        self.enter(Path::new(""))?;
-        let root = self.current().try_clone_to_owned()?;
-        self.leave()?;
+        let root = self.open[0].descriptor.try_clone()?;
+        self.close()?;
         fs::syncfs(root)?;
         Ok(self.summary)
+    }
+
+    /// Sets the remaining attributes. Nothing can be written afterwards.
+    pub(super) fn close(&mut self) -> io::Result<()> {
+        self.enter(Path::new(""))?;
+        self.leave()
     }
 
     fn create_directory(&mut self, entry: &Entry) -> io::Result<()> {
@@ -278,7 +283,7 @@ impl Builder {
     }
 
     fn current(&self) -> BorrowedFd<'_> {
-        self.open.last().expect("only `finish` leaves the root").descriptor.as_fd()
+        self.open.last().expect("only `close` leaves the root").descriptor.as_fd()
     }
 
     /// Validates a path, enters its directory and returns its last component.
@@ -335,7 +340,7 @@ fn allocated_bytes(inode: Inode<'_>) -> io::Result<u64> {
 
 /// Writes a file from front to back. The ranges that are neither written nor kept become holes.
 pub(super) struct FileWriter {
-    file: File,
+    pub(super) file: File,
     has_old_data: bool,
     /// The end of the last range.
     end: u64,

@@ -66,16 +66,7 @@ impl ImportMarker {
         let attributes: Attributes =
             rmp_serde::from_slice(&fs::read(&self.0)?).map_err(io::Error::other)?;
         let inode = Inode::Open(root.as_fd());
-        let is_disk = is_mount_root(&inode.stat()?);
-        for name in root_names(root.as_fd())? {
-            match open_directory(root, &name) {
-                Ok(kept) if is_disk && name == LOST_AND_FOUND => {
-                    let names = sorted_names(kept.as_fd())?;
-                    names.iter().try_for_each(|name| remove(kept.as_fd(), name))?;
-                }
-                _ => remove(root.as_fd(), &name)?,
-            }
-        }
+        empty(root)?;
         inode.set_attributes(&attributes, &Kind::Directory)?;
         rustix::fs::syncfs(root)?;
         self.remove()
@@ -97,6 +88,21 @@ impl ImportMarker {
         fs::remove_file(&self.0)?;
         sync_parent(&self.0)
     }
+}
+
+/// Removes the contents of a volume. The `lost+found` of a whole disk stays.
+pub(crate) fn empty(root: &OwnedFd) -> io::Result<()> {
+    let is_disk = is_mount_root(&Inode::Open(root.as_fd()).stat()?);
+    for name in root_names(root.as_fd())? {
+        match open_directory(root, &name) {
+            Ok(kept) if is_disk && name == LOST_AND_FOUND => {
+                let names = sorted_names(kept.as_fd())?;
+                names.iter().try_for_each(|name| remove(kept.as_fd(), name))?;
+            }
+            _ => remove(root.as_fd(), &name)?,
+        }
+    }
+    Ok(())
 }
 
 /// Extracts an archive into a directory and makes it durable. After an error, a part remains.

@@ -1,4 +1,4 @@
-//! Turns directory trees into streams and back: tar archives for backups, and differences for
+//! Turns directory trees into streams and back: tar archives for exports, and differences for
 //! moves. Both keep owners, modes, modification times, links, extended attributes, special files
 //! and holes. All functions block.
 //!
@@ -10,6 +10,7 @@
 //! - `compression.rs`: recognizes and decodes compressed archives
 //! - `import.rs`: extracts an archive into a volume, all or nothing
 //! - `send.rs`, `receive.rs`, `records.rs`: copies that send only what the receiver lacks
+//! - `mirror.rs`: such copies on one machine
 //! - `pipe.rs`: connects these blocking functions to HTTP bodies
 //!
 //! Below the root, no symbolic link is followed and no other file system is entered. Memory does
@@ -20,6 +21,7 @@ mod builder;
 pub(crate) mod compression;
 mod entry;
 pub(crate) mod import;
+pub(crate) mod mirror;
 mod pax;
 pub(crate) mod pipe;
 mod receive;

@@ -16,7 +16,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rustix::fs::{self, Statx};
 use twox_hash::XxHash64;
 
+use super::builder::FileWriter;
 use super::entry::Kind;
+use super::mirror::MirrorWriter;
 use super::records::{Block, Change, Item, Record, RecordReader, RecordWriter};
 use super::walk::{Contents, Node, walk};
 use super::{BLOCK_BYTES, Summary};
@@ -37,11 +39,16 @@ pub(super) fn send_as_of(
     inventory: impl Read,
     out: impl Write,
 ) -> io::Result<Summary> {
+    Sender::new(inventory, out, settle(now, root)?)?.run(root)
+}
+
+/// Syncs a tree. Returns the second before which a file must have last changed to get a version.
+pub(super) fn settle(now: SystemTime, root: &OwnedFd) -> io::Result<Option<i64>> {
     let settled = now.duration_since(UNIX_EPOCH).unwrap_or_default();
     let settled = settled.saturating_sub(TIMESTAMP_GRANULARITY).as_secs().cast_signed();
     let settled_before = (fs::fstatfs(root)?.f_type != TMPFS_MAGIC).then_some(settled);
     fs::syncfs(root)?;
-    Sender::new(inventory, out, settled_before)?.run(root)
+    Ok(settled_before)
 }
 
 /// Like `send`, but faster: it does not prepare for a later pass.
@@ -55,12 +62,17 @@ pub(crate) fn send_final(
 
 /// Reads a whole tree and writes its inventory.
 pub(super) fn scan(root: &OwnedFd, out: impl Write) -> io::Result<Summary> {
-    let mut empty = Vec::new();
-    RecordWriter::new(&mut empty, rand::random())?.finish(0)?;
+    let empty = empty_inventory()?;
     Sender { omits_data: true, ..Sender::new(&empty[..], out, None)? }.run(root)
 }
 
-struct Sender<R, W: Write> {
+pub(super) fn empty_inventory() -> io::Result<Vec<u8>> {
+    let mut empty = Vec::new();
+    RecordWriter::new(&mut empty, rand::random())?.finish(0)?;
+    Ok(empty)
+}
+
+pub(super) struct Sender<'a, R, W: Write> {
     inventory: RecordReader<R>,
     /// The inventory's next record.
     next: Record,
@@ -68,6 +80,8 @@ struct Sender<R, W: Write> {
     removed: Option<PathBuf>,
     out: RecordWriter<W>,
     omits_data: bool,
+    /// A local copy that gets the changes. The output is then its next inventory.
+    mirror: Option<MirrorWriter<'a>>,
     /// Files that last changed before this second get a version.
     settled_before: Option<i64>,
     /// Part of each version, because a crash can lose a change time and keep the change.
@@ -75,8 +89,8 @@ struct Sender<R, W: Write> {
     summary: Summary,
 }
 
-impl<R: Read, W: Write> Sender<R, W> {
-    fn new(inventory: R, out: W, settled_before: Option<i64>) -> io::Result<Self> {
+impl<'a, R: Read, W: Write> Sender<'a, R, W> {
+    pub(super) fn new(inventory: R, out: W, settled_before: Option<i64>) -> io::Result<Self> {
         let mut inventory = RecordReader::new(inventory)?;
         let boot_id = std::fs::read("/proc/sys/kernel/random/boot_id");
         Ok(Self {
@@ -85,22 +99,29 @@ impl<R: Read, W: Write> Sender<R, W> {
             out: RecordWriter::new(out, inventory.inventory_id)?,
             inventory,
             omits_data: false,
+            mirror: None,
             settled_before,
             boot: boot_id.map_or_else(|_| rand::random(), |id| XxHash64::oneshot(0, &id)),
             summary: Summary::default(),
         })
     }
 
-    fn run(mut self, root: &OwnedFd) -> io::Result<Summary> {
+    pub(super) fn writing_to(self, mirror: MirrorWriter<'a>) -> Self {
+        Self { omits_data: true, mirror: Some(mirror), ..self }
+    }
+
+    pub(super) fn run(mut self, root: &OwnedFd) -> io::Result<Summary> {
         let mut buffer = vec![0; BLOCK_BYTES];
         let vanished = walk(root, &mut |node| self.visit(node, &mut buffer))?;
         self.summary.unstable += vanished;
         self.advance_to(None)?;
+        self.mirror.as_mut().map_or(Ok(()), |it| it.builder.close())?;
         self.out.finish(self.summary.unstable)?;
         Ok(self.summary)
     }
 
     fn visit(&mut self, node: &Node<'_>, buffer: &mut [u8]) -> io::Result<bool> {
+        self.mirror.as_ref().map_or(Ok(()), |it| (it.check)(0))?;
         let version = self.version_of(&node.stat);
         let old = match self.advance_to(Some(node.path))? {
             Some(old) if old.version == Some(version) && node.linked_to.is_none() => {
@@ -125,10 +146,17 @@ impl<R: Read, W: Write> Sender<R, W> {
         let is_settled = self.settled_before.is_some_and(|it| node.stat.stx_ctime.tv_sec < it);
         let version = (is_settled && contents.is_some()).then_some(version);
         self.summary.entries += u64::from(!entry.path.is_empty());
-        self.out.write(&Record::Item(Item { entry, version, change }))?;
-        if let Some(contents) = contents {
-            self.send_blocks(&contents, buffer)?;
+        self.out.write(&Record::Item(Item { entry: entry.clone(), version, change }))?;
+        let applied = self.mirror.as_mut().map(|it| it.apply(&entry, change, contents.as_ref()));
+        let mut copy = applied.transpose()?.flatten();
+        let Some(contents) = contents else { return Ok(true) };
+        if self.mirror.is_none() || copy.is_some() {
+            self.send_blocks(&contents, buffer, &mut copy)?;
         }
+        if let Some((mirror, copy)) = self.mirror.as_mut().zip(copy) {
+            mirror.builder.finish_file(copy, &entry)?;
+        }
+        self.summary.unstable += u64::from(contents.has_changed()?);
         Ok(true)
     }
 
@@ -143,23 +171,43 @@ impl<R: Read, W: Write> Sender<R, W> {
         Ok(())
     }
 
-    fn send_blocks(&mut self, contents: &Contents, buffer: &mut [u8]) -> io::Result<()> {
+    fn send_blocks(
+        &mut self,
+        contents: &Contents,
+        buffer: &mut [u8],
+        copy: &mut Option<FileWriter>,
+    ) -> io::Result<()> {
         let mut offset = 0;
         while let Some(extent) = contents.extent_from(offset)? {
             offset = extent.end;
-            contents.read(extent, buffer, |offset, data| self.send_block(offset, data))?;
+            contents.read(extent, buffer, |offset, data| {
+                self.send_block(offset, data, copy.as_mut())
+            })?;
         }
-        self.summary.unstable += u64::from(contents.has_changed()?);
         Ok(())
     }
 
-    fn send_block(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn send_block(
+        &mut self,
+        offset: u64,
+        data: &[u8],
+        copy: Option<&mut FileWriter>,
+    ) -> io::Result<()> {
         let block = Block::of(offset, data);
         self.summary.bytes += block.length;
         while matches!(self.next, Record::Block(old) if old.offset < offset) {
             self.take()?;
         }
-        if self.omits_data || self.next == Record::Block(block) {
+        let is_known = self.next == Record::Block(block);
+        if let Some((mirror, copy)) = self.mirror.as_ref().zip(copy) {
+            (mirror.check)(block.length)?;
+            if is_known {
+                copy.keep(offset..offset + block.length)?;
+            } else {
+                copy.write(offset, data)?;
+            }
+        }
+        if self.omits_data || is_known {
             return self.out.write(&Record::Block(block));
         }
         self.summary.copied_bytes += block.length;
@@ -189,6 +237,7 @@ impl<R: Read, W: Write> Sender<R, W> {
 
     fn remove(&mut self, path: &Path) -> io::Result<()> {
         self.removed = Some(path.to_owned());
+        self.mirror.as_mut().map_or(Ok(()), |it| it.builder.remove(path))?;
         self.out.write(&Record::Remove(path.into()))
     }
 

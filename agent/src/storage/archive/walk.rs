@@ -143,7 +143,7 @@ impl Node<'_> {
 
 /// The data of a regular file, up to the length that it had when it was listed.
 pub(super) struct Contents {
-    file: File,
+    pub(super) file: File,
     stat: Statx,
 }
 

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use resources::cluster::usage::MEGABYTE;
 
-pub(super) use self::tools::{IfLocked, LockedDirectory};
+pub(super) use self::tools::{IfLocked, LockedDirectory, run_in};
 
 /// The hard limit of one volume. It is chosen at CREATE and stored in the volume's stamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

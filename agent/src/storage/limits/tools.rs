@@ -80,7 +80,7 @@ impl LockedDirectory {
 }
 
 /// Runs a tool in `directory`, and returns its output if it exits with one of `codes`.
-pub(super) fn run_in(
+pub(crate) fn run_in(
     directory: &Path,
     input: Stdio,
     codes: &[i32],

@@ -18,6 +18,7 @@ use resources::cluster::usage::{
     self as reported, Enforcement, HostCondition, UsageReport, size_bytes,
 };
 use resources::resource::Resource;
+use resources::task::ExecutorName;
 
 pub(crate) use self::tree::walk;
 use crate::core::event::VolumeKey;
@@ -54,7 +55,11 @@ impl VolumeUsage {
 }
 
 /// Builds the report for the leader.
-pub(crate) fn report(usage: &Usage, host: Option<HostCondition>) -> UsageReport {
+pub(crate) fn report(
+    usage: &Usage,
+    host: Option<HostCondition>,
+    tasks: BTreeMap<ExecutorName, reported::TaskUsage>,
+) -> UsageReport {
     let volumes = usage.iter().map(|(key, used)| {
         let usage = reported::VolumeUsage {
             bytes: used.bytes,
@@ -66,7 +71,7 @@ pub(crate) fn report(usage: &Usage, host: Option<HostCondition>) -> UsageReport 
         };
         ((key.role.clone(), key.id.clone()), usage)
     });
-    Arc::new(reported::Measurements { volumes: volumes.collect(), host })
+    Arc::new(reported::Measurements { volumes: volumes.collect(), host, tasks })
 }
 
 /// A handle to the measuring thread.

@@ -196,13 +196,17 @@ impl Volumes {
     ) -> rustix::io::Result<Existing> {
         let name = relative.file_name().ok_or(Errno::INVAL)?;
         let parent = open_parent(root, relative, IfMissing::Make)?;
-        if !make_child(&parent, name, Mode::RWXU)? {
+        let make = || {
+            let is_subvolume = self.make_subvolume(&parent, name, &root.join(relative));
+            make_child(&parent, name, Mode::RWXU).map(|is_new| is_new || is_subvolume)
+        };
+        if !make()? {
             let existing = self.examine(new_volume, &open_child(&parent, name)?)?;
             if existing != Existing::Leftover {
                 return Ok(existing);
             }
             self.move_aside(new_volume, root, relative, &parent)?;
-            make_child(&parent, name, Mode::RWXU)?;
+            make()?;
         }
         created.push((parent, name.to_owned()));
         Ok(Existing::Adopted)

@@ -8,7 +8,9 @@
 //! - `create.rs`: CREATE, and the data left by earlier volumes
 //! - `adopt.rs`: takes over the directories of a Mesos agent
 //! - `enforcement.rs`: hard limits, and where the data of a volume is
+//! - `staging.rs`: btrfs subvolumes, and the places for the copies of backups
 //! - `stamp.rs`: identifies directories across reboots and restores
+//! - `unfilled.rs`: marks the volumes that a job has yet to fill
 //! - `trash.rs`: moves directories to the trash and empties it
 //! - `directory.rs`, `removal.rs`: directory operations on file descriptors
 //!
@@ -20,8 +22,10 @@ mod create;
 pub(crate) mod directory;
 pub(crate) mod enforcement;
 mod removal;
+pub(crate) mod staging;
 pub(crate) mod stamp;
 mod trash;
+mod unfilled;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -196,6 +200,7 @@ impl Volumes {
     /// Checks that the volume's directory exists and matches its record, and mounts its image if it
     /// has one. The error is the reason.
     pub(crate) fn verify(&self, volume: &Resource, record: &VolumeRecord) -> Result<(), String> {
+        self.check_not_abandoned(volume)?;
         let location = self.locate(volume)?;
         let found = location
             .open()

@@ -89,6 +89,8 @@ impl Model {
         let checkpoint_id = CheckpointId::parse("k1").unwrap();
         let identity = Identity { checkpoint_id, boot_counter, info };
         let settings = Settings {
+            leader_timeout: Duration::from_secs(3),
+            resolves_names: false,
             scheme: resources::cluster::transfer::Scheme::Http,
             nonce: boot_counter,
             registration_timeout: Duration::from_secs(60),

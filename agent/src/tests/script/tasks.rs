@@ -17,7 +17,7 @@ use crate::core::tasks::DurableTasks;
 use crate::core::tasks::event::{
     ExecutorRecovery, LaunchFacts, SupervisorEvent, SupervisorEventKind, TaskEvent, TaskWrite,
 };
-use crate::core::tasks::row::{ExecutorKind, FrameworkTraits, StatusRow, TaskName};
+use crate::core::tasks::row::{Crash, ExecutorKind, FrameworkTraits, StatusRow, TaskName};
 
 pub(crate) fn write(durable: &mut DurableTasks, row: TaskWrite) {
     match row {
@@ -175,6 +175,11 @@ fn supervisor_event(text: &str) -> SupervisorEvent {
     let kind = match words[1] {
         "accepted" => SupervisorEventKind::Accepted(list(words[2])),
         "ended" => SupervisorEventKind::Ended(words[2].parse().unwrap()),
+        "crashed" => {
+            let number = words[3].parse().unwrap();
+            let crash = Crash { number, failures: number };
+            SupervisorEventKind::Crashed(Box::new(status(words[2], "KILLING", None)), crash)
+        }
         task_id => SupervisorEventKind::Status(Box::new(status(task_id, words[2], None))),
     };
     SupervisorEvent { number: words[0].parse().unwrap(), kind }
@@ -192,7 +197,7 @@ pub(crate) fn instruction(
         "kill" => {
             let TaskName { framework_id, task_id } = task(name);
             let grace = (!rest.is_empty()).then(|| seconds(rest));
-            Instruction::Kill { framework_id, task_id, grace }
+            Instruction::Kill { framework_id, task_id, grace, stop: None }
         }
         "acked" => {
             let name = task(name);

@@ -1,11 +1,14 @@
 //! A PostgreSQL service under continuous writes, for drills that must lose no committed row. It is
-//! the service of `examples/postgres.yaml`, and needs PostgreSQL on this machine.
+//! the service of `service.yaml`, and needs PostgreSQL on this machine.
 //!
 //! - `psql.rs`: queries, and the client that writes the rows
+//! - `names.rs`: lookups of the instance's name
 
+mod names;
 mod psql;
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
@@ -22,7 +25,7 @@ use crate::client::{Outcome, wait};
 use crate::cluster::process;
 use crate::report::record::invariant::Invariant;
 
-const EXAMPLE: &str = include_str!("../../../../examples/postgres.yaml");
+const SERVICE: &str = include_str!("service.yaml");
 
 /// The size of the volume in the first version of the definition.
 pub(super) const VOLUME_MIB: usize = 1024;
@@ -41,13 +44,7 @@ impl Database {
     /// Starts the service and the writer. Returns `None`, and records the skip in the fixture, if
     /// PostgreSQL is not installed.
     pub(super) async fn create(fixture: &mut Fixture) -> anyhow::Result<Option<Self>> {
-        let Some(psql) = Psql::find() else {
-            let reason = "all rounds: no server in /usr/lib/postgresql; install postgresql";
-            fixture.skipped.push(reason.to_owned());
-            return Ok(None);
-        };
-        let name = format!("drill-{}pg", fixture.run_prefix);
-        let mut database = Self { name, psql, ledger: Arc::default(), writer: None, verified: 0 };
+        let Some(mut database) = Self::find(fixture) else { return Ok(None) };
         if let Err(error) = database.start(fixture).await {
             return Err(match database.delete(fixture).await {
                 Ok(()) => error,
@@ -57,8 +54,34 @@ impl Database {
         Ok(Some(database))
     }
 
+    /// Like [`Self::create`], but starts nothing.
+    pub(super) fn find(fixture: &mut Fixture) -> Option<Self> {
+        let Some(psql) = Psql::find() else {
+            let reason = "all rounds: no server in /usr/lib/postgresql; install postgresql";
+            fixture.skipped.push(reason.to_owned());
+            return None;
+        };
+        let name = format!("drill-{}pg", fixture.run_prefix);
+        Some(Self { name, psql, ledger: Arc::default(), writer: None, verified: 0 })
+    }
+
+    /// Returns the `env` of a definition other than `service.yaml`.
+    pub(super) fn environment(&self) -> serde_json::Value {
+        serde_json::json!({"PGBIN": self.psql.folder, "PGPASSWORD": self.psql.password})
+    }
+
+    /// Makes the writer find the instance through these DNS servers instead of the masters.
+    pub(super) fn connect_by_name(&mut self, servers: Vec<SocketAddr>, port: u16) {
+        self.psql.by_name = Some((servers, port));
+    }
+
     async fn start(&mut self, fixture: &Fixture) -> anyhow::Result<()> {
         self.apply(fixture, 0).await?;
+        self.start_writing(fixture).await
+    }
+
+    /// Creates the table and starts the writer, once the applied service is ready.
+    pub(super) async fn start_writing(&mut self, fixture: &Fixture) -> anyhow::Result<()> {
         self.ready(fixture).await?;
         self.query(fixture, "CREATE TABLE drill (id bigint PRIMARY KEY)").await?;
         let (api, ledger) = (fixture.api()?, Arc::clone(&self.ledger));
@@ -74,7 +97,7 @@ impl Database {
 
     /// Applies the definition. Each `version` has 1 MiB more memory and volume than the one before.
     pub(super) async fn apply(&self, fixture: &Fixture, version: usize) -> anyhow::Result<()> {
-        let mut text = EXAMPLE.to_owned();
+        let mut text = SERVICE.to_owned();
         for (old, new) in [
             ("name: postgres", format!("name: {}", self.name)),
             ("role: db", "role: drill".to_owned()),
@@ -82,7 +105,7 @@ impl Database {
             ("mem: 512MiB", format!("mem: {}MiB", 512 + version)),
             ("size: 1GiB", format!("size: {}MiB", VOLUME_MIB + version)),
         ] {
-            ensure!(text.contains(old), "examples/postgres.yaml has no '{old}'");
+            ensure!(text.contains(old), "service.yaml has no '{old}'");
             text = text.replace(old, &new);
         }
         fixture.api()?.apply_service_file(&text).send().await?;
@@ -156,6 +179,28 @@ impl Database {
             committed[committed.len() - accepted..].iter().filter(|id| rows.contains(id));
         let finished = finished.count();
         Ok(Round { accepted, finished, volumes: 1, violations, ..Round::default() })
+    }
+
+    /// Stops expecting the rows that were acknowledged after a Unix time. The server must be down.
+    pub(super) async fn give_up_rows_after(&self, time: f64) -> anyhow::Result<()> {
+        // A new error shows that the writer has recorded its last acknowledgement.
+        self.ledger.lock().last_error.clear();
+        wait::until("the writer is disconnected", DEADLINE, async || {
+            if self.ledger.lock().last_error.is_empty() { Err("it writes".into()) } else { Ok(()) }
+        })
+        .await?;
+        let mut ledger = self.ledger.lock();
+        let kept = ledger.committed_at.partition_point(|at| *at < time);
+        ledger.committed.truncate(kept);
+        ledger.committed_at.truncate(kept);
+        Ok(())
+    }
+
+    /// Reports damaged tables and indexes, and whether the writer has reached an empty database.
+    pub(super) async fn check_integrity(&self, fixture: &Fixture) -> anyhow::Result<Vec<String>> {
+        let damage = self.psql.amcheck(&self.instance(fixture).await?).await?;
+        let was_empty = self.ledger.lock().saw_empty_database;
+        Ok(damage.into_iter().chain(was_empty.then(|| "an empty database served".into())).collect())
     }
 
     /// Stops the writer, and deletes the service with its volume.

@@ -111,8 +111,8 @@ pub(super) fn faults(page: &mut String, recording: &Recording) -> fmt::Result {
 
 pub(super) fn drills(page: &mut String, drills: &[DrillRun]) -> fmt::Result {
     page.push_str(
-        "<section><h2>Drills</h2><p class=\"about\">The command below each one repeats it with \
-         the same seed.</p><table>\n<tr><th></th><th class=\"number\">Rounds</th>\
+        "<section><h2>Drills</h2><p class=\"about\">The command below each one repeats it.\
+         </p><table>\n<tr><th></th><th class=\"number\">Rounds</th>\
          <th class=\"number\">Operations</th><th class=\"number\">Duration</th><th></th></tr>\n",
     );
     for drill in drills {
@@ -128,6 +128,12 @@ pub(super) fn drills(page: &mut String, drills: &[DrillRun]) -> fmt::Result {
             Escaped(drill.description),
             Escaped(&drill.rerun_command)
         )?;
+        if !drill.summary.table.is_empty() {
+            let (table, totals) = (Escaped(&drill.summary.table), Escaped(&drill.summary.totals));
+            let open = if drills.len() == 1 { " open" } else { "" };
+            write!(page, "<details{open}><summary>Rounds</summary><pre>{table}</pre>")?;
+            write!(page, "<small style=\"white-space:pre-line\">{totals}</small></details>")?;
+        }
         for skipped in &drill.summary.skipped {
             write!(page, "<small>Skipped: {}</small>", Escaped(skipped))?;
         }

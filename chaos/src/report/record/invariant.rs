@@ -29,6 +29,8 @@ pub enum Invariant {
     CountersMonotonic,
     /// The cluster recovers without intervention.
     Heals,
+    /// A failover restarts no instance.
+    NoRestarts,
     /// No process exits unexpectedly.
     NoCrashes,
     /// No process logs an error.
@@ -37,7 +39,7 @@ pub enum Invariant {
 
 impl Invariant {
     /// All invariants.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Linearizable,
         Self::TransfersAtomic,
         Self::IdempotentKeys,
@@ -51,6 +53,7 @@ impl Invariant {
         Self::MetricsAgree,
         Self::CountersMonotonic,
         Self::Heals,
+        Self::NoRestarts,
         Self::NoCrashes,
         Self::NoErrors,
     ];
@@ -76,6 +79,7 @@ impl Invariant {
             Self::MetricsAgree => "Metrics agree with the lists",
             Self::CountersMonotonic => "No counter decreases while its process runs",
             Self::Heals => "The cluster recovers by itself once the faults end",
+            Self::NoRestarts => "A failover restarts no instance of a service",
             Self::NoCrashes => "No process exits unexpectedly",
             Self::NoErrors => "No process logs an error",
         }
@@ -114,6 +118,7 @@ impl Invariant {
                 "A leader serves, all agents are back under their ids, and nothing is pending, \
                  without manual intervention."
             }
+            Self::NoRestarts => "One check is one running instance after one failover.",
             Self::NoCrashes => "A service manager's restart would hide such a crash.",
             Self::NoErrors => "An ERROR line means that an operator must act.",
         }

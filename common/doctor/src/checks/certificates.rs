@@ -16,7 +16,26 @@ pub(super) fn all(survey: &Survey, now: f64) -> Vec<Finding> {
     let agents = survey.diagnostics.certificates.iter().map(|it| (short(&it.name).to_owned(), it));
     let mut findings = check(&Subject::Masters, "masters", masters.collect(), now);
     findings.extend(check(&Subject::Agents, "agents", agents.collect(), now));
+    findings.extend(missing_issuers(survey));
     findings
+}
+
+/// Finds the masters that cannot issue certificates, if others can.
+fn missing_issuers(survey: &Survey) -> Option<Finding> {
+    let having = |name: &str| -> Vec<&String> {
+        survey.certificates.iter().filter(|(_, it)| it.name == name).map(|(at, _)| at).collect()
+    };
+    let issuers = Some(having("issuer")).filter(|all| !all.is_empty())?;
+    let names = listed(having("public").into_iter().filter(|at| !issuers.contains(at)).cloned())?;
+    let message = format!("masters that cannot renew the certificates of joined agents: {names}");
+    let advice = "give all masters the files of --issuer-dir";
+    Some(Finding::new(
+        Severity::Warning,
+        Kind::CertificateExpiry,
+        Subject::Masters,
+        message,
+        advice,
+    ))
 }
 
 fn check(
@@ -38,7 +57,7 @@ fn check(
     let expiring = listed(expiring).map(|names| {
         let message = format!("certificates of {owners} that expire: {names}");
         let advice = "renew them, or their CA if it expires first, and copy them to the hosts: \
-                      holdfast init renew";
+                      holdfast init renew; a joined agent logs why its renewal fails";
         Finding::new(Severity::Problem, Kind::CertificateExpiry, subject.clone(), message, advice)
     });
     let misnamed = all.iter().filter_map(|(name, certificate)| {

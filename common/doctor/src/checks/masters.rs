@@ -57,6 +57,10 @@ fn check_master(master: &Master, members: &[Member]) -> Vec<Finding> {
     };
     let name = format!("master {}", server.id);
     let mut findings = Vec::new();
+    if let Some(error) = &server.snapshot_error {
+        let advice = "make its --snapshot-dir writable, with free space; it retries every minute";
+        findings.push(problem(format!("{name} {error}"), advice));
+    }
     if server.disk_full {
         let message = format!("the disk of {name} is full");
         findings.push(problem(message, "free space on the disk of its --work-dir"));

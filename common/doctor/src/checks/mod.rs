@@ -2,13 +2,17 @@
 //!
 //! - `masters.rs`: consensus, and the masters' disks, clocks and versions
 //! - `certificates.rs`: the certificates of masters and agents
+//! - `secrets.rs`: the masters' keys for secrets
 //! - `agents.rs`: agents, their disks and their drains
 //! - `volumes.rs`: volumes, their resizes and their moves
 //! - `services.rs`: services and their instances
+//! - `backups.rs`: the backups of instances
 
 mod agents;
+pub(crate) mod backups;
 mod certificates;
 mod masters;
+mod secrets;
 mod services;
 mod volumes;
 
@@ -23,9 +27,11 @@ const NAMED_MAX: usize = 5;
 pub fn examine(survey: &Survey, now: f64) -> Vec<Finding> {
     let mut findings = masters::all(survey);
     findings.extend(certificates::all(survey, now));
+    findings.extend(secrets::all(survey));
     findings.extend(agents::all(survey));
     findings.extend(volumes::all(survey));
     findings.extend(services::all(survey));
+    findings.extend(backups::all(survey, now));
     findings.extend(survey.diagnostics.restore_open.then(unfinished_restore));
     findings.extend(survey.gaps.iter().map(gap));
     findings.sort_by_key(|finding| finding.severity);

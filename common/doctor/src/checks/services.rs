@@ -41,7 +41,7 @@ pub(super) fn all(survey: &Survey) -> Vec<Finding> {
 }
 
 const fn is_down(service: &ServiceStatus) -> bool {
-    service.desired > 0 && service.ready == 0
+    service.desired > 0 && service.ready == 0 && !service.stopped
 }
 
 /// A new leader does not know the health of an instance until its agent has registered.
@@ -53,7 +53,11 @@ fn is_reconnecting(instance: &InstanceStatus) -> bool {
 fn availability(service: &ServiceStatus) -> Option<Finding> {
     let ServiceStatus { name, ready, desired, instances, .. } = service;
     let (severity, kind, state) = match service.state {
+        _ if service.stopped => (Severity::Note, Kind::ServiceNotReady, "is stopped"),
         ServiceState::Ready => return None,
+        ServiceState::Degraded if service.settled && ready * 2 > *desired as usize => {
+            (Severity::Warning, Kind::ServiceNotReady, "has stopped instances")
+        }
         ServiceState::Deploying | ServiceState::Updating
             if instances.iter().any(is_reconnecting) =>
         {

@@ -116,6 +116,8 @@ actions! {
     ReactivateAgent "reactivate_agents" "agents" Whole;
     /// Change the Raft membership (Holdfast extension).
     ManageServers "manage_servers" "servers" Whole;
+    /// Cause failovers with a live drill (Holdfast extension). Only a rule grants it.
+    RunDrill "run_drills" "servers" Whole;
     /// Replace the ACLs (Holdfast extension).
     ManageAcls "manage_acls" "acls" Whole;
     /// Enable or disable the role guard of a role (Holdfast extension).
@@ -144,12 +146,20 @@ actions! {
     KillTask "kill_tasks" "users" Names;
     /// Create, change and delete the services of a role (Holdfast extension).
     ManageService "manage_services" "roles" Roles;
+    /// Set and delete the secrets of a role (Holdfast extension).
+    ManageSecret "manage_secrets" "roles" Roles;
+    /// List the secrets of a role, without their values (Holdfast extension).
+    ViewSecret "view_secrets" "roles" Roles;
     /// Read the data of a role's volume (Holdfast extension).
     ExportVolume "export_volumes" "roles" Roles;
     /// Write the data of a role's volume (Holdfast extension).
     ImportVolume "import_volumes" "roles" Roles;
     /// Move a role's volume to another agent (Holdfast extension).
     MoveVolume "move_volumes" "roles" Roles;
+    /// Back up the services of a role, and verify their backups (Holdfast extension).
+    BackupService "backup_services" "roles" Roles;
+    /// Restore, recover and clone the services of a role (Holdfast extension).
+    RestoreService "restore_services" "roles" Roles;
 }
 
 /// For each action that gives the power of other actions, those actions. If none of its own rules
@@ -170,6 +180,10 @@ pub(super) const PREREQUISITES: &[(Action, &[Action])] = {
         (A::AttachOutput, &[A::AccessSandbox]),
         (A::KillTask, &[A::ViewTask, A::TeardownFramework]),
         (A::ManageService, &[A::RegisterFramework, A::TeardownFramework]),
+        (A::ManageSecret, &[A::ManageService]),
+        (A::BackupService, &[A::ManageService]),
+        (A::RestoreService, &[A::ManageService]),
+        (A::ViewSecret, &[A::ViewRole]),
         (A::ExportVolume, &[A::ViewRole, A::AccessSandbox]),
         (A::ImportVolume, &[A::ViewRole, A::AccessSandbox, A::CreateVolume]),
         (
@@ -178,6 +192,15 @@ pub(super) const PREREQUISITES: &[(Action, &[Action])] = {
         ),
     ]
 };
+
+/// Actions that 0.2.0 rejects, each with the action that decides in ACLs that lack its key. ACLs
+/// that were written before an action existed thereby neither open it to all nor deny it to all.
+pub(super) const FALLBACKS: &[(Action, Action)] = &[
+    (Action::ManageSecret, Action::ManageService),
+    (Action::ViewSecret, Action::ViewRole),
+    (Action::BackupService, Action::ManageService),
+    (Action::RestoreService, Action::ManageService),
+];
 
 /// Actions whose rules the previous release accepted without reading them.
 pub(super) const FORMERLY_IGNORED: &[Action] = &[

@@ -11,6 +11,7 @@ use thiserror::Error;
 use super::cram_md5::Challenge;
 use super::credentials::{Credentials, SecretCheck, digest};
 use super::hashes::HashVerifier;
+use super::principals::Principals;
 
 /// The authentication realm of an endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,6 +77,7 @@ pub struct Unauthenticated;
 pub struct Authenticator {
     credentials: Arc<Credentials>,
     verifier: HashVerifier,
+    principals: Principals,
     required: AuthRequirements,
 }
 
@@ -84,7 +86,14 @@ impl Authenticator {
     #[must_use]
     pub fn new(credentials: Credentials, required: AuthRequirements) -> Self {
         let (credentials, verifier) = (Arc::new(credentials), HashVerifier::default());
-        Self { credentials, verifier, required }
+        let principals = Principals::new(Arc::clone(&credentials), Arc::default());
+        Self { credentials, verifier, principals, required }
+    }
+
+    /// Returns the principals that are created at run time. Only HTTP clients can use them.
+    #[must_use]
+    pub const fn principals(&self) -> &Principals {
+        &self.principals
     }
 
     /// Returns the principal of an HTTP request, or `None` if the realm needs no authentication.
@@ -101,7 +110,10 @@ impl Authenticator {
             Realm::Readwrite => self.required.readwrite,
             Realm::Scheduler => self.required.frameworks,
         };
-        if required { self.check(authorization).await.map(Some) } else { Ok(None) }
+        if !required {
+            return Ok(None);
+        }
+        self.check(authorization, Some(&self.principals)).await.map(Some)
     }
 
     /// Returns whether any credentials are configured. Without them no request has a principal.
@@ -122,7 +134,7 @@ impl Authenticator {
         if self.credentials.is_empty() || authorization.is_none() {
             return if self.required.agents { Err(Unauthenticated) } else { Ok(None) };
         }
-        self.check(authorization).await.map(Some)
+        self.check(authorization, None).await.map(Some)
     }
 
     /// Returns the principal of a v0 driver that has answered a CRAM-MD5 challenge. As for agents,
@@ -142,9 +154,16 @@ impl Authenticator {
         principal.map(Some).ok_or(Unauthenticated)
     }
 
-    async fn check(&self, authorization: Option<&str>) -> Result<Principal, Unauthenticated> {
+    async fn check(
+        &self,
+        authorization: Option<&str>,
+        accounts: Option<&Principals>,
+    ) -> Result<Principal, Unauthenticated> {
         let (principal, secret) = authorization.and_then(parse_basic).ok_or(Unauthenticated)?;
         let (principal, presented) = (Principal::new(principal), digest(&secret));
+        if accounts.is_some_and(|accounts| accounts.accepts(&principal, &presented)) {
+            return Ok(principal);
+        }
         let is_valid = match self.credentials.check(&principal, &presented) {
             SecretCheck::Valid => true,
             SecretCheck::Invalid => false,
@@ -166,7 +185,7 @@ impl Authenticator {
 
 /// Parses a Basic header into principal and secret. Splits at the first colon, so a secret may
 /// contain colons (RFC 7617; Mesos rejects them).
-fn parse_basic(header: &str) -> Option<(String, String)> {
+pub(super) fn parse_basic(header: &str) -> Option<(String, String)> {
     let (scheme, encoded) = header.split_once(' ')?;
     if !scheme.eq_ignore_ascii_case("basic") {
         return None;

@@ -101,6 +101,17 @@ impl Credentials {
         self.0.is_empty()
     }
 
+    /// Returns whether the file has this principal.
+    #[must_use]
+    pub fn contains(&self, principal: &Principal) -> bool {
+        self.0.contains_key(principal)
+    }
+
+    /// Returns the principals, by name.
+    pub fn names(&self) -> impl Iterator<Item = &Principal> {
+        self.0.keys()
+    }
+
     /// Returns a principal's CRAM-MD5 key, which cannot be derived from an Argon2 hash.
     pub(super) fn cram_md5_key(&self, principal: &Principal) -> Option<Key> {
         match self.0.get(principal)? {

@@ -4,6 +4,7 @@
 //!
 //! - `credentials.rs`: the credentials file
 //! - `hashes.rs`: verification of Argon2 hashes, with a cache
+//! - `principals.rs`: the principals that are created at run time, and their revocation
 //! - `authn.rs`: HTTP Basic authentication and realms
 //! - `cram_md5.rs`: challenge-response authentication of v0 drivers
 //! - `cross_site.rs`: refuses requests that other sites trigger in a browser
@@ -21,6 +22,7 @@ mod cram_md5;
 mod credentials;
 pub mod cross_site;
 mod hashes;
+mod principals;
 pub mod user;
 mod viewer;
 
@@ -32,4 +34,5 @@ pub use authz::{AclSnapshot, Authorizer, Forbidden};
 pub use cram_md5::Challenge;
 pub use credentials::{Credentials, InvalidCredentials};
 pub use hashes::hash;
+pub use principals::{Principals, REVOKED, Revocation, secret_digest};
 pub use viewer::{Viewer, is_service};

@@ -8,6 +8,7 @@ use resources::resource::Resource;
 use resources::set::Resources;
 use resources::task::framework::FrameworkInfo;
 use resources::types::id::Principal;
+use resources::types::role::Role;
 
 use super::action::Action;
 use super::authz::Authorizer;
@@ -32,7 +33,11 @@ impl<'a> Viewer<'a> {
     /// Creates a viewer for `principal`.
     #[must_use]
     pub fn new(authorizer: &'a Authorizer, principal: Option<&'a Principal>) -> Self {
-        Self { authorizer, principal, can_view_all_roles: authorizer.is_open(Action::ViewRole) }
+        Self {
+            authorizer,
+            principal,
+            can_view_all_roles: authorizer.is_open_to(principal, Action::ViewRole),
+        }
     }
 
     /// Returns the authenticated principal, if any.
@@ -41,10 +46,16 @@ impl<'a> Viewer<'a> {
         self.principal
     }
 
-    /// Returns whether there are no ACLs, so that filtering can be skipped.
+    /// Returns whether everything is visible, so that filtering can be skipped.
     #[must_use]
     pub fn is_unlimited(&self) -> bool {
-        self.authorizer.has_no_acls()
+        self.authorizer.is_unlimited(self.principal)
+    }
+
+    /// Returns whether the principal has no rights outside one role.
+    #[must_use]
+    pub fn is_confined(&self) -> bool {
+        self.authorizer.is_confined(self.principal)
     }
 
     /// Returns whether the role is visible.
@@ -103,7 +114,8 @@ impl<'a> Viewer<'a> {
     /// Returns whether a framework is visible, based on its user. See also [`is_service`].
     #[must_use]
     pub fn can_view_framework(&self, framework: &FrameworkInfo) -> bool {
-        let may_view = |user: &str| self.may(Action::ViewFramework, Some(user));
+        let may_view =
+            |user: &str| self.may_in(Action::ViewFramework, Some(user), framework.only_role());
         // A service subscribes with the user of its current definition.
         let subscribed = || decode_binary::<v1::FrameworkInfo>(framework.wire.as_bytes());
         may_view(&framework.user)
@@ -113,26 +125,30 @@ impl<'a> Viewer<'a> {
     /// Returns whether all tasks are visible, so that per-task checks can be skipped.
     #[must_use]
     pub fn can_view_all_tasks(&self) -> bool {
-        self.authorizer.is_open(Action::ViewTask)
+        self.authorizer.is_open_to(self.principal, Action::ViewTask)
     }
 
     /// Returns whether a task that runs as `user` (by default the framework's user) is visible.
     #[must_use]
     pub fn can_view_task(&self, framework: &FrameworkInfo, user: Option<&str>) -> bool {
-        self.may(Action::ViewTask, Some(user.unwrap_or(&framework.user)))
+        self.may_in(Action::ViewTask, Some(user.unwrap_or(&framework.user)), framework.only_role())
     }
 
     /// Returns whether all executors are visible, so that per-executor checks can be skipped.
     #[must_use]
     pub fn can_view_all_executors(&self) -> bool {
-        self.authorizer.is_open(Action::ViewExecutor)
+        self.authorizer.is_open_to(self.principal, Action::ViewExecutor)
     }
 
     /// Returns whether an executor that runs as `user` (by default the framework's user) is
     /// visible.
     #[must_use]
     pub fn can_view_executor(&self, framework: &FrameworkInfo, user: Option<&str>) -> bool {
-        self.may(Action::ViewExecutor, Some(user.unwrap_or(&framework.user)))
+        self.may_in(
+            Action::ViewExecutor,
+            Some(user.unwrap_or(&framework.user)),
+            framework.only_role(),
+        )
     }
 
     /// Returns whether the flags of the process are visible.
@@ -163,5 +179,11 @@ impl<'a> Viewer<'a> {
     #[must_use]
     pub fn may(&self, action: Action, object: Option<&str>) -> bool {
         self.authorizer.may(self.principal, action, object)
+    }
+
+    /// Like [`Self::may`], for a task or resource of `role`.
+    #[must_use]
+    pub fn may_in(&self, action: Action, object: Option<&str>, role: Option<&Role>) -> bool {
+        self.authorizer.may_in(self.principal, action, object, role)
     }
 }

@@ -107,6 +107,36 @@ capabilities! {
     }
 }
 
+/// The features of services that an agent supports, by its release and configuration. The bits are
+/// a wire format. An agent that predates them has none.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Features(pub u64);
+
+impl Features {
+    /// The empty set.
+    pub const NONE: Self = Self(0);
+    /// The agent runs tasks with extras: secrets, files, init steps, sidecars and stop commands.
+    pub const TASK_EXTRAS: Self = Self(1);
+    /// The agent's tasks resolve the names of instances.
+    pub const RESOLVES_NAMES: Self = Self(1 << 1);
+    /// The agent runs backup and restore jobs.
+    pub const BACKUPS: Self = Self(1 << 2);
+    /// The features that every agent of this release has.
+    pub const BUILT_IN: Self = Self::TASK_EXTRAS.with(Self::BACKUPS);
+
+    /// Returns the union.
+    #[must_use]
+    pub const fn with(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+
+    /// Returns whether all of `other` are present.
+    #[must_use]
+    pub const fn has(self, other: Self) -> bool {
+        self.0 & other.0 == other.0
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::backup::{BackupReport, BackupWork};
+use super::capability::Features;
 use super::transfer::{Scheme, Transfer, TransferReport};
 use crate::cluster::usage::UsageReport;
 use crate::operation::Operation;
@@ -161,6 +163,9 @@ pub struct Registration {
     /// leader needs it.
     #[serde(skip)]
     pub transfer_scheme: Option<Scheme>,
+    /// The features that the agent supports. Only the leader needs them.
+    #[serde(skip)]
+    pub features: Features,
 }
 
 /// A message from an agent to the master.
@@ -193,6 +198,8 @@ pub enum AgentMessage {
     Statuses(Vec<StatusUpdate>),
     /// The progress of a transfer. Sent only for a transfer that a master has assigned.
     Transfer(TransferReport),
+    /// The progress of backup work. Sent only for work that a master has assigned.
+    Backup(Box<BackupReport>),
     /// Executors that exited.
     Exited(Vec<ExecutorExit>),
     /// A message from an executor to its scheduler, delivered at most once.
@@ -217,6 +224,45 @@ pub struct ExecutorExit {
     pub status: i32,
 }
 
+/// The reason for stopping an instance.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StopReason {
+    /// It will start again on the same volumes.
+    #[default]
+    Restart,
+    /// It will start on another agent, with its data.
+    Move,
+    /// It leaves the service, or is replaced by an empty one.
+    Remove,
+}
+
+impl StopReason {
+    /// Returns the value of `HOLDFAST_STOP`.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Restart => "restart",
+            Self::Move => "move",
+            Self::Remove => "remove",
+        }
+    }
+}
+
+/// The input of an instance's stop command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StopNotice {
+    /// The value of `HOLDFAST_STOP`.
+    pub reason: StopReason,
+    /// The value of `HOLDFAST_INSTANCES` at the time of the stop.
+    pub instances: u32,
+}
+
+impl fmt::Display for StopNotice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}, {} instances", self.reason.as_str(), self.instances)
+    }
+}
+
 /// A request from the leader that is not a sequenced order. It may be delivered more than once, and
 /// a new leader can derive it from the state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -229,6 +275,8 @@ pub enum Instruction {
         task_id: TaskId,
         /// The grace period. `None` uses the task's own kill policy.
         grace: Option<Duration>,
+        /// For an instance. `None` means a restart, with the count that the task started with.
+        stop: Option<StopNotice>,
     },
     /// Shuts down an executor and its tasks.
     ShutDownExecutor(ExecutorName),
@@ -262,8 +310,9 @@ pub enum Instruction {
 impl fmt::Display for Instruction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Kill { framework_id, task_id, grace } => {
+            Self::Kill { framework_id, task_id, grace, stop } => {
                 write!(f, "kill {framework_id}/{task_id}")?;
+                stop.map_or(Ok(()), |stop| write!(f, " ({stop})"))?;
                 grace.map_or(Ok(()), |grace| write!(f, " within {grace:?}"))
             }
             Self::ShutDownExecutor(name) => write!(f, "shut down executor {name}"),
@@ -328,6 +377,8 @@ pub enum MasterMessage {
     },
     /// All transfers of the agent. It stops any other. Sent only if the agent supports them.
     Transfers(Vec<Transfer>),
+    /// All backup work of the agent. It stops any other. Sent only if the agent supports it.
+    Backups(Vec<BackupWork>),
     /// A liveness check.
     Ping,
     /// A ping that also lists the public addresses of all masters. Sent after the welcome and

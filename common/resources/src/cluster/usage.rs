@@ -1,10 +1,12 @@
-//! The measured usage of volumes and the condition of hosts. Agents report both to the leader,
-//! which never replicates them.
+//! The measured usage of volumes and instances, and the condition of hosts. Agents report them to
+//! the leader, which never replicates them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::resource::Resource;
+use crate::resource::value::Scalar;
+use crate::task::ExecutorName;
 use crate::types::id::VolumeId;
 use crate::types::role::Role;
 
@@ -12,6 +14,8 @@ use crate::types::role::Role;
 pub const MEGABYTE: u64 = 1 << 20;
 /// Maximum number of volumes in the report of one agent.
 pub const REPORTED_VOLUMES_MAX: usize = 16_384;
+/// Maximum number of instances in the report of one agent.
+pub const REPORTED_TASKS_MAX: usize = 4_096;
 /// Maximum number of disks in the report of one agent.
 pub const REPORTED_DISKS_MAX: usize = 256;
 
@@ -25,6 +29,17 @@ pub struct Measurements {
     pub volumes: BTreeMap<(Role, VolumeId), VolumeUsage>,
     /// Its disks and certificate. Agents of earlier releases do not report them.
     pub host: Option<HostCondition>,
+    /// The usage of its instances of services. Agents of earlier releases do not report it.
+    pub tasks: BTreeMap<ExecutorName, TaskUsage>,
+}
+
+/// The usage of all processes of an instance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TaskUsage {
+    /// Thousandths of a CPU, on average since the previous measurement.
+    pub milli_cpus: u64,
+    /// Anonymous and shared memory.
+    pub memory_bytes: u64,
 }
 
 /// The disks and the certificate of an agent.
@@ -98,7 +113,13 @@ impl VolumeUsage {
 /// Returns the size of a `disk` resource in bytes.
 #[must_use]
 pub fn size_bytes(disk: &Resource) -> u64 {
-    let thousandths = u128::try_from(disk.value.quantity().milli()).unwrap_or_default();
+    bytes_of(disk.value.quantity())
+}
+
+/// Converts an amount of `mem` or `disk` to bytes.
+#[must_use]
+pub fn bytes_of(megabytes: Scalar) -> u64 {
+    let thousandths = u128::try_from(megabytes.milli()).unwrap_or_default();
     u64::try_from(thousandths * u128::from(MEGABYTE) / 1_000).unwrap_or(u64::MAX)
 }
 

@@ -41,6 +41,12 @@ pub struct FrameworkInfo {
 }
 
 impl FrameworkInfo {
+    /// Returns its role, if it has exactly one.
+    #[must_use]
+    pub fn only_role(&self) -> Option<&Role> {
+        self.roles.first().filter(|_| self.roles.len() == 1)
+    }
+
     /// Returns whether the framework has a capability.
     #[must_use]
     pub fn has(&self, capability: FrameworkCapability) -> bool {

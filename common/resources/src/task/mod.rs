@@ -4,6 +4,7 @@
 //! - `framework`, `framework_rules`: `FrameworkInfo` and its validation
 //! - `rules`: validation of task and executor resources
 //! - `status_view`: a borrowed `TaskStatus`
+//! - `restarts`: an agent's restarts of a service's task, in the labels of its statuses
 //! - `header`: encodes the name and ids of a `TaskInfo`
 //! - `kill_policy`: reads the grace period and the executor type from encoded messages
 //! - `protobuf`: reads and appends single protobuf fields
@@ -13,6 +14,7 @@ pub mod framework_rules;
 pub mod header;
 pub mod kill_policy;
 mod protobuf;
+pub mod restarts;
 pub mod rules;
 pub mod status_view;
 

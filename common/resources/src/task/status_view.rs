@@ -1,5 +1,6 @@
 //! A borrowed task status, built from a [`TaskStatus`] or from a more compact representation.
 
+use crate::task::protobuf::last_field;
 use crate::task::{StatusReason, StatusSource, TaskState, TaskStatus};
 use crate::types::id::{AgentId, ExecutorId, TaskId, UpdateId};
 use crate::types::time::Timestamp;
@@ -35,6 +36,24 @@ pub struct StatusView<'a> {
     pub wire: &'a [u8],
 }
 
+impl StatusView<'_> {
+    /// Returns whether the task's general check passes, or `None` if the status mentions none.
+    #[must_use]
+    pub fn passes_check(&self) -> Option<bool> {
+        passes_check(self.wire)
+    }
+}
+
+fn passes_check(status: &[u8]) -> Option<bool> {
+    const CHECK_STATUS: u64 = 15;
+    /// The fields `command`, `http` and `tcp`. Each has its result in field 1.
+    const KINDS: [u64; 3] = [2, 3, 4];
+    let check = last_field(status, CHECK_STATUS)?.message()?;
+    let [exit_code, http_status, is_open] =
+        KINDS.map(|kind| last_field(last_field(check, kind)?.message()?, 1)?.number());
+    Some(exit_code == Some(0) || matches!(http_status, Some(200..400)) || is_open == Some(1))
+}
+
 impl TaskStatus {
     /// Returns a borrowed view.
     #[must_use]
@@ -53,6 +72,26 @@ impl TaskStatus {
             healthy: self.healthy,
             data: self.data.as_bytes(),
             wire: self.wire.as_bytes(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_check_passes_only_with_a_good_result() {
+        let cases: [(&str, &[u8], Option<bool>); 6] = [
+            ("no check", &[], None),
+            ("no result yet", &[0x7a, 2, 0x12, 0], Some(false)),
+            ("exit code 0", &[0x7a, 4, 0x12, 2, 0x08, 0], Some(true)),
+            ("exit code 1", &[0x7a, 4, 0x12, 2, 0x08, 1], Some(false)),
+            ("HTTP 200", &[0x7a, 5, 0x1a, 3, 0x08, 0xc8, 1], Some(true)),
+            ("HTTP 400", &[0x7a, 5, 0x1a, 3, 0x08, 0x90, 3], Some(false)),
+        ];
+        for (name, status, expected) in cases {
+            assert_eq!(passes_check(status), expected, "{name}");
         }
     }
 }

@@ -113,6 +113,14 @@ mod tests {
     }
 
     #[test]
+    fn a_file_has_one_result_or_a_list() {
+        let response = &Route::ApplyService.operation().operation["responses"]["200"];
+        let forms = ["ServiceResponse", "ServiceResponseList"]
+            .map(|name| json!({"$ref": format!("#/components/schemas/{name}")}));
+        assert_eq!(response["content"]["application/json"]["schema"]["anyOf"], json!(forms));
+    }
+
+    #[test]
     fn integers_have_the_range_of_their_type() {
         let schemas = &document()["components"]["schemas"];
         assert_eq!(schemas["MemberId"]["properties"]["id"]["format"], "uint64");

@@ -248,6 +248,7 @@ impl Builder {
         }
         let schema = &mut self.response(200)["content"][JSON]["schema"];
         if let Some(Value::Array(alternatives)) = schema.get_mut("anyOf") {
+            alternatives.retain(|it| *it != new);
             alternatives.insert(0, new);
         } else if schema.is_null() || *schema == new {
             *schema = new;

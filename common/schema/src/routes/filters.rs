@@ -61,3 +61,9 @@ pub const OPERATIONS: &[&str] =
 pub const MOVES: &[&str] = &["move_id", "state", "role", "instance", "from", "to", "principal"];
 /// The filters of `/api/v1/purges`.
 pub const PURGES: &[&str] = &["purge_id", "scope", "state", "principal"];
+/// The filters of `/api/v1/backups`.
+pub const BACKUPS: &[&str] = &["backup_id", "service", "instance", "role"];
+/// The filters of `/api/v1/backup-jobs`.
+pub const BACKUP_JOBS: &[&str] = &["kind", "state", "service", "instance", "role", "agent_id"];
+/// The filters of `/api/v1/backup-health`.
+pub const BACKUP_HEALTH: &[&str] = &["service", "instance"];

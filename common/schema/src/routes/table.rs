@@ -82,6 +82,12 @@ routes! {
         /// Transfer leadership
         TransferLeader: POST "/api/v1/servers/transfer-leader", ReadWrite, Leader,
             transfer_leader(body: TransferLeader) -> Vec<Member> | DryRun.changes_members();
+        /// Read the running live drill
+        GetDrill: GET "/api/v1/drill", ReadWrite, LeaderOrStale, get_drill() -> DrillStatus;
+        /// Start, renew or end a live drill, or inject one of its faults
+        StepDrill: POST "/api/v1/drill", ReadWrite, Leader,
+            step_drill(body: DrillRequest) -> Empty | DryRun
+            .describe("Keys are ignored. A repeated fault is refused because its term is over.");
     }
     "agents" {
         /// List agents
@@ -103,6 +109,30 @@ routes! {
         /// Kill a task
         KillTask: POST "/api/v1/tasks/kill", ReadWrite, Leader,
             kill_task(body: KillTask) -> Empty | DryRun.errors(&[404]);
+    }
+    "joining" {
+        /// List join tokens and joined hosts
+        ListTokens: GET "/api/v1/tokens", ReadWrite, LeaderOrStale,
+            list_tokens() -> Vec<TokenStatus>;
+        /// Create a join token
+        CreateToken: POST "/api/v1/tokens", ReadWrite, Leader,
+            create_token(body: CreateToken) -> CreatedToken
+            .describe("A repeat creates another token, even with the same idempotency key.")
+            .errors(&[404, 409, 504]);
+        /// Revoke a join token
+        RevokeToken: DELETE "/api/v1/tokens/{token_id}", ReadWrite, Leader,
+            revoke_token(id: &str) -> TokenStatus.errors(&[409, 504]);
+        /// Read the cluster's certificate authorities
+        GetAuthorities: GET "/api/v1/join/ca", Open, AnyMaster,
+            get_authorities() -> CertificateChain.errors(&[404]);
+        /// Exchange a token for an agent's certificate
+        JoinAgent: POST "/api/v1/join", Open, Leader,
+            join_agent(body: JoinRequest) -> JoinResponse
+            .describe("With the credential of an agent from `init`, the host keeps its principal.")
+            .errors(&[409, 504]);
+        /// Renew a joined agent's certificate
+        RenewCertificate: POST "/api/v1/join/renew", Open, Leader,
+            renew_certificate(body: RenewCertificate) -> CertificateChain.errors(&[409]);
     }
     "inventory" {
         /// List reservations
@@ -179,6 +209,32 @@ routes! {
         CancelDrain: DELETE "/api/v1/drains/{agent_id}", ReadWrite, Leader,
             cancel_drain(id: &str) -> DrainStatus | DrainStatus.describe(TOO_LATE);
     }
+    "backups" {
+        /// List complete backups, oldest first
+        ListBackups: GET "/api/v1/backups", ReadWrite, LeaderOrStale,
+            list_backups() -> Vec<Backup>.paged(filters::BACKUPS);
+        /// List the state of each instance's backups
+        ListBackupHealth: GET "/api/v1/backup-health", ReadWrite, LeaderOrStale,
+            list_backup_health() -> Vec<BackupHealth>.paged(filters::BACKUP_HEALTH);
+        /// List running and recently ended jobs
+        ListBackupJobs: GET "/api/v1/backup-jobs", ReadWrite, LeaderOrStale,
+            list_backup_jobs() -> Vec<BackupJob>.paged(filters::BACKUP_JOBS);
+        /// Back up, verify, restore, recover or clone
+        StartBackupJob: POST "/api/v1/backup-jobs", ReadWrite, Leader,
+            start_backup_job(body: StartBackupJob) -> StartedBackupJobs | StartedBackupJobs
+            .accepted()
+            .errors(&[404])
+            .query::<bool>("force", FORCE_STOP);
+        /// Read a job
+        GetBackupJob: GET "/api/v1/backup-jobs/{job_id}", ReadWrite, LeaderOrStale,
+            get_backup_job(id: u64) -> BackupJob;
+        /// Cancel a job
+        CancelBackupJob: POST "/api/v1/backup-jobs/{job_id}/cancel", ReadWrite, Leader,
+            cancel_backup_job(id: u64) -> BackupJob | BackupJob.describe(TOO_LATE);
+        /// Report that all new volumes of a job have been imported into
+        CompleteUpload: POST "/api/v1/backup-jobs/{job_id}/uploaded", ReadWrite, Leader,
+            complete_upload(id: u64) -> BackupJob | BackupJob;
+    }
     "purges" {
         /// List purges
         ListPurges: GET "/api/v1/purges", ReadWrite, LeaderOrStale,
@@ -200,11 +256,44 @@ routes! {
         /// Create or update a service
         ApplyService: POST "/api/v1/services", ReadWrite, Leader,
             apply_service(body: ServiceDefinition) -> ServiceResponse | ServiceResponse
+            .returns(Builder::register::<ServiceResponseList>, "For several services, a list.")
+            .query::<bool>("basic", "Refuses to update a service that has keys newer than 0.2.0.")
             .query::<bool>("allow_data_loss", "Confirms an update that gives up volume data.")
             .query::<bool>("force", FORCE_STOP);
         /// Read a service
         GetService: GET "/api/v1/services/{name}", ReadWrite, LeaderOrStale,
             get_service(id: &str) -> ServiceStatus;
+        /// Read a service's definition as YAML
+        GetServiceFile: GET "/api/v1/services/{name}/file", ReadWrite, LeaderOrStale,
+            get_service_file(id: &str) -> ServiceText;
+        /// Apply an edit, unless the definition has changed since it was read
+        EditService: POST "/api/v1/services/{name}/file", ReadWrite, Leader,
+            edit_service(id: &str, body: ServiceText) -> ServiceResponse | ServiceResponse
+            .query::<bool>("allow_data_loss", "Confirms an update that gives up volume data.")
+            .query::<bool>("force", FORCE_STOP);
+        /// List the last definitions of a service
+        GetServiceHistory: GET "/api/v1/services/{name}/history", ReadWrite, LeaderOrStale,
+            get_service_history(id: &str) -> ServiceHistory;
+        /// List the recent events of a service
+        GetServiceEvents: GET "/api/v1/services/{name}/events", ReadWrite, LeaderOrStale,
+            get_service_events(id: &str) -> ServiceEvents;
+        /// Read the usage of instances
+        GetServiceUsage: GET "/api/v1/service-usage", ReadWrite, LeaderOrStale,
+            get_service_usage() -> ServiceUsage
+            .query::<String>("service", "Only this service.")
+            .query::<String>("role", "Only this role.")
+            .query::<u32>("top", "Only this many instances, those that use the most CPU first.");
+        /// List instances for Prometheus' service discovery
+        GetServiceTargets: GET "/api/v1/service-targets", ReadOnly, LeaderOrStale,
+            get_service_targets() -> TargetGroups
+            .query::<String>("service", "Only this service.")
+            .query::<String>("role", "Only this role.")
+            .query::<String>("port", "Only the ports of this name.");
+        /// Apply an earlier definition
+        RevertService: POST "/api/v1/services/{name}/revert", ReadWrite, Leader,
+            revert_service(id: &str, body: RevertService) -> ServiceResponse | ServiceResponse
+            .query::<bool>("allow_data_loss", "Confirms an update that gives up volume data.")
+            .query::<bool>("force", FORCE_STOP);
         /// Delete a service
         DeleteService: DELETE "/api/v1/services/{name}", ReadWrite, Leader,
             delete_service(id: &str) -> ServiceResponse | ServiceResponse
@@ -212,6 +301,16 @@ routes! {
         /// Scale a service
         ScaleService: POST "/api/v1/services/{name}/scale", ReadWrite, Leader,
             scale_service(id: &str, body: ScaleService) -> ServiceResponse | ServiceResponse;
+        /// Stop instances and keep their reservations
+        StopService: POST "/api/v1/services/{name}/stop", ReadWrite, Leader,
+            stop_service(id: &str, body: InstanceChoice) -> ServiceResponse | ServiceResponse
+            .query::<bool>("force", FORCE_STOP)
+            .or_no_body();
+        /// Start stopped instances
+        StartService: POST "/api/v1/services/{name}/start", ReadWrite, Leader,
+            start_service(id: &str, body: InstanceChoice) -> ServiceResponse | ServiceResponse
+            .query::<bool>("force", "Starts without waiting for `order` and `after`.")
+            .or_no_body();
         /// Restart instances
         RestartService: POST "/api/v1/services/{name}/restart", ReadWrite, Leader,
             restart_service(id: &str, body: RestartService) -> ServiceResponse | ServiceResponse
@@ -238,6 +337,19 @@ routes! {
             .requires::<String>("query", "action", "A key of the ACLs, such as `view_roles`.")
             .query::<String>("object", "A role, user or principal. By default, any object.")
             .query::<String>("principal", "The principal to check instead of the caller.");
+        /// List principals
+        ListPrincipals: GET "/api/v1/principals", ReadWrite, LeaderOrStale,
+            list_principals() -> Vec<PrincipalStatus>;
+        /// Create a principal
+        CreatePrincipal: POST "/api/v1/principals", ReadWrite, Leader,
+            create_principal(body: CreatePrincipal) -> Empty | DryRun;
+        /// Replace a principal's secret
+        RotatePrincipal: POST "/api/v1/principals/{name}/rotate", ReadWrite, Leader,
+            rotate_principal(id: &str, body: RotatePrincipal) -> Empty | DryRun;
+        /// Delete a principal
+        DeletePrincipal: DELETE "/api/v1/principals/{name}", ReadWrite, Leader,
+            delete_principal(id: &str) -> Empty | DryRun
+            .query::<String>("new_owner", "The principal that takes over its services.");
         /// Read the audit log, oldest first
         ListAuditRecords: GET "/api/v1/audit", ReadOnly, LeaderOrStale,
             list_audit_records() -> Vec<AuditRecord>
@@ -247,5 +359,26 @@ routes! {
         VerifyAuditLog: GET "/api/v1/audit/verify", ReadOnly, AnyMaster,
             verify_audit_log() -> Vec<VerifiedRange>
             .query::<u64>("upto", "Stops at this log index, so that masters can be compared.");
+    }
+    "secrets" {
+        /// List secrets, without their values
+        ListSecrets: GET "/api/v1/secrets", ReadWrite, LeaderOrStale,
+            list_secrets() -> Vec<SecretStatus>;
+        /// Create or change a secret
+        SetSecret: POST "/api/v1/secrets", ReadWrite, Leader,
+            set_secret(body: SetSecret) -> SecretResponse | SecretResponse
+            .query::<bool>("force", "Proceeds although the leader lacks the key of some secrets.");
+        /// Delete a secret
+        DeleteSecret: DELETE "/api/v1/secrets/{name}", ReadWrite, Leader,
+            delete_secret(id: &str) -> SecretResponse | SecretResponse
+            .query::<bool>("force", "Proceeds although it is the password of listed backups.")
+            .requires::<String>("query", "role", "The secret's role.");
+        /// Check this master's keys for secrets
+        GetSecretKeys: GET "/api/v1/secret-keys", ReadOnly, AnyMaster,
+            get_secret_keys() -> SecretKeys;
+        /// Encrypt all secrets under the leader's first key
+        RekeySecrets: POST "/api/v1/secret-keys/rekey", ReadWrite, Leader,
+            rekey_secrets() -> RekeyResponse | RekeyResponse
+            .describe("A repeat continues with the values that are left, whatever its key.");
     }
 }

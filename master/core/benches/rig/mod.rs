@@ -66,6 +66,7 @@ pub(crate) fn registration(directory: &str, declared: Vec<Resource>) -> Registra
         boot_counter: 1,
         process_nonce: None,
         transfer_scheme: None,
+        features: Default::default(),
         imported: None,
         agent_id: None,
         fence: None,

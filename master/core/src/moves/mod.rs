@@ -3,6 +3,7 @@
 //! leader needs. `state/moves/` has the phases, and the agent's `transfer/` does the copying.
 //!
 //! - `targets.rs`: chooses the target of a move, and the next move of a drain
+//! - `backups.rs`: the same part for the jobs that write and read backups
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -11,6 +12,7 @@
     clippy::match_wildcard_for_single_variants
 )]
 
+pub mod backups;
 pub mod targets;
 
 use std::collections::BTreeMap;
@@ -36,34 +38,85 @@ const ERROR_CHARS_MAX: usize = 1_024;
 pub enum Connection {
     /// The agent is not connected.
     None,
-    /// The agent runs a release without transfers.
+    /// The agent runs a release without this kind of work.
     Outdated,
-    /// The agent accepts transfers.
+    /// The agent accepts the work.
     Ready,
 }
 
 /// An action for the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Output {
+pub enum Output<C = MoveCommand, W = Transfer> {
     /// Propose a command.
-    Propose(MoveCommand),
-    /// Send a connected agent all of its transfers.
-    Send(AgentId, Vec<Transfer>),
+    Propose(C),
+    /// Send a connected agent all of its work.
+    Send(AgentId, Vec<W>),
+}
+
+/// The commands that were proposed and the work that was sent, so that neither is repeated.
+#[derive(Debug)]
+struct Dispatch<C, W> {
+    /// The work of the agents that have any. `None` if the agent has some that it should not.
+    sent: BTreeMap<AgentId, Option<Vec<W>>>,
+    /// The latest proposal for each job, with its time.
+    proposed: BTreeMap<MoveId, (C, Timestamp)>,
+}
+
+impl<C, W> Default for Dispatch<C, W> {
+    fn default() -> Self {
+        Self { sent: BTreeMap::new(), proposed: BTreeMap::new() }
+    }
+}
+
+impl<C: Clone + PartialEq, W: Clone + PartialEq> Dispatch<C, W> {
+    /// Forgets old proposals, and returns an empty list for each agent that has work.
+    fn begin_tick(&mut self, now: Timestamp) -> BTreeMap<AgentId, Vec<W>> {
+        self.proposed.retain(|_, (_, at)| now.since(*at) < RETRY_INTERVAL);
+        self.sent.keys().map(|id| (id.clone(), Vec::new())).collect()
+    }
+
+    /// Proposes a command, unless the same one was proposed a moment ago.
+    fn propose(&mut self, id: MoveId, command: C, now: Timestamp) -> Option<Output<C, W>> {
+        if self.proposed.get(&id).is_some_and(|(last, _)| *last == command) {
+            return None;
+        }
+        self.proposed.insert(id, (command.clone(), now));
+        Some(Output::Propose(command))
+    }
+
+    /// Sends the lists that have changed.
+    fn send(
+        &mut self,
+        wanted: BTreeMap<AgentId, Vec<W>>,
+        connection: impl Fn(&AgentId) -> Connection,
+    ) -> Vec<Output<C, W>> {
+        let mut outputs = Vec::new();
+        for (agent_id, work) in wanted {
+            let is_sent = self.sent.get(&agent_id).and_then(Option::as_ref) == Some(&work);
+            if is_sent || connection(&agent_id) != Connection::Ready {
+                continue;
+            }
+            if work.is_empty() {
+                self.sent.remove(&agent_id);
+            } else {
+                self.sent.insert(agent_id.clone(), Some(work.clone()));
+            }
+            outputs.push(Output::Send(agent_id, work));
+        }
+        outputs
+    }
 }
 
 /// The soft state of moves in one term.
 #[derive(Debug, Default)]
 pub struct Mover {
-    /// The transfers of the agents that have any. `None` if the agent has some that it should not.
-    sent: BTreeMap<AgentId, Option<Vec<Transfer>>>,
-    /// The latest proposal for each move, with its time.
-    proposed: BTreeMap<MoveId, (MoveCommand, Timestamp)>,
+    dispatch: Dispatch<MoveCommand, Transfer>,
 }
 
 impl Mover {
     /// Forgets what was sent to an agent whose session has started or ended.
     pub fn session_changed(&mut self, agent_id: &AgentId) {
-        self.sent.remove(agent_id);
+        self.dispatch.sent.remove(agent_id);
     }
 
     /// Returns the proposals and messages that are due.
@@ -73,18 +126,15 @@ impl Mover {
         connection: impl Fn(&AgentId) -> Connection,
         now: Timestamp,
     ) -> Vec<Output> {
-        self.proposed.retain(|_, (_, at)| now.since(*at) < RETRY_INTERVAL);
-        let mut outputs = Vec::new();
-        let mut wanted: BTreeMap<AgentId, Vec<Transfer>> =
-            self.sent.keys().map(|id| (id.clone(), Vec::new())).collect();
+        let (mut outputs, mut wanted) = (Vec::new(), self.dispatch.begin_tick(now));
         for job in state.running_moves() {
             let agents = [&job.source, &job.target].map(|id| state.agent_by_checkpoint(id));
             let mut known = agents.into_iter().flatten();
             if let Some(agent) = known.find(|it| connection(&it.id) == Connection::Outdated) {
                 let command = MoveCommand::Fail { move_id: job.id, reason: outdated(&agent.id) };
-                outputs.extend(self.propose(job.id, command, now));
+                outputs.extend(self.dispatch.propose(job.id, command, now));
             } else if state.can_advance(job) {
-                outputs.extend(self.propose(job.id, MoveCommand::Advance(job.id), now));
+                outputs.extend(self.dispatch.propose(job.id, MoveCommand::Advance(job.id), now));
             }
             let [Some(source), Some(target)] = agents else { continue };
             if has_pending_changes(job, source) {
@@ -96,18 +146,7 @@ impl Mover {
                 }
             }
         }
-        for (agent_id, transfers) in wanted {
-            let is_sent = self.sent.get(&agent_id).and_then(Option::as_ref) == Some(&transfers);
-            if is_sent || connection(&agent_id) != Connection::Ready {
-                continue;
-            }
-            if transfers.is_empty() {
-                self.sent.remove(&agent_id);
-            } else {
-                self.sent.insert(agent_id.clone(), Some(transfers.clone()));
-            }
-            outputs.push(Output::Send(agent_id, transfers));
-        }
+        outputs.extend(self.dispatch.send(wanted, connection));
         outputs
     }
 
@@ -126,7 +165,7 @@ impl Mover {
         });
         let Some(job) = job.filter(|job| job.pass == pass) else {
             // The pass ended while the agent was disconnected. The next tick tells it.
-            self.sent.insert(agent_id.clone(), None);
+            self.dispatch.sent.insert(agent_id.clone(), None);
             return None;
         };
         let command = match &report.status {
@@ -142,16 +181,7 @@ impl Mover {
                 return None;
             }
         };
-        self.propose(move_id, command, now)
-    }
-
-    /// Proposes a command, unless the same one was proposed a moment ago.
-    fn propose(&mut self, id: MoveId, command: MoveCommand, now: Timestamp) -> Option<Output> {
-        if self.proposed.get(&id).is_some_and(|(last, _)| *last == command) {
-            return None;
-        }
-        self.proposed.insert(id, (command.clone(), now));
-        Some(Output::Propose(command))
+        self.dispatch.propose(move_id, command, now)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use resources::cluster::capability::Features;
 use resources::cluster::transfer::{Scheme, Secret};
 use resources::types::id::AgentId;
 
@@ -24,6 +25,8 @@ pub struct Planner<'a> {
     pub state: &'a State,
     /// Returns the protocol of an agent that is connected and can take part in a move.
     pub scheme: &'a dyn Fn(&AgentId) -> Option<Scheme>,
+    /// Returns the features of an agent that is connected.
+    pub features: &'a dyn Fn(&AgentId) -> Option<Features>,
 }
 
 fn refusal(agent_id: &AgentId, reason: String) -> Rejection {
@@ -41,8 +44,21 @@ pub fn try_move(state: &State, wanted: MoveRequest) -> Result<(), Rejection> {
 }
 
 impl Planner<'_> {
-    /// Returns the agent with the most unreserved disk that can take a move. Agents in `avoided`
-    /// are the last resort.
+    /// Checks that the release of an agent can run the instance that would move there.
+    ///
+    /// # Errors
+    /// Asks for an upgrade of the agent.
+    pub fn check_release(self, subject: &MoveSubject, target: &AgentId) -> Result<(), Rejection> {
+        let found = self.state.service_of_subject(subject);
+        let has_extras = found.is_some_and(|(it, index)| it.target(index).1.has_task_extras());
+        if has_extras && (self.features)(target).is_some_and(|it| !it.has(Features::TASK_EXTRAS)) {
+            return Err(refusal(target, format!("the agent must be upgraded to run {subject}")));
+        }
+        Ok(())
+    }
+
+    /// Returns the agent with the most unreserved disk that can take a move, if possible with the
+    /// same port numbers. Agents in `avoided` are the last resort.
     ///
     /// # Errors
     /// Returns the rejection for the most suitable agent.
@@ -71,11 +87,16 @@ impl Planner<'_> {
                 spread.as_ref().is_some_and(|(it, taken)| it.check(agent, taken).is_err());
             let disks = agent.total.iter().filter(|it| it.name == "disk" && !it.is_reserved());
             let free = disks.map(|disk| disk.value.quantity()).max();
-            (is_taken, avoided.contains(&&agent.id), Reverse(free))
+            let renumbered = state.renumbered_ports(wanted, &agent.id).len();
+            (is_taken, avoided.contains(&&agent.id), renumbered, Reverse(free))
         });
         let mut first_error = None;
         for agent in candidates.into_iter().take(CANDIDATES_MAX) {
-            match try_move(state, MoveRequest { target: agent.id.clone(), ..wanted.clone() }) {
+            let request = MoveRequest { target: agent.id.clone(), ..wanted.clone() };
+            match self
+                .check_release(&wanted.subject, &agent.id)
+                .and_then(|()| try_move(state, request))
+            {
                 Ok(()) => return Ok(agent.id.clone()),
                 Err(rejection) => first_error = first_error.or(Some(rejection)),
             }

@@ -15,8 +15,9 @@
 //! - `frameworks/`: subscriptions, ACCEPT and tasks
 //! - `cluster/`: quota, weights, maintenance, ACLs and membership changes
 //! - `services/`: definitions of services
-//! - `moves/`: jobs that move volumes between agents
+//! - `moves/`: jobs that move volumes between agents, and to and from backups
 //! - `restore/`: what waits after a restore or recovery of the masters
+//! - `events/`: the recent events of services
 //! - `codec/`: snapshot encoding
 #![deny(
     clippy::disallowed_types,
@@ -30,6 +31,7 @@ pub mod agents;
 pub mod cluster;
 pub mod codec;
 pub mod command;
+pub mod events;
 pub mod frameworks;
 pub mod moves;
 pub mod operations;
@@ -45,6 +47,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Deref;
 use std::sync::Arc;
 
+use resources::cluster::account::Accounts;
 use resources::cluster::quota::Quota;
 use resources::cluster::weight::Weight;
 use resources::containers::persistent::PersistentMap;
@@ -62,7 +65,9 @@ pub use self::agents::activation::{Activation, Drain};
 pub use self::agents::gc::ForgottenAgent;
 pub use self::agents::gone::GoneAgent;
 pub use self::agents::presence::{Away, Presence};
+use self::agents::tokens::Token;
 pub use self::agents::{Agent, AgentStatus};
+use self::cluster::drills::Drill;
 pub use self::cluster::maintenance::Maintenance;
 use self::cluster::members::{ChangeId, MemberOperation};
 pub use self::cluster::rules::Rule;
@@ -74,6 +79,7 @@ pub use self::command::rejection::{ActivationRefusal, RegistrationRefusal, Rejec
 pub use self::command::{
     Change, Code, Command, CommandKind, Effect, Message, Response, SourceAddr, SyncStatus,
 };
+use self::events::EventLog;
 pub use self::frameworks::apply_accept::VoidAccept;
 pub use self::frameworks::tasks::{KillRequest, Task, TaskName};
 pub use self::frameworks::{Connection, Framework};
@@ -86,6 +92,7 @@ use self::reservations::owner_guard::GuardedRoles;
 use self::reservations::ownership::purges::{Purge, PurgeId};
 use self::restore::RestorePhase;
 use self::services::Service;
+use self::services::secrets::Secrets;
 
 /// The highest feature level that this build supports.
 pub const LEVEL: u32 = level::DISRUPTION_BUDGET;
@@ -126,6 +133,7 @@ pub struct State {
     /// Garbage-collected agents by work directory, so that none is mistaken for a new agent.
     forgotten: PersistentMap<CheckpointId, ForgottenAgent>,
     forgotten_ids: PersistentMap<AgentId, CheckpointId>,
+    tokens: PersistentMap<String, Token>,
     /// Pending and recently settled operations.
     operations: Trie<OperationId, Arc<OperationRecord>>,
     /// Settled operations, oldest first.
@@ -147,11 +155,15 @@ pub struct State {
     weights: PersistentMap<Role, Weight>,
     maintenance: Arc<Maintenance>,
     acls: Option<SharedStr>,
+    accounts: Arc<Accounts>,
     services: PersistentMap<String, Arc<Service>>,
+    events: PersistentMap<String, Arc<EventLog>>,
+    secrets: Secrets,
     guarded_roles: GuardedRoles,
     purges: PersistentMap<PurgeId, Purge>,
     member_operations: PersistentMap<ChangeId, MemberOperation>,
     member_change_count: u64,
+    drill: Option<Drill>,
 }
 
 /// The record that a leader writes at the start of its term.
@@ -206,6 +218,7 @@ impl Default for State {
             gone_order: PersistentMap::default(),
             forgotten: PersistentMap::default(),
             forgotten_ids: PersistentMap::default(),
+            tokens: PersistentMap::default(),
             operations: Trie::default(),
             settled: Trie::default(),
             settled_next: 0,
@@ -221,11 +234,15 @@ impl Default for State {
             weights: PersistentMap::default(),
             maintenance: Arc::default(),
             acls: None,
+            accounts: Arc::default(),
             services: PersistentMap::default(),
+            events: PersistentMap::default(),
+            secrets: Secrets::default(),
             guarded_roles: GuardedRoles::default(),
             purges: PersistentMap::default(),
             member_operations: PersistentMap::default(),
             member_change_count: 0,
+            drill: None,
         }
     }
 }
@@ -272,6 +289,7 @@ impl State {
         match versions.and_then(|()| self.dispatch(now, command)) {
             Ok((response, mut effects)) => {
                 effects.extend(self.review_restore(&command.kind));
+                self.log_result(now, command, &response, &effects);
                 let diff = old.map(|old| self.diff_since(&old, &command.kind));
                 (diff.map_or(response, Response::Amended).at_level(self.level), effects)
             }
@@ -313,9 +331,11 @@ impl State {
             CommandKind::Purge { scope } => {
                 Ok(self.start_purge(now, command.principal.as_ref(), scope))
             }
+            CommandKind::Drill(step) => self.apply_drill(now, command.principal.as_ref(), *step),
             CommandKind::CancelPurge { purge_id } => Ok(self.cancel_purge(*purge_id)),
             CommandKind::Reclaim { agent_id, name } => Ok(self.reclaim(now, agent_id, name)),
             CommandKind::Move(change) => self.apply_move(now, command.principal.as_ref(), change),
+            CommandKind::Backup(job) => self.apply_backup(now, command.principal.as_ref(), job),
             CommandKind::Transact { transaction_id, members } => {
                 self.transact(now, command, transaction_id, members)
             }
@@ -328,7 +348,9 @@ impl State {
             CommandKind::Reconcile { agent_id, held, choices } => {
                 self.reconcile(now, command, agent_id, *held, choices)
             }
-            CommandKind::NewIncarnation { incarnation } => Ok(self.start_incarnation(*incarnation)),
+            CommandKind::NewIncarnation { incarnation } => {
+                Ok(self.start_incarnation(now, *incarnation))
+            }
             CommandKind::Restore(decision) => self.decide_restore(now, decision),
             CommandKind::RaiseLevel { level } => {
                 self.level = self.level.max(*level);
@@ -365,8 +387,11 @@ impl State {
             }
             CommandKind::SetRule(rule) => self.set_rule(now, rule),
             CommandKind::Service(change) => {
-                self.change_service(now, command.principal.as_ref(), change)
+                let outcome = self.change_service(now, command.principal.as_ref(), change)?;
+                self.drop_unpinned_secrets();
+                Ok(outcome)
             }
+            CommandKind::Secret(change) => Ok((self.change_secret(now, change)?, Vec::new())),
             CommandKind::MarkAway { agents } => Ok(self.mark_away(now, agents)),
             CommandKind::MarkPresent { agent_id, epoch } => Ok(self.mark_present(agent_id, *epoch)),
             CommandKind::MarkUnreachable { agent_id, expected } => {
@@ -377,6 +402,11 @@ impl State {
             CommandKind::Forget { agents } => Ok(self.forget(agents)),
             CommandKind::Deactivate { agent_id } => self.deactivate(agent_id),
             CommandKind::Reactivate { agent_id } => self.reactivate_and_cancel_drain(now, agent_id),
+            CommandKind::Token(change) => {
+                self.change_token(now.wall, change)
+                    .map_err(|refusal| Rejection::Token { refusal })?;
+                Ok((Response::Done, Vec::new()))
+            }
             CommandKind::BindAgent { agent_id, principal } => {
                 Ok(self.bind_agent(agent_id, principal))
             }

@@ -182,6 +182,7 @@ impl State {
             .map(|agent| self.pending_instructions(agent))
             .unwrap_or_default()
             .into_iter()
+            .map(|instruction| self.with_stop_notice(instruction))
     }
     /// Looks up an operation by its framework-assigned id, until its final status is acknowledged.
     #[must_use]

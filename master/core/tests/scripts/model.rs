@@ -198,6 +198,7 @@ impl Simulation {
             boot_counter: 1,
             process_nonce: None,
             transfer_scheme: None,
+            features: Default::default(),
             imported: None,
             agent_id: None,
             fence: None,

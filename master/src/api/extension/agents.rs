@@ -55,6 +55,7 @@ pub(crate) fn server(app: &App, request: &ApiRequest) -> Result<Response, ApiErr
         advertise: config.advertise.to_string(),
         disk_stalled_seconds: status.disk_stalled.map(|stalled| stalled.as_secs_f64()),
         disk_full: status.is_disk_full,
+        snapshot_error: app.snapshots.lock().error.clone(),
         fsync_p99_seconds: status.commit_p99.map(|p99| p99.as_secs_f64()),
         election_timeout_seconds: status.timing.election_timeout.as_secs_f64(),
         time: SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64(),

@@ -204,6 +204,7 @@ fn volume(
     let is_same = |other: &Resource| {
         other.reservation_role() == Some(&key.role) && other.volume_id() == Some(&key.volume_id)
     };
+    let superseded = agent.superseded().any(|(_, kept)| kept == reserved);
     let unavailable = agent.unavailable.iter().any(is_same);
     let usage = report.and_then(|it| it.volumes.get(&(key.role.clone(), key.volume_id.clone())));
     let usage = usage.filter(|_| !unavailable);
@@ -236,7 +237,8 @@ fn volume(
         unavailable,
         protected: matches!(safeguard, Some(Safeguard::Protected)),
         move_id: agent.move_of(reserved).map(|id| id.0),
-        incoming: safeguard.is_none() && agent.is_inactive_copy(reserved),
+        incoming: safeguard.is_none() && !superseded && agent.is_inactive_copy(reserved),
+        superseded,
         restorable_for: match safeguard {
             Some(Safeguard::Trashed { until, .. }) => Some(until.since(now).as_secs_f64()),
             Some(Safeguard::Protected) | None => None,

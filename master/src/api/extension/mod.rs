@@ -9,7 +9,7 @@
 //! - `safeguard.rs`, `leases.rs`, `purges.rs`: volume protection, lease renewal, bulk release
 //! - `reconcile.rs`: resolves differences between an agent's disk and the log
 //! - `tasks.rs`: kills a task
-//! - `acls.rs`, `audit.rs`: access control lists and the audit log
+//! - `acls/`, `audit.rs`: access control lists, principals and the audit log
 //! - `servers.rs`, `snapshot.rs`: cluster membership and backups
 
 pub(super) mod acls;

@@ -89,13 +89,17 @@ pub(crate) fn diagnostics(
     let services_down = app.services.counts.lock().down;
     let (undefined_services, ambiguous_instances) =
         diagnostics::stray_reservations(&view.state, |it| viewer.can_view(it));
-    let found = Diagnostics {
+    let mut found = Diagnostics {
         undefined_services,
         ambiguous_instances,
         services_down,
         failed_resizes: diagnostics::failed_resizes(&view.state, &viewer),
         ..diagnostics::collect(view, &app.config.authorizer, Some(&viewer))
     };
+    // A team would otherwise always be warned about the services of other teams.
+    if viewer.is_confined() {
+        (found.services_down, found.services_hidden) = (0, 0);
+    }
     respond::json(request, &found)
 }
 

@@ -279,6 +279,10 @@ fn position(kind: &str, objects: &[Resource], name: &str) -> Option<usize> {
 /// Authorizes the equivalent operations: RESERVE and CREATE for adopted or recreated objects,
 /// UNRESERVE and DESTROY for forgotten ones.
 fn authorize(app: &App, request: &ApiRequest, choices: &[Choice]) -> Result<(), ApiError> {
+    // Even without choices, a reconciliation can stop the tasks of other roles.
+    if app.config.authorizer.is_confined(request.principal.as_ref()) {
+        return Err(ApiError::Forbidden("a team may not reconcile agents".to_owned()));
+    }
     for choice in choices {
         let operations = match choice {
             Choice::Adopt(resource) | Choice::Recreate(resource) => [

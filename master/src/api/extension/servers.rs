@@ -78,6 +78,12 @@ pub(crate) async fn change(
     if !app.config.authorizer.may(request.principal.as_ref(), Action::ManageServers, None) {
         return Err(ApiError::Forbidden("not authorized to change the members".to_owned()));
     }
+    if let MemberChange::Add { peer, .. } | MemberChange::Replace { peer, .. } = &change
+        && tls::canonical_host(tls::host(peer)).is_some_and(|host| app.handle.has_joined(&host))
+    {
+        let reason = "a joined agent has a certificate for this host; use another address";
+        return Err(ApiError::invalid("peer", reason));
+    }
     let outcome = match run_mode {
         RunMode::DryRun => app.handle.check_member_change(&change).await,
         RunMode::Real if app.handle.level() >= level::MEMBERS => {

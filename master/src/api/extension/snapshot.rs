@@ -72,6 +72,7 @@ fn authorize_contents(app: &App, request: &ApiRequest, state: &State) -> Result<
         (Action::ViewFramework, has_workloads),
         (Action::ViewTask, has_workloads),
         (Action::ViewExecutor, has_workloads),
+        (Action::ViewSecret, state.secrets().current().next().is_some()),
         (Action::GetQuota, state.quotas().next().is_some()),
         (Action::GetMaintenanceSchedule, has_maintenance),
         (Action::GetMaintenanceStatus, has_maintenance),

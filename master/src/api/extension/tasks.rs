@@ -60,7 +60,12 @@ fn authorize(
     let info = stored_info::task(task);
     let user = info.user().unwrap_or(&framework.info.user);
     let principal = request.principal.as_ref();
-    if app.config.authorizer.may(principal, Action::KillTask, Some(user)) {
+    if app.config.authorizer.may_in(
+        principal,
+        Action::KillTask,
+        Some(user),
+        framework.info.only_role(),
+    ) {
         return Ok(());
     }
     let about = format!("task {task_id}; it needs a rule in 'kill_tasks'");

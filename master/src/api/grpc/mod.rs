@@ -2,6 +2,10 @@
 //!
 //! - `agent/`: agent sessions
 //! - `operator/`: a bidirectional stream for operator calls in bulk
+//! - `principals.rs`: sends agents the principals, and audits the commands run in tasks
+//! - `secrets.rs`: delivers the values of secrets to agents
 
 pub mod agent;
 pub(super) mod operator;
+pub(super) mod principals;
+pub(super) mod secrets;

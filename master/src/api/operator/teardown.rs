@@ -75,8 +75,12 @@ fn authorize(
     };
     let framework = state.framework(framework_id).or_else(removed).ok_or_else(unknown_framework)?;
     let owner = framework.info.principal.as_ref().map(|owner| owner.as_str());
-    let is_allowed =
-        app.config.authorizer.may(request.principal.as_ref(), Action::TeardownFramework, owner);
+    let is_allowed = app.config.authorizer.may_in(
+        request.principal.as_ref(),
+        Action::TeardownFramework,
+        owner,
+        framework.info.only_role(),
+    );
     if is_allowed {
         Ok(())
     } else {

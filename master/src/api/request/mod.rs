@@ -54,8 +54,11 @@ const DISCARD_BYTES_MAX: usize = 64 << 20;
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// A request extension that marks a client with a trusted certificate.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct ClientCertified;
+#[derive(Debug, Clone)]
+pub(crate) struct ClientCertified {
+    /// The certificate, if it is that of a joined agent.
+    pub(crate) issued: Option<std::sync::Arc<tls::join::Issued>>,
+}
 
 /// A request being handled.
 pub(crate) struct ApiRequest {

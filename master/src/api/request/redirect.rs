@@ -18,6 +18,10 @@ use crate::leader::Leadership;
 pub(crate) const LEADER_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The maximum number of calls waiting for a leader.
 const WAITERS_MAX: usize = 1024;
+/// How long a request waits for a later term.
+const TERM_WAIT_MAX: Duration = Duration::from_secs(600);
+/// The maximum number of such requests.
+const TERM_WAITERS_MAX: usize = 4096;
 
 /// The location of the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,11 +38,34 @@ pub(crate) enum LeaderLocation {
 pub(crate) struct LeaderWatch {
     leadership: watch::Receiver<Leadership>,
     waiters: Semaphore,
+    term_waiters: Semaphore,
 }
 
 impl LeaderWatch {
     pub(crate) fn new(leadership: watch::Receiver<Leadership>) -> Self {
-        Self { leadership, waiters: Semaphore::new(WAITERS_MAX) }
+        Self {
+            leadership,
+            waiters: Semaphore::new(WAITERS_MAX),
+            term_waiters: Semaphore::new(TERM_WAITERS_MAX),
+        }
+    }
+
+    /// Returns the term of the leader, if one is known.
+    pub(crate) fn term(&self) -> Option<Term> {
+        term_of(&self.leadership.borrow())
+    }
+
+    /// Waits for a leader of a later term, the time limit or the shutdown. Fails if too many
+    /// requests are already waiting.
+    pub(crate) async fn wait_for_term_after(&self, term: Term) -> Result<(), ApiError> {
+        let _permit = self.term_waiters.try_acquire().map_err(|_| ApiError::Overloaded {
+            reason: "too many requests wait for a later term",
+            retry_after: LEADER_WAIT_MAX,
+        })?;
+        let mut leadership = self.leadership.clone();
+        let later = leadership.wait_for(|current| term_of(current) > Some(term));
+        drop(tokio::time::timeout(TERM_WAIT_MAX, later).await);
+        Ok(())
     }
 
     /// Returns the current location of the leader.
@@ -107,6 +134,13 @@ impl LeaderWatch {
     }
 }
 
+const fn term_of(leadership: &Leadership) -> Option<Term> {
+    match leadership {
+        Leadership::Leading { term } | Leadership::Following { term, .. } => Some(*term),
+        Leadership::Unknown => None,
+    }
+}
+
 fn leader_location(leadership: &Leadership) -> LeaderLocation {
     match leadership {
         Leadership::Leading { term } => LeaderLocation::Local(*term),
@@ -145,6 +179,18 @@ mod tests {
         ] {
             assert_eq!(location("h:5051", &uri_text.parse().unwrap()), expected, "{uri_text}");
         }
+    }
+
+    #[tokio::test]
+    async fn only_a_later_leader_ends_the_wait_for_a_term() {
+        let (tx, rx) = watch::channel(Leadership::Unknown);
+        let leader_watch = LeaderWatch::new(rx);
+        let mut waiting = std::pin::pin!(leader_watch.wait_for_term_after(Term(4)));
+        for term in [Term(4), Term(5)] {
+            assert!(futures::poll!(&mut waiting).is_pending());
+            tx.send_replace(Leadership::Leading { term });
+        }
+        assert_eq!(futures::poll!(waiting), std::task::Poll::Ready(Ok(())));
     }
 
     #[tokio::test]

@@ -284,12 +284,7 @@ impl AcceptValidator<'_> {
 
     fn may_run(&self, user: Option<&str>) -> Result<(), String> {
         let user = user.unwrap_or(&self.info.user);
-        if edge::auth::user::is_root(user) && !self.admits_root {
-            let text = "user 'root' may not run tasks with --root-submissions=false";
-            return Err(format!("{text}; name another user in 'command.user'"));
-        }
-        let allowed = self.authorizer.task(self.info.principal.as_ref(), user);
-        allowed.map_err(|forbidden| forbidden.to_string())
+        may_run(self.authorizer, self.admits_root, self.info.principal.as_ref(), user)
     }
 
     fn launch_group(
@@ -360,6 +355,20 @@ impl AcceptValidator<'_> {
             role: &self.target.role,
         }
     }
+}
+
+/// Checks that a principal may run processes as a user.
+pub(super) fn may_run(
+    authorizer: &Authorizer,
+    admits_root: bool,
+    principal: Option<&Principal>,
+    user: &str,
+) -> Result<(), String> {
+    if edge::auth::user::is_root(user) && !admits_root {
+        let text = "user 'root' may not run tasks with --root-submissions=false";
+        return Err(format!("{text}; name another user in 'command.user'"));
+    }
+    authorizer.task(principal, user).map_err(|forbidden| forbidden.to_string())
 }
 
 /// Formats a conversion error, with Mesos' prefix for invalid resources.

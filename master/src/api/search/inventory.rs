@@ -98,6 +98,7 @@ impl VolumeRow<'_> {
         match agent.safeguard(volume) {
             _ if self.is_unavailable() => "unavailable",
             Some(Safeguard::Trashed { .. }) => "trash",
+            None if agent.superseded().any(|(_, kept)| kept == volume) => "superseded",
             None if agent.is_inactive_copy(volume) => "incoming",
             _ if agent.move_of(volume).is_some() => "moving",
             _ if is_pending() => "pending",

@@ -161,6 +161,8 @@ async fn accept(
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok((stream, peer)) => {
+                    // An isolated master closes no socket, so new ones wait in the backlog.
+                    tls::silence::ended().await;
                     let connection = Connection {
                         tls: tls.clone(),
                         service: service.clone(),
@@ -302,8 +304,9 @@ impl Connection {
     }
 
     async fn serve_general(self, stream: Stream, is_driver: bool) {
-        let is_certified = stream.has_peer_certificate();
-        let client = Client { address: self.address, is_certified, is_driver };
+        let issued = stream.issued().map(Arc::new);
+        let certified = stream.has_peer_certificate().then_some(ClientCertified { issued });
+        let client = Client { address: self.address, certified, is_driver };
         serve(stream, self.service, client, self.signals).await;
     }
 }
@@ -314,14 +317,14 @@ pub(crate) async fn serve_stream(
     service: Service,
     peer: SocketAddr,
 ) {
-    let client = Client { address: peer, is_certified: false, is_driver: false };
+    let client = Client { address: peer, certified: None, is_driver: false };
     serve(stream, service, client, ShutdownSignals::default()).await;
 }
 
 /// The other end of a connection.
 struct Client {
     address: SocketAddr,
-    is_certified: bool,
+    certified: Option<ClientCertified>,
     /// Whether its first request is a v0 message.
     is_driver: bool,
 }
@@ -329,7 +332,7 @@ struct Client {
 async fn serve(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     service: Service,
-    Client { address, is_certified, is_driver }: Client,
+    Client { address, certified, is_driver }: Client,
     signals: ShutdownSignals,
 ) {
     let (peer, drivers) = (source_of(address), Arc::clone(&service.drivers));
@@ -341,8 +344,8 @@ async fn serve(
         let (version, request_guard, writer) =
             (request.version(), request_guard.clone(), writer.clone());
         let (service, signals, source) = (service.clone(), service_signals.clone(), source.clone());
-        if is_certified {
-            request.extensions_mut().insert(ClientCertified);
+        if let Some(certified) = &certified {
+            request.extensions_mut().insert(certified.clone());
         }
         // Boxed because an HTTP/2 stream keeps this future's memory for as long as its response
         // lasts.

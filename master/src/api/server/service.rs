@@ -6,6 +6,9 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::response::Response;
+use proto::holdfast::agent::name_service_server::NameServiceServer;
+use proto::holdfast::agent::principal_service_server::PrincipalServiceServer;
+use proto::holdfast::agent::secret_service_server::SecretServiceServer;
 use proto::holdfast::operator::operator_service_server::OperatorServiceServer;
 use tokio::runtime::Handle as Runtime;
 use tokio::task::JoinSet;
@@ -17,14 +20,22 @@ use super::fast_path;
 use super::web::{self, WebUi};
 use crate::api::app::App;
 use crate::api::grpc::agent::AgentGrpcService;
+use crate::api::grpc::agent::names::NameGrpcService;
 use crate::api::grpc::operator;
 use crate::api::grpc::operator::OperatorGrpcService;
+use crate::api::grpc::principals::{self, PrincipalGrpcService};
+use crate::api::grpc::secrets::SecretGrpcService;
 use crate::api::request::ApiRequest;
 use crate::api::request::audit_buffer;
 use crate::api::request::error::ErrorFormat;
 use crate::api::scheduler::v0::Drivers;
 use crate::api::{finish, handle_request};
+use crate::auth::Revocation;
+use crate::diagnostics::SnapshotReport;
 use crate::state::command::SourceAddr;
+
+/// A request for secrets has two ids, and is decoded before its caller is known.
+const SECRETS_REQUEST_BYTES_MAX: usize = 4 << 10;
 
 /// Everything served on the public port: the agent and operator gRPC services and the HTTP API.
 /// Cheap to clone.
@@ -32,14 +43,22 @@ use crate::state::command::SourceAddr;
 pub(crate) struct Service {
     app: Arc<App>,
     agents: Arc<AgentGrpcService>,
+    names: NameServiceServer<NameGrpcService>,
     pub(super) drivers: Arc<Drivers>,
     operators: OperatorServiceServer<OperatorGrpcService>,
+    secrets: SecretServiceServer<SecretGrpcService>,
     ui: Option<WebUi>,
 }
 
 impl Service {
     pub(crate) fn new(app: Arc<App>, agents: AgentGrpcService) -> Self {
         Self {
+            names: NameServiceServer::new(agents.name_service()),
+            secrets: SecretServiceServer::new(SecretGrpcService {
+                app: Arc::clone(&app),
+                tokens: Arc::clone(&agents.tokens),
+            })
+            .max_decoding_message_size(SECRETS_REQUEST_BYTES_MAX),
             drivers: Drivers::new(Arc::clone(&app)),
             operators: operator::service(Arc::clone(&app)),
             app,
@@ -58,6 +77,11 @@ impl Service {
         async move { app.elections.watch(&app.handle).await }
     }
 
+    /// Returns the task that logs a missing or wrong key for secrets.
+    pub(crate) fn watch_keys(&self) -> impl Future<Output = ()> + Send + use<> {
+        crate::api::services::secrets::watch_keys(Arc::clone(&self.app))
+    }
+
     /// Returns the task that flushes the audit buffer to the log. It never completes.
     pub(crate) fn flush_audit_buffer(&self) -> impl Future<Output = ()> + Send + use<> {
         audit_buffer::flush_periodically(self.app.audit_buffer(), self.app.handle.clone())
@@ -66,6 +90,11 @@ impl Service {
     /// Returns the task that schedules services while this master leads.
     pub(crate) fn schedule_services(&self) -> impl Future<Output = ()> + Send + use<> {
         crate::api::scheduler::services::run(Arc::clone(&self.app))
+    }
+
+    /// Returns the report of scheduled backups that the status and the metrics read.
+    pub(crate) fn snapshot_report(&self) -> Arc<parking_lot::Mutex<SnapshotReport>> {
+        Arc::clone(&self.app.snapshots)
     }
 
     /// Handles a request from the client at `source`.
@@ -82,6 +111,18 @@ impl Service {
         if let Some(ui) = self.ui.as_ref().filter(|_| web::is_ui_path(path)) {
             return Ok(ui(request.map(Body::new), web::local_api(self.app, source)).await);
         }
+        if is_service_path::<NameServiceServer<NameGrpcService>>(path) {
+            let mut request = request;
+            request.extensions_mut().insert(source);
+            return Ok(self.names.call(request).await?.map(Body::new));
+        }
+        if is_service_path::<SecretServiceServer<SecretGrpcService>>(path) {
+            return Ok(self.secrets.call(request).await?.map(Body::new));
+        }
+        if is_service_path::<PrincipalServiceServer<PrincipalGrpcService>>(path) {
+            let mut service = principals::service(self.app, Arc::clone(&self.agents.tokens));
+            return Ok(service.call(request).await?.map(Body::new));
+        }
         let is_operator_call = is_service_path::<OperatorServiceServer<OperatorGrpcService>>(path);
         if !is_operator_call && !is_service_path::<AgentGrpcService>(path) {
             return Ok(
@@ -91,7 +132,8 @@ impl Service {
         let mut request = request;
         request.extensions_mut().insert(source);
         Ok(if is_operator_call {
-            self.operators.call(request).await?.map(Body::new)
+            let revocation = self.app.revocation(request.headers());
+            Revocation::limit(revocation, self.operators.call(request).await?.map(Body::new))
         } else {
             self.agents.handle_request(request).await
         })

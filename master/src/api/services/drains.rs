@@ -60,11 +60,11 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
     }
     // A running drain takes new parameters even while it has no target.
     if options.run_mode == RunMode::DryRun || !view.state.is_evacuating(agent) {
-        let targets = preview(&view, request, agent, wanted).map_err(|rejection| {
+        let plan = preview(&view, request, agent, wanted).map_err(|rejection| {
             ApiError::Rejected(Box::new(RejectionError::new(rejection, &app.viewer(request))))
         })?;
         if options.run_mode == RunMode::DryRun {
-            return respond::json(request, &DrainPreview { dry_run: true, targets });
+            return respond::json(request, &plan);
         }
     }
     admin::execute_cluster(app, request, options, kind).await?;
@@ -95,13 +95,13 @@ fn parameters(body: &StartDrain, is_forced: bool) -> Result<DrainRequest, ApiErr
 }
 
 /// Starts a drain and all its moves on a copy of the state, so that a drain without room is refused
-/// before it moves anything. Returns the target of each subject.
+/// before it moves anything.
 fn preview(
     view: &View,
     request: &ApiRequest,
     agent: &Agent,
     wanted: DrainRequest,
-) -> Result<BTreeMap<String, String>, Rejection> {
+) -> Result<DrainPreview, Rejection> {
     let now = Moment { index: view.applied, clock: view.now, wall: view.now };
     let apply = |draft: &mut State, kind| match draft
         .apply(now, &request.caller(None).command(BTreeMap::new(), kind))
@@ -110,21 +110,27 @@ fn preview(
         state::Response::Rejected(rejection) => Err(rejection),
         _ => Ok(()),
     };
-    let (mut draft, mut targets) = (State::clone(&view.state), BTreeMap::new());
+    let mut draft = State::clone(&view.state);
+    let mut plan = DrainPreview { dry_run: true, targets: BTreeMap::new(), warnings: Vec::new() };
     apply(&mut draft, command(&agent.id, DrainAction::Start(wanted)))?;
-    let Some(copy) = wanted.copy else { return Ok(targets) };
+    let Some(copy) = wanted.copy else { return Ok(plan) };
     for subject in view.state.subjects_on(agent).into_iter().take(PREVIEWED_MOVES_MAX) {
         let name = subject.name().to_owned();
         if let Some(job) = view.state.running_moves().find(|it| it.request.subject == subject) {
-            targets.insert(name, job.request.target.to_string());
+            plan.targets.insert(name, job.request.target.to_string());
             continue;
         }
-        let planner = Planner { state: &draft, scheme: &|id| view.transfer_scheme(id) };
+        let planner = Planner {
+            state: &draft,
+            scheme: &|id| view.transfer_scheme(id),
+            features: &|id| view.features(id),
+        };
         let planned = planner.evacuate(&agent.id, subject, copy, &[])?;
-        targets.insert(name, planned.target.to_string());
+        plan.warnings.extend(moves::warnings(&draft, &planned));
+        plan.targets.insert(name, planned.target.to_string());
         apply(&mut draft, CommandKind::Move(MoveCommand::Start(Box::new(planned))))?;
     }
-    Ok(targets)
+    Ok(plan)
 }
 
 /// Handles `DELETE /api/v1/drains/{agent_id}` and returns the resulting status.
@@ -224,7 +230,11 @@ fn delay_of_moves(view: &View, agent: &Agent, job: &DrainJob) -> (Option<String>
             (Some(format!("{subject} has moved to {target}, and is not healthy there yet")), true)
         }
         DrainStep::Move(subjects) => {
-            let planner = Planner { state: &view.state, scheme: &|id| view.transfer_scheme(id) };
+            let planner = Planner {
+                state: &view.state,
+                scheme: &|id| view.transfer_scheme(id),
+                features: &|id| view.features(id),
+            };
             let reason = planner.next_move(&agent.id, job, subjects).err();
             let is_blocked = reason.is_some();
             (reason, is_blocked)

@@ -1,8 +1,15 @@
 //! The endpoints of services and drains. See docs/services.md.
 //!
-//! - `read.rs`, `write.rs`: `/api/v1/services`
+//! - `read.rs`, `write.rs`, `definitions.rs`: `/api/v1/services`
+//! - `activity.rs`: usage, events and targets for Prometheus
+//! - `backups/`: backups and their jobs
 //! - `drains.rs`: `/api/v1/drains`
+//! - `secrets.rs`: `/api/v1/secrets` and `/api/v1/secret-keys`
 
+pub(super) mod activity;
+pub(super) mod backups;
+pub(super) mod definitions;
 pub(super) mod drains;
 pub(super) mod read;
+pub(super) mod secrets;
 pub(super) mod write;

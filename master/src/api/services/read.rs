@@ -54,6 +54,7 @@ async fn describe(app: &App, view: &View, holdings: &Holdings, service: &Service
         if is_leader { view.is_connected(id) } else { is_present() }
     };
     let is_outdated = |id: &AgentId| view.is_outdated(id);
+    let features = |id: &AgentId| view.features(id);
     let has_registered = |id: &AgentId| view.has_registered(id);
     let (state, now) = (&*view.state, view.now);
     let context = Context {
@@ -63,6 +64,7 @@ async fn describe(app: &App, view: &View, holdings: &Holdings, service: &Service
         is_connected: &is_connected,
         has_registered: &has_registered,
         is_outdated: &is_outdated,
+        features: &features,
         now,
     };
     let agents = agents_to_explain(&context, &memory);

@@ -1,4 +1,4 @@
-//! The mutating endpoints of services: apply, scale, restart, replace and delete. The caller needs
+//! Authorizes and executes the commands on services, for all their endpoints. The caller needs
 //! `manage_services` for the role, and the permissions for what the scheduler will do for it.
 
 use axum::response::Response;
@@ -7,16 +7,18 @@ use resources::resource::Resource;
 use resources::resource::value::Value;
 use resources::types::id::Principal;
 use resources::types::role::Role;
-use schema::{ReplaceInstance, RestartService, ScaleService, ServiceResponse};
+use schema::{InstanceChoice, ReplaceInstance, RestartService, ScaleService, ServiceResponse};
 use serde::de::DeserializeOwned;
 
+use super::definitions::try_templates;
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::request::error::{ApiError, RejectionError};
 use crate::api::request::options::{Options, RunMode};
 use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::{admin, rules};
-use crate::auth::Action;
+use crate::auth::{Action, Viewer};
+use crate::diagnostics::hidden_dependencies;
 use crate::leader::{Consistency, View};
 use crate::services::file;
 use crate::state::command::rejection::Rejection;
@@ -26,14 +28,16 @@ use crate::state::command::service::{
 use crate::state::command::{CommandKind, level};
 use crate::state::services::definition::{Definition, check_name};
 use crate::state::services::holdings::{Holdings, Owner, Part, Site};
+use crate::state::services::secrets::SecretRefusal;
 use crate::state::{self, Moment, State};
 
 /// The requested change, with the name of the service.
 #[derive(Clone, Copy)]
 pub(crate) enum Change<'a> {
-    Apply,
     Delete(&'a str),
     Scale(&'a str),
+    Stop(&'a str),
+    Start(&'a str),
     Restart(&'a str),
     Replace(&'a str),
 }
@@ -48,46 +52,135 @@ pub(crate) async fn call(
     let (name, action) = parse(request, route, &body)?;
     app.check_level(level::SERVICES)?;
     let view = app.view(request, Consistency::Linearizable).await?;
-    let authorized_role = view.state.service(&name).map(|it| it.definition.role.clone());
+    let command = prepare(app, request, &view.state, name, action)?;
+    if let ServiceAction::Scale { instances: instances @ 1.. } = command.action
+        && let Some(service) = view.state.service(&command.name)
+    {
+        let scaled = Definition { instances, ..Definition::clone(&service.definition) };
+        try_templates(app, request, &view.state, &scaled.into())?;
+    }
+    check_decryptable(app, request, &view.state, &command).await?;
+    let result = execute(app, request, &view, options, command).await?;
+    respond::json(request, &result)
+}
+
+/// Refuses the forced restart of an instance that this leader could not start again. The scheduler
+/// checks that for other stops, but this command kills the task itself.
+async fn check_decryptable(
+    app: &App,
+    request: &ApiRequest,
+    state: &State,
+    command: &ServiceCommand,
+) -> Result<(), ApiError> {
+    let ServiceAction::Restart { instance: Some(instance) } = &command.action else {
+        return Ok(());
+    };
+    let service = state.service(&command.name).filter(|_| command.overrides_budget);
+    let Some((service, index)) = service.and_then(|it| Some((it, it.index_of(instance)?))) else {
+        return Ok(());
+    };
+    let (keys, (revision, definition)) = (app.keyring().await, service.target(index));
+    for secret in state.secrets_of_revision(service, (revision, &**definition)) {
+        if let Err(reason) = keys.check([secret]) {
+            let refusal = SecretRefusal::Undecryptable(instance.clone(), reason);
+            let rejection = Rejection::Secret { id: secret.id.clone(), refusal };
+            return Err(ApiError::Rejected(Box::new(RejectionError::new(
+                rejection,
+                &app.viewer(request),
+            ))));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the command for an action, if the caller may make it.
+pub(super) fn prepare(
+    app: &App,
+    request: &ApiRequest,
+    state: &State,
+    name: String,
+    action: ServiceAction,
+) -> Result<ServiceCommand, ApiError> {
+    let authorized_role = state.service(&name).map(|it| it.definition.role.clone());
     let may_force = matches!(action, ServiceAction::Apply { .. } | ServiceAction::Restart { .. });
     let overrides_budget = may_force && request.flag("force")?;
-    let command = ServiceCommand { name: name.clone(), authorized_role, action, overrides_budget };
+    let command = ServiceCommand { name, authorized_role, action, overrides_budget };
+    // Of several services, the audit log names the one that is refused.
+    authorize(app, request.principal.as_ref(), state, &command)
+        .inspect_err(|_| request.set_command(&CommandKind::Service(Box::new(command.clone()))))?;
+    Ok(command)
+}
+
+/// Proposes a command, or simulates it in a dry run.
+pub(super) async fn execute(
+    app: &App,
+    request: &ApiRequest,
+    view: &View,
+    options: Options,
+    command: ServiceCommand,
+) -> Result<ServiceResponse, ApiError> {
     let kind = CommandKind::Service(Box::new(command.clone()));
     request.set_command(&kind);
-    authorize(app, request.principal.as_ref(), &view.state, &command)?;
-    let refuse = |rejection| {
-        ApiError::Rejected(Box::new(RejectionError::new(rejection, &app.viewer(request))))
-    };
-    check_stopped(&view, &command)
-        .map_err(|refusal| refuse(Rejection::Service { name: name.clone(), refusal }))?;
-    if app.handle.is_disk_full() && matches!(command.action, ServiceAction::Apply { .. }) {
-        return Err(ApiError::DiskFull);
-    }
-    let dry_run = options.run_mode == RunMode::DryRun;
-    let response = if dry_run {
-        let now = Moment { index: view.applied, clock: view.now, wall: view.now };
-        let command = request.caller(None).command(Default::default(), kind);
-        State::clone(&view.state).apply(now, &command).0
-    } else {
-        admin::execute_cluster(app, request, options, kind).await?
+    let response = match check_stopped(view, &command) {
+        Err(refusal) => {
+            state::Response::Rejected(Rejection::Service { name: command.name.clone(), refusal })
+        }
+        Ok(()) if options.run_mode == RunMode::DryRun => {
+            return simulate(app, request, view, &mut State::clone(&view.state), command);
+        }
+        Ok(()) => admin::execute_cluster(app, request, options, kind).await?,
     };
     app.services.changed.notify_one();
+    describe(app, request, command.name, response, false)
+}
+
+/// Applies a command to a copy of the state.
+pub(super) fn simulate(
+    app: &App,
+    request: &ApiRequest,
+    view: &View,
+    state: &mut State,
+    command: ServiceCommand,
+) -> Result<ServiceResponse, ApiError> {
+    let (name, kind) = (command.name.clone(), CommandKind::Service(Box::new(command)));
+    app.check_level(kind.required_level())?;
+    let now = Moment { index: view.applied, clock: view.now, wall: view.now };
+    let command = request.caller(None).command(Default::default(), kind.clone());
+    describe(app, request, name, state.apply(now, &command).0, true)
+        .inspect_err(|_| request.set_command(&kind))
+}
+
+fn describe(
+    app: &App,
+    request: &ApiRequest,
+    name: String,
+    response: state::Response,
+    dry_run: bool,
+) -> Result<ServiceResponse, ApiError> {
+    let (change, outcome) = outcome(app, request, response)?;
+    let (revision, differences) = (outcome.revision, outcome.lines(file::differences));
+    Ok(ServiceResponse { name, change, revision, differences, dry_run })
+}
+
+/// Unpacks the response to a command on a service or secret.
+pub(super) fn outcome(
+    app: &App,
+    request: &ApiRequest,
+    response: state::Response,
+) -> Result<(schema::ServiceChange, ServiceOutcome), ApiError> {
     match response {
         state::Response::Service(outcome) => {
-            let ServiceOutcome { change, revision, .. } = *outcome;
-            let differences = outcome.lines(file::differences);
-            let change = match change {
+            let change = match outcome.change {
                 ServiceChange::Created => schema::ServiceChange::Created,
                 ServiceChange::Updated => schema::ServiceChange::Updated,
                 ServiceChange::Unchanged => schema::ServiceChange::Unchanged,
                 ServiceChange::Deleted => schema::ServiceChange::Deleted,
             };
-            respond::json(
-                request,
-                &ServiceResponse { name, change, revision, differences, dry_run },
-            )
+            Ok((change, *outcome))
         }
-        state::Response::Rejected(rejection) => Err(refuse(rejection)),
+        state::Response::Rejected(rejection) => {
+            Err(ApiError::Rejected(Box::new(RejectionError::new(rejection, &app.viewer(request)))))
+        }
         other => Err(ApiError::Internal(format!("not a response on a service: {other}"))),
     }
 }
@@ -98,20 +191,21 @@ fn parse(
     body: &[u8],
 ) -> Result<(String, ServiceAction), ApiError> {
     let (name, action) = match route {
-        Change::Apply => {
-            let text = std::str::from_utf8(body)
-                .map_err(|_| ApiError::bad_request("The definition is not UTF-8"))?;
-            let definition =
-                file::parse(text).map_err(|it| ApiError::bad_request(it.to_string()))?;
-            let (name, definition) = (definition.name.clone(), Box::new(definition));
-            let allows_data_loss = request.flag("allow_data_loss")?;
-            return Ok((name, ServiceAction::Apply { definition, allows_data_loss }));
-        }
         Change::Delete(name) => {
             (name, ServiceAction::Delete { deletes_volumes: request.flag("delete_volumes")? })
         }
         Change::Scale(name) => {
             (name, ServiceAction::Scale { instances: json::<ScaleService>(body)?.instances })
+        }
+        Change::Stop(name) => {
+            let instance =
+                json::<InstanceChoice>(body)?.instance.map(check_instance).transpose()?;
+            (name, ServiceAction::Suspend { instance, is_forced: request.flag("force")? })
+        }
+        Change::Start(name) => {
+            let instance =
+                json::<InstanceChoice>(body)?.instance.map(check_instance).transpose()?;
+            (name, ServiceAction::Resume { instance, is_forced: request.flag("force")? })
         }
         Change::Restart(name) => {
             let instance =
@@ -140,7 +234,7 @@ fn check_instance(instance: String) -> Result<String, ApiError> {
     Ok(instance)
 }
 
-fn json<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+pub(super) fn json<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     let body: &[u8] = if body.is_empty() { b"{}" } else { body };
     negotiate::json_object(body).map_err(|error| {
         ApiError::bad_request(format!(
@@ -163,6 +257,12 @@ fn authorize(
         ServiceAction::Apply { definition, .. } => {
             may_manage(&definition.role)?;
             authorize_definition(app, principal, definition)?;
+            let viewer = Viewer::new(authorizer, principal);
+            if let Some(name) = hidden_dependencies(&viewer, state, definition).first() {
+                return Err(ApiError::Forbidden(format!(
+                    "after: the service '{name}' needs the permissions view_roles and view_tasks"
+                )));
+            }
         }
         // The scheduler stops the instances as the caller.
         ServiceAction::Delete { .. } => {
@@ -184,7 +284,7 @@ fn authorize(
 }
 
 /// Refuses at once what every ACCEPT for this definition would be refused for.
-fn authorize_definition(
+pub(super) fn authorize_definition(
     app: &App,
     principal: Option<&Principal>,
     definition: &Definition,
@@ -192,30 +292,43 @@ fn authorize_definition(
     let (authorizer, role) = (&app.config.authorizer, &definition.role);
     rules::check_allowed(app, [role])?;
     authorizer.framework(principal, &[role.clone()].into())?;
-    let user = definition.acl_user();
-    if !app.config.allows_root && edge::auth::user::is_root(user) {
-        return Err(ApiError::Forbidden(
-            "tasks may not run as root with --root-submissions=false; set 'user'".to_owned(),
-        ));
+    for user in definition.acl_users() {
+        if (!app.config.allows_root || authorizer.is_confined(principal))
+            && edge::auth::user::is_root(user)
+        {
+            let cause =
+                if app.config.allows_root { "for a team" } else { "with --root-submissions=false" };
+            let more =
+                if definition.capabilities.is_empty() { "" } else { " and no 'capabilities'" };
+            return Err(ApiError::Forbidden(format!(
+                "tasks may not run as root {cause}; set 'user'{more}"
+            )));
+        }
+        authorizer.task(principal, user)?;
     }
-    authorizer.task(principal, user)?;
     let owner = Owner { service: &definition.name, index: 0, part: Part::Amounts };
-    let resources = definition.resources.iter().map(|(name, amount)| {
+    let amounts = definition.total_resources();
+    let resources = amounts.iter().map(|(name, amount)| {
         let resource = Resource::plain(name.as_str(), Value::Scalar(*amount));
         resource.push_reservation(owner.reservation(role, principal))
     });
     let reserve = Operation::Reserve { resources: resources.collect(), source: Vec::new() };
     authorizer.operation(principal, &reserve, |_| None)?;
+    if definition.backup.is_some() {
+        authorizer.role(principal, Action::BackupService, role.as_str())?;
+    }
     if !definition.volumes.is_empty() {
         authorizer.role(principal, Action::CreateVolume, role.as_str())?;
     }
     Ok(())
 }
 
-/// Refuses to replace an instance that may still run on a disconnected agent, or whose peers are on
-/// such agents, unless forced.
+/// Refuses to replace an instance that may still run on a disconnected agent, and to replace or
+/// stop one whose peers are on such agents, unless forced.
 fn check_stopped(view: &View, command: &ServiceCommand) -> Result<(), ServiceRefusal> {
-    let ServiceAction::Replace { instance, is_forced: false } = &command.action else {
+    let (ServiceAction::Replace { instance, is_forced: false }
+    | ServiceAction::Suspend { instance: Some(instance), is_forced: false }) = &command.action
+    else {
         return Ok(());
     };
     let Some(service) = view.state.service(&command.name) else { return Ok(()) };
@@ -226,7 +339,8 @@ fn check_stopped(view: &View, command: &ServiceCommand) -> Result<(), ServiceRef
         !is_forced && site.is_used(&view.state) && !view.is_connected(&site.agent_id)
     };
     let sites = service.sites(&holdings, index);
-    if let Some(site) = sites.iter().copied().find(may_run) {
+    let replaces = matches!(command.action, ServiceAction::Replace { .. });
+    if let Some(site) = sites.iter().copied().find(may_run).filter(|_| replaces) {
         let (instance, agent) = (instance.clone(), site.agent_id.to_string());
         return Err(ServiceRefusal::MayStillRun { instance, agent });
     }

@@ -108,7 +108,16 @@ async fn check_volume(app: &App, request: &ApiRequest, grant: &Grant) -> Result<
     let agent = view.state.agent(agent_id).ok_or_else(agent_not_found)?;
     let volume = agent.total.find_volume(role, id);
     let missing = || ApiError::NotFound(format!("Agent {agent_id} has no volume {role}:{id}"));
-    let unlocked = agent.check_not_moving(std::slice::from_ref(volume.ok_or_else(missing)?));
-    unlocked
+    let volume = volume.ok_or_else(missing)?;
+    let is_exempt = if grant.is_import {
+        view.state.awaits_upload(agent, volume)
+    } else {
+        agent.superseded().any(|(_, kept)| kept == volume)
+    };
+    if is_exempt {
+        return Ok(());
+    }
+    agent
+        .check_not_moving(std::slice::from_ref(volume))
         .map_err(|it| ApiError::Rejected(Box::new(RejectionError::new(it, &app.viewer(request)))))
 }

@@ -36,7 +36,7 @@ const HANDSHAKE_BYTES_MAX: usize = 256;
 const REQUEST_BYTES_MAX: usize = 16 * 1024;
 /// How long a master without a leader keeps its clients. Disconnecting makes them try another
 /// master, which may know one.
-const LEADERLESS_TIME_MAX: Duration = Duration::from_secs(10);
+const LEADERLESS_TIME_MAX: Duration = Duration::from_secs(2);
 /// The pause after a failed accept, for example when file descriptors run out.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 

@@ -4,6 +4,7 @@
 use std::io;
 
 use raft::{AuditRange, EncodedAuditEntry, Member, MemberChange, MembershipError, ProposeError};
+use resources::cluster::account::Accounts;
 use resources::types::id::{AgentId, CheckpointId, LogIndex, Principal};
 use resources::types::shared_str::SharedStr;
 use tokio::sync::watch;
@@ -42,6 +43,11 @@ impl Handle {
         self.node().check_member_change(change).await
     }
 
+    /// Checks that all other voters could elect a leader now.
+    pub(crate) async fn check_voters(&self) -> Result<(), MembershipError> {
+        self.node().check_voters().await
+    }
+
     /// Refuses to replace or move the only voter. It would have to hand over leadership first, and
     /// that failure counts as transient, so the change would block all later ones forever.
     fn check_successor(&self, change: &MemberChange) -> Result<(), MembershipError> {
@@ -62,6 +68,26 @@ impl Handle {
     #[must_use]
     pub fn acls(&self) -> watch::Receiver<Option<SharedStr>> {
         self.node().read(Replica::acls)
+    }
+
+    /// Subscribes to the principals. Closes like [`Self::acls`].
+    pub(crate) fn accounts(&self) -> watch::Receiver<std::sync::Arc<Accounts>> {
+        self.node().read(Replica::accounts)
+    }
+
+    /// Returns a join token from this master's copy of the state.
+    pub(crate) fn token(&self, id: &str) -> Option<crate::state::agents::tokens::Token> {
+        self.node().read(|replica| replica.state().token(id).cloned())
+    }
+
+    /// Returns whether a joined agent gets certificates for this host.
+    pub(crate) fn has_joined(&self, host: &str) -> bool {
+        self.node().read(|replica| replica.state().token_of_host(host).is_some())
+    }
+
+    /// Returns whether a work directory is that of an agent that was marked gone.
+    pub(crate) fn is_gone(&self, id: &CheckpointId) -> bool {
+        self.node().read(|replica| replica.state().gone_agent_by_checkpoint(id).is_some())
     }
 
     /// The agent of a work directory and the principal that it is bound to, if it is bound.

@@ -5,40 +5,59 @@ use edge::input::closest;
 use super::tree::{Entry, Node, Value};
 use super::{InvalidFile, STANDARD_RESOURCES, excerpt, quote};
 
-/// Keys of Kubernetes, Compose and Marathon in lowercase, with the key that replaces each here.
-const SYNONYMS: [(&str, &str); 25] = [
-    ("args", "command"),
-    ("cmd", "command"),
-    ("constraints", "placement"),
-    ("consecutivefailures", "failures"),
-    ("container", "image"),
-    ("containerpath", "path"),
-    ("cores", "cpus"),
-    ("count", "instances"),
-    ("entrypoint", "command"),
-    ("environment", "env"),
-    ("exec", "command"),
-    ("fetch", "uris"),
-    ("id", "name"),
-    ("livenessprobe", "health"),
-    ("memory", "mem"),
-    ("mount", "path"),
-    ("mountpath", "path"),
-    ("nodeselector", "placement"),
-    ("ram", "mem"),
-    ("readinessprobe", "health"),
-    ("replicas", "instances"),
-    ("retries", "failures"),
-    ("storage", "size"),
-    ("uri", "value"),
-    ("url", "value"),
+/// Our keys, each with those of Kubernetes, Nomad, Compose and Marathon that it replaces, in
+/// lowercase and without `_`.
+const SYNONYMS: &[(&str, &str)] = &[
+    ("after", "dependson links"),
+    ("capabilities", "capadd securitycontext"),
+    ("command", "cmd entrypoint exec test"),
+    ("cpus", "cores"),
+    ("disk", "storageclassname"),
+    ("env", "environment envfile envfrom secrets vault"),
+    ("failures", "consecutivefailures failurethreshold retries"),
+    ("files", "configs configmap template"),
+    ("grace", "initialdelayseconds startperiod"),
+    ("health", "check checkrestart livenessprobe startupprobe"),
+    ("http", "httpget"),
+    ("image", "container"),
+    ("init", "initcontainers prestart"),
+    ("instances", "count replicas"),
+    ("interval", "periodseconds"),
+    ("limits", "ulimit ulimits shmsize"),
+    ("max_unavailable", "maxparallel update updatestrategy"),
+    ("mem", "memory ram"),
+    ("mode", "perms defaultmode"),
+    ("name", "id"),
+    ("order", "podmanagementpolicy"),
+    ("path", "containerpath destination mount mountpath target"),
+    ("placement", "affinity constraint constraints nodeselector"),
+    ("ports", "expose network"),
+    ("ready", "readinessprobe"),
+    ("secret", "secretkeyref valuefrom"),
+    ("sidecars", "containers"),
+    ("size", "storage"),
+    ("stop", "killsignal lifecycle prestop stopsignal"),
+    ("stop_grace", "killtimeout stopgraceperiod terminationgraceperiodseconds"),
+    ("tcp", "tcpsocket"),
+    ("template", "data"),
+    ("timeout", "timeoutseconds"),
+    ("uris", "artifact fetch"),
+    ("user", "runasuser"),
+    ("value", "uri url"),
+    ("volumes", "volumeclaimtemplates volumemount volumemounts"),
 ];
 
+/// The top-level keys of other systems' files.
+const FOREIGN_FILES: [&str; 7] =
+    ["apiVersion", "kind", "metadata", "spec", "services", "version", "job"];
+
 /// Keys that are often indented wrongly, with the place where they belong.
-const PLACES: [(&[&str], &str); 5] = [
+const PLACES: [(&[&str], &str); 7] = [
     (&["cpus", "mem", "disk", "gpus"], "under resources"),
     (&["tcp", "http", "interval", "timeout", "grace", "failures"], "under health"),
     (&["spread", "attributes"], "under placement"),
+    (&["signal"], "under stop"),
+    (&["nofile", "memlock", "shm"], "under limits"),
     (&["size"], "in an entry of volumes"),
     (super::keys::KEYS, "at the top level"),
 ];
@@ -55,7 +74,7 @@ impl<'a> Field<'a> {
         InvalidFile::at(self.node.line, format!("{}: {message}", excerpt(self.key)))
     }
 
-    fn mismatch(self, expected: &str) -> InvalidFile {
+    pub(super) fn mismatch(self, expected: &str) -> InvalidFile {
         let found = match &self.node.value {
             Value::Null => "null".to_owned(),
             Value::Omitted => "nothing".to_owned(),
@@ -64,6 +83,10 @@ impl<'a> Field<'a> {
             Value::Map(_) => "a mapping".to_owned(),
         };
         self.error(format!("expected {expected}, found {found}"))
+    }
+
+    pub(super) fn is_list(self) -> bool {
+        matches!(self.node.value, Value::List(_))
     }
 
     pub(super) fn is_map(self) -> bool {
@@ -228,12 +251,19 @@ fn key_hint(key: &str, known: &[&str]) -> String {
     if key.starts_with(char::is_whitespace) {
         return "indent with plain spaces".to_owned();
     }
+    if FOREIGN_FILES.contains(&key) && known == super::keys::KEYS {
+        return "write each service as one YAML document, with `---` between them; \
+                docs/service-file.md maps the keys of Kubernetes, Nomad and Compose"
+            .to_owned();
+    }
     if let Some((_, place)) = PLACES.iter().find(|(keys, _)| keys.contains(&key)) {
         return format!("it belongs {place}");
     }
     let plain = key.to_lowercase().replace(['_', '-'], "");
-    let synonym = SYNONYMS.iter().find(|(other, ours)| *other == plain && known.contains(ours));
-    match synonym.map(|(_, ours)| *ours).or_else(|| closest(key, known)) {
+    let synonym = SYNONYMS
+        .iter()
+        .find(|(ours, others)| known.contains(ours) && others.split(' ').any(|it| it == plain));
+    match synonym.map(|(ours, _)| *ours).or_else(|| closest(key, known)) {
         Some(meant) => format!("did you mean '{meant}'?"),
         None => format!("expected one of {}", known.join(", ")),
     }

@@ -7,11 +7,11 @@ use edge::auth::user::UserSpec;
 use resources::resource::value::Scalar;
 use resources::types::role::Role;
 
-use super::fields::Field;
+use super::fields::{Field, Fields};
 use super::{InvalidFile, STANDARD_RESOURCES, quote, units};
 use crate::state::services::definition::{
-    Health, INSTANCES_MAX, ITEMS_MAX, Placement, Probe, Spread, Uri, Volume, check_name,
-    port_variable,
+    DiskChoice, Health, INSTANCES_MAX, ITEMS_MAX, Placement, Probe, Ready, Spread, StartOrder, Uri,
+    Volume, check_name, port_variable,
 };
 
 pub(super) const RESOURCES_EXAMPLE: &str = "{cpus: 0.5, mem: 256MiB}";
@@ -33,7 +33,7 @@ pub(super) fn max_unavailable(field: Field<'_>) -> Result<u32, InvalidFile> {
 }
 
 /// Reads a value that contains no white space.
-fn word(field: Field<'_>, expected: &str) -> Result<String, InvalidFile> {
+pub(super) fn word(field: Field<'_>, expected: &str) -> Result<String, InvalidFile> {
     field.parse(expected, |text| {
         if text.contains(|c: char| c.is_whitespace() || c.is_control()) {
             return Err(format!("expected {expected}, without spaces, found {}", quote(text)));
@@ -53,7 +53,7 @@ pub(super) fn command(field: Field<'_>) -> Result<String, InvalidFile> {
 }
 
 pub(super) fn duration(field: Field<'_>) -> Result<u64, InvalidFile> {
-    field.parse("a duration such as 30s", units::duration_ms)
+    field.parse("a duration such as 30s", |text| units::duration_ms(text, 24))
 }
 
 pub(super) fn name(field: Field<'_>) -> Result<String, InvalidFile> {
@@ -78,11 +78,19 @@ pub(super) fn role(field: Field<'_>) -> Result<Role, InvalidFile> {
 /// The names of ports or volumes, with their lines. `a-b` and `a_b` are the same name, because they
 /// would share an environment variable.
 #[derive(Default)]
-struct Names(BTreeMap<String, usize>);
+pub(super) struct Names(BTreeMap<String, usize>);
 
 impl Names {
     fn add(&mut self, field: Field<'_>, kind: &str) -> Result<String, InvalidFile> {
-        let name = name(field)?;
+        self.insert(name(field)?, field, kind)
+    }
+
+    pub(super) fn insert(
+        &mut self,
+        name: String,
+        field: Field<'_>,
+        kind: &str,
+    ) -> Result<String, InvalidFile> {
         match self.0.insert(port_variable(&name), field.node.line) {
             None => Ok(name),
             Some(first) => Err(field.error(format!(
@@ -94,12 +102,27 @@ impl Names {
 
 pub(super) fn ports(field: Field<'_>) -> Result<Vec<String>, InvalidFile> {
     let mut names = Names::default();
+    if field.is_map() {
+        let mut all = Vec::new();
+        for entry in field.entries("{sql: 5432}")? {
+            check_name(entry.key).map_err(|rule| entry.error(rule))?;
+            all.push(names.insert(entry.key.to_owned(), entry, "port")?);
+        }
+        if all.len() > ITEMS_MAX {
+            return Err(
+                field.error(format!("{} entries exceed the limit of {ITEMS_MAX}", all.len()))
+            );
+        }
+        // Tools reorder the keys of a mapping, which must not restart the service.
+        all.sort();
+        return Ok(all);
+    }
     let port = |item: Field<'_>| {
         let text = item.text("a name such as main")?;
         if text.starts_with(|c: char| c.is_ascii_digit()) {
             return Err(item.error(format!(
-                "{} is not a name; Holdfast chooses the number, so write `ports: [main]` and use \
-                 $PORT_MAIN in the command",
+                "{} is not a name; write `ports: {{main: 5432}}` for a fixed number, or \
+                 `ports: [main]` and use $PORT_MAIN in the command",
                 quote(text)
             )));
         }
@@ -108,15 +131,43 @@ pub(super) fn ports(field: Field<'_>) -> Result<Vec<String>, InvalidFile> {
     field.list("[main]", ITEMS_MAX)?.into_iter().map(port).collect()
 }
 
-pub(super) fn environment(field: Field<'_>) -> Result<BTreeMap<String, String>, InvalidFile> {
-    let variable = |entry: Field<'_>| {
-        let key = entry.key;
-        if key.is_empty() || key.contains(|c: char| c == '=' || c.is_whitespace() || c == '\0') {
-            return Err(entry.error("is not a variable name; write `NAME: value`"));
+pub(super) fn fixed_ports(field: Field<'_>) -> Result<BTreeMap<String, u16>, InvalidFile> {
+    let mut fixed = BTreeMap::new();
+    for entry in if field.is_map() { field.entries("{sql: 5432}")? } else { Vec::new() } {
+        let expected = "a number from 1 to 65535, or any";
+        let text = entry.text(expected)?;
+        if text == "any" {
+            continue;
         }
-        Ok((key.to_owned(), entry.raw_text("a string (\"\" for an empty one)")?.to_owned()))
-    };
-    field.entries("{NAME: value}")?.into_iter().map(variable).collect()
+        let number = text.parse::<u16>().ok().filter(|number| *number > 0);
+        let number = number.ok_or_else(|| entry.mismatch(expected))?;
+        if let Some((other, _)) = fixed.iter().find(|(_, it)| **it == number) {
+            return Err(entry.error(format!("the port '{other}' already has the number {number}")));
+        }
+        fixed.insert(entry.key.to_owned(), number);
+    }
+    Ok(fixed)
+}
+
+pub(super) fn order(field: Field<'_>) -> Result<StartOrder, InvalidFile> {
+    let expected = "serial or parallel";
+    match field.text(expected)?.to_ascii_lowercase().as_str() {
+        "serial" => Ok(StartOrder::Serial),
+        "parallel" => Ok(StartOrder::Parallel),
+        _ => Err(field.mismatch(expected)),
+    }
+}
+
+pub(super) fn after(field: Field<'_>) -> Result<Vec<String>, InvalidFile> {
+    let mut names = Vec::new();
+    for item in field.list("[etcd]", ITEMS_MAX)? {
+        let name = name(item)?;
+        if names.contains(&name) {
+            return Err(item.error(format!("'{name}' is listed twice; remove one of them")));
+        }
+        names.push(name);
+    }
+    Ok(names)
 }
 
 pub(super) fn uris(field: Field<'_>) -> Result<Vec<Uri>, InvalidFile> {
@@ -134,7 +185,7 @@ fn uri(field: Field<'_>) -> Result<Uri, InvalidFile> {
     let keys = ["value", "executable", "extract", "cache", "output_file"];
     let fields = field.fields("{value: URL}", &keys)?;
     let plain = fields.required("value", "https://example.com/app.tar.gz", plain)?;
-    let output_file = fields.optional("output_file", |it| it.text("a file name"))?;
+    let output_file = fields.optional("output_file", output_file)?;
     Ok(Uri {
         executable: fields.or("executable", plain.executable, Field::flag)?,
         extract: fields.or("extract", plain.extract, Field::flag)?,
@@ -144,7 +195,15 @@ fn uri(field: Field<'_>) -> Result<Uri, InvalidFile> {
     })
 }
 
-fn size(field: Field<'_>) -> Result<Scalar, InvalidFile> {
+fn output_file(field: Field<'_>) -> Result<&str, InvalidFile> {
+    let text = field.text("a file name")?;
+    if normal_path(text).is_none_or(|path| path.starts_with('/')) {
+        return Err(field.error(format!("{} leaves the sandbox; write a file name", quote(text))));
+    }
+    Ok(text)
+}
+
+pub(super) fn size(field: Field<'_>) -> Result<Scalar, InvalidFile> {
     field.parse("a size such as 256MiB", units::size)
 }
 
@@ -180,37 +239,54 @@ pub(super) fn volumes(field: Field<'_>) -> Result<Vec<Volume>, InvalidFile> {
     let mut volumes: Vec<Volume> = Vec::new();
     for item in field.list(&format!("[{VOLUME_EXAMPLE}]"), ITEMS_MAX)? {
         let item = Field { key: "a volume", ..item };
-        let fields = item.fields(VOLUME_EXAMPLE, &["name", "path", "size"])?;
+        let fields = item.fields(VOLUME_EXAMPLE, &["name", "path", "size", "disk"])?;
         let name = fields.required("name", "data", |it| names.add(it, "volume"))?;
         let path = fields.or("path", name.clone(), |it| it.parse("a path", volume_path))?;
-        let is_nested = |one: &str, other: &str| Path::new(one).starts_with(other);
-        let overlaps =
-            |other: &&Volume| is_nested(&path, &other.path) || is_nested(&other.path, &path);
-        if let Some(other) = volumes.iter().find(overlaps) {
+        if let Some(other) = volumes.iter().find(|other| overlap(&path, &other.path)) {
             return Err(fields.get("path").unwrap_or(item).error(format!(
                 "{} overlaps the path of the volume '{}'; give each volume its own directory",
                 quote(&path),
                 other.name
             )));
         }
-        volumes.push(Volume { name, path, size: fields.required("size", "1GiB", size)? });
+        let size = fields.required("size", "1GiB", size)?;
+        volumes.push(Volume { name, path, size, disk: fields.optional("disk", disk)? });
     }
     Ok(volumes)
 }
 
-/// Normalizes a path, so that `./data/` and `data` are the same definition.
-fn volume_path(text: &str) -> Result<String, String> {
-    let path: PathBuf =
-        Path::new(text).components().filter(|it| *it != Component::CurDir).collect();
-    if path.components().any(|it| it == Component::ParentDir) || path.file_name().is_none() {
-        return Err(format!("{} must name a directory without '..', such as data", quote(text)));
-    }
-    Ok(path.to_string_lossy().into_owned())
+/// Returns whether the paths are equal, or one lies under the other.
+pub(super) fn overlap(one: &str, other: &str) -> bool {
+    Path::new(one).starts_with(other) || Path::new(other).starts_with(one)
 }
 
-pub(super) fn health(field: Field<'_>) -> Result<Health, InvalidFile> {
-    let keys = ["tcp", "http", "command", "interval", "timeout", "grace", "failures"];
-    let fields = field.fields("{tcp: main}", &keys)?;
+/// Normalizes a path, so that `./data/` and `data` are the same definition. Returns `None` if it
+/// contains `..` or no name.
+pub(super) fn normal_path(text: &str) -> Option<String> {
+    let path: PathBuf =
+        Path::new(text).components().filter(|it| *it != Component::CurDir).collect();
+    let has_parent = path.components().any(|it| it == Component::ParentDir);
+    (!has_parent && path.file_name().is_some()).then(|| path.to_string_lossy().into_owned())
+}
+
+fn volume_path(text: &str) -> Result<String, String> {
+    normal_path(text)
+        .ok_or_else(|| format!("{} must name a directory without '..', such as data", quote(text)))
+}
+
+fn disk(field: Field<'_>) -> Result<DiskChoice, InvalidFile> {
+    let expected = "root, path, mount or the directory of a disk, such as /mnt/ssd";
+    let text = field.text(expected)?;
+    match (text.to_ascii_lowercase().as_str(), normal_path(text)) {
+        ("root", _) => Ok(DiskChoice::Root),
+        ("path", _) => Ok(DiskChoice::Path),
+        ("mount", _) => Ok(DiskChoice::Mount),
+        (_, Some(root)) if root.starts_with('/') => Ok(DiskChoice::At(root)),
+        _ => Err(field.mismatch(expected)),
+    }
+}
+
+fn probe(field: Field<'_>, fields: Fields<'_>) -> Result<Probe, InvalidFile> {
     let probe = match (fields.get("tcp"), fields.get("http"), fields.get("command")) {
         (Some(tcp), None, None) if tcp.is_map() => {
             let port = tcp.fields("{port: main}", &["port"])?.required("port", "main", port)?;
@@ -221,14 +297,32 @@ pub(super) fn health(field: Field<'_>) -> Result<Health, InvalidFile> {
         (None, None, Some(field)) => Probe::Command(command(field)?),
         _ => return Err(field.error("needs exactly one of tcp, http and command")),
     };
-    let positive = |field: Field<'_>| match duration(field)? {
+    Ok(probe)
+}
+
+pub(super) fn positive_duration(field: Field<'_>) -> Result<u64, InvalidFile> {
+    match duration(field)? {
         0 => Err(field.error("must be at least 1ms")),
         ms => Ok(ms),
-    };
+    }
+}
+
+pub(super) fn ready(field: Field<'_>) -> Result<Ready, InvalidFile> {
+    let fields = field.fields("{tcp: main}", &["tcp", "http", "command", "interval", "timeout"])?;
+    Ok(Ready {
+        probe: probe(field, fields)?,
+        interval_ms: fields.optional("interval", positive_duration)?,
+        timeout_ms: fields.optional("timeout", positive_duration)?,
+    })
+}
+
+pub(super) fn health(field: Field<'_>) -> Result<Health, InvalidFile> {
+    let keys = ["tcp", "http", "command", "interval", "timeout", "grace", "failures"];
+    let fields = field.fields("{tcp: main}", &keys)?;
     Ok(Health {
-        probe,
-        interval_ms: fields.optional("interval", positive)?,
-        timeout_ms: fields.optional("timeout", positive)?,
+        probe: probe(field, fields)?,
+        interval_ms: fields.optional("interval", positive_duration)?,
+        timeout_ms: fields.optional("timeout", positive_duration)?,
         grace_ms: fields.optional("grace", duration)?,
         failures: fields.optional("failures", |it| it.count(u16::MAX.into()))?,
     })

@@ -47,6 +47,85 @@ stop_grace: 0
 max_unavailable: 2
 ";
 
+const DATABASE: &str = "\
+name: db
+role: db
+instances: 2
+image: postgres:15
+command: [postgres, {template: '{{ instance.name }}'}]
+args: [-c, 200]
+env: {A: '{{ plain }}', B: {secret: b}, C: {template: '{{ start }}'}}
+files:
+  - {path: /etc/key, secret: key, mode: 0400}
+  - path: peers.conf
+    template: |
+      # peers
+      {{ peers[1].ports.admin }}
+      {{ services.cache[1].ports.main }}
+resources: {cpus: 1}
+ports: {sql: 5432, admin: any}
+volumes: [{name: data, size: 1GiB, disk: /mnt/ssd/}]
+init: [{command: ./prepare, user: root, env: {D: {secret: d}}}]
+sidecars: [{image: exporter, args: [{template: '{{ service.name }}'}], resources: {cpus: 0.5}}]
+ready: {tcp: sql, interval: 2s}
+stop: {signal: SIGINT, command: ./leave}
+order: serial
+after: [cache]
+limits: {nofile: 65536, memlock: unlimited, shm: 1GiB}
+capabilities: [IPC_LOCK]
+backup: {to: /mnt/backups, password: {secret: p}, every: 1h, keep: {last: 24}, max_pause: 1s}
+";
+
+#[test]
+fn released_keys_keep_their_types_in_the_api() {
+    let definition = parse(DATABASE).unwrap();
+    let json = render(&definition);
+    let volumes = json!([{"name": "data", "path": "data", "size": "1GiB"}]);
+    assert_eq!(
+        json!(["command", "env", "ports", "volumes"].map(|key| &json[key])),
+        json!([null, {"A": "{{ plain }}"}, ["admin", "sql"], volumes])
+    );
+    assert_eq!(definition.secrets(), ["b", "d", "key", "p"].into());
+    assert_eq!(definition.total_resources()["cpus"].milli(), 1500);
+}
+
+#[test]
+fn services_of_a_file_follow_their_dependencies() {
+    let names = |text: String| match parse_all(&text) {
+        Ok(all) => Vec::from_iter(all.into_iter().map(|it| it.definition.name)).join(" "),
+        Err(error) => error.to_string(),
+    };
+    assert_eq!(names(format!("{DATABASE}---\n{EVERY_KEY}---\n{CACHE}")), "cache db web");
+    let twice = names(format!("{CACHE}---\n{CACHE}"));
+    assert_eq!(twice, "line 12: name: the file already has a service named 'cache'");
+    let cycle = names(format!("{DATABASE}---\nafter: [db]\n{CACHE}"));
+    assert!(cycle.starts_with("line 28: after: db -> cache -> db is a cycle"), "{cycle}");
+}
+
+#[test]
+fn template_errors_have_their_line_in_the_file() {
+    let present = [CACHE, DATABASE].map(|text| parse(text).unwrap());
+    let attempt = |text: &str| {
+        parse_all(text)?[0].try_templates(&|name| present.iter().find(|it| it.name == name))
+    };
+    assert_eq!(attempt(DATABASE), Ok(()));
+    assert_eq!(parse_all(DATABASE).unwrap()[0].try_templates(&|_| None), Ok(()));
+    for (from, to, line, part) in [
+        ("instance.name", "instance.name +", 5, "command.1: syntax error"),
+        ("'{{ start }}'", "\"a\\n{{ b if start == 'join' }}\"", 7, "(line 2 of the template)"),
+        ("peers[1]", "peers[2]", 13, "files.1: undefined value"),
+        ("|\n      # peers", "|\n\n      {{ a }}", 13, "undefined value in a"),
+        ("admin", "new", 13, "apply the port first"),
+        ("instances: 2", "instances: 101", 13, "at most 100 instances"),
+        ("ports.main", "ports.mian", 14, "undefined value"),
+        ("after: [cache]", "after: []", 14, "undefined value in services.cache"),
+        ("service.name", "secrets.b", 19, "sidecars.0.args.0: undefined value in secrets.b"),
+    ] {
+        let error = attempt(&DATABASE.replace(from, to)).unwrap_err();
+        assert!(error.line == Some(line) && error.message.contains(part), "{to}: {error}");
+    }
+}
+
 #[test]
 fn example_is_read() {
     let expected = json!({
@@ -89,7 +168,7 @@ fn every_key_is_read() {
 #[test]
 fn other_spellings_give_the_same_definition() {
     let script = CACHE.replace("command: exec", "command: |\n  cd .\n  exec");
-    for text in [CACHE, EVERY_KEY, &script] {
+    for text in [CACHE, EVERY_KEY, DATABASE, &script] {
         let definition = parse(text).unwrap();
         let json = render(&definition);
         for variant in [
@@ -97,11 +176,29 @@ fn other_spellings_give_the_same_definition() {
             text.replace('\n', "\r\n"),
             format!("---\n{text}---\n"),
             json.to_string(),
+            super::render(&definition).to_file().to_string(),
             format!("\u{feff}{json:#}").replace("\n  ", "\r\n\t"),
         ] {
             assert_eq!(parse(&variant).as_ref(), Ok(&definition), "{variant}");
         }
     }
+}
+
+#[test]
+fn yaml_of_a_definition_reads_back() {
+    let with_value = |value: &str| format!("{CACHE}env: {}", json!({"A": value, "null": value}));
+    let long = "two  spaces ".repeat(20);
+    let values =
+        ["null", "~", " a\n\tb \n\n", "a\r\nb", "\n", "# a: b", "\u{1b}é", "a\n---\nb", &long];
+    let files = [CACHE, EVERY_KEY, DATABASE].map(str::to_owned);
+    for text in files.into_iter().chain(values.map(with_value)) {
+        let definition = parse(&text).unwrap();
+        let yaml = to_yaml(&definition);
+        assert!(yaml.starts_with("name: ") && !yaml.contains('\r'), "{yaml}");
+        assert_eq!(parse(&yaml), Ok(definition));
+    }
+    let large = parse(&with_value(&"a\n".repeat(10_000))).unwrap();
+    assert_eq!(parse(&to_yaml(&large)), Ok(large));
 }
 
 #[test]
@@ -112,7 +209,7 @@ fn sizes_are_binary_in_every_spelling() {
 }
 
 /// Text of `CACHE`, its replacement, the line of the error, and a part of its message.
-const MISTAKES: [(&str, &str, usize, &str); 49] = [
+const MISTAKES: &[(&str, &str, usize, &str)] = &[
     ("instances", "instnaces", 3, "'instnaces' in the service; did you mean 'instances'?"),
     ("instances", "replicas", 3, "did you mean 'instances'?"),
     ("health", "healthCheck", 9, "did you mean 'health'?"),
@@ -162,6 +259,31 @@ const MISTAKES: [(&str, &str, usize, &str); 49] = [
     ("user: nobody", "x-a: &a {usr: b}\n<<: *a", 4, "did you mean 'user'?"),
     ("user: nobody", "x-user: nobody", 4, "unknown key 'x-user'"),
     ("agent}\n", "agent}\n---\nname: b\n", 12, "a second document"),
+    ("user: nobody", "files: [{path: a/../../b, content: x}]", 4, "leaves the sandbox"),
+    ("user: nobody", "files: [{path: /etc/a, content: x}]", 4, "leaves the sandbox"),
+    ("user: nobody", "uris: [{value: /a, output_file: ../a}]", 4, "leaves the sandbox"),
+    ("user: nobody", "files: [{path: data, content: x}]", 4, "for the volume 'data'"),
+    ("user: nobody", "files: [{path: stdout, content: x}]", 4, "the instance's log"),
+    ("user: nobody", "files: [{path: a, content: x}, {path: a/b}]", 4, "overlaps the file"),
+    ("user: nobody", "files: [{path: a, content: x, secret: y}]", 4, "exactly one of"),
+    ("user: nobody", "files: [{path: a, content: x, mode: 4755}]", 4, "octal permissions"),
+    ("user: nobody", "args: [{secret: a}]", 4, "pass a secret in env or files"),
+    ("user: nobody", "env: {A: {valueFrom: a}}", 4, "did you mean 'secret'?"),
+    ("user: nobody", "init: [{name: a}]", 4, "'a' has no command"),
+    ("user: nobody", "init: [{command: []}]", 4, "must start with an executable"),
+    ("user: nobody", "ready: {tcp: sql}", 4, "no port is named 'sql'"),
+    ("user: nobody", "stop: {signal: SIGTREM}", 4, "TERM"),
+    ("user: nobody", "limits: {nofile: 1GiB}", 4, "a whole number or unlimited"),
+    ("user: nobody", "after: [cache]", 4, "is a cycle"),
+    ("user: nobody", "depends_on: [a]", 4, "did you mean 'after'?"),
+    ("user: nobody", "readinessProbe: {}", 4, "did you mean 'ready'?"),
+    ("user: nobody", "kill_timeout: 5s", 4, "did you mean 'stop_grace'?"),
+    ("user: nobody", "apiVersion: apps/v1", 4, "maps the keys of Kubernetes"),
+    ("user: nobody", "argv: [a]", 4, "another form of command"),
+    ("user: nobody", "port_numbers: {sql: 1}", 4, "is not in ports"),
+    ("user: nobody", "volume_disks: {wal: root}", 4, "no volume without a disk"),
+    ("[main]", "{main: 1, b: 1}", 7, "'main' already has the number 1"),
+    ("[main]", "{main: 0}", 7, "from 1 to 65535, or any"),
 ];
 
 #[test]
@@ -243,6 +365,29 @@ fn each_key_has_its_difference_and_its_effect_on_instances() {
         ("wait_for_peers: true", "wait_for_peers: false -> true", false),
         ("stop_grace: 1m", "stop_grace: none -> 60s", true),
         ("max_unavailable: 2", "max_unavailable: none -> 2", false),
+        ("args: [hidden]\ncommand: [hidden]", "command: changed; args: changed", true),
+        ("env: {A: {secret: a}}", "env.A.secret: changed", true),
+        ("files: [{path: f, content: x}]", "files.f.content: changed; files.f.path: changed", true),
+        ("ports: {a: 1, b: any}", "ports.a: none -> 1; ports.b: none -> any", true),
+        (&volumes.replacen("1G", "1G, disk: path", 1), "volumes.a.disk: none -> path", false),
+        ("init: [{name: a, command: x}]", "init.a.command: changed; init.a.name: changed", true),
+        (
+            "sidecars: [{name: a, image: x}]",
+            "sidecars.a.image: changed; sidecars.a.name: changed",
+            true,
+        ),
+        ("ready: {command: hidden}", "ready.command: changed", true),
+        ("order: serial", "order: none -> serial", false),
+        ("after: [a, b]", "after: none -> a, b", false),
+        ("stop: {signal: int}", "stop.signal: none -> SIGINT", true),
+        ("stop: {command: hidden}", "stop.command: changed", true),
+        ("limits: {memlock: 64KiB}", "limits.memlock: none -> 65536", true),
+        ("capabilities: [cap_ipc_lock]", "capabilities: none -> IPC_LOCK", true),
+        (
+            "backup: {to: /b, password: {secret: p}, every: 7d}",
+            "backup.every: none -> 168h; backup.password.secret: changed; backup.to: changed",
+            false,
+        ),
     ];
     for (change, lines, restarts) in changes {
         let new = parse(&format!("{base}\n{change}")).unwrap();

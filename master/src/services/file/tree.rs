@@ -8,7 +8,7 @@ use serde_saphyr::granit_parser::{Event, Parser, ScanError, StrInput};
 use super::{InvalidFile, quote};
 use crate::state::services::definition::DEFINITION_BYTES_MAX;
 
-/// Maximum nesting. The format itself needs three levels.
+/// Maximum nesting. The format itself needs five levels.
 const DEPTH_MAX: usize = 8;
 
 const MERGE_HINT: &str = "merge with `<<: *anchor`, or `<<: [*first, *second]`";
@@ -18,6 +18,8 @@ const MERGE_HINT: &str = "merge with `<<: *anchor`, or `<<: [*first, *second]`";
 pub(super) struct Node {
     pub(super) line: usize,
     pub(super) value: Value,
+    /// Whether it is a `|` block, whose lines are those of the file.
+    keeps_lines: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -41,10 +43,34 @@ pub(super) struct Entry {
 }
 
 impl Node {
-    /// Returns the line of the value at a path of keys, or of the last one on the way that exists.
-    pub(super) fn line_of(&self, path: &[&str]) -> usize {
-        let (Value::Map(entries), [key, rest @ ..]) = (&self.value, path) else { return self.line };
-        entries.iter().find(|it| it.key == *key).map_or(self.line, |it| it.node.line_of(rest))
+    pub(super) const fn new(line: usize, value: Value) -> Self {
+        Self { line, value, keeps_lines: false }
+    }
+
+    /// Returns the value of a key, or the item of a list whose index is `key`.
+    pub(super) fn get(&self, key: &str) -> Option<&Self> {
+        match &self.value {
+            Value::Map(entries) => entries.iter().find(|it| it.key == key).map(|it| &it.node),
+            Value::List(nodes) => nodes.get(key.parse::<usize>().ok()?),
+            _ => None,
+        }
+    }
+
+    pub(super) fn text(&self) -> Option<&str> {
+        if let Value::Text(text) = &self.value { Some(text) } else { None }
+    }
+
+    /// Returns the place of a line of this text, or else that of the text's start.
+    pub(super) fn line_in_file(&self, line: usize) -> usize {
+        let Some(text) = self.text().filter(|_| self.keeps_lines) else { return self.line };
+        // The parser locates a block at its first line that is not empty.
+        self.line + line.saturating_sub(1 + text.lines().take_while(|it| it.is_empty()).count())
+    }
+
+    /// Returns the value at a path of keys, or the last one on the way that exists.
+    pub(super) fn at(&self, path: &[String]) -> &Self {
+        let [key, rest @ ..] = path else { return self };
+        self.get(key).map_or(self, |it| it.at(rest))
     }
 
     /// Returns a lower bound of the bytes that it takes to write the node without aliases.
@@ -58,22 +84,13 @@ impl Node {
     }
 }
 
-/// Reads the only document of `text` that is not empty.
-pub(super) fn read(text: &str) -> Result<Node, InvalidFile> {
+/// Reads the documents of `text` that are not empty. There is at least one.
+pub(super) fn documents(text: &str) -> Result<Vec<Node>, InvalidFile> {
     let parser = Parser::new_from_str(text);
     let mut reader = Reader { text, parser, anchors: BTreeMap::new(), copied_bytes: 0 };
-    let mut root = None;
-    while let Some(node) = reader.node(0)? {
-        match node.value {
-            Value::Null | Value::Omitted => {}
-            _ if root.is_some() => {
-                let message = "a second document starts here; put each service in its own file";
-                return Err(InvalidFile::at(node.line, message));
-            }
-            _ => root = Some(node),
-        }
-    }
-    root.ok_or_else(|| InvalidFile::whole("the definition is empty"))
+    let mut roots = reader.list(0)?;
+    roots.retain(|root| !matches!(root.value, Value::Null | Value::Omitted));
+    if roots.is_empty() { Err(InvalidFile::whole("the definition is empty")) } else { Ok(roots) }
 }
 
 struct Reader<'a> {
@@ -100,6 +117,7 @@ impl Reader<'_> {
                 let message = "found a YAML tag; put a value that starts with ! in quotes";
                 return Err(InvalidFile::at(line, message));
             }
+            let keeps_lines = matches!(&event, Event::Scalar { style, .. } if style.is_literal());
             let anchor = event.anchor_id();
             let value = match event {
                 Event::Scalar { value, style, .. } => match &*value {
@@ -114,7 +132,7 @@ impl Reader<'_> {
                 Event::SequenceEnd { .. } | Event::MappingEnd { .. } => return Ok(None),
                 _ => continue,
             };
-            let node = Node { line, value };
+            let node = Node { line, value, keeps_lines };
             if let Some(anchor) = anchor {
                 self.anchors.insert(anchor, node.clone());
             }
@@ -130,7 +148,7 @@ impl Reader<'_> {
     fn map(&mut self, depth: usize) -> Result<Vec<Entry>, InvalidFile> {
         let (mut entries, mut merged) = (Vec::new(), Vec::new());
         let mut lines = BTreeMap::new();
-        while let Some(Node { line, value }) = self.node(depth)? {
+        while let Some(Node { line, value, .. }) = self.node(depth)? {
             let Value::Text(key) = value else {
                 let message = "expected a key; put a value that starts with { or [ in quotes";
                 return Err(InvalidFile::at(line, message));
@@ -143,9 +161,7 @@ impl Reader<'_> {
             let anchors = self.anchors.len();
             let node = match self.node(depth)? {
                 // The parser locates an omitted value at the token after it.
-                None | Some(Node { value: Value::Omitted, .. }) => {
-                    Node { line, value: Value::Omitted }
-                }
+                None | Some(Node { value: Value::Omitted, .. }) => Node::new(line, Value::Omitted),
                 Some(node) => node,
             };
             // As in Compose, a top-level `x-` key may exist only to define anchors.

@@ -12,8 +12,7 @@ const SIZE_UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
 /// A size without a unit is in MiB. Outside this range, GiB or bytes are the likelier intention.
 const PLAUSIBLE_MIB: std::ops::Range<f64> = 16.0..16.0 * 1024.0 * 1024.0;
 
-/// The longest duration: one day.
-const DURATION_MS_MAX: u64 = 24 * 60 * 60 * 1000;
+pub(super) const HOUR_MS: u64 = 60 * 60 * 1000;
 
 /// Splits `1.5 GiB` into its number and its unit.
 fn split(text: &str) -> Result<(f64, &str), String> {
@@ -66,6 +65,13 @@ pub(super) fn size(text: &str) -> Result<Scalar, String> {
     }
 }
 
+/// Parses a size with a unit, and returns it in bytes, which [`size`] is too coarse for.
+pub(super) fn bytes(text: &str) -> Result<u64, String> {
+    let rounded = size(text)?.to_f64();
+    let bytes = edge::input::size::megabytes(text).unwrap_or(rounded) * 1024.0 * 1024.0;
+    format!("{bytes:.0}").parse().map_err(|_| format!("{} is too large", quote(text)))
+}
+
 /// Formats a size in MiB so that [`size`] returns it again.
 pub(super) fn format_size(size: Scalar) -> String {
     match size.milli() {
@@ -96,15 +102,15 @@ pub(super) fn amount(text: &str) -> Result<Scalar, String> {
 }
 
 /// Parses a duration, and returns it in milliseconds.
-pub(super) fn duration_ms(text: &str) -> Result<u64, String> {
+pub(super) fn duration_ms(text: &str, hours_max: u64) -> Result<u64, String> {
     if text.parse::<f64>().is_ok_and(|number| number > 0.0) {
         return Err(format!("{} needs a unit; did you mean {text}s?", quote(text)));
     }
     let is_zero = text.parse::<f64>() == Ok(0.0);
     let duration = parse::duration(if is_zero { "0s" } else { text })
         .map_err(|_| format!("{} is not a duration such as 500ms, 30s or 5m", quote(text)))?;
-    let ms = u64::try_from(duration.as_millis()).ok().filter(|ms| *ms <= DURATION_MS_MAX);
-    ms.ok_or_else(|| format!("{} is more than the limit of 24h", quote(text)))
+    let ms = u64::try_from(duration.as_millis()).ok().filter(|ms| *ms <= hours_max * HOUR_MS);
+    ms.ok_or_else(|| format!("{} is more than the limit of {hours_max}h", quote(text)))
 }
 
 /// Formats milliseconds so that [`duration_ms`] returns them again.

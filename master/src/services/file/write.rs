@@ -4,11 +4,17 @@
 use std::collections::BTreeMap;
 
 use resources::resource::value::Scalar;
-use schema::{HealthCheck, HttpProbe, ServiceResources, ServiceUri, ServiceVolume};
+use schema::{
+    HealthCheck, HttpProbe, ReadyCheck, ServiceFile, ServiceProcess, ServiceProgram,
+    ServiceResources, ServiceStop, ServiceUri, ServiceValue, ServiceVolume,
+};
 use serde_json::Number;
 
 use super::units::{format_duration, format_size};
-use crate::state::services::definition::{Health, Placement, Probe, Spread, Uri, Volume};
+use crate::state::services::definition::{
+    Content, File, Health, Limits, Placement, Probe, Process, Program, Ready, Spread, Stop, Uri,
+    Volume,
+};
 
 pub(super) fn placement(Placement { spread, attributes }: Placement) -> Option<schema::Placement> {
     let spread = spread.map(|spread| match spread {
@@ -18,7 +24,7 @@ pub(super) fn placement(Placement { spread, attributes }: Placement) -> Option<s
     Some(schema::Placement { spread, attributes }).filter(|it| *it != schema::Placement::default())
 }
 
-pub(super) fn volume(Volume { name, path, size }: Volume) -> ServiceVolume {
+pub(super) fn volume(Volume { name, path, size, disk: _ }: Volume) -> ServiceVolume {
     ServiceVolume { name, path: Some(path), size: format_size(size) }
 }
 
@@ -47,10 +53,65 @@ pub(super) fn health(health: Health) -> HealthCheck {
     let Health { probe, interval_ms, timeout_ms, grace_ms, failures } = health;
     let [interval, timeout, grace] =
         [interval_ms, timeout_ms, grace_ms].map(|ms| ms.map(format_duration));
-    let (tcp, http, command) = match probe {
+    let (tcp, http, command) = probe_keys(probe);
+    HealthCheck { tcp, http, command, interval, timeout, grace, failures }
+}
+
+pub(super) fn ready(Ready { probe, interval_ms, timeout_ms }: Ready) -> ReadyCheck {
+    let [interval, timeout] = [interval_ms, timeout_ms].map(|ms| ms.map(format_duration));
+    let (tcp, http, command) = probe_keys(probe);
+    ReadyCheck { tcp, http, command, interval, timeout }
+}
+
+fn probe_keys(probe: Probe) -> (Option<String>, Option<HttpProbe>, Option<String>) {
+    match probe {
         Probe::Tcp { port } => (Some(port), None, None),
         Probe::Http { port, path } => (None, Some(HttpProbe { port, path: Some(path) }), None),
         Probe::Command(command) => (None, None, Some(command)),
-    };
-    HealthCheck { tcp, http, command, interval, timeout, grace, failures }
+    }
+}
+
+fn value(content: Content) -> ServiceValue {
+    match content {
+        Content::Plain(text) => ServiceValue::Plain(text),
+        Content::Template { template } => ServiceValue::Template { template },
+        Content::Secret { secret } => ServiceValue::Secret { secret },
+    }
+}
+
+pub(super) fn words(words: Vec<Content>) -> Vec<ServiceValue> {
+    words.into_iter().map(value).collect()
+}
+
+pub(super) fn environment(
+    env: impl IntoIterator<Item = (String, Content)>,
+) -> BTreeMap<String, ServiceValue> {
+    env.into_iter().map(|(name, content)| (name, value(content))).collect()
+}
+
+pub(super) fn file(File { path, content, mode }: File) -> ServiceFile {
+    let [content, template, secret] =
+        [content.plain(), content.template(), content.secret()].map(|it| it.map(str::to_owned));
+    ServiceFile { path, content, template, secret, mode: mode.map(|mode| format!("{mode:04o}")) }
+}
+
+pub(super) fn process(process: Process) -> ServiceProcess {
+    let Process { name, command, args, image, env, user, resources } = process;
+    let command = command.map(|command| match command {
+        Program::Shell(script) => ServiceProgram::Shell(script),
+        Program::Exec(all) => ServiceProgram::Exec(words(all)),
+    });
+    let (name, args, env) = (Some(name), words(args), environment(env));
+    let resources = (!resources.is_empty()).then(|| amounts(&resources));
+    ServiceProcess { name, command, args, image, env, user, resources }
+}
+
+pub(super) fn stop(Stop { signal, command }: Stop) -> Option<ServiceStop> {
+    Some(ServiceStop { signal, command }).filter(|it| *it != ServiceStop::default())
+}
+
+pub(super) fn limits(Limits { rlimits, shm }: Limits) -> BTreeMap<String, String> {
+    let text = |limit: Option<u64>| limit.map_or("unlimited".to_owned(), |it| it.to_string());
+    let rlimits = rlimits.into_iter().map(|(name, limit)| (name, text(limit)));
+    rlimits.chain(shm.map(|size| ("shm".to_owned(), format_size(size)))).collect()
 }

@@ -13,7 +13,7 @@ fn three_members(changes: &Value) -> World {
 }
 
 impl World {
-    fn drain(&mut self, number: u32) {
+    pub(super) fn drain(&mut self, number: u32) {
         self.apply(CommandKind::Drain {
             agent_id: agent(number),
             max_grace: None,
@@ -21,7 +21,7 @@ impl World {
         });
     }
 
-    fn restart(&mut self, index: usize) {
+    pub(super) fn restart(&mut self, index: usize) {
         self.request(ServiceAction::Restart { instance: Some(format!("db-{index}")) }).unwrap();
     }
 

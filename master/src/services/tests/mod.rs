@@ -1,19 +1,35 @@
 //! Runs the scheduler against the real state machine, with offers of everything that is free and
 //! agents that obey at once.
 //!
+//! - `addresses.rs`: names, ports and the choice of disks
+//! - `backups.rs`, `recoveries.rs`: the jobs that write and read backups
 //! - `budget.rs`: the disruption budget, drains and resizes
+//! - `cycle.rs`: readiness, order, and stopped instances
+//! - `definitions.rs`: templates at a start, and the history
+//! - `events.rs`: events and restart counts
 //! - `overlaps.rs`: operations during moves and after failures
+//! - `principals.rs`: the deletion of owners and administrators
+//! - `secrets.rs`: secrets, and the updates that they start
 //! - `restores.rs`: the holds after a restore
 
+mod addresses;
+mod backups;
 mod budget;
+mod cycle;
+mod definitions;
+mod events;
 mod overlaps;
+mod principals;
+mod recoveries;
 mod restores;
 #[path = "../../../core/benches/rig/mod.rs"]
 mod rig;
+mod secrets;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use resources::cluster::capability::Features;
 use resources::format::parse::{attributes, resources_text};
 use resources::operation::Operation;
 use resources::resource::{Disk, DiskSource, DiskSourceKind, Labels, Resource};
@@ -52,6 +68,10 @@ struct World {
     /// Whether every pass is the first of a new leader, which starts from a snapshot.
     fails_over: bool,
     has_offers: bool,
+    /// The instances whose readiness check fails.
+    unready: Vec<&'static str>,
+    /// The starts and stops of each pass that had any.
+    events: Vec<String>,
     fails_resizes: bool,
     /// Whether the disconnected agents have never had a session with the leader.
     is_new_leader: bool,
@@ -91,6 +111,8 @@ impl World {
             outdated,
             fails_over,
             has_offers: true,
+            unready: Vec::new(),
+            events: Vec::new(),
             fails_resizes: false,
             is_new_leader: false,
         };
@@ -133,7 +155,7 @@ impl World {
 
     fn define(&mut self, changes: &Value, allows_data_loss: bool) -> Result<(), String> {
         let definition = Box::new(super::file::parse(&file(changes)).unwrap());
-        self.request(ServiceAction::Apply { definition, allows_data_loss })
+        self.request(ServiceAction::Apply { definition, allows_data_loss, based_on: None })
     }
 
     fn deploy(&mut self, changes: &Value) {
@@ -150,6 +172,8 @@ impl World {
         let Some(service) = self.state.service("db") else { return Plan::default() };
         let is_connected = |id: &AgentId| !self.disconnected.contains(id);
         let is_outdated = |id: &AgentId| self.outdated.contains(id);
+        let features =
+            |id: &AgentId| Some(if is_outdated(id) { Features::NONE } else { Features::BUILT_IN });
         let mut offers = Vec::new();
         for agent in self.state.agents().filter(|agent| self.has_offers && is_connected(&agent.id))
         {
@@ -176,6 +200,7 @@ impl World {
             is_connected: &is_connected,
             has_registered: &|_| !self.is_new_leader,
             is_outdated: &is_outdated,
+            features: &features,
             now,
         };
         let counts = &mut ServiceCounts::default();
@@ -232,6 +257,7 @@ impl World {
                     if task.kill.is_some() { TaskState::Killed } else { TaskState::Running };
                 let (task_id, reason) = (task.task_id.clone(), StatusReason::Reconciliation);
                 let status = master_status(task_id, latest, reason, String::new(), self.now);
+                let status = self.with_readiness(task, status);
                 let updates =
                     vec![StatusUpdate { framework_id: name.framework_id.clone(), status, latest }];
                 let (agent_id, exited) = (agent.id.clone(), Vec::new());
@@ -251,7 +277,7 @@ impl World {
                     (decoded, Memory::default(), Holdings::default());
             }
             let Plan { actions, kills, releases, accepts, .. } = self.plan();
-            accepts.into_iter().for_each(|call| self.accept(call));
+            accepts.iter().cloned().for_each(|call| self.accept(call));
             for task_id in kills {
                 let framework_id = self.state.service("db").unwrap().framework_id.clone();
                 self.apply(CommandKind::Kill { framework_id, task_id, grace: None });
@@ -261,6 +287,7 @@ impl World {
                 self.apply(rig::operate(agent_id, id.as_str(), Operation::Unreserve { resources }));
             }
             actions.into_iter().for_each(|action| self.request(action).unwrap());
+            self.record_events(&accepts);
             self.obey();
             self.now = self.now + Duration::from_secs(1);
             let tasks = self.state.frameworks().flat_map(|framework| framework.tasks.values());
@@ -276,6 +303,8 @@ impl World {
         let (service, now) = (state.service("db").unwrap(), self.now);
         let is_connected = |id: &AgentId| !self.disconnected.contains(id);
         let is_outdated = |id: &AgentId| self.outdated.contains(id);
+        let features =
+            |id: &AgentId| Some(if is_outdated(id) { Features::NONE } else { Features::BUILT_IN });
         let context = Context {
             state,
             holdings,
@@ -283,6 +312,7 @@ impl World {
             is_connected: &is_connected,
             has_registered: &|_| !self.is_new_leader,
             is_outdated: &is_outdated,
+            features: &features,
             now,
         };
         serde_json::to_value(status(&context, &self.memory, &[])).unwrap()
@@ -471,12 +501,17 @@ fn a_deleted_service_without_volumes_leaves_nothing() {
 }
 
 #[test]
-fn an_image_needs_an_upgraded_agent() {
+fn images_and_task_extras_need_an_upgraded_agent() {
+    needs_an_upgraded_agent(&json!({"image": "redis:7"}));
+    needs_an_upgraded_agent(&json!({"stop": {"signal": "SIGINT"}}));
+}
+
+fn needs_an_upgraded_agent(keys: &Value) {
     let mut world = World::new(&["rack:a"]);
     world.outdated.insert(agent(0));
     world.deploy(&json!({"instances": 1}));
     let task_id = world.each("task_id")[0].clone();
-    world.deploy(&json!({"image": "redis:7"}));
+    world.deploy(keys);
     assert_eq!(world.each("task_id"), json!([task_id, null]));
     for index in 0..2 {
         assert!(world.reason(index).contains("c-S0 must be upgraded"), "{}", world.reason(index));

@@ -21,7 +21,7 @@ fn deployed() -> World {
 }
 
 impl World {
-    fn runs_on(&mut self) -> Vec<AgentId> {
+    pub(super) fn runs_on(&mut self) -> Vec<AgentId> {
         self.settle();
         self.state.agents().filter(|it| !it.used.is_empty()).map(|it| it.id.clone()).collect()
     }
@@ -56,7 +56,7 @@ impl World {
     }
 
     /// Replaces the state with a backup, and returns the lost one.
-    fn restore(&mut self, backup: State) -> State {
+    pub(super) fn restore(&mut self, backup: State) -> State {
         let lost = std::mem::replace(&mut self.state, backup);
         self.state.mark_restored();
         self.fails_over = true;
@@ -104,13 +104,13 @@ impl World {
         }
     }
 
-    fn rejoin(&mut self, lost: &State, number: u32) {
+    pub(super) fn rejoin(&mut self, lost: &State, number: u32) {
         self.register(lost, number, false);
         self.reconcile(number);
     }
 
     /// Proposes every deletion that is due, and returns the number of volumes left.
-    fn reclaim(&mut self) -> usize {
+    pub(super) fn reclaim(&mut self) -> usize {
         let (state, now) = (self.state.snapshot(), self.now);
         for it in state.agents() {
             for (name, until) in it.trash().filter(|(_, until)| *until <= now) {
@@ -132,7 +132,7 @@ impl World {
         }))
     }
 
-    fn finish(&mut self, is_forced: bool) -> Result<(), String> {
+    pub(super) fn finish(&mut self, is_forced: bool) -> Result<(), String> {
         self.try_apply(CommandKind::Restore(RestoreCommand::Finish { is_forced }))
     }
 }
@@ -190,7 +190,7 @@ fn wrong_choice_can_be_corrected_once_the_instance_has_stopped() {
 }
 
 #[test]
-fn only_the_later_of_two_copies_on_an_agent_is_marked() {
+fn both_copies_on_the_agent_of_an_instance_are_marked() {
     let mut world = World::new(&[""]);
     world.deploy(&json!({"instances": 1}));
     let backup = world.state.clone();
@@ -199,8 +199,9 @@ fn only_the_later_of_two_copies_on_an_agent_is_marked() {
     let lost = world.restore(backup);
     world.rejoin(&lost, 0);
     let copies = world.state.restore_conflicts().remove(0);
-    let marks: Vec<_> = copies.iter().map(|it| (it.name.1.as_str(), it.has_instance)).collect();
-    assert_eq!(marks, [("db-0-data.2", true), ("db-0-data", false)]);
+    let marks: BTreeSet<_> =
+        copies.iter().map(|it| (it.name.1.as_str(), it.has_instance)).collect();
+    assert_eq!(marks, BTreeSet::from([("db-0-data", true), ("db-0-data.2", true)]));
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod usage;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use resources::cluster::capability::Features;
 use resources::cluster::message::{
     AgentInfo, AgentMessage, Fence, MasterMessage, Order, OrderResult, Outcome, Registration, Retry,
 };
@@ -32,6 +33,12 @@ pub const PROTOCOL_VERSION: u32 = 1;
 pub const ACCEPTS_USAGE: &str = "holdfast-accepts-usage";
 /// The response metadata with the leader's `--hostname`, if that is not its advertised host.
 pub const MASTER_HOSTNAME: &str = "holdfast-hostname";
+/// The metadata key and HTTP header with the term of a master's leader.
+pub const TERM: &str = "holdfast-term";
+/// The path on an agent's port at which a new leader announces itself.
+pub const LEADER_HINT_PATH: &str = "/leader-hint";
+/// The request metadata that links a request for secrets to the session of its agent.
+pub const SESSION_TOKEN: &str = "holdfast-session";
 
 impl From<&AgentMessage> for wire::AgentEnvelope {
     fn from(message: &AgentMessage) -> Self {
@@ -53,6 +60,7 @@ impl From<&AgentMessage> for wire::AgentEnvelope {
                 updates: updates.iter().map(Into::into).collect(),
             }),
             AgentMessage::Transfer(report) => FromAgent::TransferReport(report.into()),
+            AgentMessage::Backup(report) => FromAgent::BackupReport(transfers::to_json(report)),
             AgentMessage::Exited(executors) => FromAgent::Exited(wire::Exited {
                 executors: executors.iter().map(Into::into).collect(),
             }),
@@ -88,6 +96,9 @@ impl TryFrom<wire::AgentEnvelope> for AgentMessage {
                 Self::Statuses(updates.collect::<Result<_, _>>()?)
             }
             FromAgent::TransferReport(report) => Self::Transfer(report.into()),
+            FromAgent::BackupReport(json) => {
+                Self::Backup(transfers::from_json("backup_report", &json)?)
+            }
             FromAgent::Exited(wire::Exited { executors }) => {
                 let executors = executors.into_iter().map(TryInto::try_into);
                 Self::Exited(executors.collect::<Result<_, _>>()?)
@@ -132,6 +143,7 @@ pub fn master_to_wire(fence: &Fence, message: &MasterMessage) -> wire::MasterEnv
         MasterMessage::Acknowledge { upto } => {
             FromMaster::Acknowledge(wire::Acknowledge { upto: upto.0 })
         }
+        MasterMessage::Backups(work) => FromMaster::Backups(transfers::to_json(work)),
         MasterMessage::Transfers(transfers) => FromMaster::Transfers(wire::Transfers {
             transfers: transfers.iter().map(Into::into).collect(),
         }),
@@ -195,6 +207,9 @@ pub fn master_from_wire(
         FromMaster::Acknowledge(wire::Acknowledge { upto }) => {
             MasterMessage::Acknowledge { upto: Seq(upto) }
         }
+        FromMaster::Backups(json) => {
+            MasterMessage::Backups(transfers::from_json("backups", &json)?)
+        }
         FromMaster::Transfers(wire::Transfers { transfers }) => {
             let transfers = transfers.into_iter().map(TryInto::try_into);
             MasterMessage::Transfers(transfers.collect::<Result<_, _>>()?)
@@ -249,6 +264,7 @@ impl From<&Registration> for wire::Register {
             tasks: registration.tasks.iter().map(Into::into).collect(),
             executors: registration.executors.iter().map(Into::into).collect(),
             process_nonce: registration.process_nonce,
+            features: registration.features.0,
             transfers_use_https: registration.transfer_scheme.map(|it| it == Scheme::Https),
             imported: registration
                 .imported
@@ -267,6 +283,7 @@ impl TryFrom<wire::Register> for Registration {
             checkpoint_id: id("checkpoint_id", CheckpointId::parse(register.checkpoint_id))?,
             boot_counter: register.boot_counter,
             process_nonce: register.process_nonce,
+            features: Features(register.features),
             transfer_scheme: register.transfers_use_https.map(transfers::scheme),
             imported: register
                 .imported

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use resources::cluster::message::{ExecutorExit, Instruction};
+use resources::cluster::message::{ExecutorExit, Instruction, StopNotice, StopReason};
 use resources::format::wire::Format;
 use resources::operation::Operation;
 use resources::task::{ExecutorInfo, ExecutorName, Launch, StatusUpdate, TaskInfo, TaskReport};
@@ -14,6 +14,7 @@ use resources::types::role::Role;
 use super::{FromMaster, id, wire};
 use crate::convert::resource::{list_from_wire, list_to_wire};
 use crate::convert::{InvalidWire, status};
+use crate::holdfast::agent::stop_notice::Reason;
 use crate::mesos::v1::offer;
 use crate::mesos::v1::offer::operation::Type;
 
@@ -161,6 +162,28 @@ impl TryFrom<wire::ExecutorExit> for ExecutorExit {
     }
 }
 
+impl From<StopNotice> for wire::StopNotice {
+    fn from(notice: StopNotice) -> Self {
+        let reason = match notice.reason {
+            StopReason::Restart => Reason::Restart,
+            StopReason::Move => Reason::Move,
+            StopReason::Remove => Reason::Remove,
+        };
+        Self { reason: reason.into(), instances: notice.instances }
+    }
+}
+
+impl From<wire::StopNotice> for StopNotice {
+    fn from(notice: wire::StopNotice) -> Self {
+        let reason = match notice.reason() {
+            Reason::Restart => StopReason::Restart,
+            Reason::Move => StopReason::Move,
+            Reason::Remove => StopReason::Remove,
+        };
+        Self { reason, instances: notice.instances }
+    }
+}
+
 pub(super) fn message_to_wire(executor: &ExecutorName, data: &RawMessage) -> wire::ExecutorMessage {
     wire::ExecutorMessage { executor: Some(executor.into()), data: bytes(data) }
 }
@@ -174,10 +197,11 @@ pub(super) fn message_from_wire(
 
 pub(super) fn instruction_to_wire(instruction: &Instruction) -> FromMaster {
     match instruction {
-        Instruction::Kill { framework_id, task_id, grace } => FromMaster::Kill(wire::Kill {
+        Instruction::Kill { framework_id, task_id, grace, stop } => FromMaster::Kill(wire::Kill {
             framework_id: framework_id.to_string(),
             task_id: task_id.to_string(),
             grace_ns: grace.map(|grace| u64::try_from(grace.as_nanos()).unwrap_or(u64::MAX)),
+            stop: stop.map(Into::into),
         }),
         Instruction::ShutDownExecutor(name) => FromMaster::ShutDownExecutor(name.into()),
         Instruction::ShutDownFramework(id) => {
@@ -211,6 +235,7 @@ pub(super) fn instruction_from_wire(message: FromMaster) -> Result<Instruction, 
             framework_id: framework(kill.framework_id)?,
             task_id: task(kill.task_id)?,
             grace: kill.grace_ns.map(Duration::from_nanos),
+            stop: kill.stop.map(Into::into),
         },
         FromMaster::ShutDownExecutor(name) => Instruction::ShutDownExecutor(name.try_into()?),
         FromMaster::ShutDownFramework(wire::ShutDownFramework { framework_id }) => {
@@ -236,6 +261,7 @@ pub(super) fn instruction_from_wire(message: FromMaster) -> Result<Instruction, 
         | FromMaster::SendTotal(_)
         | FromMaster::Ping(_)
         | FromMaster::Unregistered(_)
+        | FromMaster::Backups(_)
         | FromMaster::Transfers(_)
         | FromMaster::Adopt(_) => return Err(InvalidWire::Absent("message")),
     })

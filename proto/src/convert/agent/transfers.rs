@@ -1,9 +1,11 @@
-//! Converts the messages about the transfers of moves.
+//! Converts the messages about the transfers of moves and about backups.
 
 use resources::cluster::transfer::{
     MoveId, Scheme, Secret, Source, Transfer, TransferReport, TransferStatus,
 };
 use resources::format::wire::Format;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::convert::InvalidWire;
 use crate::convert::resource::{list_from_wire, list_to_wire};
@@ -12,6 +14,18 @@ use crate::holdfast::agent::transfer_report::Status;
 
 pub(super) const fn scheme(is_https: bool) -> Scheme {
     if is_https { Scheme::Https } else { Scheme::Http }
+}
+
+pub(super) fn to_json(message: &impl Serialize) -> String {
+    serde_json::to_string(message).expect("all maps in these messages have text keys")
+}
+
+pub(super) fn from_json<T: DeserializeOwned>(
+    field: &'static str,
+    json: &str,
+) -> Result<T, InvalidWire> {
+    serde_json::from_str(json)
+        .map_err(|error| InvalidWire::Undecodable { field, reason: error.to_string() })
 }
 
 impl From<&Transfer> for wire::Transfer {

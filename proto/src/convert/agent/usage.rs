@@ -1,12 +1,13 @@
-//! Converts an agent's report of volume usage and of its host.
+//! Converts an agent's report on its volumes, its instances and its host.
 
 use std::sync::Arc;
 
 use resources::cluster::usage::{
-    Enforcement, HostCondition, Measurements, REPORTED_DISKS_MAX, REPORTED_VOLUMES_MAX,
-    UsageReport, VolumeUsage,
+    Enforcement, HostCondition, Measurements, REPORTED_DISKS_MAX, REPORTED_TASKS_MAX,
+    REPORTED_VOLUMES_MAX, TaskUsage, UsageReport, VolumeUsage,
 };
-use resources::types::id::VolumeId;
+use resources::task::ExecutorName;
+use resources::types::id::{ExecutorId, FrameworkId, VolumeId};
 use resources::types::role::Role;
 
 use super::id;
@@ -39,7 +40,13 @@ pub(super) fn to_wire(report: &UsageReport) -> wire::Usage {
         certificate_expires_at: host.certificate_expires_at,
         uncertified_host: host.uncertified_host,
     });
-    wire::Usage { volumes: volumes.collect(), host }
+    let tasks = report.tasks.iter().take(REPORTED_TASKS_MAX).map(|(name, usage)| wire::TaskUsage {
+        framework_id: name.framework_id.to_string(),
+        executor_id: name.executor_id.to_string(),
+        milli_cpus: usage.milli_cpus,
+        memory_bytes: usage.memory_bytes,
+    });
+    wire::Usage { volumes: volumes.collect(), host, tasks: tasks.collect() }
 }
 
 pub(super) fn from_wire(report: wire::Usage) -> Result<UsageReport, InvalidWire> {
@@ -66,7 +73,15 @@ pub(super) fn from_wire(report: wire::Usage) -> Result<UsageReport, InvalidWire>
         certificate_expires_at: host.certificate_expires_at,
         uncertified_host: host.uncertified_host,
     });
-    Ok(Arc::new(Measurements { volumes: volumes.collect::<Result<_, InvalidWire>>()?, host }))
+    let tasks = report.tasks.into_iter().take(REPORTED_TASKS_MAX).map(|task| {
+        let framework_id = id("framework_id", FrameworkId::parse(task.framework_id))?;
+        let executor_id = id("executor_id", ExecutorId::parse(task.executor_id))?;
+        let usage = TaskUsage { milli_cpus: task.milli_cpus, memory_bytes: task.memory_bytes };
+        Ok((ExecutorName { framework_id, executor_id }, usage))
+    });
+    let volumes = volumes.collect::<Result<_, InvalidWire>>()?;
+    let tasks = tasks.collect::<Result<_, InvalidWire>>()?;
+    Ok(Arc::new(Measurements { volumes, host, tasks }))
 }
 
 #[cfg(test)]
@@ -90,7 +105,13 @@ mod tests {
             uncertified_host: Some("a1".to_owned()),
         };
         for host in [None, Some(host)] {
-            let report = Arc::new(Measurements { volumes: [(name.clone(), usage)].into(), host });
+            let executor = ExecutorName {
+                framework_id: FrameworkId::parse("f").unwrap(),
+                executor_id: ExecutorId::parse("db-0.1.7").unwrap(),
+            };
+            let tasks = [(executor, TaskUsage { milli_cpus: 3, memory_bytes: 4 })].into();
+            let report =
+                Arc::new(Measurements { volumes: [(name.clone(), usage)].into(), host, tasks });
             assert_eq!(from_wire(to_wire(&report)), Ok(report));
         }
     }

@@ -3,10 +3,12 @@
 //!
 //! - `rules.rs`: stateless validation of tasks, executors and groups
 //! - `checks.rs`: validation of checks, commands and containers
+//! - `extras.rs`: the parts of a service's task for which Mesos has no field
 //! - `secrets.rs`: removal of secrets from responses
 //! - `unsupported.rs`: rejection of Mesos features that agents lack
 
 mod checks;
+mod extras;
 mod rules;
 mod secrets;
 pub mod unsupported;

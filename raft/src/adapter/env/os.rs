@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::Path;
 
+use tls::Stream;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::permissions::{DIRECTORY_MODE, FILE_MODE};
@@ -29,7 +30,7 @@ impl Network for OsNetwork {
         Box::pin(async move {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
-            Ok(Box::new(stream) as Box<dyn Socket>)
+            Ok(Box::new(Stream::from(stream)) as Box<dyn Socket>)
         })
     }
 }
@@ -47,7 +48,9 @@ impl OsListener {
 
 impl Listener for OsListener {
     fn accept(&self) -> BoxFuture<'_, io::Result<Box<dyn Socket>>> {
-        Box::pin(async move { Ok(Box::new(self.accept_tcp().await?) as Box<dyn Socket>) })
+        Box::pin(
+            async move { Ok(Box::new(Stream::from(self.accept_tcp().await?)) as Box<dyn Socket>) },
+        )
     }
     fn local_address(&self) -> io::Result<SocketAddr> {
         self.0.local_addr()

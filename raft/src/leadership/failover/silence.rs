@@ -68,9 +68,6 @@ impl<M: Machine> Failover<M> {
 
     /// Returns the time from which the silence after `contact` suggests a failure.
     fn suspicion_time(&self, contact: &Contact, round_trip: Duration) -> Instant {
-        if contact.at < contact.first_at + self.heartbeat * HEARTBEATS_MIN {
-            return contact.at + self.timeout;
-        }
         let latency = round_trip + self.log.commit_p99().unwrap_or_default();
         contact.at + self.timeout_min + contact.gaps.allowance(self.heartbeat, latency)
     }
@@ -88,6 +85,10 @@ impl<M: Machine> Failover<M> {
 
     /// Repeats the early pre-vote until it succeeds or has become pointless.
     async fn campaign_early(&self, contact: &Contact) -> Option<()> {
+        // Voters skip this check, so that one that has just rejoined does not delay the election.
+        if contact.at < contact.first_at + self.heartbeat * HEARTBEATS_MIN {
+            return None;
+        }
         let state = self.voter_state(contact).await?;
         let voters: BTreeSet<u64> = state.configs.iter().flatten().copied().collect();
         let rank = rank(&voters, contact.leader, &BTreeSet::new(), self.id)?;

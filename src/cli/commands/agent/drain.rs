@@ -10,7 +10,7 @@ use schema::{Agent, AgentActivation, DrainState, MoveState, StartDrain, routes};
 use super::lifecycle::{Change, describe_loss, show};
 use crate::cli::client::Client;
 use crate::cli::client::call::{agent_id, mesos_call};
-use crate::cli::commands::volume::moves::{CopyFlags, route};
+use crate::cli::commands::volume::moves::{CopyFlags, print_warnings, route};
 use crate::cli::mutation::{duration, millis};
 use crate::cli::output::{Output, cell, human, print_line};
 use crate::cli::resolve::agent;
@@ -126,6 +126,7 @@ impl Drain {
             return self.change.mutation.submit(client, start).await.map(drop);
         }
         let plan = client.preview(start).await?;
+        print_warnings(&plan.warnings);
         let mut moves = plan.targets.iter().filter(|_| !output.is_data());
         moves.try_for_each(|(name, to)| print_line(&format!("would move {name} {}", route(id, to))))
     }

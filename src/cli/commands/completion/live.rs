@@ -172,7 +172,7 @@ async fn fetch(noun: Noun, client: &mut Client) -> Result<Vec<Entry>, Failure> {
         }),
         Noun::Service => {
             let all = client.get(routes::list_services().query(QUERY)).await?;
-            each(&all.services, |it| (row![it.name], it.state.to_string()))
+            each(&all.services, |it| (row![it.name], it.shown_state().to_owned()))
         }
         Noun::Instance => {
             let all = client.get(routes::list_services().query(QUERY)).await?;

@@ -48,7 +48,13 @@ pub(crate) async fn run(client: &Client, output: Output, events: Events) -> Resu
         let path = format!("/api/v1?holdfast_events=true&after={after}");
         match client.open(&path, &json!({"type": "SUBSCRIBE"})).await {
             Ok(stream) => {
-                if follow(stream, output, &mut after).await? == Pipe::Closed {
+                let replaced = client.api().replaced(&stream);
+                // Printing an event and advancing the cursor have no await point between them.
+                let pipe = tokio::select! {
+                    pipe = follow(stream, output, &mut after) => pipe?,
+                    () = replaced => Pipe::Open,
+                };
+                if pipe == Pipe::Closed {
                     return Ok(());
                 }
                 silent_since = Instant::now();

@@ -2,6 +2,7 @@
 
 pub(super) use client::Credential;
 use edge::auth::Action;
+use master::state::agents::tokens::AGENT_PREFIX;
 use rand::distr::{Alphanumeric, SampleString as _};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -14,8 +15,6 @@ pub(super) const OPERATOR: &str = "operator";
 pub(super) const MONITOR: &str = "monitor";
 /// Adds a new master to the cluster.
 pub(super) const JOIN: &str = "join";
-/// The start of each agent's principal.
-const AGENT_PREFIX: &str = "agent@";
 /// 190 bits.
 const SECRET_LENGTH: usize = 32;
 
@@ -70,6 +69,8 @@ pub(super) fn acls(kind: Kind) -> Value {
                 vec![rule(only(clients(kind)), json!({"type": "NONE"})), rule(any(), any())]
             }
             (Kind::Master, Action::ManageServers) => vec![operator, rule(only(&[JOIN]), any())],
+            // For the metrics of instances, and for service discovery.
+            (Kind::Master, Action::ViewRole) => vec![operator, rule(only(&[MONITOR]), any())],
             (_, Action::GetEndpoint) => {
                 vec![operator, rule(only(&[MONITOR]), only(&["/metrics/snapshot"]))]
             }

@@ -27,12 +27,22 @@ pub(super) struct Authority {
 impl Authority {
     /// Writes the key and the certificate of an authority, unless they exist.
     pub(super) fn create(dir: &mut Directory, name: &str, title: &str) -> Result<(), Failure> {
+        ensure_key(dir, name)?;
+        dir.write_once(&format!("{name}.pem"), |dir| sign_root(dir, name, title))
+    }
+
+    /// Writes an intermediate authority, unless it exists.
+    pub(super) fn delegate(
+        &self,
+        dir: &mut Directory,
+        name: &str,
+        title: &str,
+    ) -> Result<(), Failure> {
         let (key, file) = (ensure_key(dir, name)?, format!("{name}.pem"));
-        let mut params = with_validity(CertificateParams::default(), AUTHORITY_DAYS);
-        params.distinguished_name.push(DnType::CommonName, title);
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let certificate = params.self_signed(&key).map_err(|error| dir.failure(&file, error))?;
+        let mut params = authority_params(title, 0);
+        params.use_authority_key_identifier_extension = true;
+        let certificate =
+            params.signed_by(&key, &self.issuer).map_err(|it| dir.failure(&file, it))?;
         dir.write_once(&file, |_| Ok(certificate.pem()))
     }
 
@@ -68,6 +78,21 @@ impl Authority {
         let certificate = certificate.map_err(|error| dir.failure(&file, error))?;
         dir.write(&file, &certificate.pem())
     }
+}
+
+/// Returns a new certificate for the key of a root. It allows one intermediate authority.
+pub(super) fn sign_root(dir: &Directory, name: &str, title: &str) -> Result<String, Failure> {
+    dir.parse(&format!("{name}-key.pem"), |key| {
+        authority_params(title, 1).self_signed(&KeyPair::from_pem(key)?).map(|it| it.pem())
+    })
+}
+
+fn authority_params(title: &str, intermediates_max: u8) -> CertificateParams {
+    let mut params = with_validity(CertificateParams::default(), AUTHORITY_DAYS);
+    params.distinguished_name.push(DnType::CommonName, title);
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(intermediates_max));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params
 }
 
 /// Reads a key, after generating it if there is none.

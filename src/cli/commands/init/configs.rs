@@ -1,9 +1,13 @@
 //! The TOML files of masters, agents and the operator.
 
+use ::master::state::services::ports::database_agent_ports;
 use toml_edit::{Array, DocumentMut, Key, value};
 
 use super::access::{Credential, OPERATOR};
 use super::inventory::{Host, Inventory, Kind, PEER_PORT_OFFSET, toml_error};
+
+/// A master's key file for secrets.
+pub(super) const SECRETS_KEY: &str = "secrets.key";
 
 /// The directories of a process on its host.
 pub(super) struct Paths {
@@ -18,6 +22,7 @@ pub(super) fn master(
     host: &Host,
     paths: &Paths,
     join: Option<Credential>,
+    has_secrets_key: bool,
 ) -> String {
     let mut config = DocumentMut::new();
     config["id"] = value(i64::from(inventory.masters[host]));
@@ -39,7 +44,10 @@ pub(super) fn master(
         ("credentials", "credentials.json"),
     ];
     secure(&mut config, paths, &files, &["http", "frameworks", "agents"]);
-    with_header(Kind::Master, host, &config)
+    if has_secrets_key {
+        config["secrets-key"] = value(format!("{}/{SECRETS_KEY}", paths.files));
+    }
+    with_header(Kind::Master, host, config)
 }
 
 /// Returns an agent's configuration.
@@ -51,10 +59,11 @@ pub(super) fn agent(inventory: &Inventory, host: &Host, paths: &Paths) -> String
     if !inventory.in_place {
         config["isolation"] = value("auto");
     }
+    config["default-ports"] = value(database_agent_ports());
     config["allowed-host-paths"] = value("none");
     let files = [("credential", "credential.json"), ("http-credentials", "credentials.json")];
     secure(&mut config, paths, &files, &["http-readonly", "http-readwrite", "http-executors"]);
-    with_header(Kind::Agent, host, &config)
+    with_header(Kind::Agent, host, config)
 }
 
 /// Updates the masters in an agent's configuration, and keeps the rest of it.
@@ -66,6 +75,14 @@ pub(super) fn with_masters(text: &str, inventory: &Inventory) -> Result<String, 
         return Ok(text.to_owned());
     }
     config["master"] = value(masters);
+    Ok(config.to_string())
+}
+
+/// Makes a new master take the place of the one with this id.
+pub(super) fn with_replaces(text: &str, id: u32) -> Result<String, String> {
+    let config = text.parse::<DocumentMut>();
+    let mut config = config.map_err(|error| toml_error(text, error.span(), error.message()))?;
+    config["replaces"] = value(i64::from(id));
     Ok(config.to_string())
 }
 
@@ -104,6 +121,14 @@ fn secure(config: &mut DocumentMut, paths: &Paths, files: &[(&str, &str)], calle
     }
 }
 
-fn with_header(kind: Kind, host: &Host, config: &DocumentMut) -> String {
+/// Updates the first line of an agent's configuration, if it is the generated one.
+pub(super) fn with_host_in_header(text: &str, host: &Host) -> String {
+    match text.split_once('\n').filter(|(first, _)| first.starts_with("# The agent on ")) {
+        Some((_, rest)) => with_header(Kind::Agent, host, rest),
+        None => text.to_owned(),
+    }
+}
+
+fn with_header(kind: Kind, host: &Host, config: impl std::fmt::Display) -> String {
     format!("# The {kind} on {host}. Each key is a flag of `holdfast {kind}`.\n{config}")
 }

@@ -110,7 +110,7 @@ impl Directory {
             .create(folder)
             .and_then(|()| fs::rename(self.path(from), self.path(to)))
             .map_err(|error| self.failure(to, error))?;
-        if self.written.last().is_none_or(|last| last != to) {
+        if !self.written.iter().any(|file| file == to) {
             self.written.push(to.to_owned());
         }
         Ok(())

@@ -3,9 +3,10 @@
 
 use serde::Serialize;
 use serde_json::json;
+use tls::join::Authorities;
 
 use super::access::{self, Credential, Credentials};
-use super::authority::Authority;
+use super::authority::{self, Authority};
 use super::configs::{self, Paths};
 use super::directory::Directory;
 use super::inventory::{Host, Inventory, Kind};
@@ -14,6 +15,8 @@ use crate::exit::Failure;
 /// The operator's context.
 pub(super) const CONTEXT: &str = "clients/context.toml";
 const CLIENT_CA: &str = "authorities/ca";
+const CLIENT_CA_TITLE: &str = "Holdfast client CA";
+const ISSUER: &str = "authorities/issuer";
 const PEER_CA: &str = "authorities/peer-ca";
 
 /// The treatment of existing certificates.
@@ -34,7 +37,7 @@ impl Generator {
     /// they are missing later, new ones would lock everybody out.
     pub(super) fn open(dir: &mut Directory) -> Result<Self, Failure> {
         if !dir.has("hosts") && !dir.has(CONTEXT) {
-            Authority::create(dir, CLIENT_CA, "Holdfast client CA")?;
+            Authority::create(dir, CLIENT_CA, CLIENT_CA_TITLE)?;
             Authority::create(dir, PEER_CA, "Holdfast peer CA")?;
             for principal in access::clients(Kind::Master) {
                 let credential = access::credential(principal);
@@ -59,6 +62,7 @@ impl Generator {
             dir.write_once(&file, |_| Ok(pretty(&access::agent_credential(host))))?;
             agents.push(read_credential(dir, &file)?);
         }
+        write_secrets_key(dir, inventory)?;
         for (kind, host) in inventory.processes() {
             let folder = kind.folder(host);
             let peer = (kind == Kind::Master).then_some((&self.peers, "peer-ca", "peer"));
@@ -74,9 +78,70 @@ impl Generator {
             write_config(dir, inventory, kind, host)?;
         }
         dir.write_once("clients/ca.pem", |_| Ok(self.clients.pem.clone()))?;
+        // A cluster that has no issuer gets one only with a renewal, which reaches all masters.
+        if !dir.has(CONTEXT) || certificates == Certificates::Renew {
+            allow_issuer(dir, inventory)?;
+            self.clients.delegate(dir, ISSUER, "Holdfast agent CA")?;
+        }
+        if dir.has(&format!("{ISSUER}.pem")) {
+            write_issuer(dir, inventory)?;
+        }
         let context = configs::context(dir.name(), inventory);
         dir.write(CONTEXT, &context)
     }
+}
+
+/// Signs a root of release 0.2.0 again, because OpenSSL and Go enforce its ban on intermediates.
+/// The key and the name stay, so both versions verify the same certificates.
+fn allow_issuer(dir: &mut Directory, inventory: &Inventory) -> Result<(), Failure> {
+    let root = format!("{CLIENT_CA}.pem");
+    let old = dir.parse(&root, Authorities::parse)?;
+    if !old.forbids_intermediates(CLIENT_CA_TITLE) {
+        return Ok(());
+    }
+    let pem = authority::sign_root(dir, CLIENT_CA, CLIENT_CA_TITLE)?;
+    let copies = inventory.processes().map(|(kind, host)| format!("{}/ca.pem", kind.folder(host)));
+    // The original comes last, so that a repeated command finds the work unfinished.
+    for file in copies.chain(["clients/ca.pem".to_owned(), root]) {
+        if dir.parse(&file, Authorities::parse).is_ok_and(|it| it.pin() == old.pin()) {
+            dir.write(&file, &pem)?;
+        }
+    }
+    Ok(())
+}
+
+/// Gives each master the issuer, and the credentials and ACLs that it passes on to joining agents.
+fn write_issuer(dir: &mut Directory, inventory: &Inventory) -> Result<(), Failure> {
+    let folders = inventory.masters.keys().map(|it| format!("{}/issuer", Kind::Master.folder(it)));
+    let mut sources: Vec<String> = folders.clone().collect();
+    sources.extend(inventory.agents.iter().map(|host| Kind::Agent.folder(host)));
+    for folder in folders {
+        for suffix in ["-key.pem", ".pem"] {
+            let text = dir.read(&format!("{ISSUER}{suffix}"))?;
+            dir.write(&format!("{folder}/issuer{suffix}"), &text)?;
+        }
+        copy_access(dir, Kind::Agent, &folder, &sources)?;
+    }
+    Ok(())
+}
+
+/// Writes the ACLs and credentials that a folder lacks, from the first of `sources` that has them.
+fn copy_access(
+    dir: &mut Directory,
+    kind: Kind,
+    folder: &str,
+    sources: &[String],
+) -> Result<(), Failure> {
+    let existing = |dir: &Directory, name: &str| {
+        let mut files = sources.iter().map(|source| format!("{source}/{name}"));
+        files.find(|file| dir.has(file)).map(|file| dir.read(&file))
+    };
+    dir.write_once(&format!("{folder}/acls.json"), |dir| {
+        existing(dir, "acls.json").unwrap_or_else(|| Ok(pretty(&access::acls(kind))))
+    })?;
+    dir.write_once(&format!("{folder}/credentials.json"), |dir| {
+        existing(dir, "credentials.json").unwrap_or_else(|| hashed_clients(dir, kind))
+    })
 }
 
 /// Moves the files of a process to `removed/`, so that adding its host again starts afresh.
@@ -96,6 +161,22 @@ pub(super) fn archive(dir: &mut Directory, kind: Kind, host: &Host) -> Result<()
     Ok(())
 }
 
+fn key_file(host: &Host) -> String {
+    format!("{}/{}", Kind::Master.folder(host), configs::SECRETS_KEY)
+}
+
+/// Copies the key file for secrets to the masters that lack it. Only a new cluster gets a new key,
+/// because an existing one may have secrets under a key that is not in this directory.
+fn write_secrets_key(dir: &mut Directory, inventory: &Inventory) -> Result<(), Failure> {
+    let files: Vec<String> = inventory.masters.keys().map(key_file).collect();
+    let text = match files.iter().find(|file| dir.has(file)) {
+        Some(file) => dir.read(file)?,
+        None if dir.has(CONTEXT) => return Ok(()),
+        None => master::keyring::generate(),
+    };
+    files.iter().try_for_each(|file| dir.write_once(file, |_| Ok(text.clone())))
+}
+
 /// Writes the ACLs and accepted credentials of a process. They start as copies from another process
 /// of its kind, which may have the operator's additions.
 fn write_access(
@@ -105,18 +186,10 @@ fn write_access(
     host: &Host,
     agents: &[Credential],
 ) -> Result<(), Failure> {
-    let existing = |dir: &Directory, name: &str| {
-        let others = inventory.processes().filter(|(other, _)| *other == kind);
-        let mut files = others.map(|(_, host)| format!("{}/{name}", kind.folder(host)));
-        files.find(|file| dir.has(file)).map(|file| dir.read(&file))
-    };
-    dir.write_once(&format!("{}/acls.json", kind.folder(host)), |dir| {
-        existing(dir, "acls.json").unwrap_or_else(|| Ok(pretty(&access::acls(kind))))
-    })?;
+    let others = inventory.processes().filter(|(other, _)| *other == kind);
+    let sources: Vec<String> = others.map(|(_, host)| kind.folder(host)).collect();
+    copy_access(dir, kind, &kind.folder(host), &sources)?;
     let file = format!("{}/credentials.json", kind.folder(host));
-    dir.write_once(&file, |dir| {
-        existing(dir, "credentials.json").unwrap_or_else(|| hashed_clients(dir, kind))
-    })?;
     if kind == Kind::Master {
         let mut credentials: Credentials = dir.parse(&file, |text| serde_json::from_str(text))?;
         if credentials.set_agents(agents) {
@@ -142,7 +215,13 @@ fn write_config(
         Kind::Master => dir.write_once(&file, |dir| {
             let joins = inventory.masters[host] as usize > inventory.initial_masters.len();
             let join = joins.then(|| read_credential(dir, &client_file(access::JOIN)));
-            Ok(configs::master(inventory, host, &paths, join.transpose()?))
+            Ok(configs::master(
+                inventory,
+                host,
+                &paths,
+                join.transpose()?,
+                dir.has(&key_file(host)),
+            ))
         }),
         Kind::Agent => {
             dir.write_once(&file, |_| Ok(configs::agent(inventory, host, &paths)))?;

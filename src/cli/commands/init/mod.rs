@@ -9,6 +9,7 @@
 //! - `authority.rs`: the certificate authorities
 //! - `generate.rs`: the layout of the output directory
 //! - `directory.rs`: atomic writes of private files
+//! - `join.rs`: `holdfast join`, which gets one agent's files from the masters
 
 mod access;
 mod authority;
@@ -16,6 +17,7 @@ mod configs;
 mod directory;
 mod generate;
 mod inventory;
+pub(crate) mod join;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -75,6 +77,17 @@ enum Command {
     /// Archive the files of masters or agents, and withdraw those agents' credentials
     #[command(after_help = "Example: holdfast init remove --masters 10.0.0.2 --out production")]
     Remove(Hosts),
+    /// Write the files of a master that takes the place of another when it starts
+    #[command(after_help = "Example: holdfast init replace 10.0.0.2 10.0.0.7 --out production")]
+    Replace {
+        /// Host of the master to remove
+        old: Host,
+        /// Host of the new master; the same host needs an empty work directory
+        new: Host,
+        /// Output directory of the first `holdfast init`
+        #[arg(long, value_name = "DIR")]
+        out: PathBuf,
+    },
     /// Issue new certificates for the existing keys of all hosts
     #[command(after_help = "Example: holdfast init renew --out production")]
     Renew {
@@ -112,6 +125,7 @@ pub(crate) fn run(output: Output, init: Init, matches: &ArgMatches) -> Result<()
     let (dir, steps) = match (init.command, init.create) {
         (Some(Command::Add(hosts)), _) => add(&hosts),
         (Some(Command::Remove(hosts)), _) => remove(&hosts),
+        (Some(Command::Replace { old, new, out }), _) => replace(&out, old, new),
         (Some(Command::Renew { out, days }), _) => renew(&out, days),
         (None, Some(flags)) => create(&flags),
         (None, None) => Err(usage("--masters and --out are required")),
@@ -184,6 +198,29 @@ fn remove(hosts: &Hosts) -> Result<Outcome, Failure> {
     save_inventory(&mut dir, &inventory)?;
     let mut steps = update_steps(&dir, &inventory, hosts);
     steps.extend(ids.iter().map(|id| format!("holdfast server remove {id}")));
+    Ok((dir, steps))
+}
+
+fn replace(out: &Path, old: Host, new: Host) -> Result<Outcome, Failure> {
+    let (mut dir, mut inventory, generator) = open(out)?;
+    if old != new && inventory.masters.contains_key(&new) {
+        return Err(usage(format!("{new} is a master already")));
+    }
+    let (old, new) = ([old], [new]);
+    let id = inventory.remove(&old, &[]).map_err(usage)?[0];
+    inventory.add(&new, &[]).map_err(usage)?;
+    generate::archive(&mut dir, Kind::Master, &old[0])?;
+    generator.write(&mut dir, &inventory, Certificates::Keep)?;
+    let folder = Kind::Master.folder(&new[0]);
+    let file = format!("{folder}.toml");
+    let text = dir.parse(&file, |text| configs::with_replaces(text, id))?;
+    dir.write(&file, &text)?;
+    // Saved last, because a repeated command must still find the old host.
+    save_inventory(&mut dir, &inventory)?;
+    let (files, host) = (dir.path(&folder), &new[0]);
+    let copy = format!("rsync -a --chown=holdfast:holdfast {files}* root@{host}:/etc/holdfast/");
+    let mut steps = Vec::from_iter((!inventory.in_place).then_some(copy));
+    steps.extend(start_steps(&dir, &inventory, &new, &[]));
     Ok((dir, steps))
 }
 

@@ -399,7 +399,7 @@ impl Framework<'_> {
         let mut printers = JoinSet::new();
         for stream in [Stream::Stdout, Stream::Stderr] {
             let (agent, task) = (agent.clone(), task.clone());
-            let query = LogQuery { stream, follow: true, tail: None };
+            let query = LogQuery { sidecar: None, stream, follow: true, tail: None };
             printers.spawn(async move { query.print(&agent, &task, stream).await });
         }
         Ok(printers)

@@ -66,7 +66,10 @@ impl Subscription {
     /// Sends a call. Returns `false` if the leader is lost, so that the outcome is unknown.
     pub(super) async fn call(&self, client: &Client, call: Call) -> Result<bool, Failure> {
         let request = self.stream.request(Some(self.framework_id.clone()), call);
-        let sent = client.api().transport().send(&self.stream.address, &request).await;
+        let sent = tokio::select! {
+            sent = client.api().transport().send(&self.stream.address, &request) => sent,
+            () = self.stream.replaced() => return Ok(false),
+        };
         let Ok(response) = sent else { return Ok(false) };
         // 403 means that this subscription is not the current one, as after a leader change.
         if response.status.is_client_error() && response.status != StatusCode::FORBIDDEN {

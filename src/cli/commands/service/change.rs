@@ -1,12 +1,12 @@
 //! The flags of the subcommands that change a service, and the code that sends the change and
 //! prints its result.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use client::Request;
-use schema::ServiceResponse;
 use schema::routes::Endpoint;
+use schema::{ServiceResponse, ServiceResponses};
 
 use super::{show, wait};
 use crate::cli::client::{Client, decode};
@@ -20,8 +20,8 @@ pub(crate) struct Change {
     /// Show the changes without executing anything
     #[arg(long)]
     dry_run: bool,
-    /// Wait until all instances are up to date and healthy, or deleted; fails if the rollout halts
-    /// or an instance keeps crashing
+    /// Wait until all instances are up to date and healthy, stopped or deleted; fails if the
+    /// rollout halts or an instance keeps crashing
     #[arg(long)]
     wait: bool,
     /// Maximum time to wait; the change itself continues
@@ -31,9 +31,16 @@ pub(crate) struct Change {
     /// executing again [default: random]
     #[arg(long, value_name = "TEXT", value_parser = mutation::key)]
     key: Option<String>,
+    #[arg(skip)]
+    goal: wait::Goal,
 }
 
 impl Change {
+    /// Sets the condition that `--wait` waits for.
+    pub(super) fn until(self, goal: wait::Goal) -> Self {
+        Self { goal, ..self }
+    }
+
     /// Sends the request, prints what it changed, and waits if `--wait` was given.
     pub(super) async fn send(
         self,
@@ -43,16 +50,17 @@ impl Change {
     ) -> Result<(), Failure> {
         let request = Request::from(endpoint.flag("dry_run", self.dry_run));
         let request = mutation::with_key(request, self.key.as_deref(), self.dry_run);
-        let result =
-            decode::<ServiceResponse>(client.execute(request.may_take(Duration::ZERO)).await?)?;
-        let mut data = result.json();
+        let reply =
+            decode::<ServiceResponses>(client.execute(request.may_take(Duration::ZERO)).await?)?;
+        let (mut data, results, begin) = (reply.json(), reply.all(), Instant::now());
         if !output.is_data() {
-            print_result(&result, self.dry_run)?;
+            print_results(results, self.dry_run)?;
         }
-        if self.wait && !self.dry_run {
-            let service = wait::until_done(client, &result, self.timeout).await?;
-            match service {
-                Some(service) if output.is_data() => data["service"] = service.json(),
+        for (index, result) in results.iter().enumerate().filter(|_| self.wait && !self.dry_run) {
+            let own = if results.len() == 1 { &mut data } else { &mut data["services"][index] };
+            let left = self.timeout.saturating_sub(Duration::from_secs(begin.elapsed().as_secs()));
+            match wait::until_done(client, result, &self.goal, left).await? {
+                Some(service) if output.is_data() => own["service"] = service.json(),
                 Some(service) => print(&show::instances(&service, output)?)?,
                 None => {}
             }
@@ -61,11 +69,13 @@ impl Change {
     }
 }
 
-fn print_result(result: &ServiceResponse, is_dry_run: bool) -> Result<(), Failure> {
+fn print_results(results: &[ServiceResponse], is_dry_run: bool) -> Result<(), Failure> {
     let verb = if is_dry_run { "would be " } else { "" };
-    print_line(&format!("service {} {verb}{}", result.name, result.change))?;
-    for difference in &result.differences {
-        print_line(&format!("{DETAIL_INDENT}{difference}"))?;
+    for result in results {
+        print_line(&format!("service {} {verb}{}", result.name, result.change))?;
+        for difference in &result.differences {
+            print_line(&format!("{DETAIL_INDENT}{difference}"))?;
+        }
     }
     if is_dry_run { print("dry run: nothing was changed\n") } else { Ok(()) }
 }

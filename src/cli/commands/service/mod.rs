@@ -1,22 +1,30 @@
 //! `holdfast service apply|list|inspect|scale|restart|replace|delete`.
 //!
+//! - `activity.rs`: events and usage
 //! - `change.rs`: the flags of the mutating subcommands, their call and its result
 //! - `file.rs`: reads and checks a definition file
+//! - `history.rs`: earlier definitions
 //! - `show.rs`: the list, and the details of one service
 //! - `wait.rs`: `--wait`
 
+pub(super) mod activity;
 mod change;
 mod file;
+mod history;
 mod show;
-mod wait;
+pub(super) mod wait;
 
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use schema::{ReplaceInstance, RestartService, ScaleService, ServiceDefinition, routes};
+use schema::{
+    InstanceChoice, ReplaceInstance, RestartService, ScaleService, ServiceDefinition, routes,
+};
 
 use self::change::Change;
 pub(super) use self::wait::CRASH_LOOP_FAILURES;
+use self::wait::Goal;
+use super::backup::restore::{CloneService, Recover, Restore};
 use crate::cli::client::Client;
 use crate::cli::listing::ListFlags;
 use crate::cli::output::Output;
@@ -24,7 +32,7 @@ use crate::cli::watch::Watch;
 use crate::exit::Failure;
 
 const APPLY_HELP: &str = "\
-The file, in YAML or JSON (docs/services.md describes all keys):
+The file, in YAML or JSON (docs/service-file.md describes all keys):
   name: cache
   role: db
   instances: 2
@@ -42,7 +50,7 @@ pub(crate) enum Command {
     /// Create a service from a file, or update it one instance at a time
     #[command(after_help = APPLY_HELP)]
     Apply {
-        /// The definition in YAML or JSON; - reads standard input
+        /// The definition in YAML or JSON, or several separated by ---; - reads standard input
         #[arg(short = 'f', long = "file", value_name = "FILE")]
         file: PathBuf,
         /// Confirm a change that can lose data: a smaller or removed volume, or another role
@@ -57,7 +65,7 @@ pub(crate) enum Command {
     /// List the services
     #[command(after_help = "Example: holdfast service list")]
     List(ListFlags),
-    /// Show a service's instances, and why any of them is not running
+    /// Show a service's instances, their usage, and why any of them is not running
     #[command(after_help = "Example: holdfast service inspect cache")]
     Inspect {
         /// Name of the service or of one of its instances
@@ -66,6 +74,27 @@ pub(crate) enum Command {
         #[command(flatten)]
         watch: Watch,
     },
+    /// List what happened to a service and why: starts, crashes, stops, moves and backups
+    #[command(after_help = "Example: holdfast service events cache")]
+    Events {
+        /// Name of the service or of one instance
+        #[arg(value_parser = name, value_name = "NAME")]
+        service: String,
+        #[command(flatten)]
+        watch: Watch,
+    },
+    /// List the last definitions of a service, and what each changed
+    #[command(after_help = "Example: holdfast service history cache")]
+    History {
+        /// Name of the service
+        #[arg(value_parser = name)]
+        service: String,
+        #[command(flatten)]
+        view: ListFlags,
+    },
+    /// Apply an earlier definition again
+    #[command(after_help = "Example: holdfast service revert cache --wait")]
+    Revert(history::Revert),
     /// Set the number of instances; surplus instances stop and keep their volumes
     #[command(after_help = "Example: holdfast service scale cache 3 --wait")]
     Scale {
@@ -74,6 +103,30 @@ pub(crate) enum Command {
         service: String,
         /// Number of instances
         instances: u32,
+        #[command(flatten)]
+        change: Change,
+    },
+    /// Stop a service or one instance; its reservations, ports and volumes stay
+    #[command(after_help = "Example: holdfast service stop cache --wait")]
+    Stop {
+        /// Name of the service or of one instance
+        #[arg(value_parser = name, value_name = "NAME")]
+        service: String,
+        /// Stop one instance although the service's disruption budget is used up
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        change: Change,
+    },
+    /// Start a stopped service or instance
+    #[command(after_help = "Example: holdfast service start cache --wait")]
+    Start {
+        /// Name of the service or of one instance
+        #[arg(value_parser = name, value_name = "NAME")]
+        service: String,
+        /// Start without waiting for the service's `order` and `after`
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         change: Change,
     },
@@ -108,6 +161,15 @@ pub(crate) enum Command {
     /// Move an instance with its volumes to another agent; it runs during most of the copy
     #[command(after_help = "Example: holdfast service move cache-1 --to S1 --wait")]
     Move(super::volume::moves::MoveInstance),
+    /// Put an instance back to a backup or an export, or restore a whole service into a new cluster
+    #[command(after_help = "Example: holdfast service restore db-0 --backup 7 --wait")]
+    Restore(Box<Restore>),
+    /// Bring back an instance from its backup after the loss of its agent or disk
+    #[command(after_help = "Example: holdfast service recover db-0 --wait")]
+    Recover(Box<Recover>),
+    /// Create a copy of a service from its backups
+    #[command(after_help = "Example: holdfast service clone db staging --wait")]
+    Clone(CloneService),
     /// Stop and delete a service; its volumes are kept
     #[command(after_help = "Example: holdfast service delete cache --delete-volumes")]
     Delete {
@@ -130,7 +192,22 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let (change, request) = match command {
         Command::List(view) => return view.show(client, output, show::list).await,
+        Command::Restore(command) => return command.run(client, output).await,
+        Command::Recover(command) => return command.run(client, output).await,
+        Command::Clone(command) => return command.run(client, output).await,
         Command::Move(command) => return command.run(client, output).await,
+        Command::Revert(command) => return command.run(client, output).await,
+        Command::Events { service, watch } => {
+            // A watched screen drops the last lines.
+            let fetch = async |client: &mut Client| {
+                activity::events(client, output, &service, watch.is_set()).await
+            };
+            return watch.show(client, fetch).await;
+        }
+        Command::History { service, view } => {
+            let fetch = async |client: &mut Client| history::list(client, &service).await;
+            return view.show(client, output, fetch).await;
+        }
         Command::Inspect { service, watch } => {
             let fetch = async |client: &mut Client| show::inspect(client, output, &service).await;
             return watch.show(client, fetch).await;
@@ -143,14 +220,24 @@ pub(crate) async fn run(
         Command::Scale { service, instances, change } => {
             (change, routes::scale_service(&service, &ScaleService { instances }))
         }
+        Command::Stop { service: name, force, change } => {
+            let (service, instance) = resolve(client, &name).await?;
+            let change = change.until(Goal::Stopped(instance.clone()));
+            (
+                change,
+                routes::stop_service(service, &InstanceChoice { instance }).flag("force", force),
+            )
+        }
+        Command::Start { service: name, force, change } => {
+            let (service, instance) = resolve(client, &name).await?;
+            let change = change.until(instance.clone().map_or(Goal::Settled, Goal::Healthy));
+            (
+                change,
+                routes::start_service(service, &InstanceChoice { instance }).flag("force", force),
+            )
+        }
         Command::Restart { service: name, force, cancel, change } => {
-            // A service may itself have a name like `cache-1`, and then takes precedence.
-            let (service, instance) = match service_of(&name) {
-                Some(service) if client.find(routes::get_service(&name)).await?.is_none() => {
-                    (service, Some(name.clone()))
-                }
-                Some(_) | None => (name.as_str(), None),
-            };
+            let (service, instance) = resolve(client, &name).await?;
             let request = routes::restart_service(service, &RestartService { instance });
             (change, request.flag("force", force).flag("cancel", cancel))
         }
@@ -170,8 +257,22 @@ pub(crate) async fn run(
     change.send(client, output, request).await
 }
 
+/// Returns the service that a name refers to, and the instance if it names one. A service may
+/// itself have a name like `cache-1`, and then takes precedence.
+async fn resolve<'a>(
+    client: &mut Client,
+    name: &'a str,
+) -> Result<(&'a str, Option<String>), Failure> {
+    Ok(match service_of(name) {
+        Some(service) if client.find(routes::get_service(name)).await?.is_none() => {
+            (service, Some(name.to_owned()))
+        }
+        Some(_) | None => (name, None),
+    })
+}
+
 /// Parses the name of a service or instance, which becomes part of a URL.
-fn name(text: &str) -> Result<String, String> {
+pub(super) fn name(text: &str) -> Result<String, String> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     if text.is_empty() || !text.chars().all(is_plain) {
         return Err("expected a name of letters, digits, '-' and '_'".to_owned());

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use ::client::Reply;
 use schema::{InstanceExit, InstanceStatus, ServiceStatus, routes};
 use serde_json::{Value, json};
 
-use super::service_of;
-use crate::cli::client::Client;
+use super::{activity, service_of};
+use crate::cli::client::{Client, error};
 use crate::cli::commands::task::logs::{Stream, last_lines};
 use crate::cli::listing::Listing;
 use crate::cli::output::abbreviate::shorten;
@@ -22,14 +23,29 @@ const EXPLAINED_MAX: usize = 5;
 type Logs = BTreeMap<String, Result<Vec<String>, Failure>>;
 
 pub(super) async fn list(client: &mut Client) -> Result<Listing, Failure> {
-    let all = client.get(routes::list_services()).await?;
+    let read = async |client: &mut Client| client.get(routes::list_services()).await;
+    let (all, is_stale) = client.read_or_stale(read).await;
+    let (all, mark) = (all?, if is_stale { " (stale)" } else { "" });
+    let mut json = all.json()["services"].take();
+    for service in json.as_array_mut().into_iter().flatten().filter(|_| is_stale) {
+        service["stale"] = json!(true);
+    }
     let rows = all.services.iter().map(|it| {
         let (image, principal) = (cell(&it.definition.image), cell(&it.principal));
         let reason = human::list(&it.reason);
-        row![it.name, it.state, ready_count(it), it.role, reason, it.revision, image, principal]
+        row![
+            it.name,
+            format!("{}{mark}", it.shown_state()),
+            ready_count(it),
+            it.role,
+            reason,
+            it.revision,
+            image,
+            principal
+        ]
     });
     let columns = "NAME, STATE, READY, ROLE, REASON | REVISION, IMAGE, PRINCIPAL";
-    Ok(Listing::new(columns, rows, all.json()["services"].take()))
+    Ok(Listing::new(columns, rows, json))
 }
 
 /// Returns `2/3` if two of three instances are ready.
@@ -37,23 +53,35 @@ pub(super) fn ready_count(service: &ServiceStatus) -> String {
     format!("{}/{}", service.ready, service.desired)
 }
 
-/// Fetches a service, by its name or that of an instance, and renders it.
-pub(super) async fn inspect(
-    client: &mut Client,
-    output: Output,
-    name: &str,
-) -> Result<String, Failure> {
+/// Fetches a service by its name or that of an instance.
+pub(super) async fn find(client: &mut Client, name: &str) -> Result<Reply<ServiceStatus>, Failure> {
     let mut service = client.find(routes::get_service(name)).await?;
     if let (None, Some(owner)) = (&service, service_of(name)) {
         service = client.find(routes::get_service(owner)).await?;
         service = service.filter(|service| service.instances.iter().any(|it| it.name == name));
     }
-    let service = service.ok_or_else(|| {
+    service.ok_or_else(|| {
         Failure::Refused(format!("no service matches '{name}'; see: holdfast service list"))
-    })?;
+    })
+}
+
+/// Renders a service with its instances.
+pub(super) async fn inspect(
+    client: &mut Client,
+    output: Output,
+    name: &str,
+) -> Result<String, Failure> {
+    let service = find(client, name).await?;
+    let usage = client.api().service_usage(Some(&service.name)).await;
+    let usage = usage.map_err(|it| error::of_call(it, client.masters()))?;
     let logs = logs(client, &service).await;
     if output.is_data() {
-        return output.data(&with_logs(&service, service.json(), &logs));
+        let mut json = with_logs(&service, service.json(), &logs);
+        for (index, instance) in service.instances.iter().enumerate() {
+            json["instances"][index]["usage"] =
+                json!(usage.iter().find(|it| it.name == instance.name));
+        }
+        return output.data(&json);
     }
     let definition = &service.definition;
     let resources = json!(definition.resources);
@@ -63,9 +91,10 @@ pub(super) async fn inspect(
         service.kept_volumes.iter().map(|it| format!("{} on {}", it.id, shorten(&it.agent_id)));
     let fields = [
         ("name", service.name.clone()),
-        ("state", format!("{}, {} ready", service.state, ready_count(&service))),
+        ("state", format!("{}, {} ready", service.shown_state(), ready_count(&service))),
         ("reason", human::list(&service.reason)),
         ("role", service.role.clone()),
+        ("dns names", dns_names(&service)),
         ("revision", service.revision.to_string()),
         ("image", cell(&definition.image)),
         ("resources", join(resources.map(|(name, it)| format!("{name} {}", text(it))), ", ")),
@@ -76,11 +105,30 @@ pub(super) async fn inspect(
     let fields: Vec<_> = fields.map(|(name, value)| [name.to_owned(), value]).collect();
     let mut shown = table::render_fields(&fields, Screen::of_output());
     shown = format!("{shown}\n{}", instances(&service, output)?);
-    let problems = problems(&service, &logs);
+    if let Some(table) = activity::usage_table(&usage) {
+        shown = format!("{shown}\n{}", table.text(output, Screen::of_output())?);
+    }
+    let mut problems = problems(&service, &logs);
+    problems.extend(service.instances.iter().filter_map(restart_in_place).take(EXPLAINED_MAX));
     if !problems.is_empty() {
         shown = format!("{shown}\n{}\n", problems.join("\n"));
     }
     Ok(shown)
+}
+
+/// Describes the crash of a task that still runs, because its agent has restarted it.
+fn restart_in_place(instance: &InstanceStatus) -> Option<String> {
+    let exit =
+        instance.last_exit.as_ref().filter(|it| Some(&it.task_id) == instance.task_id.as_ref())?;
+    let (name, message) = (&instance.name, escape::line(&exit.message));
+    Some(format!("{name}: crashed while its agent had no leader, and was restarted: {message}"))
+}
+
+/// Lists the DNS names of a service and of its first and last placed instance.
+fn dns_names(service: &ServiceStatus) -> String {
+    let mut names = service.instances.iter().filter_map(|it| it.dns_name.clone());
+    let range = join([names.next(), names.next_back()].into_iter().flatten(), " to ");
+    join(service.dns_name.iter().cloned().chain([range]).filter(|it| !it.is_empty()), ", ")
 }
 
 /// Renders the table of a service's instances.
@@ -89,7 +137,17 @@ pub(super) fn instances(service: &ServiceStatus, output: Output) -> Result<Strin
         let [agent, host, task] = [&it.agent_id, &it.host, &it.task_id].map(cell);
         let [healthy, updated] = [it.healthy, it.up_to_date].map(yes_no);
         let ports = join(it.ports.iter().map(|(name, port)| format!("{name}={port}")), ",");
-        row![it.name, it.state, healthy, shorten(&agent), host, ports, updated, it.failures, task]
+        row![
+            it.name,
+            it.shown_state(),
+            healthy,
+            shorten(&agent),
+            host,
+            ports,
+            updated,
+            it.failures,
+            task
+        ]
     });
     let columns = "INSTANCE, STATE, HEALTHY, AGENT, HOST, PORTS | UPDATED, FAILURES, TASK";
     Listing::new(columns, rows, Value::Null).text(output, Screen::of_output())

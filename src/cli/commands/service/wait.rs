@@ -20,24 +20,38 @@ const REPORT_DELAY: Duration = Duration::from_secs(1);
 /// Consecutive failures of an instance that count as a crash loop.
 pub(crate) const CRASH_LOOP_FAILURES: u32 = 3;
 
+/// The condition that completes a change other than a deletion.
+#[derive(Debug, Clone, Default)]
+pub(crate) enum Goal {
+    /// Every instance is ready, or stopped by an operator.
+    #[default]
+    Settled,
+    /// This instance or the whole service has stopped.
+    Stopped(Option<String>),
+    /// This instance is healthy.
+    Healthy(String),
+}
+
 /// Waits until the change that `result` describes is complete. Returns the service, or `None` if it
 /// was deleted.
-pub(super) async fn until_done(
+pub(crate) async fn until_done(
     client: &mut Client,
     result: &ServiceResponse,
+    goal: &Goal,
     timeout: Duration,
 ) -> Result<Option<Reply<ServiceStatus>>, Failure> {
     let (name, is_deletion) = (&result.name, result.change == ServiceChange::Deleted);
     let begin = Instant::now();
     let mut reporter = Reporter::start(name);
-    let mut watcher = Watcher { revision: result.revision, earlier_exits: None };
+    let mut watcher =
+        Watcher { goal: goal.clone(), revision: result.revision, earlier_exits: None };
     loop {
         let polled_at = Instant::now();
         let is_late = begin.elapsed() >= timeout;
         match client.find(routes::get_service(name)).await {
             Ok(None) if is_deletion => return Ok(None),
             Ok(None) => return Err(Failure::Conflict(format!("service {name} has been deleted"))),
-            Ok(Some(service)) => match watcher.judge(&service, is_deletion) {
+            Ok(Some(service)) => match watcher.judge(&service, is_deletion, is_late) {
                 Verdict::Done => return Ok(Some(service)),
                 Verdict::Failed(cause) => {
                     return Err(Failure::Refused(explain(client, &service, &cause).await));
@@ -69,6 +83,7 @@ enum Verdict {
 
 /// Decides from successive views of a service whether to keep waiting.
 struct Watcher {
+    goal: Goal,
     /// The revision that the change created.
     revision: u64,
     /// The tasks that had failed before the wait. The change may be the fix for them.
@@ -76,21 +91,37 @@ struct Watcher {
 }
 
 impl Watcher {
-    fn judge(&mut self, service: &ServiceStatus, is_deletion: bool) -> Verdict {
+    fn judge(&mut self, service: &ServiceStatus, is_deletion: bool, is_late: bool) -> Verdict {
         let instances = &service.instances;
         let exit = |it: &InstanceStatus| Some(it.last_exit.as_ref()?.task_id.clone());
         let earlier =
             self.earlier_exits.get_or_insert_with(|| instances.iter().filter_map(exit).collect());
         let is_crashing = |it: &&InstanceStatus| {
             let is_new = exit(it).is_none_or(|task| !earlier.contains(&task));
-            it.failures >= CRASH_LOOP_FAILURES && !it.healthy && is_new
+            let is_awaited = !matches!(&self.goal, Goal::Healthy(name) if *name != it.name);
+            // The next start has a longer grace period, which may be enough.
+            let excused = if is_late { 0 } else { it.slow_starts };
+            is_awaited
+                && it.failures.saturating_sub(excused) >= CRASH_LOOP_FAILURES
+                && !it.healthy
+                && is_new
+        };
+        let find = |name: &String| instances.iter().find(|it| it.name == *name);
+        let is_done = match &self.goal {
+            Goal::Settled => service.settled || service.state == ServiceState::Ready,
+            Goal::Stopped(None) => service.stopped,
+            Goal::Stopped(Some(name)) => find(name).is_none_or(|it| it.stopped),
+            Goal::Healthy(name) => find(name).is_some_and(|it| it.healthy),
         };
         match service.state {
             ServiceState::Deleting if is_deletion => Verdict::InProgress,
             _ if is_deletion => Verdict::Failed("has been applied again".to_owned()),
             _ if service.revision < self.revision => Verdict::InProgress,
-            ServiceState::Ready => Verdict::Done,
-            ServiceState::Halted => Verdict::Failed("has halted its update".to_owned()),
+            _ if is_done => Verdict::Done,
+            _ if matches!(self.goal, Goal::Stopped(_)) => Verdict::InProgress,
+            ServiceState::Halted if matches!(self.goal, Goal::Settled) => {
+                Verdict::Failed("has halted its update".to_owned())
+            }
             _ => instances.iter().find(is_crashing).map_or(Verdict::InProgress, |instance| {
                 let InstanceStatus { name, failures, .. } = instance;
                 Verdict::Failed(format!(
@@ -116,7 +147,9 @@ async fn explain(client: &mut Client, service: &ServiceStatus, cause: &str) -> S
 fn progress(service: &ServiceStatus) -> String {
     let ready = show::ready_count(service);
     let summary = format!("{}: {}, {ready} ready", service.name, service.state);
-    let Some(instance) = service.instances.iter().find(|it| !it.healthy) else { return summary };
+    let Some(instance) = service.instances.iter().find(|it| !it.healthy && !it.stopped) else {
+        return summary;
+    };
     let reason = human::list(&instance.reason);
     let separator = if reason.is_empty() { "" } else { ": " };
     format!("{summary}; {} {}{separator}{reason}", instance.name, instance.state)
@@ -160,8 +193,19 @@ mod tests {
     }
 
     #[test]
+    fn slow_starts_fail_the_wait_only_at_its_timeout() {
+        for (failures, is_late, waits) in [(4, false, true), (4, true, false), (7, false, false)] {
+            let mut watcher =
+                Watcher { goal: Goal::Settled, revision: 1, earlier_exits: Some(Vec::new()) };
+            let mut view = service("degraded", 1, failures);
+            view.instances[0].slow_starts = 4;
+            assert_eq!(watcher.judge(&view, false, is_late) == Verdict::InProgress, waits);
+        }
+    }
+
+    #[test]
     fn only_failures_during_the_wait_end_it() {
-        let mut watcher = Watcher { revision: 2, earlier_exits: None };
+        let mut watcher = Watcher { goal: Goal::Settled, revision: 2, earlier_exits: None };
         let failed = |cause: &str| Verdict::Failed(cause.to_owned());
         for (view, verdict) in [
             (service("ready", 1, 5), Verdict::InProgress),
@@ -172,8 +216,8 @@ mod tests {
             (service("halted", 2, 1), failed("has halted its update")),
             (service("ready", 3, 0), Verdict::Done),
         ] {
-            assert_eq!(watcher.judge(&view, false), verdict, "{view:?}");
+            assert_eq!(watcher.judge(&view, false, false), verdict, "{view:?}");
         }
-        assert_eq!(watcher.judge(&service("deleting", 3, 7), true), Verdict::InProgress);
+        assert_eq!(watcher.judge(&service("deleting", 3, 7), true, false), Verdict::InProgress);
     }
 }

@@ -13,12 +13,12 @@ use proto::mesos::v1::{self, ContainerId, TtyInfo};
 use proto::recordio;
 use reqwest::header::{ACCEPT, CONNECTION, CONTENT_TYPE};
 use reqwest::{Method, RequestBuilder};
-use schema::mesos::{self, Task};
+use schema::mesos::{self, Raw, Task};
 use schema::routes;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
-use super::find::Selector;
+use super::find::{Locator, Selector};
 use super::logs::Stream;
 use super::{explain_old_agent, state};
 use crate::cli::client::Client;
@@ -38,12 +38,14 @@ const RECORD_BYTES_MAX: usize = 1 << 20;
 const INPUT_BYTES_MAX: usize = 64 << 10;
 /// Ctrl-D, which a terminal reads as the end of input.
 const END_OF_TRANSMISSION: &[u8] = b"\x04";
+/// Time between attempts while there is no leader to report a restart.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Flags of `task exec`.
 #[derive(Debug, Args)]
 pub(crate) struct Exec {
     #[command(flatten)]
-    task: Selector,
+    task: Locator,
     /// Pass standard input to the command
     #[arg(short, long)]
     interactive: bool,
@@ -96,17 +98,40 @@ enum Start {
 }
 
 async fn start(client: &mut Client, exec: &Exec) -> Result<Start, Failure> {
-    let task = match exec.task.find(client).await {
-        Err(unknown @ Failure::Refused(_)) => return Ok(Start::NoTask(unknown)),
-        found => found?,
+    let (task, agent) = match exec.task.locate(client, false).await {
+        (found, true) => return start_without_leader(found?, exec).await,
+        (Err(unknown @ Failure::Refused(_)), false) => return Ok(Start::NoTask(unknown)),
+        (found, false) => found?,
     };
     let (id, state) = (&task.id, state(&task));
     if !matches!(state, "RUNNING" | "KILLING") {
         return Ok(Start::NoTask(Failure::Conflict(format!("task {id} is {state}, not RUNNING"))));
     }
-    let agent = client.agent(&task.slave_id).await?;
-    let Some(parent) = container_of(&agent, &task).await? else {
-        return Ok(Start::NoTask(Failure::Refused(format!("task {id} has no container"))));
+    launch(agent, &task, exec).await
+}
+
+/// Only the agent knows whether the task runs, or is about to be restarted in place.
+async fn start_without_leader(
+    (task, agent): (Raw<Task>, AgentClient),
+    exec: &Exec,
+) -> Result<Start, Failure> {
+    let begin = Instant::now();
+    loop {
+        match launch(agent.clone(), &task, exec).await? {
+            Start::NoTask(failure)
+                if super::has_ended(&task) || begin.elapsed() >= exec.timeout =>
+            {
+                return Err(failure);
+            }
+            Start::NoTask(_) => tokio::time::sleep(RETRY_DELAY).await,
+            launched @ Start::Launched(_) => return Ok(launched),
+        }
+    }
+}
+
+async fn launch(agent: AgentClient, task: &Task, exec: &Exec) -> Result<Start, Failure> {
+    let Some(parent) = container_of(&agent, task).await? else {
+        return Ok(Start::NoTask(Failure::Refused(format!("task {} has no container", task.id))));
     };
     let value = format!("exec-{:016x}", rand::random::<u64>());
     let session = Session { agent, id: ContainerId { value, parent: Some(Box::new(parent)) } };
@@ -122,7 +147,7 @@ async fn start(client: &mut Client, exec: &Exec) -> Result<Start, Failure> {
 /// Waits until the named instance is healthy, or the timeout ends. Returns `None` if another
 /// attempt is useless: the name is no instance, it keeps crashing, or the timeout had ended before.
 async fn wait_for_restart(client: &mut Client, exec: &Exec, begin: Instant) -> Option<()> {
-    let Selector { task: name, framework: None } = &exec.task else { return None };
+    let Selector { task: name, framework: None } = &exec.task.selector else { return None };
     let deadline = begin.checked_add(exec.timeout).filter(|at| Instant::now() < *at)?;
     let _progress = Progress::start(format!("waiting for {name}"));
     loop {

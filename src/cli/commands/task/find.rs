@@ -1,12 +1,15 @@
 //! Finds a task by id or name.
 
 use clap::Args;
+use reqwest::Method;
 use schema::mesos::{Raw, Task, Tasks};
+use serde_json::Value;
 
 use super::has_ended;
 use crate::cli::client::Client;
+use crate::cli::client::agent::AgentClient;
 use crate::cli::commands::framework;
-use crate::exit::Failure;
+use crate::exit::{DETAIL_INDENT, Failure};
 
 /// Maximum number of tasks that an error lists.
 const LISTED_MAX: usize = 5;
@@ -26,18 +29,71 @@ impl Selector {
     pub(super) async fn find(&self, client: &mut Client) -> Result<Raw<Task>, Failure> {
         choose(&all(client, self.framework.as_deref()).await?, &self.task).cloned()
     }
+}
 
-    /// Like `find`, but considers only tasks that have ended.
-    pub(super) async fn find_ended(&self, client: &mut Client) -> Result<Raw<Task>, Failure> {
-        let mut tasks = all(client, self.framework.as_deref()).await?;
-        choose(&tasks, &self.task).map(drop).or_else(|failure| match failure {
-            Failure::Usage(_) => Ok(()),
-            unknown => Err(unknown),
-        })?;
-        tasks.retain(|task| has_ended(task));
-        let none = |_| Failure::Refused(format!("no task '{}' has ended recently", self.task));
-        choose(&tasks, &self.task).cloned().map_err(none)
+/// The arguments of a command that needs only the task's agent, and so works without a leader.
+#[derive(Debug, Args)]
+pub(super) struct Locator {
+    #[command(flatten)]
+    pub(super) selector: Selector,
+    /// Ask this agent for the task, and no master
+    #[arg(long, value_name = "HOST:PORT", conflicts_with = "framework")]
+    agent_address: Option<String>,
+}
+
+impl Locator {
+    /// Returns the task and its agent, and whether that result is not the leader's.
+    pub(super) async fn locate(
+        &self,
+        client: &mut Client,
+        only_ended: bool,
+    ) -> (Result<(Raw<Task>, AgentClient), Failure>, bool) {
+        let Selector { task: name, framework } = &self.selector;
+        let pick = |tasks: Vec<Raw<Task>>| {
+            if only_ended { choose_ended(tasks, name) } else { choose(&tasks, name).cloned() }
+        };
+        if let Some(address) = &self.agent_address {
+            let agent = client.agent_at(address);
+            return (of_agent(&agent).await.and_then(pick).map(|task| (task, agent)), true);
+        }
+        let read = async |client: &mut Client| {
+            let task = pick(all(client, framework.as_deref()).await?)?;
+            client.agent(&task.slave_id).await.map(|agent| (task, agent))
+        };
+        match Box::pin(client.read_or_stale(read)).await {
+            (Err(Failure::NoLeader(text)), is_stale) => {
+                let hint = "next: name the task's agent with --agent-address HOST:PORT";
+                (Err(Failure::NoLeader(format!("{text}\n{DETAIL_INDENT}{hint}"))), is_stale)
+            }
+            other => other,
+        }
     }
+}
+
+/// Returns the tasks in an agent's `/state`, the completed ones first.
+async fn of_agent(agent: &AgentClient) -> Result<Vec<Raw<Task>>, Failure> {
+    fn both<'a>(parent: &'a Value, key: &str) -> Vec<&'a Value> {
+        let lists = [&parent[format!("completed_{key}")], &parent[key]];
+        lists.into_iter().filter_map(Value::as_array).flatten().collect()
+    }
+    let body = agent.send(agent.request(Method::GET, "/state")).await?.bytes().await;
+    let state = serde_json::from_slice::<Value>(&body.map_err(|error| agent.failure(&error))?);
+    let tasks = state.and_then(|state| {
+        let executors = both(&state, "frameworks").into_iter().flat_map(|it| both(it, "executors"));
+        executors.flat_map(|it| both(it, "tasks")).cloned().map(serde_json::from_value).collect()
+    });
+    tasks.map_err(|error| Failure::Refused(format!("cannot read the agent's state: {error}")))
+}
+
+/// Like `choose`, but considers only tasks that have ended.
+fn choose_ended(mut tasks: Vec<Raw<Task>>, name: &str) -> Result<Raw<Task>, Failure> {
+    choose(&tasks, name).map(drop).or_else(|failure| match failure {
+        Failure::Usage(_) => Ok(()),
+        unknown => Err(unknown),
+    })?;
+    tasks.retain(|task| has_ended(task));
+    let none = |_| Failure::Refused(format!("no task '{name}' has ended recently"));
+    choose(&tasks, name).cloned().map_err(none)
 }
 
 /// Returns the live and recently completed tasks of one framework or of all, oldest first.

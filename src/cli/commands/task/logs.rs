@@ -9,7 +9,7 @@ use client::query;
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use schema::mesos::Task;
 
-use super::find::{Selector, fetch};
+use super::find::{Locator, fetch};
 use crate::cli::client::Client;
 use crate::cli::client::agent::AgentClient;
 use crate::cli::output::{Pipe, cell};
@@ -27,13 +27,16 @@ const LAST_LINES_BYTES_MAX: usize = 16 << 10;
 #[derive(Debug, Args)]
 pub(crate) struct Logs {
     #[command(flatten)]
-    task: Selector,
+    task: Locator,
     /// Keep printing new output until the task ends
     #[arg(short, long)]
     follow: bool,
     /// Print standard error instead of standard output
     #[arg(long)]
     stderr: bool,
+    /// Print the output of this sidecar of an instance
+    #[arg(long, value_name = "NAME")]
+    sidecar: Option<String>,
     /// Start with the last LINES lines
     #[arg(short = 'n', long, value_name = "LINES")]
     tail: Option<u64>,
@@ -67,13 +70,14 @@ impl Stream {
 
 /// A request for a task's output.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct LogQuery {
+pub(crate) struct LogQuery<'a> {
+    pub(crate) sidecar: Option<&'a str>,
     pub(crate) stream: Stream,
     pub(crate) follow: bool,
     pub(crate) tail: Option<u64>,
 }
 
-impl LogQuery {
+impl LogQuery<'_> {
     fn request(self, agent: &AgentClient, task: &Task, from: Option<Position>) -> RequestBuilder {
         let stream = if self.stream == Stream::Stderr { "stderr" } else { "stdout" };
         let (from, start) = match (from, self.tail) {
@@ -82,7 +86,11 @@ impl LogQuery {
         };
         let follow = self.follow.to_string();
         let options = [("stream", stream), ("follow", &follow), (from, &start)];
-        let pairs = task.log_query().into_iter().chain(options);
+        let pairs = task
+            .log_query()
+            .into_iter()
+            .chain(options)
+            .chain(self.sidecar.map(|name| ("sidecar", name)));
         let path = query(Task::LOG_PATH, pairs.filter(|(_, value)| !value.is_empty()));
         agent.request(Method::GET, &path)
     }
@@ -147,11 +155,13 @@ fn position(response: &Response) -> Option<Position> {
 
 /// Runs `task logs`.
 pub(super) async fn run(client: &mut Client, logs: Logs) -> Result<(), Failure> {
-    let Logs { task, follow, stderr, tail, previous } = logs;
-    let task = if previous { task.find_ended(client).await? } else { task.find(client).await? };
-    let agent = client.agent(&task.slave_id).await?;
+    let Logs { task, follow, stderr, sidecar, tail, previous } = logs;
+    let (task, agent) = task.locate(client, previous).await.0?;
     let stream = if stderr { Stream::Stderr } else { Stream::Stdout };
-    LogQuery { stream, follow, tail }.print(&agent, &task, Stream::Stdout).await.map(drop)
+    LogQuery { sidecar: sidecar.as_deref(), stream, follow, tail }
+        .print(&agent, &task, Stream::Stdout)
+        .await
+        .map(drop)
 }
 
 /// Returns the last lines of a task's output, unescaped.
@@ -166,7 +176,7 @@ pub(crate) async fn last_lines(
     };
     let agent = client.agent(&task.slave_id).await?;
     let read = async {
-        let request = LogQuery { stream, follow: false, tail: Some(lines) };
+        let request = LogQuery { sidecar: None, stream, follow: false, tail: Some(lines) };
         let mut response = request.open(&agent, &task).await?;
         let mut bytes = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(|error| agent.failure(&error))? {

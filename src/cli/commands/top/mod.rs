@@ -1,4 +1,4 @@
-//! `holdfast top`: a live view of the cluster. It makes one small read per interval and redraws
+//! `holdfast top`: a live view of the cluster. It makes two small reads per interval and redraws
 //! only what changed, so it works over slow links. `model.rs` builds the screen.
 
 mod model;
@@ -11,20 +11,22 @@ use clap::Args;
 use crossterm::event::{Event, EventStream, KeyCode, KeyEvent, KeyModifiers};
 use ratatui::DefaultTerminal;
 use ratatui::widgets::Paragraph;
-use schema::{Overview, routes};
+use schema::routes;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio_stream::StreamExt as _;
 
-use self::model::Model;
+use self::model::{Model, Reading};
 use crate::cli::client::Client;
 use crate::cli::watch::interval;
 use crate::exit::Failure;
 
 /// Delay after which the screen is marked as stale.
 const STALE_AFTER: Duration = Duration::from_secs(2);
+/// Number of the busiest instances that are shown.
+const INSTANCES_MAX: &str = "8";
 
 /// A response and its arrival time.
-type Update = (Instant, Result<Overview, Failure>);
+type Update = (Instant, Result<Reading, Failure>);
 
 /// Flags of `top`.
 #[derive(Debug, Args)]
@@ -60,7 +62,7 @@ fn failed(error: &io::Error) -> Failure {
 async fn poll(client: &mut Client, interval: Duration, sender: Sender<Update>) {
     loop {
         let result = fetch(client, &sender).await;
-        if let Ok(overview) = &result {
+        if let Ok((overview, _)) = &result {
             client.add_members(&overview.members);
         }
         if sender.send((Instant::now(), result)).await.is_err() {
@@ -71,8 +73,13 @@ async fn poll(client: &mut Client, interval: Duration, sender: Sender<Update>) {
 }
 
 /// Fetches the overview, marking the screen as stale if the response is late.
-async fn fetch(client: &mut Client, sender: &Sender<Update>) -> Result<Overview, Failure> {
-    let mut request = pin!(async { Ok(client.get(routes::get_overview()).await?.value) });
+async fn fetch(client: &mut Client, sender: &Sender<Update>) -> Result<Reading, Failure> {
+    let mut request = pin!(async {
+        let overview = client.get(routes::get_overview()).await?.value;
+        // Earlier releases lack this route, and it may need a credential.
+        let usage = client.get(routes::get_service_usage().query([("top", INSTANCES_MAX)])).await;
+        Ok((overview, usage.map(|it| it.value.instances).unwrap_or_default()))
+    });
     if let Ok(result) = tokio::time::timeout(STALE_AFTER, &mut request).await {
         return result;
     }

@@ -5,9 +5,10 @@ use std::time::Instant;
 use anstream::adapter::strip_str;
 use ratatui::style::Stylize as _;
 use ratatui::text::{Line, Text};
-use schema::{AgentCounts, Member, Overview};
+use schema::{AgentCounts, InstanceUsage, Member, Overview};
 use serde_json::Value;
 
+use crate::cli::commands::service::activity::usage_table;
 use crate::cli::commands::{server, volume};
 use crate::cli::listing::Listing;
 use crate::cli::output::abbreviate::shorten;
@@ -20,10 +21,14 @@ const ROLES_MAX: usize = 8;
 /// Number of the fullest volumes that are shown.
 const VOLUMES_MAX: usize = 5;
 
+/// The overview and the busiest instances.
+pub(super) type Reading = (Overview, Vec<InstanceUsage>);
+
 /// The latest overview, and the rate derived from the last two.
 #[derive(Debug, Default)]
 pub(super) struct Model {
     latest: Option<(Instant, Overview)>,
+    instances: Vec<InstanceUsage>,
     operations_per_second: Option<f64>,
     /// The error of the last refresh, if it failed.
     error: Option<String>,
@@ -31,14 +36,15 @@ pub(super) struct Model {
 
 impl Model {
     /// Records a response. On an error the previous data is kept.
-    pub(super) fn update(&mut self, at: Instant, result: Result<Overview, Failure>) {
-        let overview = match result {
-            Ok(overview) => overview,
+    pub(super) fn update(&mut self, at: Instant, result: Result<Reading, Failure>) {
+        let (overview, instances) = match result {
+            Ok(reading) => reading,
             Err(failure) => {
                 self.error = Some(failure.text().to_owned());
                 return;
             }
         };
+        self.instances = instances;
         self.operations_per_second = self.rate(at, &overview);
         (self.latest, self.error) = (Some((at, overview)), None);
     }
@@ -62,8 +68,14 @@ impl Model {
             return lines.into();
         };
         lines.extend(self.summary(overview).map(escape::line).map(Line::from));
-        let listings = [server::list(&overview.members, Value::Null), roles(overview)];
-        for listing in listings.into_iter().chain(volumes(overview)).chain([events(overview)]) {
+        let listings = [
+            Some(server::list(&overview.members, Value::Null)),
+            usage_table(&self.instances),
+            Some(roles(overview)),
+            volumes(overview),
+            Some(events(overview)),
+        ];
+        for listing in listings.into_iter().flatten() {
             lines.push(Line::default());
             let screen = Screen { columns, ..Screen::SMALLEST };
             let table = listing.text(Output::Table, Some(screen)).unwrap_or_default();
@@ -151,14 +163,18 @@ mod tests {
         lines.map(|line| line.trim_end().to_owned()).collect()
     }
 
-    fn overview(leader: u64, ended: u64) -> Overview {
+    fn overview(leader: u64, ended: u64) -> Reading {
         let member = |id: u64| {
             json!({"id": id, "role": "voter", "leader": id == leader, "answering": true,
                 "peer": format!("10.0.0.{id}:6050"), "advertise": format!("10.0.0.{id}:5050"),
                 "matched": 1042, "lag": if id == leader { 0 } else { 3 }})
         };
         let agent = "4ex4si26u2saqzhkral-S0";
-        parsed(json!({"term": 7, "applied": 1042, "members": [member(1), member(2)],
+        let instances = parsed(json!([{"name": "db-0", "service": "db", "role": "ads",
+            "healthy": true, "cpus_used": 0.254, "cpus": 0.5, "mem_used_bytes": 3 << 20,
+            "mem_bytes": 0, "disk_bytes": 64 << 20, "restarts": 2, "last_backup_at": 60.0}]));
+        let overview =
+            parsed(json!({"term": 7, "applied": 1042, "members": [member(1), member(2)],
             "agents": {"active": 2, "deactivated": 0, "away": 1, "unreachable": 0},
             "operations_ended": ended, "orders_pending": 4, "roles_all": 3,
             "roles": [{"role": "ads", "reserved": {"cpus": 1.0, "disk": 2048.0}},
@@ -169,7 +185,8 @@ mod tests {
                 {"place": "9-1", "time": 3600, "type": "AGENT_ADDED", "about": agent,
                     "detail": "host1"},
                 {"place": "10-1", "time": 3661, "type": "OPERATION_UPDATED", "about": "9-2",
-                    "detail": format!("RESERVE OPERATION_FINISHED on {agent}")}]}))
+                    "detail": format!("RESERVE OPERATION_FINISHED on {agent}")}]}));
+        (overview, instances)
     }
 
     #[test]
@@ -187,6 +204,9 @@ ID  ROLE   STATE      PEER           ADDRESS        LAG
 1   voter  leader     10.0.0.1:6050  10.0.0.1:5050  0
 2   voter  answering  10.0.0.2:6050  10.0.0.2:5050  3
 
+INSTANCE  CPUS      MEM-MB  DISK-MB  RESTARTS  LAST-BACKUP
+db-0      0.25/0.5  3       -/64     2         1970-01-01T00:01:00Z
+
 ROLE      RESERVED
 ads       cpus 1, disk 2048 MB
 web       mem 128 MB
@@ -198,7 +218,7 @@ v1      ads   S0     64  192   299%  12
 TIME      EVENT              ABOUT  DETAIL
 01:01:01  OPERATION_UPDATED  9-2    RESERVE OPERATION_FINISHED on S0
 01:00:00  AGENT_ADDED        S0     host1";
-        assert_eq!(screen(&model, 19), expected.lines().collect::<Vec<_>>());
+        assert_eq!(screen(&model, 22), expected.lines().collect::<Vec<_>>());
     }
 
     #[test]

@@ -15,7 +15,7 @@ use client::query;
 use edge::input::size;
 use reqwest::{Method, RequestBuilder, Response};
 use schema::mesos::Raw;
-use schema::{ImportSummary, Volume, VolumeAccess, routes};
+use schema::{ImportSummary, Volume, VolumeAccess, VolumeName, routes};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
@@ -100,9 +100,14 @@ impl Export {
         volume: &Volume,
         file: &mut (dyn Write + Send),
     ) -> Result<u64, Failure> {
-        let (agent, request) =
-            begin(client, volume, VolumeAccess::Export, ("freeze", self.freeze), self.force)
-                .await?;
+        let (agent, request) = begin(
+            client,
+            &name_of(volume),
+            VolumeAccess::Export,
+            ("freeze", self.freeze),
+            self.force,
+        )
+        .await?;
         let mut meter = Meter::start(format!("exporting {}", volume.id), None);
         let response = request.send().await.map_err(|error| agent.failure(&error))?;
         let mut response = check(&agent, response).await?;
@@ -128,14 +133,40 @@ impl Export {
 
 impl Import {
     pub(super) async fn run(self, client: &mut Client, output: Output) -> Result<(), Failure> {
-        let unreadable = |error| format!("cannot read {}: {error}", self.file.display());
-        let file = self.open().map_err(|error| Failure::Usage(unreadable(error)))?;
-        let filter =
-            Filter::decompress(&file).map_err(|error| Failure::Usage(unreadable(error)))?;
-        let size = size_of_file(&file).filter(|_| filter.is_none());
+        let archive = Archive::open(&self.file)?;
         let volume = self.which.find(client).await?;
-        let option = ("allow_external_links", self.allow_external_links);
-        let (agent, request) = begin(client, &volume, VolumeAccess::Import, option, false).await?;
+        let summary = archive.import(client, &name_of(&volume), self.allow_external_links).await?;
+        print_summary(output, &volume, summary)
+    }
+}
+
+/// An open export.
+pub(crate) struct Archive {
+    path: PathBuf,
+    file: File,
+    filter: Option<Filter>,
+}
+
+impl Archive {
+    pub(crate) fn open(path: &Path) -> Result<Self, Failure> {
+        let unreadable = |error| Failure::Usage(format!("cannot read {}: {error}", path.display()));
+        let file = Self::open_file(path).map_err(unreadable)?;
+        let filter = Filter::decompress(&file).map_err(unreadable)?;
+        Ok(Self { path: path.to_owned(), file, filter })
+    }
+
+    /// Streams it into an empty volume.
+    pub(crate) async fn import(
+        self,
+        client: &mut Client,
+        volume: &VolumeName,
+        allows_external_links: bool,
+    ) -> Result<Raw<ImportSummary>, Failure> {
+        let Self { path, file, filter } = self;
+        let unreadable = |error| format!("cannot read {}: {error}", path.display());
+        let size = size_of_file(&file).filter(|_| filter.is_none());
+        let option = ("allow_external_links", allows_external_links);
+        let (agent, request) = begin(client, volume, VolumeAccess::Import, option, false).await?;
         let ((chunks, body), sent) = (streamed_body(), Arc::<AtomicU64>::default());
         // A blocking task of the runtime would delay the exit while standard input is idle.
         let counter = Arc::clone(&sent);
@@ -163,15 +194,14 @@ impl Import {
                 });
             }
         };
-        let summary = response.json().await.map_err(|error| lost(&agent.failure(&error)))?;
-        print_summary(output, &volume, summary)
+        response.json().await.map_err(|error| lost(&agent.failure(&error)))
     }
 
-    fn open(&self) -> io::Result<File> {
-        let file = if is_standard_stream(&self.file) {
+    fn open_file(path: &Path) -> io::Result<File> {
+        let file = if is_standard_stream(path) {
             File::from(io::stdin().as_fd().try_clone_to_owned()?)
         } else {
-            File::open(&self.file)?
+            File::open(path)?
         };
         if file.is_terminal() || file.metadata()?.is_dir() {
             return Err(io::Error::other("expected a tar archive, not a terminal or directory"));
@@ -180,10 +210,14 @@ impl Import {
     }
 }
 
+fn name_of(Volume { agent_id, role, id, .. }: &Volume) -> VolumeName {
+    VolumeName { agent_id: agent_id.clone(), role: role.clone(), id: id.clone() }
+}
+
 /// Gets a ticket from the leader, and returns the request for the volume's agent.
 async fn begin(
     client: &mut Client,
-    volume: &Volume,
+    volume: &VolumeName,
     access: VolumeAccess,
     (option, is_set): (&str, bool),
     force: bool,
@@ -271,7 +305,7 @@ fn is_standard_stream(path: &Path) -> bool {
     path == Path::new("-")
 }
 
-async fn interrupted() -> io::Result<()> {
+pub(crate) async fn interrupted() -> io::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     tokio::select! {
         _ = terminate.recv() => Ok(()),
@@ -347,7 +381,7 @@ impl Meter {
     }
 }
 
-fn bar(bytes: u64, total: Option<u64>, elapsed: Duration) -> String {
+pub(crate) fn bar(bytes: u64, total: Option<u64>, elapsed: Duration) -> String {
     let millis = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX).max(1);
     let (done, rate) = (size::format(bytes), size::format(bytes.saturating_mul(1000) / millis));
     let Some(total) = total.map(|total| total.max(bytes).max(1)) else {

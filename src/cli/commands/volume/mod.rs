@@ -5,7 +5,7 @@
 //! - `create.rs`: `volume create`
 //! - `safeguard.rs`: protection and the trash
 
-mod backup;
+pub(super) mod backup;
 mod compression;
 mod create;
 pub(crate) mod moves;
@@ -258,6 +258,7 @@ fn cells(volume: &Volume) -> Vec<String> {
     let state = match volume {
         Volume { unavailable: true, .. } => "unavailable",
         Volume { restorable_for: Some(_), .. } => "trash",
+        Volume { superseded: true, .. } => "superseded",
         Volume { incoming: true, .. } => "incoming",
         Volume { move_id: Some(_), .. } => "moving",
         Volume { confirmed: false, .. } => "pending",

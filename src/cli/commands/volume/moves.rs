@@ -12,7 +12,7 @@ use crate::cli::commands::service::{CRASH_LOOP_FAILURES, service_of};
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{self, Mutation};
 use crate::cli::output::abbreviate::shorten;
-use crate::cli::output::{Output, cell, print_result, row, time};
+use crate::cli::output::{Output, cell, escape, print_result, row, time};
 use crate::cli::resolve::agent;
 use crate::cli::resolve::volume::VolumeSelector;
 use crate::exit::Failure;
@@ -154,6 +154,7 @@ impl Start {
         let start = routes::start_move(&body).flag("force", force);
         if self.mutation.is_dry_run() {
             let plan = client.preview(start).await?;
+            print_warnings(&plan.warnings);
             let route = route(&plan.from, &plan.to);
             let line = format!("dry run: would move {route}; nothing was changed");
             return print_result(output, &plan.json(), &line);
@@ -165,30 +166,39 @@ impl Start {
         show(&job, output)?;
         check_finished(&job)?;
         match &job.instance {
-            Some(name) => wait_until_healthy(client, name, deadline).await,
+            Some(name) => wait_until_healthy(client, name, "moved", deadline).await,
             None => Ok(()),
         }
     }
 }
 
-/// Waits until a moved instance is healthy, unless it is not meant to run.
-async fn wait_until_healthy(
+/// Waits until a moved or restored instance is healthy, unless it is not meant to run.
+pub(crate) async fn wait_until_healthy(
     client: &mut Client,
     name: &str,
+    verb: &str,
     deadline: Instant,
 ) -> Result<(), Failure> {
     let endpoint = routes::get_service(service_of(name).unwrap_or(name));
     let _progress = Progress::start(format!("waiting for {name} to become healthy"));
+    // A restore may be the fix for the failures before it.
+    let mut earlier = None;
     loop {
         let service = client.poll(endpoint.clone(), deadline).await?;
         let mut instances = service.iter().flat_map(|it| &it.instances);
-        let Some(instance) = instances.find(|it| it.name == name && !it.healthy) else {
+        let Some(instance) = instances.find(|it| it.name == name && !it.healthy && !it.stopped)
+        else {
             return Ok(());
         };
         let reason = instance.reason.as_deref().unwrap_or(instance.state.as_str());
-        let text = format!("{name} was moved, but is not healthy: {reason}");
+        let text = format!("{name} was {verb}, but is not healthy: {reason}");
         let failed_on = instance.last_exit.as_ref().map(|exit| &exit.agent_id);
-        if failed_on == instance.agent_id.as_ref() && instance.failures >= CRASH_LOOP_FAILURES {
+        let is_new =
+            *earlier.get_or_insert_with(|| instance.last_exit.clone()) != instance.last_exit;
+        if is_new
+            && failed_on == instance.agent_id.as_ref()
+            && instance.failures >= CRASH_LOOP_FAILURES
+        {
             return Err(Failure::Refused(text));
         }
         if Instant::now() >= deadline {
@@ -229,6 +239,13 @@ fn check_finished(job: &MoveStatus) -> Result<(), Failure> {
             "move {number} is still {}; see: holdfast move inspect {number}",
             job.reason.as_deref().unwrap_or("running")
         ))),
+    }
+}
+
+/// Prints the warnings of a dry run.
+pub(crate) fn print_warnings(warnings: &[String]) {
+    for warning in warnings {
+        eprintln!("warning: {}", escape::line(warning.clone()));
     }
 }
 

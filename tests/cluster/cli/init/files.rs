@@ -65,6 +65,11 @@ fn later_commands_keep_keys_and_edits() {
         assert!(work.read(agent).contains(expected), "{expected}");
     }
     assert!(work.read("hosts/m2/master/acls.json").contains("alice"));
+    assert_eq!(
+        work.read("hosts/m2/master/secrets.key"),
+        work.read(&format!("{MASTER}/secrets.key"))
+    );
+    assert!(work.read("hosts/m2/master.toml").contains("/etc/holdfast/master/secrets.key"));
     assert_eq!(work.read("hosts/m2/master/credentials.json"), work.read(&credentials));
     assert!(["alice", "agent@m2"].iter().all(|name| work.read(&credentials).contains(name)));
 
@@ -80,6 +85,34 @@ fn later_commands_keep_keys_and_edits() {
     // The certificate of a deleted key is replaced with it.
     fs::remove_file(work.path("hosts/m2/master/peer-key.pem")).unwrap();
     assert_eq!(changed_by(&work, "init add --masters m2 --out out"), ["hosts/m2/master/peer.pem"]);
+}
+
+#[test]
+fn a_renewal_adds_the_issuer_below_a_root_that_forbade_it() {
+    const TITLE: &str = "Holdfast client CA";
+    let work = Workspace::new();
+    work.run(INIT);
+    let key = work.read("authorities/ca-key.pem");
+    let mut params = rcgen::CertificateParams::default();
+    params.distinguished_name.push(rcgen::DnType::CommonName, TITLE);
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Constrained(0));
+    let old = params.self_signed(&rcgen::KeyPair::from_pem(&key).unwrap()).unwrap().pem();
+    for name in contents(&work, "").keys() {
+        if name.contains("issuer") {
+            fs::remove_file(work.path(name)).unwrap();
+        } else if name.ends_with("/ca.pem") {
+            fs::write(work.path(name), &old).unwrap();
+        }
+    }
+    work.run("init renew --out out");
+    let new = work.read("clients/ca.pem");
+    let roots = [&old, &new].map(|pem| tls::join::Authorities::parse(pem).unwrap());
+    assert_eq!(roots[0].pin(), roots[1].pin());
+    assert_eq!(roots.map(|it| it.forbids_intermediates(TITLE)), [true, false]);
+    let hosts = contents(&work, "hosts/");
+    assert!(!hosts.values().any(|text| [&key, &old].contains(&text)));
+    let holders: Vec<_> = hosts.keys().filter(|name| name.ends_with("issuer-key.pem")).collect();
+    assert_eq!(holders, [&format!("{MASTER}/issuer/issuer-key.pem")]);
 }
 
 #[test]

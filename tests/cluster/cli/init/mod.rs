@@ -2,8 +2,10 @@
 //!
 //! - `files.rs`: the files that it writes, keeps and refuses to write
 //! - `running.rs`: a cluster that runs on those files
+//! - `guide.rs`: the operations guide's changes to that cluster
 
 mod files;
+mod guide;
 mod running;
 
 use std::fs;

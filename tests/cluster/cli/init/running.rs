@@ -19,24 +19,49 @@ const MASTERS: [&str; 3] = ["127.0.0.1", "127.0.0.2", "127.0.0.3"];
 const AGENTS: [&str; 2] = ["127.0.0.3", "127.0.0.4"];
 const NEW_HOST: &str = "127.0.0.5";
 
-struct Secured {
-    work: Workspace,
-    port: u16,
+pub(super) struct Secured {
+    pub(super) work: Workspace,
+    pub(super) port: u16,
     /// By kind and host.
     processes: BTreeMap<(&'static str, &'static str), Child>,
 }
 
 impl Secured {
-    /// Starts or restarts a process.
-    fn start(&mut self, kind: &'static str, host: &'static str) {
-        self.start_with(kind, host, &format!("--config out/hosts/{host}/{kind}.toml"));
+    /// Starts the masters, these agents and the service `counter`.
+    pub(super) async fn deploy(agents: &[&'static str]) -> Self {
+        let (work, port) = (Workspace::new(), free_port());
+        let hosts = format!("--masters {} --agents {}", MASTERS.join(","), agents.join(","));
+        work.run(&format!("init {hosts} --out out --in-place --port {port}"));
+        work.run("context import out/clients/context.toml");
+        work.run("context use out");
+        fs::write(work.path("counter.yaml"), include_str!("../../../../examples/counter.yaml"))
+            .unwrap();
+        let mut cluster = Self { work, port, processes: BTreeMap::new() };
+        for host in MASTERS {
+            cluster.start("master", host);
+        }
+        for host in agents {
+            cluster.start("agent", host);
+        }
+        cluster.wait_for("agent list", "\n", 1 + agents.len()).await;
+        cluster.work.run("service apply -f out/counter.yaml --wait");
+        cluster
     }
 
-    fn start_with(&mut self, kind: &'static str, host: &'static str, flags: &str) {
+    pub(super) fn stop(&mut self, kind: &'static str, host: &'static str) {
         if let Some(mut old) = self.processes.remove(&(kind, host)) {
             old.kill().unwrap();
             old.wait().unwrap();
         }
+    }
+
+    /// Starts or restarts a process.
+    pub(super) fn start(&mut self, kind: &'static str, host: &'static str) {
+        self.start_with(kind, host, &format!("--config out/hosts/{host}/{kind}.toml"));
+    }
+
+    pub(super) fn start_with(&mut self, kind: &'static str, host: &'static str, flags: &str) {
+        self.stop(kind, host);
         let log = File::create(self.work.path(&format!("{kind}-{host}.log"))).unwrap();
         let mut command = self.work.command(&format!("{kind} {flags}"));
         self.processes.insert((kind, host), command.stderr(log).spawn().unwrap());
@@ -46,13 +71,13 @@ impl Secured {
         self.work.read(&format!("{kind}-{host}.log"))
     }
 
-    async fn wait_for_log(&self, kind: &str, host: &str, text: &str) {
+    pub(super) async fn wait_for_log(&self, kind: &str, host: &str, text: &str) {
         let is_logged = async || self.log(kind, host).find(text).ok_or_else(|| host.to_owned());
         wait::until(text, DEADLINE, is_logged).await.unwrap();
     }
 
     /// Waits until the output of a command contains `text` this many times.
-    async fn wait_for(&self, line: &str, text: &str, count: usize) {
+    pub(super) async fn wait_for(&self, line: &str, text: &str, count: usize) {
         let is_shown = async || {
             let output = self.work.try_run(line)?;
             if output.matches(text).count() == count { Ok(()) } else { Err(output) }
@@ -137,22 +162,7 @@ impl Drop for Secured {
 
 #[tokio::test]
 async fn cluster_runs_a_service_and_refuses_callers_without_credentials() {
-    let (work, port) = (Workspace::new(), free_port());
-    let hosts = format!("--masters {} --agents {}", MASTERS.join(","), AGENTS.join(","));
-    work.run(&format!("init {hosts} --out out --in-place --port {port}"));
-    work.run("context import out/clients/context.toml");
-    work.run("context use out");
-    fs::write(work.path("counter.yaml"), include_str!("../../../../examples/counter.yaml"))
-        .unwrap();
-    let mut cluster = Secured { work, port, processes: BTreeMap::new() };
-    for host in MASTERS {
-        cluster.start("master", host);
-    }
-    for host in AGENTS {
-        cluster.start("agent", host);
-    }
-    cluster.wait_for("agent list", "\n", 1 + AGENTS.len()).await;
-    cluster.work.run("service apply -f out/counter.yaml --wait");
+    let mut cluster = Secured::deploy(&AGENTS).await;
     let history = cluster.work.run("task exec counter-0 -- cat data/history");
     assert_eq!(history, "counter-0 started at 0\n");
     cluster.check_all_ports().await;

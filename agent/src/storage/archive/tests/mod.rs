@@ -1,9 +1,11 @@
 //! Tests on real directories.
 //!
 //! - `archives.rs`: tar archives, also against GNU tar and bsdtar, and imports that fail
+//! - `mirrors.rs`: copies on one machine
 //! - `passes.rs`: copies in several passes
 
 mod archives;
+mod mirrors;
 mod passes;
 
 use std::collections::BTreeMap;

@@ -16,7 +16,7 @@ use serde_json::{Map, Value};
 use thiserror::Error;
 
 use super::action::{
-    ALIASES, Action, ENDPOINT_PATHS, FORMERLY_IGNORED, FORMERLY_UNKNOWN, IGNORED_KEYS,
+    ALIASES, Action, ENDPOINT_PATHS, FALLBACKS, FORMERLY_IGNORED, FORMERLY_UNKNOWN, IGNORED_KEYS,
     OBSOLETE_KEYS, ObjectKind, PREREQUISITES,
 };
 
@@ -145,17 +145,27 @@ impl Acls {
         self.new_key
     }
 
+    /// Returns whether these ACLs have a key that masters of 0.2.0 cannot parse.
+    #[must_use]
+    pub fn has_key_unknown_to_0_2(&self) -> bool {
+        self.rules.contains_key(&Action::RunDrill)
+            || FALLBACKS.iter().any(|(action, _)| self.rules.contains_key(action))
+    }
+
     /// Returns whether `subject` may perform `action` on `object`. The first rule that matches both
     /// decides. `None` means an anonymous subject or any object, and matches only ANY and NONE.
     /// Without a matching rule, `permissive` and the action's prerequisites decide.
     #[must_use]
     pub fn may(&self, action: Action, subject: Option<&str>, object: Option<&str>) -> bool {
+        let action = self.deciding(action);
         let matches = |rule: &&Rule| rule.subjects.matches(subject) && rule.covers(action, object);
         if let Some(rule) = self.rules_of(action).iter().find(matches) {
             return rule.allows();
         }
         let prerequisites = PREREQUISITES.iter().filter(|(of, _)| *of == action);
+        // ACLs that were written before drills existed must not let everyone cause failovers.
         self.permissive
+            && action != Action::RunDrill
             && prerequisites.flat_map(|(_, others)| others.iter()).all(|other| {
                 if object.is_some() && other.object_key() == action.object_key() {
                     self.may(*other, subject, object)
@@ -170,7 +180,25 @@ impl Acls {
         let decides = |rule: &&Rule| {
             rule.subjects.matches(subject) && (rule.objects.matches(None) || !rule.allows())
         };
-        self.rules_of(action).iter().find(decides).map_or(self.permissive, Rule::allows)
+        self.rules_of(self.deciding(action))
+            .iter()
+            .find(decides)
+            .map_or(self.permissive, Rule::allows)
+    }
+
+    /// Returns whether a rule that names the subject or the user forbids running as that user.
+    pub(super) fn denies_user(&self, subject: Option<&str>, user: Option<&str>) -> bool {
+        let matches = |rule: &&Rule| {
+            [&rule.subjects, &rule.objects].iter().any(|side| matches!(side, Entities::Some(_)))
+                && rule.subjects.matches(subject)
+                && rule.covers(Action::RunTask, user)
+        };
+        self.rules_of(Action::RunTask).iter().find(matches).is_some_and(|rule| !rule.allows())
+    }
+
+    fn deciding(&self, action: Action) -> Action {
+        let fallback = FALLBACKS.iter().find(|(of, _)| *of == action);
+        fallback.filter(|_| !self.rules.contains_key(&action)).map_or(action, |it| it.1)
     }
 
     fn rules_of(&self, action: Action) -> &[Rule] {

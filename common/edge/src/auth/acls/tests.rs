@@ -161,6 +161,16 @@ fn parse_errors_name_the_rule() {
 }
 
 #[test]
+fn only_its_own_rule_grants_a_drill() {
+    let rule = r#"[{"principals":{"values":["ops"]},"servers":{"type":"ANY"}}]"#;
+    for (key, may) in [("manage_servers", false), ("run_drills", true)] {
+        let acls = format!(r#"{{"permissive":true,"{key}":{rule}}}"#);
+        check(&acls, Action::RunDrill, &[(Some("ops"), None, may), (Some("mia"), None, false)]);
+        assert_eq!(Acls::parse(&acls).unwrap().has_key_unknown_to_0_2(), may);
+    }
+}
+
+#[test]
 fn every_action_of_mesos_is_known() {
     for action in Action::ALL {
         let text = format!(
@@ -197,4 +207,25 @@ fn rules_that_the_previous_release_ignored_still_parse() {
     let error = Acls::parse_strictly(acls).unwrap_err().to_string();
     assert!(error.contains("'prune_images', rule 0"), "{error}");
     assert_eq!(Acls::parse(r#"{"kill_tasks":[]}"#).unwrap().new_key(), Some("kill_tasks"));
+}
+
+#[test]
+fn secrets_follow_services_unless_they_have_rules() {
+    let only = |name: &str| {
+        serde_json::json!([{"principals": {"values": [name]}, "roles": {"values": ["db"]}},
+            {"principals": {"type": "ANY"}, "roles": {"type": "NONE"}}])
+    };
+    let allowed = |lists: &serde_json::Value, role| {
+        let acls = Acls::parse(&lists.to_string()).unwrap();
+        ["ann", "bob"].map(|name| acls.may(Action::ManageSecret, Some(name), Some(role)))
+    };
+    for permissive in [true, false] {
+        let mut lists =
+            serde_json::json!({"permissive": permissive, "manage_services": only("ann")});
+        assert_eq!([allowed(&lists, "db"), allowed(&lists, "web")], [[true, false], [false; 2]]);
+        lists["manage_secrets"] = serde_json::json!([]);
+        assert_eq!(allowed(&lists, "db"), [permissive, false]);
+        lists["manage_secrets"] = only("bob");
+        assert_eq!(allowed(&lists, "db"), [false, true]);
+    }
 }

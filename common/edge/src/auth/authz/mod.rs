@@ -1,5 +1,6 @@
 //! Derives the permissions that an operation, registration, subscription or task needs, and checks
 //! them against the ACLs. The ACLs can be replaced at runtime; `snapshot.rs` pins one version.
+//! `rights.rs` decides instead for the principals that are created at run time.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -8,6 +9,7 @@
     clippy::match_wildcard_for_single_variants
 )]
 
+mod rights;
 mod snapshot;
 
 use std::collections::BTreeSet;
@@ -15,6 +17,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
+use resources::cluster::account::Rights;
 use resources::cluster::message::Registration;
 use resources::operation::Operation;
 use resources::resource::{Resource, reservation_ancestor};
@@ -26,6 +29,7 @@ use thiserror::Error;
 pub use self::snapshot::AclSnapshot;
 use super::acls::Acls;
 use super::action::Action;
+use super::principals::Principals;
 
 /// Checks requests against the current ACLs. Without ACLs everything is allowed. Clones share the
 /// ACLs, including later replacements.
@@ -34,6 +38,7 @@ pub struct Authorizer {
     acls: Arc<ArcSwapOption<Acls>>,
     /// The ACLs given at startup, which apply while the cluster has none.
     startup: Option<Arc<Acls>>,
+    principals: Principals,
 }
 
 /// The ACLs deny an action.
@@ -90,7 +95,25 @@ impl Authorizer {
     #[must_use]
     pub fn new(acls: Acls) -> Self {
         let startup = Some(Arc::new(acls));
-        Self { acls: Arc::new(ArcSwapOption::new(startup.clone())), startup }
+        Self { acls: Arc::new(ArcSwapOption::new(startup.clone())), startup, ..Self::default() }
+    }
+
+    /// Adds the principals that are created at run time.
+    #[must_use]
+    pub fn with_principals(self, principals: &Principals) -> Self {
+        Self { principals: principals.clone(), ..self }
+    }
+
+    /// Returns a principal's rights, or `None` if the ACLs govern it.
+    #[must_use]
+    pub fn rights(&self, principal: Option<&Principal>) -> Option<Rights> {
+        self.principals.rights(principal)
+    }
+
+    /// Returns whether a principal has no rights outside one role, whatever the ACLs say.
+    #[must_use]
+    pub fn is_confined(&self, principal: Option<&Principal>) -> bool {
+        self.rights(principal).is_some_and(|rights| rights != Rights::Admin)
     }
 
     /// Replaces the ACLs. `None` restores the startup ACLs.
@@ -102,6 +125,9 @@ impl Authorizer {
     /// rule, because it implies every other permission.
     #[must_use]
     pub fn may_replace(&self, principal: Option<&Principal>) -> bool {
+        if let Some(rights) = self.rights(principal) {
+            return rights == Rights::Admin;
+        }
         self.acls.load().as_deref().is_none_or(|acls| acls.may_replace(principal))
     }
 
@@ -109,27 +135,65 @@ impl Authorizer {
     /// object.
     #[must_use]
     pub fn may(&self, principal: Option<&Principal>, action: Action, object: Option<&str>) -> bool {
-        let subject = principal.map(Principal::as_str);
-        self.acls.load().as_deref().is_none_or(|acls| acls.may(action, subject, object))
+        self.may_in(principal, action, object, None)
+    }
+
+    /// Like [`Self::may`], for a task or resource of `role`. The ACLs decide by its user or owner,
+    /// which teams may share, so a team is denied such an action unless the role is given.
+    #[must_use]
+    pub fn may_in(
+        &self,
+        principal: Option<&Principal>,
+        action: Action,
+        object: Option<&str>,
+        role: Option<&Role>,
+    ) -> bool {
+        let (subject, acls) = (principal.map(Principal::as_str), self.acls.load());
+        match self.rights(principal) {
+            None => acls.as_deref().is_none_or(|acls| acls.may(action, subject, object)),
+            Some(Rights::Team(_))
+                if rights::RUN_AS.contains(&action)
+                    && acls.as_deref().is_some_and(|acls| acls.denies_user(subject, object)) =>
+            {
+                false
+            }
+            Some(rights) => rights::allow(&rights, action, object, role),
+        }
     }
 
     /// Returns whether no object of the action is denied to the principal.
     #[must_use]
     pub fn may_on_all_objects(&self, principal: Option<&Principal>, action: Action) -> bool {
+        if let Some(rights) = self.rights(principal) {
+            return rights == Rights::Admin;
+        }
         let subject = principal.map(Principal::as_str);
         self.acls.load().as_deref().is_none_or(|acls| acls.may_on_all_objects(action, subject))
     }
 
-    /// Returns whether there are no ACLs.
+    /// Returns whether there are neither ACLs nor accounts, so that everything is allowed.
     #[must_use]
     pub fn has_no_acls(&self) -> bool {
-        self.acls.load().is_none()
+        self.acls.load().is_none() && self.principals.is_empty()
+    }
+
+    /// Returns whether everything is allowed to the principal, so that checks can be skipped.
+    pub(super) fn is_unlimited(&self, principal: Option<&Principal>) -> bool {
+        self.rights(principal).map_or_else(|| self.acls.load().is_none(), |it| it == Rights::Admin)
     }
 
     /// Returns whether the action is allowed for all principals and objects, so that checks can be
     /// skipped.
     #[must_use]
     pub fn is_open(&self, action: Action) -> bool {
+        self.principals.is_empty() && self.is_open_to(None, action)
+    }
+
+    /// Like [`Self::is_open`], but ignores the accounts of other principals.
+    pub(super) fn is_open_to(&self, principal: Option<&Principal>, action: Action) -> bool {
+        if let Some(rights) = self.rights(principal) {
+            return rights == Rights::Admin;
+        }
         self.acls
             .load()
             .as_deref()
@@ -147,10 +211,23 @@ impl Authorizer {
         operation: &'a Operation,
         stored_creator: impl Fn(&'a Resource) -> Option<Option<Principal>>,
     ) -> Result<(), Forbidden> {
-        if self.acls.load().is_none() {
+        if self.is_unlimited(principal) {
             return Ok(());
         }
-        self.check_all(principal, permissions(operation, stored_creator))
+        let needed = permissions(operation, stored_creator);
+        let Some(own) = self.rights(principal).and_then(|it| it.role().cloned()) else {
+            return self.check_all(principal, needed);
+        };
+        // A team releases the resources of its role, whichever principal made them. It takes none
+        // from another role, not even by refining a reservation.
+        let consumed = operation.consumed();
+        if let Some(other) =
+            consumed.iter().flat_map(|it| it.reservations.iter()).find(|it| it.role != own)
+        {
+            let about = format!("of role '{}'", other.role);
+            return Err(Forbidden::of(principal, "change resources", &about));
+        }
+        self.check_in(principal, Some(&own), needed)
     }
 
     /// Returns whether authorizing the operation needs the recorded creators of its volumes.
@@ -288,8 +365,17 @@ impl Authorizer {
         principal: Option<&Principal>,
         permissions: impl IntoIterator<Item = Permission>,
     ) -> Result<(), Forbidden> {
+        self.check_in(principal, None, permissions)
+    }
+
+    fn check_in(
+        &self,
+        principal: Option<&Principal>,
+        role: Option<&Role>,
+        permissions: impl IntoIterator<Item = Permission>,
+    ) -> Result<(), Forbidden> {
         for permission in permissions {
-            if !self.may(principal, permission.action, permission.object.as_deref()) {
+            if !self.may_in(principal, permission.action, permission.object.as_deref(), role) {
                 return Err(Forbidden {
                     principal: principal.cloned(),
                     action: verb(permission.action),
@@ -394,7 +480,11 @@ fn verb(action: Action) -> &'static str {
         Action::StartMaintenance => "start the maintenance",
         Action::StopMaintenance => "stop the maintenance",
         Action::KillTask => "kill tasks",
+        Action::ManageSecret => "manage secrets",
+        Action::ViewSecret => "list secrets",
         Action::ManageService => "manage services",
+        Action::BackupService => "back up services",
+        Action::RestoreService => "restore services",
         Action::ExportVolume => "export volumes",
         Action::ImportVolume => "import volumes",
         Action::MoveVolume => "move volumes",
@@ -416,6 +506,7 @@ fn verb(action: Action) -> &'static str {
         | Action::DeactivateAgent
         | Action::ReactivateAgent
         | Action::ManageServers
+        | Action::RunDrill
         | Action::GuardRole
         | Action::LaunchNestedAsUser
         | Action::LaunchNested

@@ -128,6 +128,7 @@ fn registration_checks_static_and_unreserved_roles() {
             boot_counter: 1,
             process_nonce: None,
             transfer_scheme: None,
+            features: Default::default(),
             imported: None,
             agent_id: None,
             fence: None,

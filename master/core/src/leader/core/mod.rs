@@ -60,6 +60,7 @@ use super::types::event::{Action, Event, Origin, Proposal, SessionId, SessionVie
 use super::types::request::WaitError;
 use super::types::scheduler::{InverseOfferResponse, Offer, SchedulerEvent};
 use crate::moves::Mover;
+use crate::moves::backups::Coordinator;
 use crate::state::State;
 use crate::state::command::{CommandKind, Notice};
 
@@ -94,6 +95,7 @@ pub struct Core {
     agent_gc: AgentGc,
     reclaimer: Reclaimer,
     pub(super) mover: Mover,
+    pub(super) backups: Coordinator,
     /// Agents that asked to unregister, kept until all their reports are in the log.
     pub(super) unregistering: BTreeMap<AgentId, SessionId>,
     pub(super) frameworks: Frameworks,
@@ -149,6 +151,7 @@ impl Core {
             agent_gc: AgentGc::new(settings.agent_gc),
             reclaimer: Reclaimer::default(),
             mover: Mover::default(),
+            backups: Coordinator::default(),
             unregistering: BTreeMap::new(),
             frameworks: Frameworks::new(settings.agent_reregister_timeout),
             offers: Offers::new(settings.allocator, settings.offer_timeout),
@@ -303,6 +306,7 @@ impl Core {
         self.sessions.clear_registered();
         self.unregistering.clear();
         self.mover = Mover::default();
+        self.backups = Coordinator::default();
         actions.extend(self.frameworks.reset());
         self.offers.reset();
         self.tasks = Tasks::default();
@@ -364,6 +368,7 @@ impl Core {
         actions.extend(self.agent_gc.tick(state, now, self.wall(now)));
         actions.extend(self.reclaimer.tick(state, &mut self.sessions, now));
         actions.extend(self.tick_moves(state, now));
+        actions.extend(self.tick_backups(state, now));
         actions.extend(self.frameworks.send_heartbeats(now));
         actions.extend(self.frameworks.tick(state, now));
         let expired = self.offers.withdraw_expired(now);

@@ -10,6 +10,7 @@ use super::sessions::Sessions;
 use crate::leader::types::event::{Action, Origin, Proposal};
 use crate::state::command::SyncStatus;
 use crate::state::command::moves::MoveCommand;
+use crate::state::values::{DrillCommand, DrillStep};
 use crate::state::{Agent, CommandKind, State};
 
 /// Time between scans while nothing is due. Each scan visits every agent.
@@ -45,6 +46,13 @@ impl Reclaimer {
         self.next_scan_at = Some(now + INTERVAL);
         let (mut proposals, mut steps) = (Vec::new(), 0);
         let mut actions = Vec::new();
+        if let Some(drill) = state.drill().filter(|drill| drill.until <= now) {
+            let kind = Box::new(CommandKind::Drill(DrillCommand {
+                id: drill.id,
+                step: DrillStep::Expire,
+            }));
+            proposals.push(Proposal::Command { principal: None, source: None, kind });
+        }
         for agent in state.agents() {
             if is_overdue(agent, sessions, now) {
                 actions.extend(sessions.force_reregistration(&agent.id));

@@ -101,6 +101,10 @@ fn message_line(f: &mut fmt::Formatter<'_>, message: &MasterMessage) -> fmt::Res
             orders.iter().try_for_each(|order| f.write_str(&line(order)))
         }
         MasterMessage::Acknowledge { upto } => write!(f, "Acknowledge upto {upto}"),
+        MasterMessage::Backups(all) => {
+            f.write_str("Backups")?;
+            all.iter().try_for_each(|work| write!(f, " [{work}]"))
+        }
         MasterMessage::Transfers(transfers) => {
             f.write_str("Transfers")?;
             transfers.iter().try_for_each(|transfer| write!(f, " [{transfer}]"))

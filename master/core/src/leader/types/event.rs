@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use resources::cluster::backup::BackupReport;
+use resources::cluster::capability::Features;
 use resources::cluster::message::{AgentMessage, MasterMessage, Registration};
 use resources::cluster::transfer::{Scheme, TransferReport};
 use resources::cluster::usage::UsageReport;
@@ -315,9 +317,15 @@ pub struct SessionView {
     /// The protocol with which the agent serves transfers; `None` if its release has none.
     #[serde(skip)]
     pub transfer_scheme: Option<Scheme>,
+    /// The features that the agent supports.
+    #[serde(skip)]
+    pub features: Features,
     /// The agent's latest reports of running moves.
     #[serde(skip)]
     pub transfers: Vec<TransferReport>,
+    /// The agent's latest reports of running backup jobs.
+    #[serde(skip)]
+    pub backups: Vec<BackupReport>,
     /// Cluster time at which the session became live.
     pub connected_at: Timestamp,
     /// The agent's source address.

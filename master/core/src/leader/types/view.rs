@@ -2,8 +2,11 @@
 //! index.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use resources::cluster::backup::BackupReport;
+use resources::cluster::capability::Features;
 use resources::cluster::transfer::Scheme;
 use resources::cluster::usage::{UsageReport, VolumeUsage, size_bytes};
 use resources::containers::trie::Trie;
@@ -14,10 +17,15 @@ use resources::types::time::Timestamp;
 use thiserror::Error;
 
 use crate::leader::types::event::SessionView;
+use crate::state::command::backup::Unusable;
+use crate::state::moves::backups::Job;
 use crate::state::services::Service;
 use crate::state::services::budget::Budget;
 use crate::state::services::holdings::Holdings;
 use crate::state::{Agent, LeaderRecord, StateSnapshot, Task};
+
+/// Maximum number of agents that a request lists as unusable. A job on a further one fails later.
+const UNUSABLE_MAX: usize = 4_096;
 
 /// The leadership as seen by the API layer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -155,10 +163,34 @@ impl View {
     pub fn is_outdated(&self, agent_id: &AgentId) -> bool {
         self.sessions.get(agent_id).is_some_and(|session| session.transfer_scheme.is_none())
     }
+    /// Returns the features of an agent, or `None` if it is not connected.
+    #[must_use]
+    pub fn features(&self, agent_id: &AgentId) -> Option<Features> {
+        self.sessions.get(agent_id).map(|session| session.features)
+    }
     /// Returns the protocol of an agent that is connected and can take part in a move.
     #[must_use]
     pub fn transfer_scheme(&self, agent_id: &AgentId) -> Option<Scheme> {
         self.sessions.get(agent_id)?.transfer_scheme
+    }
+    /// Returns the agents that the log has as present, but that cannot work on a backup job.
+    #[must_use]
+    pub fn unusable_agents(&self) -> BTreeMap<AgentId, Unusable> {
+        let present = self.state.agents().filter(|agent| agent.presence.is_present());
+        let unusable = present.filter_map(|agent| match self.features(&agent.id) {
+            None => Some((agent.id.clone(), Unusable::Disconnected)),
+            Some(it) => {
+                (!it.has(Features::BACKUPS)).then(|| (agent.id.clone(), Unusable::Outdated))
+            }
+        });
+        unusable.take(UNUSABLE_MAX).collect()
+    }
+    /// Returns the agent's latest report of a job's current work.
+    #[must_use]
+    pub fn job_progress(&self, job: &Job) -> Option<&BackupReport> {
+        let (work, agent) = (job.current_work()?, self.state.agent_by_checkpoint(&job.agent)?);
+        let mut reports = self.sessions.get(&agent.id)?.backups.iter();
+        reports.find(|report| (report.job, report.pass) == (work.job, work.pass))
     }
     /// Returns a service's disruption budget, against which disconnected agents count too.
     #[must_use]

@@ -34,7 +34,12 @@ impl Agent {
     pub(crate) fn drain_kills(&self) -> impl Iterator<Item = Instruction> {
         let grace = self.activation.drain().and_then(|drain| drain.max_grace);
         self.stopping_tasks().filter(move |_| grace.is_some()).map(move |(name, _)| {
-            Instruction::Kill { framework_id: name.framework_id, task_id: name.task_id, grace }
+            Instruction::Kill {
+                framework_id: name.framework_id,
+                task_id: name.task_id,
+                grace,
+                stop: None,
+            }
         })
     }
 }
@@ -141,7 +146,7 @@ impl State {
         let grace = drain_grace(task, max_grace);
         self.change_task(name, |task| task.request_kill(KillRequest { grace }));
         let (framework_id, task_id) = (name.framework_id.clone(), name.task_id.clone());
-        let kill_request = Instruction::Kill { framework_id, task_id, grace };
+        let kill_request = Instruction::Kill { framework_id, task_id, grace, stop: None };
         Some(Effect::Instruct(agent_id.clone(), Box::new(kill_request)))
     }
 }

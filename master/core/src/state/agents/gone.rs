@@ -57,6 +57,7 @@ impl State {
         effects.extend(self.record_settled(settled));
         self.agents.remove(agent_id);
         self.agents_by_checkpoint.remove(&agent.checkpoint_id);
+        self.revoke_tokens_of(&agent);
         let resources = agent.total.checkpointed();
         for resource in resources.iter() {
             let (agent_id, resource) = (agent_id.clone(), Box::new(resource.clone()));

@@ -14,6 +14,7 @@
 //! - `activation.rs`: deactivation and draining
 //! - `gone.rs`, `gc.rs`: removal by an operator and by garbage collection
 //! - `principal.rs`: binds an agent to a principal
+//! - `tokens.rs`: join tokens and joined hosts
 
 pub mod activation;
 mod confirm;
@@ -24,6 +25,7 @@ pub mod presence;
 mod principal;
 pub mod reconcile;
 mod sync_status;
+pub mod tokens;
 pub mod usage;
 
 use std::fmt;

@@ -225,6 +225,7 @@ fn stop_instructions(agent: &Agent) -> impl Iterator<Item = Effect> + '_ {
         framework_id: name.framework_id.clone(),
         task_id: name.task_id.clone(),
         grace: None,
+        stop: None,
     });
     let executors = agent.executors.keys().cloned().map(Instruction::ShutDownExecutor);
     let instruction = tasks.chain(executors);

@@ -6,13 +6,17 @@
 //! - `quota.rs`, `weights.rs`: role quotas and weights
 //! - `maintenance.rs`: the maintenance schedule and machines that are down
 //! - `acls.rs`: replicated access control lists
+//! - `principals.rs`: the principals that are created at run time
 //! - `members.rs`: the queue and history of Raft membership changes
+//! - `drills.rs`: the lease of the live drill
 //! - `audit_diff.rs`: the values before and after a command, for the audit log
 
 pub mod acls;
 mod audit_diff;
+pub mod drills;
 pub mod maintenance;
 pub mod members;
+pub mod principals;
 pub mod quota;
 pub mod rules;
 pub mod weights;

@@ -18,7 +18,7 @@ impl Rule {
     pub fn check_form(&self) -> Result<(), Rejection> {
         match self {
             Self::Quota(update) => update.check_form(),
-            Self::Weights(_) | Self::Guard(_) => Ok(()),
+            Self::Weights(_) | Self::Guard(_) | Self::Principal(_) => Ok(()),
             Self::Maintenance(update) => update.check_form(),
             Self::Acls(update) => update.check_form(),
         }
@@ -35,6 +35,7 @@ impl State {
             Rule::Quota(update) => self.check_quota(update),
             Rule::Weights(_) | Rule::Guard(_) => Ok(()),
             Rule::Maintenance(update) => self.check_maintenance(update),
+            Rule::Principal(update) => self.check_principal(update),
             Rule::Acls(update) => update.check_form(),
         }
     }
@@ -50,6 +51,7 @@ impl State {
             Rule::Quota(update) => self.set_quota(update),
             Rule::Weights(update) => self.set_weights(update),
             Rule::Maintenance(update) => self.set_maintenance(now, update),
+            Rule::Principal(update) => self.set_principal(now, update),
             Rule::Acls(update) => self.set_acls(update),
             Rule::Guard(update) => self.set_guard(update),
         };
@@ -83,6 +85,10 @@ impl State {
                     .iter()
                     .map(|machine| Code::MachineDown(machine.clone()));
                 scheduled.chain(down).map(Message::from).collect()
+            }
+            Rule::Principal(update) => {
+                let name = self.accounts().get(&update.name).map(|_| update.name.to_string());
+                name.into_iter().map(Message::Verbatim).collect()
             }
             Rule::Acls(_) => {
                 self.acls().iter().map(|it| Message::Verbatim(it.to_string())).collect()

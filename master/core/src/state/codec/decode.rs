@@ -134,6 +134,10 @@ impl Reader {
                 self.finish_agent()?;
                 self.state.moves.insert(*job);
             }
+            Row::Backup(row) => {
+                self.finish_agent()?;
+                self.state.moves.backups.add_row(row).ok_or(out_of_place)?;
+            }
             Row::Drain(job) => {
                 self.finish_agent()?;
                 self.state.moves.drains.insert_mut(job.checkpoint_id.clone(), job);
@@ -156,8 +160,12 @@ impl Reader {
             | Row::Weight { .. }
             | Row::Maintenance(_)
             | Row::Acls(_)
+            | Row::Accounts(_)
             | Row::Service(_)
+            | Row::Events(_)
+            | Row::Secret(_)
             | Row::Guarded(_)
+            | Row::Token(_)
             | Row::Purge(_)
             | Row::MemberOperation(_)) => {
                 self.finish_agent()?;
@@ -222,9 +230,13 @@ impl Reader {
                 maintenance.reindex();
                 self.state.maintenance = Arc::new(*maintenance);
             }
+            Row::Accounts(accounts) => self.state.accounts = accounts.into(),
             Row::Acls(text) => self.state.acls = Some(text),
             Row::Service(it) => self.state.services.insert_mut(it.name().to_owned(), it.into()),
+            Row::Events(log) => self.state.events.insert_mut(log.service.clone(), log),
+            Row::Secret(secret) => self.state.secrets.push(*secret),
             Row::Guarded(role) => self.state.guarded_roles.insert(role),
+            Row::Token(token) => self.state.tokens.insert_mut(token.id.clone(), *token),
             Row::Purge(purge) => self.state.purges.insert_mut(purge.id, *purge),
             Row::MemberOperation(it) => self.state.member_operations.insert_mut(it.id, *it),
             Row::Head(_)
@@ -238,6 +250,7 @@ impl Reader {
             | Row::Transaction(_)
             | Row::Key(_)
             | Row::Move(_)
+            | Row::Backup(_)
             | Row::Drain(_)
             | Row::Framework(_)
             | Row::Task(_)
@@ -262,6 +275,7 @@ impl Reader {
             keys,
             level: head.level,
             restore: head.restore,
+            drill: head.drill,
             cluster_id: head.cluster_id,
             incarnation: head.incarnation,
             is_restored: head.is_restored,

@@ -129,6 +129,7 @@ impl FrameworkReader {
             | Row::Transaction(_)
             | Row::Key(_)
             | Row::Move(_)
+            | Row::Backup(_)
             | Row::Drain(_)
             | Row::Quota(_)
             | Row::Weight { .. }
@@ -137,9 +138,13 @@ impl FrameworkReader {
             | Row::Forgotten { .. }
             | Row::Maintenance(_)
             | Row::Acls(_)
+            | Row::Accounts(_)
             | Row::Service(_)
+            | Row::Events(_)
+            | Row::Secret(_)
             | Row::Alarm(_)
             | Row::Guarded(_)
+            | Row::Token(_)
             | Row::Ownership(_)
             | Row::Stopping(_)
             | Row::Purge(_)

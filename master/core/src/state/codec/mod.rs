@@ -16,13 +16,14 @@
 //! Transaction*, by id
 //! Key*, oldest first
 //! Move*, the running ones first; Drain*, by work directory
+//! Backup*: the last id, the jobs, and each catalog with its backups
 //! per framework, by id:  Framework · Task* · CompletedTask (number, task)*
 //!     · Unacknowledged (record)*, by framework-assigned id
 //! the same for each retained removed framework, oldest first, with its number
 //! Tombstone (id, number)*, by id
-//! Quota*, Weight*, by role; Maintenance and Acls if set; Guarded*, by role
-//! Service*, by name
-//! Purge*, MemberOperation*, by id
+//! Quota*, Weight*, by role; Maintenance, Acls and Accounts if set; Guarded*, by role
+//! Service*, Events*, by name; Secret*, the earlier versions first
+//! Token*, Purge*, MemberOperation*, by id
 //! per gone agent, oldest first:  Gone · GoneHeld (resource, count)*
 //! Forgotten (work directory, id, last order)*, by work directory
 //! Alarm*
@@ -36,6 +37,7 @@ mod ownership;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use resources::cluster::account::Accounts;
 use resources::cluster::message::AgentInfo;
 use resources::cluster::quota::QuotaConfig;
 use resources::cluster::weight::Weight;
@@ -54,11 +56,15 @@ use super::agents::gc::ForgottenAgent;
 use super::agents::gone::GoneAgent;
 use super::agents::presence::Presence;
 use super::agents::reconcile::DiskState;
+use super::agents::tokens::Token;
 use super::agents::{Agent, AgentStatus};
+use super::cluster::drills::Drill;
 use super::cluster::maintenance::Maintenance;
 use super::cluster::members::MemberOperation;
+use super::events::EventLog;
 use super::frameworks::tasks::{Executor, Hold, Process, TaskRow};
 use super::moves::Move;
+use super::moves::backups::BackupRow;
 use super::moves::drains::DrainJob;
 use super::operations::OperationRecord;
 use super::operations::idempotency::KeyEntry;
@@ -67,6 +73,7 @@ use super::reservations::ownership::purges::Purge;
 use super::reservations::safeguards::{Safeguard, VolumeName};
 use super::restore::RestorePhase;
 use super::services::Service;
+use super::services::secrets::Secret;
 use super::{Alarm, LEVEL, LeaderRecord, State, StateSnapshot};
 
 pub use self::decode::from_chunks;
@@ -178,18 +185,23 @@ enum Row {
     },
     Maintenance(Box<Maintenance>),
     Acls(SharedStr),
+    Accounts(Box<Accounts>),
     Service(Box<Service>),
+    Events(Arc<EventLog>),
+    Secret(Box<Secret>),
     Forgotten {
         checkpoint_id: CheckpointId,
         forgotten: ForgottenAgent,
     },
     Guarded(Role),
+    Token(Box<Token>),
     #[serde(rename = "Tenure")]
     Ownership(Box<OwnershipRow>),
     Purge(Box<Purge>),
     MemberOperation(Box<MemberOperation>),
     Stopping(Box<StoppingRow>),
     Drain(Arc<DrainJob>),
+    Backup(BackupRow),
 }
 
 /// One hold of a stopping process. A process without holds has a single row with `hold: None`.
@@ -211,6 +223,8 @@ struct Head {
     is_restored: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     restore: Option<RestorePhase>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    drill: Option<Drill>,
     clock: Timestamp,
     leader: Option<LeaderRecord>,
     masters: BTreeMap<MasterId, String>,
@@ -324,6 +338,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         incarnation: state.incarnation,
         is_restored: state.is_restored,
         restore: state.restore,
+        drill: state.drill.clone(),
         clock: state.clock,
         leader: state.leader.clone(),
         masters: state.masters.clone(),
@@ -358,13 +373,21 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         .chain(keys)
         .chain(state.moves().map(|job| Row::Move(Box::new(job.clone()))))
         .chain(state.moves.drains.values().cloned().map(Row::Drain))
+        .chain(state.moves.backups.rows().map(Row::Backup))
         .chain(frameworks::rows(state))
         .chain(quotas)
         .chain(weights)
         .chain(maintenance)
         .chain(state.acls.clone().map(Row::Acls))
+        .chain(
+            (state.accounts.version > 0)
+                .then(|| Row::Accounts(Accounts::clone(&state.accounts).into())),
+        )
         .chain(state.guarded_roles.iter().cloned().map(Row::Guarded))
         .chain(state.services().map(|service| Row::Service(Box::new(service.clone()))))
+        .chain(state.events.values().cloned().map(Row::Events))
+        .chain(state.secrets.versions().map(|secret| Row::Secret(Box::new(secret.clone()))))
+        .chain(state.tokens().map(|token| Row::Token(Box::new(token.clone()))))
         .chain(state.purges().map(|purge| Row::Purge(Box::new(purge.clone()))))
         .chain(state.member_operations().map(|it| Row::MemberOperation(Box::new(it.clone()))))
         .chain(state.gone_agents().flat_map(gone_rows))

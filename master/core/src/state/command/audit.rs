@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{CommandKind, SourceAddr};
 use crate::state::command::Message;
+use crate::state::values::DrillStep;
 
 /// A request that the API layer answered without a command. Identical ones are merged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,6 +108,8 @@ impl CommandKind {
         match self {
             Self::Service(command) => command.is_request(),
             Self::Move(command) => command.is_request(),
+            Self::Backup(command) => command.is_request(),
+            Self::Drill(command) => !matches!(command.step, DrillStep::Renew | DrillStep::Expire),
             Self::RegisterAgent(_)
             | Self::Operate { .. }
             | Self::Safeguard { .. }
@@ -122,9 +125,11 @@ impl CommandKind {
             | Self::Accept { .. }
             | Self::Kill { .. }
             | Self::SetRule(_)
+            | Self::Secret(_)
             | Self::MarkGone { .. }
             | Self::Deactivate { .. }
             | Self::Reactivate { .. }
+            | Self::Token(_)
             | Self::SetAgentPrincipal { .. }
             | Self::Drain { .. }
             | Self::RemoveFramework { expected: None, .. }

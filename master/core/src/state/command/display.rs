@@ -45,9 +45,11 @@ impl fmt::Display for CommandKind {
             Self::EndMemberChange { change_id, outcome: Err(error) } => {
                 write!(f, "end-member-change {change_id}: {error}")
             }
+            Self::Drill(command) => command.fmt(f),
             Self::CancelPurge { purge_id } => write!(f, "cancel-purge {purge_id}"),
             Self::Reclaim { agent_id, name } => write!(f, "reclaim {agent_id} {name}"),
             Self::Move(command) => command.fmt(f),
+            Self::Backup(command) => command.fmt(f),
             Self::Transact { transaction_id, members } => {
                 write!(f, "transact {transaction_id}")?;
                 members.iter().try_for_each(|Member { agent_id, operation_id, operation }| {
@@ -81,6 +83,7 @@ impl fmt::Display for CommandKind {
             Self::BindAgent { agent_id, principal } => {
                 write!(f, "bind-agent {agent_id} to {principal}")
             }
+            Self::Token(command) => command.fmt(f),
             Self::SetAgentPrincipal { agent_id, principal } => {
                 write!(f, "set-agent-principal {agent_id}")?;
                 principal.iter().try_for_each(|principal| write!(f, " to {principal}"))
@@ -100,6 +103,7 @@ impl fmt::Display for CommandKind {
             Self::NewIncarnation { incarnation } => write!(f, "new-incarnation {incarnation}"),
             Self::SetRule(rule) => rule.fmt(f),
             Self::Service(command) => command.fmt(f),
+            Self::Secret(command) => command.fmt(f),
             Self::RecordRequests { requests, omitted } => {
                 write!(f, "record-requests")?;
                 requests.iter().try_for_each(|request| write!(f, " [{request}]"))?;

@@ -46,6 +46,26 @@ pub const MESOS_IMPORT: u32 = 13;
 pub const DOMAINS: u32 = MESOS_IMPORT;
 /// The disruption budget of services, and drains that move volumes.
 pub const DISRUPTION_BUDGET: u32 = 14;
+/// The keys of a service for clustered databases and backups, and its history.
+pub const DATABASE_KEYS: u32 = DISRUPTION_BUDGET;
+/// Edits that apply only to the definition that they are based on.
+pub const GUARDED_EDITS: u32 = DISRUPTION_BUDGET;
+/// Readiness, ordered starts with their reasons, and stopped instances.
+pub const LIFE_CYCLE: u32 = DISRUPTION_BUDGET;
+/// Instances that their agent restarts while it has no leader.
+pub const RESTARTS_IN_PLACE: u32 = DISRUPTION_BUDGET;
+/// Moves keep port numbers and obey a volume's choice of disk, and new services get hostnames.
+pub const STABLE_ADDRESSES: u32 = DISRUPTION_BUDGET;
+/// The lease of a live drill.
+pub const LIVE_DRILLS: u32 = DISRUPTION_BUDGET;
+/// The events of services, and the restart counts of their instances.
+pub const SERVICE_EVENTS: u32 = DISRUPTION_BUDGET;
+/// Tokens with which hosts join as agents.
+pub const JOIN_TOKENS: u32 = DISRUPTION_BUDGET;
+/// Principals that are created at run time.
+pub const PRINCIPALS: u32 = DISRUPTION_BUDGET;
+/// Jobs that write and read backups.
+pub const BACKUP_JOBS: u32 = DISRUPTION_BUDGET;
 /// A service's volumes grow for any principal that applies it.
 pub const GROWTH_BY_ANY_MANAGER: u32 = DISRUPTION_BUDGET;
 
@@ -53,3 +73,5 @@ pub const GROWTH_BY_ANY_MANAGER: u32 = DISRUPTION_BUDGET;
 pub const RESTORE_HOLDS: u32 = DISRUPTION_BUDGET;
 /// Codes and values instead of sentences, in responses and in the state.
 pub const MESSAGE_CODES: u32 = DISRUPTION_BUDGET;
+/// Secrets, and the ACL actions that have a fallback.
+pub const SECRETS: u32 = DISRUPTION_BUDGET;

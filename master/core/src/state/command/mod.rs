@@ -4,6 +4,7 @@
 //! - `accept.rs`: the body of an ACCEPT command
 //! - `service/`: commands on services
 //! - `moves.rs`: the commands of moves
+//! - `backup/`: the commands of backups, restores and recoveries of instances
 //! - `restore.rs`: an operator's decisions after a restore
 //! - `response.rs`, `rejection/`: replicated results
 //! - `message/`: the codes that results and records hold, and their sentences
@@ -15,6 +16,7 @@
 
 pub mod accept;
 pub mod audit;
+pub mod backup;
 mod display;
 pub mod effect;
 pub mod level;
@@ -50,6 +52,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::accept::Accept;
 pub use self::audit::{EdgeOutcome, EdgeRequest};
+use self::backup::BackupCommand;
 pub use self::effect::{Change, Effect};
 pub use self::message::{Code, Message};
 use self::moves::MoveCommand;
@@ -58,10 +61,11 @@ pub use self::rejection::{RegistrationRefusal, Rejection};
 pub use self::response::{Response, SyncStatus};
 use self::restore::RestoreCommand;
 use self::service::ServiceCommand;
+use self::service::secret::SecretCommand;
 pub use super::values::IdempotencyKey;
 use crate::state::values::{
-    Away, ChangeId, Choice, DiskState, Member, Outcome, PurgeId, Rule, SafeguardAction, Scope,
-    TransactionId, VolumeName,
+    Away, ChangeId, Choice, DiskState, DrillCommand, Member, Outcome, PurgeId, Rule,
+    SafeguardAction, Scope, TokenCommand, TransactionId, VolumeName,
 };
 
 /// The origin of a command: the caller's `address:port`, or the name of an internal component.
@@ -169,6 +173,8 @@ pub enum CommandKind {
     },
     /// Start, advance or end a move of volumes.
     Move(MoveCommand),
+    /// Start, advance or end a job that writes or reads backups.
+    Backup(BackupCommand),
     /// Run several operations on one or more agents, atomically.
     Transact {
         /// A new, unique id for the transaction.
@@ -308,6 +314,8 @@ pub enum CommandKind {
     SetRule(Box<Rule>),
     /// Create, change or delete a service.
     Service(Box<ServiceCommand>),
+    /// Set or delete a secret, or change the key of some.
+    Secret(Box<SecretCommand>),
     /// Mark agents as away after a ping timeout. Agents that are already absent are skipped.
     #[serde(rename = "Depart")]
     MarkAway {
@@ -355,6 +363,8 @@ pub enum CommandKind {
         /// The agent to reactivate.
         agent_id: AgentId,
     },
+    /// Create, use or revoke a join token.
+    Token(Box<TokenCommand>),
     /// Bind an agent to the principal of its session, unless it is bound already.
     BindAgent {
         /// The agent.
@@ -395,6 +405,8 @@ pub enum CommandKind {
         /// Success, or the error.
         outcome: Outcome,
     },
+    /// Start, continue or end a live drill.
+    Drill(DrillCommand),
     /// Add denied requests and dry runs to the audit log.
     RecordRequests {
         /// The requests, with identical ones merged.
@@ -428,6 +440,7 @@ impl CommandKind {
                 level::OWNERSHIP
             }
             Self::Move(command) => command.required_level(),
+            Self::Backup(_) => level::BACKUP_JOBS,
             Self::RegisterAgent(it) if it.imported.is_some() => level::MESOS_IMPORT,
             Self::RegisterAgent(agent) if agent.info.domain.is_some() => level::DOMAINS,
             Self::RecordRequests { .. } => level::SECURITY,
@@ -437,7 +450,10 @@ impl CommandKind {
             | Self::CancelPurge { .. }
             | Self::Reclaim { .. } => level::OWNERSHIP,
             Self::ChangeMembers(_) | Self::EndMemberChange { .. } => level::MEMBERS,
+            Self::Secret(_) => level::SECRETS,
+            Self::Drill(_) => level::LIVE_DRILLS,
             Self::Restore(_) => level::RESTORE_HOLDS,
+            Self::Token(_) => level::JOIN_TOKENS,
             Self::BindAgent { .. } | Self::SetAgentPrincipal { .. } => level::HARDENING,
             _ => level::FIRST,
         }
@@ -450,6 +466,7 @@ impl Rule {
     pub const fn required_level(&self) -> u32 {
         match self {
             Self::Quota(_) | Self::Weights(_) | Self::Maintenance(_) => level::FIRST,
+            Self::Principal(_) => level::PRINCIPALS,
             Self::Acls(_) => level::SECURITY,
             Self::Guard(_) => level::OWNER_GUARD,
         }

@@ -86,7 +86,7 @@ pub enum Response {
     /// The orders that leases and purges issued. The command does not name them, so the audit log
     /// reads them from here.
     Reclaimed(Vec<ReclaimOrder>),
-    /// A request on a service succeeded.
+    /// A request on a service or secret succeeded.
     Service(Box<ServiceOutcome>),
     /// The command was rejected.
     Rejected(Rejection),

@@ -182,7 +182,9 @@ impl State {
             }
             // Budgets are per service. This keeps a faulty target from taking an instance of each,
             // and keeps the source's copy from being marked gone before the new one has worked.
-            let must_recover = job.expects_health && !job.request.overrides_budget;
+            let moved = self.service_of_subject(&last.request.subject);
+            let is_stopped = moved.is_some_and(|(service, index)| service.is_stopped(index));
+            let must_recover = job.expects_health && !is_stopped && !job.request.overrides_budget;
             if must_recover
                 && last.phase == Phase::Finished
                 && !self.is_available(&last.request.subject)
@@ -250,6 +252,9 @@ impl State {
         self.check_drainable(&agent)?;
         if !self.has_budget() {
             return Ok(self.drain(now, &agent, request.max_grace, request.mark_gone));
+        }
+        if self.running_drain(&agent).is_none() {
+            self.log_drain(now, principal, agent_id, &DrainPhase::Moving);
         }
         let mut job = self.running_drain(&agent).cloned().unwrap_or_else(|| DrainJob {
             checkpoint_id: agent.checkpoint_id.clone(),
@@ -346,6 +351,9 @@ impl State {
 
     /// Ends a running drain and cancels its move. Instances that have moved stay where they are.
     fn abandon_drain(&mut self, now: Moment, agent: &Agent, phase: DrainPhase) -> Vec<Effect> {
+        if self.running_drain(agent).is_some() {
+            self.log_drain(now, None, &agent.id, &phase);
+        }
         let last = self.running_drain(agent).and_then(|job| job.moves.last().copied());
         let mut effects = self.end_drain(agent, phase);
         effects

@@ -42,7 +42,12 @@ impl Lock {
 
     /// Returns whether the lock's move has ended.
     pub(super) const fn is_leftover(&self) -> bool {
-        matches!(self.kind, LockKind::Discarded | LockKind::LeftBehind(_))
+        matches!(self.kind, LockKind::Discarded) || self.keeps_volumes()
+    }
+
+    /// Returns whether its volumes stay until the trash or an operator destroys them.
+    pub(super) const fn keeps_volumes(&self) -> bool {
+        matches!(self.kind, LockKind::LeftBehind(_) | LockKind::Superseded)
     }
 
     /// Returns the agent with the current copy, if this one was left behind.
@@ -86,7 +91,7 @@ impl Agent {
     /// # Errors
     /// Names the locked volumes.
     pub fn check_not_moving(&self, volumes: &[Resource]) -> Result<(), Rejection> {
-        let locks = || self.ownership.locks.values().filter(|lock| lock.moved_to().is_none());
+        let locks = || self.ownership.locks.values().filter(|lock| !lock.keeps_volumes());
         let locked = volumes.iter().filter(|volume| locks().any(|lock| lock.covers(volume)));
         self.reject_guarded(SafeguardKind::Moving, locked.cloned().collect())
     }

@@ -17,7 +17,9 @@
 //! - `instances.rs`: what a service requires of a move
 //! - `drains.rs`: the job that moves or stops all instances of an agent
 //! - `release.rs`: destroys and unreserves what an ended move has left
+//! - `backups/`: the jobs that copy volumes to and from repositories, with the same locks
 
+pub mod backups;
 pub mod drains;
 mod instances;
 mod locks;
@@ -38,12 +40,15 @@ use resources::types::role::Role;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use self::backups::Backups;
 use self::drains::DrainJob;
 use super::agents::Agent;
 use super::command::moves::{MoveCommand, MoveRequest, MoveSubject};
 use super::command::{Effect, Message, Rejection, Response};
 use super::{Moment, State};
 
+/// The start of the ids of the operations that a move orders.
+const MOVE_PREFIX: &str = "move-";
 /// Running moves in the cluster. The leader checks each of them at every tick.
 pub const RUNNING_MOVES_MAX: usize = 256;
 /// The age at which the copy of a waiting move is brought up to date.
@@ -168,6 +173,15 @@ pub(crate) struct Moves {
     ended: PersistentMap<MoveId, Arc<Move>>,
     /// The latest drain of each agent, until the agent is reactivated.
     pub(crate) drains: PersistentMap<CheckpointId, Arc<DrainJob>>,
+    pub(crate) backups: Backups,
+}
+
+/// Evicts first, so that a long job can be read after its end although its id is the lowest.
+fn insert_ended<T>(ended: &mut PersistentMap<MoveId, Arc<T>>, (id, job): (MoveId, T), max: usize) {
+    if let Some(oldest) = ended.first().map(|(id, _)| *id).filter(|_| ended.size() >= max) {
+        ended.remove_mut(&oldest);
+    }
+    ended.insert_mut(id, Arc::new(job));
 }
 
 impl Moves {
@@ -178,17 +192,12 @@ impl Moves {
             return;
         }
         self.running.remove_mut(&job.id);
-        // Evict first, so that a long move can be read after its end although its id is the lowest.
-        let oldest = self.ended.first().map(|(id, _)| *id);
-        if let Some(oldest) = oldest.filter(|_| self.ended.size() >= ENDED_MOVES_MAX) {
-            self.ended.remove_mut(&oldest);
-        }
-        self.ended.insert_mut(job.id, Arc::new(job));
+        insert_ended(&mut self.ended, (job.id, job), ENDED_MOVES_MAX);
     }
 
     fn next_id(&self) -> MoveId {
         let ids = self.running.last().into_iter().chain(self.ended.last()).map(|(id, _)| id.0);
-        MoveId(ids.max().unwrap_or(0) + 1)
+        MoveId(ids.chain(self.backups.last_id.map(|id| id.0)).max().unwrap_or(0) + 1)
     }
 }
 
@@ -249,13 +258,13 @@ impl State {
     fn order_for_move(
         &mut self,
         now: Moment,
-        id: MoveId,
+        (prefix, id): (&str, MoveId),
         agent_id: &AgentId,
         operation: &Operation,
         effects: &mut Vec<Effect>,
     ) -> Result<OperationId, Rejection> {
         let seq = self.known_agent(agent_id)?.next_seq;
-        let operation_id = OperationId::parse(format!("move-{id}-{}.{}", now.index.0, seq.0))
+        let operation_id = OperationId::parse(format!("{prefix}{id}-{}.{}", now.index.0, seq.0))
             .expect("letters, digits, dashes and dots form a valid id");
         effects.extend(self.operate(now, None, agent_id, &operation_id, operation)?.1);
         Ok(operation_id)

@@ -254,6 +254,7 @@ impl State {
     }
 
     fn end_move(&mut self, now: Moment, mut job: Move, phase: Phase) {
+        self.log_move(now, &job, &phase);
         job.request.secret = Secret::default();
         self.moves.insert(Move { phase, copied_at: None, ended_at: Some(now.wall), ..job });
     }

@@ -31,7 +31,7 @@ impl Agent {
     }
 
     fn is_retained(&self, lock: &Lock, part: &Part) -> bool {
-        lock.moved_to().is_some() && self.volume_named_like(&part.resource).is_some()
+        lock.keeps_volumes() && self.volume_named_like(&part.resource).is_some()
     }
 
     pub(super) fn volume_named_like(&self, volume: &Resource) -> Option<&Resource> {
@@ -79,14 +79,18 @@ impl State {
     ) -> Option<Resource> {
         if let Some(volume) = self.agent(agent_id)?.volume_named_like(&part.resource).cloned() {
             let destroy = Operation::Destroy { volumes: vec![volume] };
-            if self.order_for_move(now, id, agent_id, &destroy, effects).is_err() {
+            if self
+                .order_for_move(now, (super::MOVE_PREFIX, id), agent_id, &destroy, effects)
+                .is_err()
+            {
                 return Some(part.resource.clone());
             }
         }
         let mut reserved = part.resource.to_plain_disk();
         while reserved.reservations.len() > part.depth && reserved.is_dynamically_reserved() {
             let unreserve = Operation::Unreserve { resources: vec![reserved.clone()] };
-            match self.order_for_move(now, id, agent_id, &unreserve, effects) {
+            match self.order_for_move(now, (super::MOVE_PREFIX, id), agent_id, &unreserve, effects)
+            {
                 Ok(_) => reserved = reserved.pop_reservation(),
                 Err(Rejection::Overloaded { .. }) => return Some(reserved),
                 // The RESERVE failed on the agent, or an operator has taken the amount since.

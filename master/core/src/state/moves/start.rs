@@ -2,17 +2,20 @@
 //! source has. The work is done on a copy of the state, so a rejection changes nothing.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use resources::cluster::backup::FILL_PREFIX;
 use resources::cluster::transfer::MoveId;
 use resources::operation::Operation;
+use resources::resource::value::Scalar;
 use resources::resource::value::{Range, Ranges, Value};
 use resources::resource::{Disk, DiskSourceKind, ReservationKind, Resource};
 use resources::set::Resources;
 use resources::types::id::{AgentId, OperationId, Principal, VolumeId};
 use resources::types::role::Role;
 
-use super::{Move, Phase, RUNNING_MOVES_MAX};
+use super::{MOVE_PREFIX, Move, Phase, RUNNING_MOVES_MAX};
 use crate::state::agents::Agent;
 use crate::state::command::moves::{MoveRequest, MoveSubject};
 use crate::state::command::{Code, Effect, Rejection, Response};
@@ -20,7 +23,10 @@ use crate::state::frameworks::tasks::dedup_capacity_changes;
 use crate::state::reservations::ownership::locks::{Lock, LockKind, Part};
 use crate::state::reservations::ownership::purges::Scope;
 use crate::state::reservations::safeguards::{SafeguardKind, volume_name};
-use crate::state::services::holdings::{last_serial, split_serial};
+use crate::state::services::Service;
+use crate::state::services::definition::Volume;
+use crate::state::services::holdings::{self, last_serial, owner, split_serial};
+use crate::state::services::ports::{database_ports, labeled_ports, port_set};
 use crate::state::{Moment, State};
 
 fn refusal(agent_id: &AgentId, code: Code) -> Rejection {
@@ -47,6 +53,12 @@ impl Agent {
         }
     }
 
+    fn free_for_move(&self) -> Resources {
+        let mut free = self.total.available(&self.used);
+        free.subtract_all(&self.withheld_unused());
+        free
+    }
+
     /// Checks that an agent can take part in a new move.
     pub(super) fn check_ready_to_move(&self) -> Result<(), Rejection> {
         if !self.presence.is_present() {
@@ -57,6 +69,19 @@ impl Agent {
 }
 
 impl State {
+    /// Returns the ports that would get other numbers in a move to `target`, with their names.
+    #[must_use]
+    pub fn renumbered_ports(
+        &self,
+        request: &MoveRequest,
+        target: &AgentId,
+    ) -> BTreeMap<u64, String> {
+        let agents = self.agent(&request.source).zip(self.agent(target));
+        agents.map_or_else(BTreeMap::new, |(source, target)| {
+            missing_ports(&target.free_for_move(), &source.resources_to_move(&request.subject))
+        })
+    }
+
     pub(super) fn start_move(
         &mut self,
         now: Moment,
@@ -80,8 +105,7 @@ impl State {
         let Some(role) = wanted.first().and_then(Resource::reservation_role).cloned() else {
             return Err(refusal(&source.id, Code::NotOnSource(request.subject.clone())));
         };
-        let volumes: Vec<Resource> =
-            wanted.iter().filter(|it| it.is_persistent_volume()).cloned().collect();
+        let volumes = Vec::from_iter(wanted.iter().filter(|it| it.is_persistent_volume()).cloned());
         self.check_agents_of_move(request)?;
         self.check_subject_of_move(&source, request, &volumes)?;
         self.check_service_keeps(&request.subject, [&source.checkpoint_id, &target], &volumes)
@@ -91,21 +115,23 @@ impl State {
         let (mut draft, id) = (self.clone(), self.moves.next_id());
         let mut effects = draft.release_older_copies(now, &source, &request.target, &volumes);
         let target_agent = draft.known_agent(&request.target)?;
-        let mut copies = wanted.clone();
-        if self.has_budget() && self.service_of_subject(&request.subject).is_some() {
+        let (mut copies, instance) = (wanted.clone(), self.service_of_subject(&request.subject));
+        if self.has_budget() && instance.is_some() {
             copies.iter_mut().for_each(|it| _ = avoid_trashed_ids(target_agent, it));
         }
-        let placed = place(target_agent, &copies)?;
+        let placed =
+            place(target_agent, &copies, instance.filter(|_| self.has_stable_addresses()))?;
         let operation_ids = draft.prepare_target(now, id, request, &placed, &mut effects)?;
-        draft.check_quota_of_move(&request.target, &role, &placed)?;
+        if let Some((role, name, used, limit)) = draft.exceeded_quota(&role, &placed) {
+            return Err(refusal(&request.target, Code::CopyExceedsQuota(role, name, used, limit)));
+        }
 
         let kind = match request.subject {
             MoveSubject::Volume(..) => LockKind::Stopped,
             MoveSubject::Instance { .. } => LockKind::Original,
         };
         let parts = wanted.into_iter().zip(&placed);
-        let parts =
-            parts.map(|(resource, placed)| Part { resource, depth: placed.depth }).collect();
+        let parts = parts.map(|(resource, it)| Part { resource, depth: it.depth }).collect();
         let incoming = Lock { kind: LockKind::Incoming, parts: placed };
         for (agent_id, lock) in [(&source.id, Lock { kind, parts }), (&request.target, incoming)] {
             let agent = draft.agent_mut(agent_id).expect("found above");
@@ -113,7 +139,7 @@ impl State {
             agent.bump_version(now.index);
             effects.push(Effect::CapacityChanged(agent_id.clone()));
         }
-        draft.moves.insert(Move {
+        let job = Move {
             id,
             request: request.clone(),
             principal: principal.cloned(),
@@ -129,7 +155,9 @@ impl State {
             stopped_at: None,
             ended_at: None,
             copied_at: None,
-        });
+        };
+        draft.log_move(now, &job, &job.phase);
+        draft.moves.insert(job);
         *self = draft;
         Ok((Response::MoveStarted { move_id: id }, dedup_capacity_changes(effects)))
     }
@@ -172,6 +200,7 @@ impl State {
         {
             return refuse(Code::AlreadyMoving(subject.clone(), job.id));
         }
+        self.check_no_restore(source, volumes)?;
         source.check_not_moving(volumes)?;
         source.check_no_safeguard(SafeguardKind::Trashed, volumes)?;
         if volumes.iter().filter_map(volume_name).any(|name| !source.is_available(&name)) {
@@ -189,6 +218,32 @@ impl State {
         Ok(())
     }
 
+    /// Issues the operations that reserve and create these parts.
+    pub(super) fn order_parts(
+        &mut self,
+        now: Moment,
+        id: MoveId,
+        agent_id: &AgentId,
+        (placed, to_fill): (&[Part], &[&VolumeId]),
+        effects: &mut Vec<Effect>,
+    ) -> Result<Vec<OperationId>, Rejection> {
+        let mut operations = Vec::new();
+        for Part { resource, depth } in placed {
+            for length in depth + 1..=resource.reservations.len() {
+                let reservations = resource.reservations[..length].to_vec().into();
+                let resources = vec![Resource { reservations, ..resource.to_plain_disk() }];
+                operations
+                    .push((MOVE_PREFIX, Operation::Reserve { resources, source: Vec::new() }));
+            }
+            if let Some(volume_id) = resource.volume_id() {
+                let prefix = if to_fill.contains(&volume_id) { FILL_PREFIX } else { MOVE_PREFIX };
+                operations.push((prefix, Operation::Create { volumes: vec![resource.clone()] }));
+            }
+        }
+        let order = |(prefix, it)| self.order_for_move(now, (prefix, id), agent_id, &it, effects);
+        operations.into_iter().map(order).collect()
+    }
+
     /// Reserves and creates on the target, for the same owners as on the source.
     fn prepare_target(
         &mut self,
@@ -200,20 +255,7 @@ impl State {
     ) -> Result<Vec<OperationId>, Rejection> {
         let source = Arc::clone(self.known_agent(&request.source)?);
         let before = Arc::clone(self.known_agent(&request.target)?);
-        let mut operations = Vec::new();
-        for Part { resource, depth } in placed {
-            for length in depth + 1..=resource.reservations.len() {
-                let reservations = resource.reservations[..length].to_vec().into();
-                let resources = vec![Resource { reservations, ..resource.to_plain_disk() }];
-                operations.push(Operation::Reserve { resources, source: Vec::new() });
-            }
-            if resource.is_persistent_volume() {
-                operations.push(Operation::Create { volumes: vec![resource.clone()] });
-            }
-        }
-        let ids = operations.iter();
-        let ids = ids.map(|it| self.order_for_move(now, id, &request.target, it, effects));
-        let ids = ids.collect::<Result<_, _>>()?;
+        let ids = self.order_parts(now, id, &request.target, (placed, &[]), effects)?;
         let ownership = &mut self.agent_mut(&request.target).expect("found above").ownership;
         let originals = source.resources_to_move(&request.subject);
         for (Part { resource, .. }, original) in placed.iter().zip(&originals) {
@@ -230,27 +272,22 @@ impl State {
         Ok(ids)
     }
 
-    /// Checks the role's limits after the target's reservations were made. Both copies count.
-    fn check_quota_of_move(
+    /// Returns the role, resource, consumption and limit of a quota that the target's new
+    /// reservations exceed. Both copies count.
+    pub(super) fn exceeded_quota(
         &self,
-        target: &AgentId,
         role: &Role,
         placed: &[Part],
-    ) -> Result<(), Rejection> {
-        let top = role.as_str().split('/').next().and_then(|top| Role::parse(top).ok());
-        let Some((role, quota)) = top.as_ref().and_then(|top| Some((top, self.quota(top)?))) else {
-            return Ok(());
-        };
-        let consumption = self.consumption([role]).remove(role).unwrap_or_default();
-        for (name, limit) in &quota.limits.0 {
+    ) -> Option<(Role, String, Scalar, Scalar)> {
+        let role = Role::parse(role.as_str().split('/').next()?).ok()?;
+        let quota = self.quota(&role)?;
+        let consumption = self.consumption([&role]).remove(&role).unwrap_or_default();
+        quota.limits.0.iter().find_map(|(name, limit)| {
             let is_added = |part: &Part| part.depth == 0 && part.resource.name.as_str() == name;
             let consumed = consumption.get(name);
-            if consumed > *limit && placed.iter().any(is_added) {
-                let reason = Code::CopyExceedsQuota(role.clone(), name.clone(), consumed, *limit);
-                return Err(refusal(target, reason));
-            }
-        }
-        Ok(())
+            (consumed > *limit && placed.iter().any(is_added))
+                .then(|| (role.clone(), name.clone(), consumed, *limit))
+        })
     }
 }
 
@@ -265,23 +302,50 @@ fn avoid_trashed_ids(target: &Agent, volume: &mut Resource) -> Option<()> {
     Some(())
 }
 
-/// Chooses the target's counterpart of each resource.
-fn place(target: &Agent, wanted: &[Resource]) -> Result<Vec<Part>, Rejection> {
-    let mut free = target.total.available(&target.used);
-    free.subtract_all(&target.withheld_unused());
-    let mut parts = Vec::new();
-    for resource in wanted {
+/// Returns the definition of a volume of an instance. It is the newest one, so that a move takes
+/// the volume to a newly chosen disk.
+fn defined_volume<'a>(service: &'a Service, resource: &Resource) -> Option<&'a Volume> {
+    let holdings::Part::Volume(name) = owner(resource)?.part else { return None };
+    service.definition.volume(&name)
+}
+
+/// Chooses the target's counterpart of each resource. `instance` is their service and index.
+fn place(
+    target: &Agent,
+    wanted: &[Resource],
+    instance: Option<(&Service, u32)>,
+) -> Result<Vec<Part>, Rejection> {
+    let mut free = target.free_for_move();
+    let mut avoided = Ranges::default();
+    if let Some((service, index)) = instance {
+        let fixed = service.target(index).1.fixed_port_set();
+        let mut lost = missing_ports(&free, wanted).into_keys();
+        if let Some(number) = lost.find(|number| fixed.contains(&port_set([*number]))) {
+            return Err(refusal(&target.id, Code::FixedPortMissing(number)));
+        }
+        // A port that needs a new number must not take that of another one.
+        avoided = port_set(labeled_ports(wanted).into_keys()).union(&fixed);
+    }
+    let avoided =
+        [instance.map_or_else(Ranges::default, |_| avoided.union(&database_ports())), avoided];
+    let volume = |it: &Resource| defined_volume(instance?.0, it).filter(|it| it.disk.is_some());
+    let mut order: Vec<_> = wanted.iter().enumerate().collect();
+    order.sort_by_key(|(_, it)| volume(it).map_or(u8::MAX, Volume::placement_rank));
+    let mut parts = BTreeMap::new();
+    for (position, resource) in order {
         if let Some((role, id)) = target.volume_named_like(resource).and_then(volume_name) {
             let reason = Code::VolumeIdTaken(role, id);
             return Err(refusal(&target.id, reason));
         }
-        let fitting = candidates(&free, resource).filter_map(|entry| take(entry, resource));
+        let volume = volume(resource);
+        let fitting =
+            candidates(&free, resource, volume).filter_map(|it| take(it, resource, &avoided));
         // Prefer what is reserved already, then the same kind of disk, then the smallest MOUNT.
         let best = fitting.min_by_key(|taken| {
             let is_other_kind = disk_kind(taken) != disk_kind(resource);
             (Reverse(taken.reservations.len()), is_other_kind, taken.value.quantity())
         });
-        let taken = best.ok_or_else(|| refusal(&target.id, shortage(&free, resource)))?;
+        let taken = best.ok_or_else(|| refusal(&target.id, shortage(&free, resource, volume)))?;
         free.subtract(&taken);
         let source = taken.disk.as_ref().and_then(|disk| disk.source.clone());
         let disk = match &resource.disk {
@@ -291,9 +355,17 @@ fn place(target: &Agent, wanted: &[Resource]) -> Result<Vec<Part>, Rejection> {
             Some(_) | None => taken.disk,
         };
         let resource = Resource { value: taken.value, disk, ..resource.clone() };
-        parts.push(Part { resource, depth: taken.reservations.len() });
+        parts.insert(position, Part { resource, depth: taken.reservations.len() });
     }
-    Ok(parts)
+    Ok(parts.into_values().collect())
+}
+
+/// Returns the ports of an instance whose numbers are not free, with their names.
+fn missing_ports(free: &Resources, wanted: &[Resource]) -> BTreeMap<u64, String> {
+    let ports = wanted.iter().filter(|it| matches!(it.value, Value::Ranges(_)));
+    let is_free =
+        |port: &Resource| candidates(free, port, None).any(|it| it.value.contains(&port.value));
+    labeled_ports(ports.filter(|port| !is_free(port)))
 }
 
 fn disk_kind(resource: &Resource) -> Option<DiskSourceKind> {
@@ -301,29 +373,36 @@ fn disk_kind(resource: &Resource) -> Option<DiskSourceKind> {
 }
 
 /// Returns the free entries that dynamic reservations can turn into the wanted resource. A whole
-/// MOUNT disk is used only for a volume that has one now.
-fn candidates<'a>(free: &'a Resources, wanted: &'a Resource) -> impl Iterator<Item = &'a Resource> {
-    free.iter().filter(|entry| {
+/// MOUNT disk is used only for a volume that has one now, or whose definition chooses it.
+fn candidates<'a>(
+    free: &'a Resources,
+    wanted: &'a Resource,
+    chooser: Option<&'a Volume>,
+) -> impl Iterator<Item = &'a Resource> {
+    free.iter().filter(move |entry| {
         let missing = wanted.reservations.strip_prefix(&entry.reservations[..]);
         let is_usable_disk = match disk_kind(entry) {
             None | Some(DiskSourceKind::Path) => true,
-            Some(DiskSourceKind::Mount) => disk_kind(wanted) == Some(DiskSourceKind::Mount),
+            Some(DiskSourceKind::Mount) => {
+                chooser.is_some() || disk_kind(wanted) == Some(DiskSourceKind::Mount)
+            }
             Some(DiskSourceKind::Block | DiskSourceKind::Raw) => false,
         };
         entry.name == wanted.name
             && !entry.is_persistent_volume()
             && is_usable_disk
+            && chooser.is_none_or(|volume| volume.allows(entry))
             && missing.is_some_and(|it| it.iter().all(|it| it.kind == ReservationKind::Dynamic))
     })
 }
 
 /// Returns the part of a free entry that serves as the wanted resource. Ports keep their numbers if
-/// those are free.
-fn take(entry: &Resource, wanted: &Resource) -> Option<Resource> {
+/// those are free, and otherwise get numbers outside the first of `avoided` that leaves enough.
+fn take(entry: &Resource, wanted: &Resource, avoided: &[Ranges]) -> Option<Resource> {
     let value = if entry.value.contains(&wanted.value) {
         if entry.is_indivisible() { entry.value.clone() } else { wanted.value.clone() }
     } else if let (Value::Ranges(free), Value::Ranges(wanted)) = (&entry.value, &wanted.value) {
-        Value::Ranges(lowest(free, wanted.count())?)
+        Value::Ranges(avoided.iter().find_map(|it| lowest(&free.difference(it), wanted.count()))?)
     } else {
         return None;
     };
@@ -342,10 +421,13 @@ fn lowest(free: &Ranges, mut count: u64) -> Option<Ranges> {
     (count == 0).then(|| Ranges::from_unsorted(taken))
 }
 
-fn shortage(free: &Resources, wanted: &Resource) -> Code {
+fn shortage(free: &Resources, wanted: &Resource, volume: Option<&Volume>) -> Code {
+    if let Some(Volume { name, disk: Some(disk), .. }) = volume {
+        return Code::ChosenDiskMissing(name.clone(), wanted.value.quantity(), disk.to_string());
+    }
     let needed = Box::new(wanted.clone());
     let is_static = wanted.reservations.iter().any(|it| it.kind == ReservationKind::Static);
-    match candidates(free, wanted).max_by_key(|entry| entry.value.quantity()) {
+    match candidates(free, wanted, None).max_by_key(|entry| entry.value.quantity()) {
         Some(most) => Code::TooLittleFree(needed, Box::new(most.clone())),
         None if is_static => Code::NoStaticFree(needed),
         None => Code::NoneFree(needed),

@@ -9,8 +9,10 @@ use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::state::Moment;
+use crate::state::command::backup::BackupCommand;
 use crate::state::command::moves::{MoveCommand, MoveRequest};
 use crate::state::command::rejection::Rejection;
+use crate::state::command::service::secret::SecretCommand;
 use crate::state::command::{Command, CommandKind, Response, level, limits};
 pub use crate::state::values::{IdempotencyKey, InvalidKey, KeyLimits, KeyQuota, KeyUsage};
 use crate::state::values::{digest, encoded_bytes};
@@ -227,6 +229,13 @@ fn body_digest(command: &Command) -> [u8; 32] {
         CommandKind::Operate { agent_id, operation_id: _, operation } => {
             digest(&("operate", versions, [(agent_id, operation)].as_slice()))
         }
+        CommandKind::Secret(change) => match &**change {
+            // A retry encrypts the same value with another nonce.
+            SecretCommand::Set { id, value, .. } => digest(&("secret", id, &value.fingerprint)),
+            SecretCommand::Delete(_) | SecretCommand::ForceDelete(_) | SecretCommand::Rekey(_) => {
+                digest(&("secret", change))
+            }
+        },
         CommandKind::SetRule(rule) => digest(&("rule", rule)),
         CommandKind::Service(it) => digest(&("service", &it.name, &it.action)),
         CommandKind::Transact { transaction_id: _, members } => {
@@ -237,9 +246,13 @@ fn body_digest(command: &Command) -> [u8; 32] {
             let MoveRequest { subject, target, bytes_per_second, grace, .. } = &**request;
             digest(&("move", subject, target, bytes_per_second, grace))
         }
+        CommandKind::Backup(BackupCommand::Start(it)) => {
+            digest(&("job", &it.service, &it.role, &it.action))
+        }
         kind @ (CommandKind::FormCluster { .. }
         | CommandKind::AnnounceLeader { .. }
         | CommandKind::Move(_)
+        | CommandKind::Backup(_)
         | CommandKind::RegisterAgent(_)
         | CommandKind::Confirm { .. }
         | CommandKind::RecordDivergence { .. }
@@ -265,6 +278,7 @@ fn body_digest(command: &Command) -> [u8; 32] {
         | CommandKind::Deactivate { .. }
         | CommandKind::Reactivate { .. }
         | CommandKind::BindAgent { .. }
+        | CommandKind::Token(_)
         | CommandKind::SetAgentPrincipal { .. }
         | CommandKind::Drain { .. }
         | CommandKind::CompleteDrain { .. }
@@ -273,6 +287,7 @@ fn body_digest(command: &Command) -> [u8; 32] {
         | CommandKind::EmptyTrash { .. }
         | CommandKind::Renew { .. }
         | CommandKind::Purge { .. }
+        | CommandKind::Drill(_)
         | CommandKind::CancelPurge { .. }
         | CommandKind::Restore(_)
         | CommandKind::ChangeMembers(_)

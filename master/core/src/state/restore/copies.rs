@@ -10,7 +10,7 @@ use resources::types::role::Role;
 use crate::state::moves::Phase;
 use crate::state::reservations::safeguards::{SafeguardKind, VolumeName, volume_name};
 use crate::state::services::Discarded;
-use crate::state::services::holdings::{Owner, Part, owner, split_serial};
+use crate::state::services::holdings::{Owner, Part, owner};
 use crate::state::{Agent, State};
 
 /// The key that the copies of one volume share. Those of an instance may differ in their ids.
@@ -41,7 +41,7 @@ pub struct VolumeCopy {
     pub name: VolumeName,
     /// Whether the masters have it in the trash or on its way there.
     pub is_given_up: bool,
-    /// Whether its agent has the CPUs and memory of its instance, and no later copy.
+    /// Whether its agent has the CPUs and memory of its instance.
     pub has_instance: bool,
     pub(super) volume: Resource,
     is_changed: bool,
@@ -59,13 +59,7 @@ fn conflict(mut copies: Vec<VolumeCopy>) -> Option<Vec<VolumeCopy>> {
     // A move that finished after the backup may have made its leftover the only copy.
     let is_needed = |it: &VolumeCopy| it.is_given_up && (it.has_instance || it.is_left_by_move);
     let is_in_doubt = copies.len() > 1 || copies.iter().any(is_needed);
-    // Of two copies on one agent, the one with the higher serial number was created later.
-    let serial = |it: &VolumeCopy| split_serial(&it.volume).map(|(_, serial)| serial);
-    let all = copies.clone();
-    for copy in &mut copies {
-        let is_later = |it: &VolumeCopy| it.agent_id == copy.agent_id && serial(it) > serial(copy);
-        copy.has_instance &= !all.iter().any(is_later);
-    }
+    // Serial numbers decide nothing, because a later volume may be that of an unfinished job.
     copies.sort_by_key(|it| !it.has_instance);
     (is_in_doubt && copies.iter().any(|it| it.is_changed)).then_some(copies)
 }

@@ -127,11 +127,16 @@ impl State {
         if agent.safeguard(&copy.volume).is_some_and(|it| it.kind() == SafeguardKind::Trashed) {
             agent.ownership.safeguards.remove_mut(&copy.name);
         }
+        let recovery = agent.superseded().find(|(_, it)| **it == copy.volume).map(|(id, _)| id);
+        if let Some(id) = recovery {
+            agent.remove_lock(now, id);
+        }
         agent.unclaim(slice::from_ref(&copy.volume));
         agent.bump_version(now.index);
         let (checkpoint_id, (role, volume_id)) = (agent.checkpoint_id.clone(), copy.name.clone());
         let Some(owner) = owner(&copy.volume) else { return };
         let Some(service) = self.services.get_mut(owner.service).map(Arc::make_mut) else { return };
+        service.unfilled.remove(&owner.index);
         service.abandoned.retain(|it| it.index != owner.index || it.checkpoint_id != checkpoint_id);
         service.discarded.remove(&Discarded { checkpoint_id, role, volume_id });
     }
@@ -164,6 +169,9 @@ impl State {
 
     fn finish_restore(&mut self, now: Moment) -> Vec<Effect> {
         self.restore = None;
+        self.resume_accounts();
+        let has_all_agents = self.agents().all(|it| it.restore_stage() == Stage::Current);
+        self.confirm_new_services(now, has_all_agents);
         let (before, mut effects) = (self.snapshot(), Vec::new());
         for old in before.agents().filter(|agent| agent.has_holds()) {
             let Some(agent) = self.agent_mut(&old.id) else { continue };

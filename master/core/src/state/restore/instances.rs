@@ -19,6 +19,21 @@ impl State {
         reason
             .map(|it| format!("the masters were restored, and {it}; see `holdfast restore status`"))
             .or_else(|| self.passed_over(service, holdings, index).map(|it| it.to_string()))
+            .or_else(|| self.clone_hold(service, holdings, index))
+    }
+
+    fn clone_hold(&self, service: &Service, holdings: &Holdings, index: u32) -> Option<String> {
+        let waits = service.unfilled.contains(&index)
+            && self.restore_of(service, index).is_none()
+            && !self.lacking_volumes(service, holdings, index).is_empty();
+        waits.then(|| {
+            let name = service.definition.instance_name(index);
+            format!(
+                "its data was not restored (see `holdfast backup jobs`); use `holdfast service \
+                 restore {name} --backup ID`, or start it empty with `holdfast service replace \
+                 {name}`"
+            )
+        })
     }
 
     fn restore_hold(&self, service: &Service, holdings: &Holdings, index: u32) -> Option<String> {
@@ -58,7 +73,7 @@ impl State {
         })
     }
 
-    fn withholds(&self, site: &Site) -> bool {
+    pub(crate) fn withholds(&self, site: &Site) -> bool {
         let mut names = site.parts.iter().filter_map(|(_, resource)| volume_name(resource));
         let holds = self.agent(&site.agent_id).map(|agent| &agent.ownership.holds);
         holds.is_some_and(|holds| names.any(|name| holds.withheld.contains_key(&name)))

@@ -10,6 +10,7 @@
 //! | scheduled deletions | `Agent::holds_deletions` | the restore is finished |
 //! | starts on a volume | `Agent::withheld` | all agents have reported, and one copy is left |
 //! | new volumes of instances | `State::start_hold` | the restore is finished |
+//! | requests of teams | `Accounts::is_suspended` | the restore is finished |
 //! | pending orders, stops of unknown tasks | `Agent::review_reason` | the agent is reconciled |
 //!
 //! - `agents.rs`: an agent's return and reconciliation
@@ -104,11 +105,14 @@ impl State {
             // These permissions would extend to volumes that were grown or created since.
             let mut service = old.clone();
             service.shrinkable.clear();
+            // The instances may have been ready since, and must not found a second cluster.
+            service.cycle.forget_starts();
             if let Lifecycle::Deleting { deletes_volumes } = &mut service.lifecycle {
                 *deletes_volumes = false;
             }
             self.services.insert_mut(old.name().to_owned(), Arc::new(service));
         }
+        self.mark_accounts_restored();
         self.restore = Some(RestorePhase::Deciding);
         self.update_withheld();
     }
@@ -135,6 +139,7 @@ impl State {
                 | CommandKind::EmptyTrash { .. }
                 | CommandKind::Service(_)
                 | CommandKind::Move(_)
+                | CommandKind::Backup(_)
                 | CommandKind::Restore(_)
         );
         if self.is_restore_open() && may_change_copies {

@@ -7,6 +7,7 @@ use resources::task::framework::FrameworkInfo;
 use resources::types::id::{FrameworkId, Principal};
 use resources::types::raw_message::RawMessage;
 
+use super::cycle::Cycle;
 use super::definition::{DEFAULT_USER, DEFINITION_BYTES_MAX, Definition, INSTANCES_MAX, PEERS_MAX};
 use super::holdings::{Holdings, Site};
 use super::record::{Lifecycle, Rollout, Service};
@@ -41,7 +42,7 @@ impl Service {
         rollout.definitions.insert(self.revision, Arc::clone(&self.definition));
         rollout.remove(|_| false);
         if state.has_budget() {
-            rollout.checked.extend(self.definition.health.as_ref().map(|_| self.revision));
+            rollout.checked.extend(self.definition.has_check().then_some(self.revision));
             rollout.overrides_budget = false;
         }
         if rollout.definitions.len() > REVISIONS_MAX {
@@ -61,6 +62,7 @@ impl Service {
             let (revision, definition) = self.target(index);
             let is_unchanged = revision != self.revision
                 && self.parse_task_id(&task.task_id) == Some((index, revision))
+                && self.pinned_secrets(revision).is_none()
                 && !definition.needs_restart(&self.definition);
             let written = self.split_task_id(&task.task_id);
             if let Some((_, written)) = written.filter(|_| is_unchanged && is_selected(index)) {
@@ -89,6 +91,7 @@ impl Rollout {
         self.behind.retain(|index, _| !is_selected(*index));
         let used: BTreeSet<u64> = self.behind.values().copied().collect();
         self.definitions.retain(|revision, _| used.contains(revision));
+        self.secrets.retain(|revision, _| used.contains(revision));
     }
 }
 
@@ -113,6 +116,7 @@ impl State {
         principal: Option<&Principal>,
         definition: &Definition,
     ) -> Result<Revised, ServiceRefusal> {
+        self.check_secrets(definition)?;
         if self.services.size() >= SERVICES_MAX {
             return Err(ServiceRefusal::Busy(Code::TooManyServices(SERVICES_MAX).into()));
         }
@@ -127,6 +131,10 @@ impl State {
             shrinkable: BTreeSet::new(),
             abandoned: Vec::new(),
             discarded: BTreeSet::new(),
+            cycle: Cycle::default(),
+            has_hostnames: self.has_stable_addresses(),
+            history: Vec::new(),
+            unfilled: BTreeSet::new(),
             restarts: BTreeSet::new(),
             freezes: BTreeMap::new(),
             aliases: BTreeMap::new(),
@@ -157,6 +165,7 @@ impl State {
         if !losses.is_empty() && !allows_data_loss {
             return Err(ServiceRefusal::DataLoss(losses));
         }
+        self.check_secrets(new)?;
         self.check_growth(old, &sites, principal, new)?;
         let mut service = old.clone();
         if old.definition.needs_restart(new) || !is_active {

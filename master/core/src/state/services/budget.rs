@@ -57,12 +57,30 @@ impl Service {
         self.freezes.values().any(|it| it.task_id == *task_id && now < it.until)
     }
 
-    /// Returns whether the log shows a task as running and, if it has a check, as passing it.
+    /// Returns whether the log shows a task as running and, if it has checks, as passing them.
     #[must_use]
     pub fn is_passing(&self, task: &Task) -> bool {
-        let healthy = task.status().and_then(|status| status.healthy);
-        let is_healthy = healthy.unwrap_or_else(|| !self.has_check(&task.task_id));
-        task.state == TaskState::Running && task.kill.is_none() && is_healthy
+        task.state == TaskState::Running && task.kill.is_none() && self.passes_checks(task)
+    }
+
+    /// Returns whether a task's last status shows each of its checks as passed.
+    pub(crate) fn passes_checks(&self, task: &Task) -> bool {
+        let (healthy, ready) = (
+            task.status().and_then(|status| status.healthy),
+            task.status().and_then(|it| it.passes_check()),
+        );
+        let definition = self.parse_task_id(&task.task_id).and_then(|(index, revision)| {
+            let (target, definition) = self.target(index);
+            (target == revision).then_some(definition)
+        });
+        match definition {
+            Some(it) => {
+                healthy.unwrap_or(it.health.is_none()) && ready.unwrap_or(it.ready.is_none())
+            }
+            // The task is about to be updated, and its definition is no longer stored.
+            None if healthy.or(ready).is_none() => !self.has_check(&task.task_id),
+            None => healthy != Some(false) && ready != Some(false),
+        }
     }
 }
 
@@ -82,6 +100,9 @@ impl<'a> Budget<'a> {
         let have_run: BTreeSet<u32> =
             ended.filter_map(|it| Some(service.parse_task_id(&it.task_id)?.0)).collect();
         let outage = |index: u32| {
+            if service.is_stopped(index) {
+                return Some(Outage::Stopped);
+            }
             let Some(task) = tasks.get(&index) else {
                 // An instance that never found room is no member yet, unless the others need its
                 // address in order to start again.
@@ -117,6 +138,7 @@ impl<'a> Budget<'a> {
     pub fn is_down(&self, index: u32) -> bool {
         let outage = self.outages.get(&index);
         index >= self.service.desired()
+            || self.service.is_stopped(index)
             || matches!(outage, Some(Outage::Down | Outage::Stopping | Outage::Unhealthy))
     }
 
@@ -136,10 +158,12 @@ impl<'a> Budget<'a> {
         let is_exempt = match cause {
             Disruption::Update => is_forced || self.is_down(index),
             Disruption::Freeze => is_frozen || self.is_down(index),
-            Disruption::Restart | Disruption::Move | Disruption::Replace => self.is_down(index),
+            Disruption::Restart | Disruption::Move | Disruption::Restore | Disruption::Replace => {
+                self.is_down(index)
+            }
             // The instance was serving when the drain began, and a drain keeps it down. A crash or
             // one failed check while it waits must not turn into a lasting loss of the quorum.
-            Disruption::Drain => false,
+            Disruption::Drain => service.is_stopped(index),
         };
         let others = self.outages.len() - usize::from(!self.is_available(index));
         if is_exempt || !is_frozen && others < max_unavailable as usize {
@@ -200,6 +224,9 @@ impl State {
             (Disruption::Restart, Some(id)) => service.restarts.contains(id),
             (Disruption::Move, Some(_)) => {
                 self.move_of_instance(&name()).is_some_and(|job| self.awaits_stop(job))
+            }
+            (Disruption::Restore, Some(_)) => {
+                self.restore_of(service, index).is_some_and(|job| self.job_awaits_stop(job))
             }
             (Disruption::Replace | Disruption::Freeze, _) | (_, None) => false,
         }

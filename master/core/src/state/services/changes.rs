@@ -10,6 +10,12 @@ impl Definition {
         self.volumes.iter().find(|volume| volume.name == name)
     }
 
+    /// Returns whether the instances have a health or readiness check.
+    #[must_use]
+    pub const fn has_check(&self) -> bool {
+        self.health.is_some() || self.ready.is_some()
+    }
+
     /// Describes the data that the new definition would lose, one line each.
     pub(super) fn losses(&self, new: &Self) -> Vec<Message> {
         if self.role != new.role && !self.volumes.is_empty() {

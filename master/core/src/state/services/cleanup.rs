@@ -17,7 +17,7 @@ use crate::state::reservations::safeguards::SafeguardAction;
 use crate::state::{Moment, State};
 
 /// How long a discarded volume can be restored.
-const TRASH_GRACE: Duration = Duration::from_secs(24 * 3_600);
+pub(crate) const TRASH_GRACE: Duration = Duration::from_secs(24 * 3_600);
 
 /// The cleanup steps that are possible now.
 struct Cleanup {
@@ -41,7 +41,7 @@ impl Service {
     }
 
     /// Gives up a site. An earlier `is_forced` stays.
-    pub(super) fn abandon(&mut self, site: &Site, is_forced: bool) {
+    pub(crate) fn abandon(&mut self, site: &Site, is_forced: bool) {
         let is_forced = is_forced || self.abandonment(site).is_some_and(|it| it.is_forced);
         let (index, checkpoint_id) = (site.index, site.checkpoint_id.clone());
         self.abandoned.retain(|it| it.index != index || it.checkpoint_id != checkpoint_id);
@@ -131,6 +131,7 @@ impl State {
         }
         if record.as_ref().is_none_or(|record| record.lifecycle == Lifecycle::Deleted) {
             effects.extend(self.remove_framework(now, &service.framework_id, None).1);
+            self.events.remove_mut(name);
         }
         match record {
             Some(record) => self.services.insert_mut(name.to_owned(), Arc::new(record)),

@@ -4,19 +4,29 @@
 //! - `record.rs`: the record of a service
 //! - `holdings.rs`: finds the reservations and volumes of instances by their labels
 //! - `apply.rs`, `changes.rs`: applies and compares definitions
+//! - `history.rs`: the last definitions of a service
 //! - `budget.rs`: the disruption budget, which every voluntary stop passes
+//! - `cycle.rs`: the reasons for starts and stops, and stopped instances
 //! - `placement.rs`: checks agents against placement constraints
+//! - `ports.rs`: matches reserved ports with those of a definition
+//! - `secrets.rs`: encrypted secrets, and the updates that their changes start
 //! - `unlabeled.rs`: volumes that an instance would pass over
+//! - `volumes.rs`: the disks and ids of new volumes
 //! - `cleanup.rs`: trashes volumes and ends deletions
 
 mod apply;
 pub mod budget;
 mod changes;
 mod cleanup;
+pub mod cycle;
+mod history;
 pub mod holdings;
 mod placement;
+pub mod ports;
 mod record;
+pub mod secrets;
 mod unlabeled;
+mod volumes;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,6 +34,8 @@ use std::time::Duration;
 
 use resources::types::id::{FrameworkId, Principal};
 
+pub(crate) use self::cleanup::TRASH_GRACE;
+pub use self::history::ServiceVersion;
 use self::holdings::Holdings;
 pub use self::record::{Abandoned, Discarded, Home, Lifecycle, Rollout, Service};
 use super::command::rejection::Rejection;
@@ -114,15 +126,21 @@ impl State {
         }
         let Revised { mut service, change, differences } =
             self.revise(principal, command).map_err(refuse)?;
+        self.revise_cycle(now, &mut service, &command.action);
         let mut effects = self.sync_framework(now, &mut service).map_err(refuse)?;
         if let ServiceAction::Restart { instance: Some(instance) } = &command.action {
             effects.extend(self.restart(&mut service, instance, command.overrides_budget));
         } else if let Some(rollout) = &mut service.rollout {
             rollout.overrides_budget |= command.overrides_budget;
         }
+        if matches!(command.action, ServiceAction::Apply { .. }) {
+            self.record_version(now, &mut service);
+        }
         let outcome = ServiceOutcome { change, revision: service.revision, differences };
         self.services.insert_mut(name.clone(), Arc::new(service));
+        self.log_request(now, principal, command, &outcome);
         effects.extend(self.review_moves_of_service(now, name));
+        effects.extend(self.review_jobs_of_service(now, name, &command.action));
         if change == ServiceChange::Deleted {
             effects.extend(self.clean_up_service(now, name));
         }
@@ -192,8 +210,12 @@ impl State {
             return Err(ServiceRefusal::Busy(Code::ConcurrentChange.into()));
         }
         let mut revised = match (&command.action, old) {
-            (ServiceAction::Apply { definition, allows_data_loss }, _) => {
+            (ServiceAction::Apply { definition, allows_data_loss, based_on }, _) => {
+                if let Some(digest) = based_on {
+                    old.ok_or(ServiceRefusal::Unknown)?.check_edit(digest)?;
+                }
                 apply::check(definition)?;
+                self.check_after(definition)?;
                 match old {
                     Some(old) => {
                         self.updated_service(old, principal, (definition, *allows_data_loss))?
@@ -227,6 +249,7 @@ impl State {
         if deletes_volumes {
             let holdings = Holdings::of(self, old.name());
             let sites = old.all_sites(&holdings);
+            service.unfilled.clear();
             service.discard(self, &sites, |_| true);
             self.check_unprotected(&service)?;
             for site in sites.iter().filter(|site| self.agent(&site.agent_id).is_none()) {
@@ -272,12 +295,23 @@ impl State {
                     (before != *instances).then(|| Code::Scaled(before, *instances).into()),
                 )
             }
+            ServiceAction::Suspend { instance, is_forced } => {
+                service.suspend(self, instance.as_ref(), *is_forced)?
+            }
+            ServiceAction::Resume { instance, is_forced } => {
+                service.resume(self, instance.as_ref(), *is_forced)?
+            }
+            ServiceAction::Restart { instance: None } if old.is_all_stopped() => {
+                return Err(ServiceRefusal::Busy(Code::Stopped(old.name().to_owned()).into()));
+            }
             ServiceAction::Restart { instance: None } => {
                 service.start_rollout(self)?;
                 vec![Code::AllRestart.into()]
             }
             ServiceAction::Restart { instance: Some(instance) } => {
-                old.desired_index(instance)?;
+                if old.is_stopped(old.desired_index(instance)?) {
+                    return Err(ServiceRefusal::Busy(Code::Stopped(instance.clone()).into()));
+                }
                 vec![Code::Restarts(instance.clone()).into()]
             }
             ServiceAction::CancelRestart { instance } => {
@@ -327,6 +361,7 @@ impl State {
                 lines.push(Code::LeavesAgent(instance.to_owned(), site.agent_id.clone()).into());
             }
         }
+        service.unfilled.remove(&index);
         // A deletion that keeps the volumes also keeps those of a replaced instance.
         if old.lifecycle == Lifecycle::Active {
             service.discard(self, &sites, |_| true);
@@ -346,6 +381,29 @@ impl State {
             volume.and_then(|volume| agent.safeguard(volume)) == Some(&Safeguard::Protected)
         });
         protected.map_or(Ok(()), |it| Err(ServiceRefusal::Protected(it.volume_id.clone())))
+    }
+
+    /// Returns the services that run as a principal.
+    pub fn services_of<'a>(&'a self, owner: &'a Principal) -> impl Iterator<Item = &'a Service> {
+        let current = self.services().filter(|it| it.lifecycle != Lifecycle::Deleted);
+        current.filter(move |it| it.principal.as_ref() == Some(owner))
+    }
+
+    /// Gives the services of a principal to another, without a restart.
+    pub(super) fn transfer_services(
+        &mut self,
+        now: Moment,
+        from: &Principal,
+        to: Option<&Principal>,
+    ) -> Vec<Effect> {
+        let (before, mut effects) = (self.snapshot(), Vec::new());
+        for old in before.services().filter(|it| it.principal.as_ref() == Some(from)) {
+            let mut service = Service { principal: to.cloned(), ..old.clone() };
+            // Only a new service can be refused a framework.
+            effects.extend(self.sync_framework(now, &mut service).unwrap_or_default());
+            self.services.insert_mut(old.name().to_owned(), Arc::new(service));
+        }
+        effects
     }
 
     /// Gives a service that is not deleted a framework of its principal.

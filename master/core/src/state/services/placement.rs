@@ -1,13 +1,16 @@
 //! Decides whether an agent satisfies the placement constraints of a service.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use resources::cluster::message::AttributeValue;
+use resources::resource::{DiskSourceKind, Resource};
 
 use super::Service;
-use super::definition::{Placement, Spread};
+use super::definition::{DiskChoice, Placement, Spread, Volume};
 use super::holdings::{Holdings, Part, Site};
 use crate::state::agents::Agent;
+use crate::state::command::level;
 use crate::state::{Code, Message, State};
 
 fn attribute(agent: &Agent, name: &str) -> Option<String> {
@@ -53,6 +56,32 @@ impl Placement {
     }
 }
 
+impl Volume {
+    /// Returns whether the volume may be placed on a disk.
+    #[must_use]
+    pub fn allows(&self, disk: &Resource) -> bool {
+        let source = disk.disk_source();
+        self.disk.as_ref().is_none_or(|choice| match choice {
+            DiskChoice::Root => source.is_none(),
+            DiskChoice::Path => source.is_some_and(|it| it.kind == DiskSourceKind::Path),
+            DiskChoice::Mount => source.is_some_and(|it| it.kind == DiskSourceKind::Mount),
+            DiskChoice::At(root) => {
+                source.and_then(|it| it.root.as_ref()).map(Path::new) == Some(Path::new(root))
+            }
+        })
+    }
+
+    /// Returns a key by which volumes with a narrower choice of disks are placed first.
+    #[must_use]
+    pub const fn placement_rank(&self) -> u8 {
+        match self.disk {
+            Some(DiskChoice::Root | DiskChoice::At(_)) => 0,
+            Some(DiskChoice::Path | DiskChoice::Mount) => 1,
+            None => 2,
+        }
+    }
+}
+
 impl Site {
     /// Returns whether the instance can run here, as opposed to having only kept volumes.
     #[must_use]
@@ -62,6 +91,10 @@ impl Site {
 }
 
 impl State {
+    pub(crate) const fn has_stable_addresses(&self) -> bool {
+        self.level >= level::STABLE_ADDRESSES
+    }
+
     /// Returns the failure domains that the selected instances have or are moving to. `is_selected`
     /// gets an index, and whether that instance occupies the domain and has not only volumes there.
     #[must_use]
@@ -87,6 +120,11 @@ impl State {
             let index = service.index_of(job.instance()?)?;
             self.agent_by_checkpoint(&job.target).filter(|_| is_selected(index, true))
         });
+        let restores = self.running_jobs().filter(|job| {
+            job.kind.switches() && job.service == service.name() && is_selected(job.index, true)
+        });
+        let targets =
+            targets.chain(restores.filter_map(|job| self.agent_by_checkpoint(&job.agent)));
         let agents = homes.filter_map(|site| self.agent(&site.agent_id)).chain(targets);
         agents.filter_map(|agent| placement.domain(agent)).collect()
     }

@@ -9,7 +9,9 @@ use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
 
 use super::budget::Freeze;
+use super::cycle::Cycle;
 use super::definition::Definition;
+use super::history::ServiceVersion;
 use super::holdings::{Holdings, Part, Site};
 use crate::state::State;
 
@@ -36,6 +38,19 @@ pub struct Service {
     pub abandoned: Vec<Abandoned>,
     /// Volumes that go to the trash as soon as they are unused.
     pub discarded: BTreeSet<Discarded>,
+    /// The reasons for starts, and the stopped instances.
+    #[serde(default, skip_serializing_if = "Cycle::is_empty")]
+    pub cycle: Cycle,
+    /// Whether containers get their instance's name as hostname. Those of an older service keep
+    /// their agent's, under which they may have stored data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_hostnames: bool,
+    /// The last definitions, ending with the current one. See [`Self::versions`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub history: Vec<ServiceVersion>,
+    /// The instances of a clone that lack their data, and must not get empty volumes.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unfilled: BTreeSet<u32>,
     /// Tasks whose restart waits for the disruption budget.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub restarts: BTreeSet<TaskId>,
@@ -70,12 +85,15 @@ pub struct Rollout {
     pub behind: BTreeMap<u32, u64>,
     /// The definitions of those revisions.
     pub definitions: BTreeMap<u64, Arc<Definition>>,
+    /// For each of those revisions, the versions of its secrets that have changed since, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secrets: BTreeMap<u64, BTreeMap<String, u64>>,
     /// Whether any instance has been switched to the current revision.
     pub has_started: bool,
     /// Whether instances stop regardless of the disruption budget.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub overrides_budget: bool,
-    /// The earlier revisions that have a health check. Their tasks outlast `definitions`.
+    /// The earlier revisions that have a check. Their tasks outlast `definitions`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub checked: BTreeSet<u64>,
 }
@@ -165,12 +183,12 @@ impl Service {
         Some((index, alias.map_or(revision, |(_, current)| *current)))
     }
 
-    /// Returns whether a task was launched with a health check.
+    /// Returns whether a task was launched with a health or readiness check.
     #[must_use]
     pub fn has_check(&self, task_id: &TaskId) -> bool {
         let Some((index, revision)) = self.parse_task_id(task_id) else { return false };
         match self.target(index) {
-            (target, definition) if target == revision => definition.health.is_some(),
+            (target, definition) if target == revision => definition.has_check(),
             _ => self.rollout.as_ref().is_some_and(|it| it.checked.contains(&revision)),
         }
     }

@@ -3,18 +3,27 @@
 //!
 //! - `agents.rs`: presence, activation and reconciliation
 //! - `operations.rs`: operations, transactions, membership changes and tasks
+//! - `drills.rs`: the steps of live drills
 //! - `keys.rs`: idempotency keys
+//! - `principals.rs`: changes to principals
 //! - `reservations.rs`: safeguards, leases and purges
 //! - `rules.rs`: cluster-wide settings
+//! - `tokens.rs`: join tokens
 
 mod agents;
+mod drills;
 mod keys;
 mod operations;
+mod principals;
 mod reservations;
 mod rules;
+mod tokens;
 
 pub use self::agents::*;
+pub use self::drills::*;
 pub use self::keys::*;
 pub use self::operations::*;
+pub use self::principals::*;
 pub use self::reservations::*;
 pub use self::rules::*;
+pub use self::tokens::*;

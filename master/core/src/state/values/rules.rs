@@ -23,6 +23,8 @@ pub enum Rule {
     Acls(AclUpdate),
     /// The role guard of a role.
     Guard(GuardUpdate),
+    /// A principal that is created at run time.
+    Principal(Box<super::PrincipalUpdate>),
 }
 
 impl fmt::Display for Rule {
@@ -33,6 +35,7 @@ impl fmt::Display for Rule {
             Self::Maintenance(update) => update.fmt(f),
             Self::Acls(update) => update.fmt(f),
             Self::Guard(update) => update.fmt(f),
+            Self::Principal(update) => update.fmt(f),
         }
     }
 }

@@ -329,6 +329,7 @@ pub(crate) fn registration(work_dir: &str, line: &Line<'_>) -> Registration {
         checkpoint_id: CheckpointId::parse(work_dir).unwrap(),
         boot_counter: line.number("boot", 1),
         transfer_scheme: line.named.get("transfers").map(|_| Scheme::Http),
+        features: Default::default(),
         process_nonce: line.named.get("nonce").map(|text| text.parse().unwrap()),
         agent_id: line.named.get("id").map(|id| AgentId::parse(*id).unwrap()),
         fence,

@@ -4,13 +4,16 @@ use std::sync::Arc;
 
 use http::StatusCode;
 use resources::cluster::message::Registration;
-use resources::types::id::Principal;
+use resources::types::id::{CheckpointId, Principal};
 use tonic::Status;
 
+use crate::api::request::ClientCertified;
 use crate::api::request::audit_buffer::AuditBuffer;
+use crate::api::write::join::issuer;
 use crate::auth::{Authenticator, Authorizer};
-use crate::config::Config;
+use crate::config::{Config, Identities};
 use crate::leader::Handle;
+use crate::state::agents::tokens::TokenRefusal;
 use crate::state::command::SourceAddr;
 
 /// The checks that an agent must pass before its messages reach the leader.
@@ -18,7 +21,7 @@ pub(super) struct Admission {
     handle: Handle,
     authenticator: Authenticator,
     authorizer: Authorizer,
-    requires_certificates: bool,
+    identities: Identities,
     requires_domain: bool,
     audit_buffer: Arc<AuditBuffer>,
 }
@@ -29,20 +32,53 @@ impl Admission {
             handle,
             authenticator: config.authenticator.clone(),
             authorizer: config.authorizer.clone(),
-            requires_certificates: config.identities.requires_agent_certs,
+            identities: config.identities.clone(),
             requires_domain: config.description.requires_agent_domain,
             audit_buffer,
         }
     }
 
-    /// Authenticates a new session and returns its principal.
+    /// Authenticates a stream beside a session, and returns its principal.
     pub(super) async fn authenticate(
         &self,
         source: &SourceAddr,
-        has_certificate: bool,
+        certified: Option<&ClientCertified>,
         header: Option<&str>,
     ) -> Result<Option<Principal>, Status> {
-        if self.requires_certificates && !has_certificate {
+        let principal = self.identify(source, certified, header).await?;
+        self.check_not_revoked(source, certified)?;
+        Ok(principal)
+    }
+
+    fn check_not_revoked(
+        &self,
+        source: &SourceAddr,
+        certified: Option<&ClientCertified>,
+    ) -> Result<(), Status> {
+        let token = certified.and_then(|it| self.handle.token(&it.issued.as_ref()?.grant.token_id));
+        match token.filter(|it| it.is_revoked) {
+            Some(it) => {
+                Err(self.deny(source, it.principal.as_ref(), &TokenRefusal::Revoked.to_string()))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the principal of a new session. `authorize` checks whether it is revoked.
+    pub(super) async fn identify(
+        &self,
+        source: &SourceAddr,
+        certified: Option<&ClientCertified>,
+        header: Option<&str>,
+    ) -> Result<Option<Principal>, Status> {
+        if let Some(issued) = certified.and_then(|it| it.issued.as_ref()) {
+            return match Box::pin(issuer::identify(&self.handle, &self.identities, issued)).await {
+                Ok(Some(token)) => Ok(token.principal),
+                Ok(None) => Err(Status::unavailable("this master does not lead")),
+                Err(refusal) => Err(self.deny(source, None, &refusal.to_string())),
+            };
+        }
+        if self.identities.requires_agent_certs && certified.is_none() {
             let reason = "an agent must present a certificate (--tls-cert)";
             return Err(self.deny(source, None, reason));
         }
@@ -63,8 +99,13 @@ impl Admission {
         &self,
         source: &SourceAddr,
         principal: Option<&Principal>,
+        certified: Option<&ClientCertified>,
         registration: &Registration,
     ) -> Result<(), Status> {
+        // The leader refuses a gone agent in a way that makes it stop its tasks.
+        if !self.handle.is_gone(&registration.checkpoint_id) {
+            self.check_not_revoked(source, certified)?;
+        }
         if let Err(forbidden) = self.authorizer.registration(principal, registration) {
             return Err(self.deny(source, principal, &forbidden.to_string()));
         }
@@ -72,11 +113,21 @@ impl Admission {
             let reason = "the masters have --require-agent-domain; start the agent with --domain";
             return Err(self.deny(source, principal, reason));
         }
+        self.check_owner(source, principal, &registration.checkpoint_id)
+    }
+
+    /// Checks that an agent does not belong to another principal.
+    pub(super) fn check_owner(
+        &self,
+        source: &SourceAddr,
+        principal: Option<&Principal>,
+        checkpoint_id: &CheckpointId,
+    ) -> Result<(), Status> {
         // With authentication switched off no agent could prove its principal.
         if !self.authenticator.has_credentials() {
             return Ok(());
         }
-        match self.handle.bound_principal(&registration.checkpoint_id) {
+        match self.handle.bound_principal(checkpoint_id) {
             Some((agent_id, bound)) if Some(&bound) != principal => {
                 let reason = format!(
                     "agent {agent_id} belongs to another principal; to move it, run: holdfast \

@@ -15,10 +15,12 @@ use http::HeaderMap;
 use hyper::body::{Body, Frame};
 use prost::Message;
 use proto::convert::agent::master_to_wire;
+use resources::cluster::message::MasterMessage;
 use thiserror::Error;
 use tokio::sync::oneshot;
 use tonic::Status;
 
+use crate::api::grpc::secrets::SessionToken;
 use crate::leader::Fenced;
 
 /// The size of a frame header.
@@ -94,11 +96,23 @@ pub(super) struct Outbound {
     messages: mpsc::Receiver<Fenced>,
     /// Yields the error status if the session was rejected. `None` once the trailer is sent.
     close_status: Option<oneshot::Receiver<Status>>,
+    token: Option<SessionToken>,
 }
 
 impl Outbound {
-    pub(super) fn new(messages: mpsc::Receiver<Fenced>, reason: oneshot::Receiver<Status>) -> Self {
-        Self { messages, close_status: Some(reason) }
+    pub(super) fn new(
+        messages: mpsc::Receiver<Fenced>,
+        reason: oneshot::Receiver<Status>,
+        token: Option<SessionToken>,
+    ) -> Self {
+        Self { messages, close_status: Some(reason), token }
+    }
+
+    fn push(&self, message: &Fenced, out: &mut Vec<u8>) {
+        if let (Some(token), MasterMessage::Welcome { agent_id, .. }) = (&self.token, &*message.1) {
+            token.admit(agent_id);
+        }
+        append(&master_to_wire(&message.0, &message.1), out);
     }
 
     /// Returns the queued messages, framed, or `None` when the channel is closed.
@@ -107,11 +121,11 @@ impl Outbound {
             return Poll::Ready(None);
         };
         let mut joined = Vec::new();
-        append(&master_to_wire(&first.0, &first.1), &mut joined);
+        self.push(&first, &mut joined);
         while joined.len() < COALESCE_BYTES
             && let Ok(next) = self.messages.try_recv()
         {
-            append(&master_to_wire(&next.0, &next.1), &mut joined);
+            self.push(&next, &mut joined);
         }
         Poll::Ready(Some(joined.into()))
     }
@@ -151,7 +165,7 @@ mod tests {
     use proptest::collection::vec;
     use proptest::prelude::*;
     use proto::holdfast::agent::MasterEnvelope;
-    use resources::cluster::message::{Fence, MasterMessage};
+    use resources::cluster::message::Fence;
     use resources::types::id::{ClusterId, Incarnation, Seq, Term};
     use tonic::codec::Codec as _;
     use tonic::{Code, Streaming};
@@ -228,7 +242,7 @@ mod tests {
         drop(sender);
         close_status.send(Status::permission_denied("not for rôle 'ads'\n")).unwrap();
 
-        let sent = Outbound::new(messages, reason).collect().await.unwrap();
+        let sent = Outbound::new(messages, reason, None).collect().await.unwrap();
         let status = Status::from_header_map(sent.trailers().unwrap()).unwrap();
         assert_eq!(status.code(), Code::PermissionDenied);
         assert_eq!(status.message(), "not for rôle 'ads'\n");

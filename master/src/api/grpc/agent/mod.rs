@@ -3,10 +3,12 @@
 //!
 //! - `admission.rs`: authentication and authorization
 //! - `frames.rs`: gRPC message framing, with a limit of 16 MiB per message
+//! - `names/`: the stream of DNS names beside a session
 //! - `queue.rs`: staggers reconnects after a failover
 
 mod admission;
 mod frames;
+pub(crate) mod names;
 mod queue;
 
 use std::pin::Pin;
@@ -20,11 +22,11 @@ use futures::Stream;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Request, Response};
 use hyper::body::{Body as _, Incoming};
-use proto::convert::agent::{ACCEPTS_USAGE, MASTER_HOSTNAME};
+use proto::convert::agent::{ACCEPTS_USAGE, MASTER_HOSTNAME, TERM};
 use proto::holdfast::agent::AgentEnvelope;
 use proto::holdfast::agent::agent_service_server::SERVICE_NAME;
 use resources::cluster::message::AgentMessage;
-use resources::types::id::Principal;
+use resources::types::id::{Principal, Term};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -34,6 +36,7 @@ use tonic::{Extensions, Status};
 use self::admission::Admission;
 use self::frames::{Inbound, Outbound};
 use self::queue::{ReconnectQueue, ReconnectSlot};
+use super::secrets::{SessionToken, Tokens};
 use crate::api::request::ClientCertified;
 use crate::api::request::audit_buffer::AuditBuffer;
 use crate::config::Config;
@@ -49,6 +52,8 @@ pub(crate) const LEADER: &str = "holdfast-leader";
 
 /// The metadata key for the agent's reconnect delay after it loses this session, in milliseconds.
 const RECONNECT_DELAY_KEY: &str = "holdfast-return-after-ms";
+/// The metadata key that tells an agent to open the stream of names.
+const SERVES_NAMES_KEY: &str = "holdfast-serves-names";
 
 /// `holdfast.agent.AgentService`, on which agents open their sessions.
 pub(crate) struct AgentGrpcService {
@@ -56,6 +61,7 @@ pub(crate) struct AgentGrpcService {
     admission: Arc<Admission>,
     queue: Arc<ReconnectQueue>,
     hostname: Option<HeaderValue>,
+    pub(crate) tokens: Tokens,
 }
 
 impl NamedService for AgentGrpcService {
@@ -67,11 +73,17 @@ impl AgentGrpcService {
         Self {
             admission: Arc::new(Admission::new(handle.clone(), config, audit_buffer)),
             handle,
+            tokens: Tokens::default(),
             queue: ReconnectQueue::new(config.agent_ping_timeout),
             hostname: HeaderValue::from_str(&config.description.hostname)
                 .ok()
                 .filter(|name| name != config.advertise.host()),
         }
+    }
+
+    /// Returns the service for names, which admits the same agents.
+    pub(crate) fn name_service(&self) -> names::NameGrpcService {
+        names::NameGrpcService::new(self.handle.clone(), Arc::clone(&self.admission))
     }
 
     /// Handles a call to the service.
@@ -83,13 +95,14 @@ impl AgentGrpcService {
     }
 
     async fn session(&self, request: Request<Incoming>) -> Result<Response<Body>, Status> {
+        let token = SessionToken::of(request.headers(), &self.tokens);
         let (head, body) = request.into_parts();
         let source = source(&head.extensions);
-        let has_certificate = head.extensions.get::<ClientCertified>().is_some();
+        let certified = head.extensions.get::<ClientCertified>().cloned();
         let header = authorization(&MetadataMap::from_headers(head.headers))?;
         let principal =
-            self.admission.authenticate(&source, has_certificate, header.as_deref()).await?;
-        self.check_leader().await?;
+            self.admission.identify(&source, certified.as_ref(), header.as_deref()).await?;
+        let term = self.check_leader().await?;
         let (close_status, close_receiver) = oneshot::channel();
         let slot = self.queue.join();
         let wait_ms = slot.wait_ms();
@@ -97,6 +110,7 @@ impl AgentGrpcService {
             body,
             inbound: Inbound::default(),
             principal: principal.clone(),
+            certified,
             source: source.clone(),
             admission: Arc::clone(&self.admission),
             close_status: Some(close_status),
@@ -107,28 +121,30 @@ impl AgentGrpcService {
             .open_session(principal, source, reader)
             .await
             .ok_or_else(|| Status::unavailable("this master is stopping"))?;
-        let mut response = Response::new(Body::new(Outbound::new(messages, close_receiver)));
+        let mut response = Response::new(Body::new(Outbound::new(messages, close_receiver, token)));
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         let mut wait_ms = HeaderValue::from(wait_ms);
         // The value differs between responses, so keep it out of the HPACK table.
         wait_ms.set_sensitive(true);
         response.headers_mut().insert(RECONNECT_DELAY_KEY, wait_ms);
+        response.headers_mut().insert(TERM, term.0.into());
         response.headers_mut().insert(ACCEPTS_USAGE, HeaderValue::from_static("1"));
+        response.headers_mut().insert(SERVES_NAMES_KEY, HeaderValue::from_static("1"));
         if let Some(hostname) = &self.hostname {
             response.headers_mut().insert(MASTER_HOSTNAME, hostname.clone());
         }
         Ok(response)
     }
 
-    /// Succeeds if this master is the leader. During an election it waits briefly, so that many
+    /// Returns the term that this master leads. During an election it waits briefly, so that many
     /// retrying agents do not take CPU from the election.
-    async fn check_leader(&self) -> Result<(), Status> {
+    async fn check_leader(&self) -> Result<Term, Status> {
         let mut changes = self.handle.leadership_changes();
         let leader_known = changes.wait_for(|leadership| *leadership != Leadership::Unknown);
         // A timeout or shutdown is handled by the match below.
         drop(timeout(LEADER_WAIT_MAX, leader_known).await);
         match self.handle.leadership() {
-            Leadership::Leading { .. } => Ok(()),
+            Leadership::Leading { term } => Ok(term),
             Leadership::Unknown => Err(Status::unavailable("no leader elected")),
             Leadership::Following { master_id, advertise, .. } => {
                 let mut status =
@@ -147,6 +163,7 @@ struct Reader {
     body: Incoming,
     inbound: Inbound,
     principal: Option<Principal>,
+    certified: Option<ClientCertified>,
     source: SourceAddr,
     admission: Arc<Admission>,
     /// Receives the closing status when a message is forbidden or cannot be decoded.
@@ -197,7 +214,12 @@ impl Reader {
     /// Authorizes a registration. Later messages concern the same agent and need no check.
     fn authorize(&self, message: &AgentMessage) -> Result<(), Status> {
         let AgentMessage::Register(registration) = message else { return Ok(()) };
-        self.admission.authorize(&self.source, self.principal.as_ref(), registration)
+        self.admission.authorize(
+            &self.source,
+            self.principal.as_ref(),
+            self.certified.as_ref(),
+            registration,
+        )
     }
 }
 

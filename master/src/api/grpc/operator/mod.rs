@@ -75,6 +75,7 @@ impl OperatorService for OperatorGrpcService {
     ) -> Result<Response<Self::ExecuteStream>, Status> {
         let source = agent::source(request.extensions());
         let principal = self.authenticate(authorization(request.metadata())?, &source).await?;
+        self.app.check_not_suspended(principal.as_ref()).map_err(Status::permission_denied)?;
         let location = self.app.leader_watch.leader_location();
         if !matches!(location, LeaderLocation::Local(_)) {
             return Err(not_leader_status(&location));

@@ -272,7 +272,7 @@ fn first_few(mut all: impl Iterator<Item: Display>) -> Vec<SharedStr> {
     listed
 }
 
-fn truncate(text: impl Display) -> SharedStr {
+pub(crate) fn truncate(text: impl Display) -> SharedStr {
     let text = text.to_string();
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].into()
 }

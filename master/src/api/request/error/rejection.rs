@@ -5,8 +5,11 @@ use resources::operation::Operation;
 
 use crate::auth::Viewer;
 use crate::state::TaskName;
+use crate::state::cluster::principals::PrincipalRefusal;
+use crate::state::command::backup::JobError;
 use crate::state::command::rejection::{QuotaRefusal, Rejection, list};
 use crate::state::command::service::ServiceRefusal;
+use crate::state::command::service::secret::SecretRefusal;
 use crate::state::operations::name;
 
 /// A rejection with the context needed to report it.
@@ -55,10 +58,17 @@ impl RejectionError {
             | Rejection::Activation { .. }
             | Rejection::Maintenance { .. }
             | Rejection::TransactionSize { .. } => StatusCode::BAD_REQUEST,
+            Rejection::Drill { .. } | Rejection::Token { .. } => StatusCode::CONFLICT,
+            Rejection::Secret { refusal: SecretRefusal::Unknown, .. } => StatusCode::NOT_FOUND,
+            Rejection::Principal { refusal: PrincipalRefusal::Unknown, .. } => {
+                StatusCode::NOT_FOUND
+            }
+            Rejection::Principal { .. } | Rejection::Secret { .. } => StatusCode::CONFLICT,
             Rejection::Service { refusal, .. } => match refusal {
-                ServiceRefusal::Unknown | ServiceRefusal::UnknownInstance(_) => {
-                    StatusCode::NOT_FOUND
-                }
+                ServiceRefusal::Unknown
+                | ServiceRefusal::UnknownInstance(_)
+                | ServiceRefusal::Job(JobError::UnknownInstance(_))
+                | ServiceRefusal::Job(JobError::UnknownBackup(_)) => StatusCode::NOT_FOUND,
                 ServiceRefusal::Invalid(_) => StatusCode::BAD_REQUEST,
                 _ => StatusCode::CONFLICT,
             },
@@ -157,6 +167,10 @@ impl RejectionError {
             other @ (Rejection::VolumesGuarded { .. }
             | Rejection::SharesRemain { .. }
             | Rejection::Service { .. }
+            | Rejection::Token { .. }
+            | Rejection::Secret { .. }
+            | Rejection::Principal { .. }
+            | Rejection::Drill { .. }
             | Rejection::Quota { .. }
             | Rejection::Activation { .. }
             | Rejection::Reconcile { .. }

@@ -19,7 +19,11 @@ pub(super) async fn advance(app: &App, view: &View) {
 }
 
 fn due_steps(view: &View) -> Vec<CommandKind> {
-    let planner = Planner { state: &view.state, scheme: &|id| view.transfer_scheme(id) };
+    let planner = Planner {
+        state: &view.state,
+        scheme: &|id| view.transfer_scheme(id),
+        features: &|id| view.features(id),
+    };
     let moving = view.state.drains().filter(|(_, job)| job.phase == DrainPhase::Moving);
     let steps = moving.filter_map(|(agent, job)| {
         let action = match view.state.drain_step(agent, job) {

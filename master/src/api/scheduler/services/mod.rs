@@ -3,9 +3,11 @@
 //!
 //! - `session.rs`: the subscription and calls of one service's framework
 //! - `wire.rs`: builds the Mesos messages that an external framework would send
+//! - `extras.rs`: adds the parts of a task for which Mesos has no field
 //! - `drains.rs`: proposes the steps of drains
 
 mod drains;
+pub(in crate::api) mod extras;
 mod session;
 mod wire;
 
@@ -23,6 +25,8 @@ use tokio::time::{Instant, sleep};
 
 use self::session::{Executor, Failure, Session};
 use crate::api::app::App;
+use crate::auth::Viewer;
+use crate::diagnostics::hidden_dependencies;
 use crate::leader::{Consistency, Leadership, View};
 use crate::services::instance::Context;
 use crate::services::memory::Memory;
@@ -133,8 +137,9 @@ impl Driver {
         self.subscribe(app, &view).await;
         // A stale read suffices: the leader applies every write before it responds.
         let Ok(view) = app.handle.view(Consistency::Stale).await else { return };
+        self.check_keys(app, &view).await;
         let started = Instant::now();
-        let (plans, mut counts) = self.plan(&view);
+        let (plans, mut counts) = self.plan(app, &view);
         self.pause = started.elapsed();
         let executions = plans.into_iter().map(|(service, plan, statuses)| {
             let session = self.entries.get(service.name()).and_then(|it| it.session.as_ref());
@@ -154,6 +159,21 @@ impl Driver {
         let mut published = app.services.counts.lock();
         counts.failures += published.failures;
         *published = counts;
+    }
+
+    /// Finds the revisions that could not start, because this master cannot decrypt their secrets.
+    async fn check_keys(&mut self, app: &App, view: &View) {
+        let (keys, state) = (app.keyring().await, &view.state);
+        let has_all = keys.check(state.secrets().versions()).is_ok();
+        for service in state.services() {
+            let Some(entry) = self.entries.get_mut(service.name()) else { continue };
+            let errors = service.active_revisions().filter(|_| !has_all).filter_map(|revision| {
+                let secrets = state.secrets_of_revision(service, revision);
+                let secrets = Some(secrets).filter(|it| !it.is_empty())?;
+                Some((revision.0, keys.check(secrets).err()?))
+            });
+            Arc::make_mut(&mut entry.memory).key_errors = errors.collect();
+        }
     }
 
     /// Gives every service an entry, and a session that matches its roles and principal.
@@ -194,10 +214,11 @@ impl Driver {
     }
 
     /// Plans all services. Returns each with its plan and the statuses to acknowledge.
-    fn plan<'a>(&mut self, view: &'a View) -> (Vec<Planned<'a>>, ServiceCounts) {
+    fn plan<'a>(&mut self, app: &App, view: &'a View) -> (Vec<Planned<'a>>, ServiceCounts) {
         self.holdings.refresh(&view.state);
         let is_connected = |agent_id: &AgentId| view.is_connected(agent_id);
         let is_outdated = |agent_id: &AgentId| view.is_outdated(agent_id);
+        let features = |id: &AgentId| view.features(id);
         let has_registered = |agent_id: &AgentId| view.has_registered(agent_id);
         let (mut plans, mut counts) = (Vec::new(), ServiceCounts::default());
         for service in view.state.services() {
@@ -210,6 +231,12 @@ impl Driver {
             });
             let (offers, statuses) = events.unwrap_or_default();
             let memory = Arc::make_mut(&mut entry.memory);
+            let viewer = Viewer::new(&app.config.authorizer, service.principal.as_ref());
+            let earlier = service.rollout.iter().flat_map(|rollout| rollout.definitions.values());
+            let hidden = earlier
+                .chain([&service.definition])
+                .flat_map(|it| hidden_dependencies(&viewer, &view.state, it));
+            memory.hidden_services = hidden.cloned().collect();
             // A launch that the state refuses leaves no task, only this status.
             for status in statuses.iter().filter(|it| it.state == TaskState::Error) {
                 let instance = service.parse_task_id(&status.task_id);
@@ -225,6 +252,7 @@ impl Driver {
                 is_connected: &is_connected,
                 has_registered: &has_registered,
                 is_outdated: &is_outdated,
+                features: &features,
                 now,
             };
             let plan = plan(&context, memory, &offers, view.applied.0, &mut counts);

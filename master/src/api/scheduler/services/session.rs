@@ -13,7 +13,7 @@ use resources::task::TaskStatus;
 use resources::types::id::{AgentId, StreamId};
 use tokio::sync::mpsc::Receiver;
 
-use super::wire;
+use super::{extras, wire};
 use crate::allocator::types::REFUSE_DEFAULT;
 use crate::api::app::App;
 use crate::api::scheduler::accept::validate_accept;
@@ -181,8 +181,11 @@ impl<'a> Executor<'a> {
         let is_disk_full = self.app.handle.is_disk_full() && !call.operations.is_empty();
         let place = call.offer_ids.is_empty().then(|| (call.agent_id.clone(), call.role.clone()));
         let validated = validate_accept(self.app, state, framework_id, wire::accept(&call), place);
-        let error = match validated.await {
-            Err(invalid) => invalid.to_string(),
+        let validated = validated.await.map_err(|invalid| invalid.to_string());
+        let attach =
+            |request| extras::attach(self.app, self.service, self.state.level(), &call, request);
+        let error = match validated.and_then(attach) {
+            Err(error) => error,
             Ok(_) if is_disk_full => "the disks of the masters are full".to_owned(),
             Ok(request) => match (first_refusal(&request), request) {
                 (Some(error), _) => error,

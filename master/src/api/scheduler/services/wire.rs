@@ -6,20 +6,24 @@ use std::time::Duration;
 
 use proto::convert;
 use proto::mesos::v1;
+use proto::mesos::v1::check_info;
 use proto::mesos::v1::framework_info::{Capability, capability};
 use proto::mesos::v1::offer::operation;
+use proto::mesos::v1::r_limit_info::{RLimit, r_limit};
 use proto::mesos::v1::scheduler::call;
 use proto::mesos::v1::volume::source;
 use resources::format::wire::Format;
 
+use crate::services::memory::HEALTH_GRACE_MS;
 use crate::services::offers::{Acceptance, Launch};
-use crate::state::services::definition::{Definition, Health, Probe, Uri};
+use crate::state::services::definition::{
+    Content, Definition, Health, Limits, Probe, Program, Ready, Uri,
+};
 use crate::state::services::{FAILOVER_TIMEOUT, Service, framework_name};
 
 const STOP_GRACE_MS: u64 = 30_000;
 const HEALTH_INTERVAL_MS: u64 = 1_000;
 const HEALTH_TIMEOUT_MS: u64 = 5_000;
-const HEALTH_GRACE_MS: u64 = 60_000;
 const HEALTH_FAILURES: u32 = 10;
 /// The delay before the first check, so that a quick server is healthy within one interval.
 const HEALTH_DELAY_MS: u64 = 200;
@@ -33,7 +37,7 @@ pub(super) fn framework_info(service: &Service) -> v1::FrameworkInfo {
         capability::Type::TaskKillingState,
     ];
     let earlier = service.rollout.iter().flat_map(|rollout| rollout.definitions.values());
-    if earlier.chain([&service.definition]).any(|it| it.resources.contains_key("gpus")) {
+    if earlier.chain([&service.definition]).any(|it| it.total_resources().contains_key("gpus")) {
         capabilities.push(capability::Type::GpuResources);
     }
     // An offer of nothing but disk lets a volume grow.
@@ -73,25 +77,39 @@ pub(super) fn accept(call: &Acceptance) -> call::Accept {
     }
 }
 
-fn task_info(call: &Acceptance, launch: &Launch) -> v1::TaskInfo {
+pub(super) fn task_info(call: &Acceptance, launch: &Launch) -> v1::TaskInfo {
     // No `..`, so that a new key must be passed on or listed as one that the scheduler handles.
     let Definition {
         name,
-        command: script,
+        command: program,
+        args,
         user,
         image,
         uris,
         health,
+        ready,
         stop_grace_ms,
+        // `container` and `extras::of` pass these on.
+        limits: _,
+        env: _,
+        files: _,
+        init: _,
+        sidecars: _,
+        stop: _,
+        capabilities: _,
+        // The scheduler handles these.
         role: _,
         instances: _,
-        env: _,
         resources: _,
         ports: _,
+        fixed_ports: _,
         volumes: _,
         placement: _,
         wait_for_peers: _,
         max_unavailable: _,
+        order: _,
+        after: _,
+        backup: _,
     } = &*launch.definition;
     let resources = launch.resources.iter().map(|resource| {
         convert::resource::to_wire(&resource.clone().allocated_to(&call.role), Format::Post)
@@ -116,10 +134,11 @@ fn task_info(call: &Acceptance, launch: &Launch) -> v1::TaskInfo {
         command: Some(v1::CommandInfo {
             uris: uris.collect(),
             user: user.clone(),
-            ..command(script.as_ref(), &launch.environment)
+            ..command(program.as_ref(), args, &launch.environment)
         }),
         container: container(image.as_ref(), launch),
         health_check: health.as_ref().map(|health| health_check(health, launch)),
+        check: ready.as_ref().map(|ready| readiness_check(ready, launch)),
         kill_policy: Some(v1::KillPolicy { grace_period: Some(grace) }),
         discovery: Some(v1::DiscoveryInfo {
             visibility: v1::discovery_info::Visibility::Cluster.into(),
@@ -135,21 +154,37 @@ fn port_number(port: u64) -> u32 {
     u32::try_from(port).unwrap_or(u32::MAX)
 }
 
-fn command(script: Option<&String>, environment: &BTreeMap<String, String>) -> v1::CommandInfo {
+/// Builds a command that runs with the variables of its task.
+pub(super) fn shell(script: &str) -> v1::CommandInfo {
+    v1::CommandInfo { value: Some(script.to_owned()), shell: Some(true), ..Default::default() }
+}
+
+/// Builds a command whose templates have been rendered.
+pub(super) fn command(
+    program: Option<&Program>,
+    args: &[Content],
+    environment: &BTreeMap<String, String>,
+) -> v1::CommandInfo {
+    let words = program.into_iter().flat_map(Program::words).chain(args);
+    let arguments: Vec<String> = words.filter_map(Content::plain).map(str::to_owned).collect();
     let variables = environment.iter().map(|(name, value)| v1::environment::Variable {
         name: name.clone(),
         value: Some(value.clone()),
         ..Default::default()
     });
     v1::CommandInfo {
-        value: script.cloned(),
-        shell: Some(script.is_some()),
+        value: program.and_then(|program| match program {
+            Program::Shell(script) => Some(script.clone()),
+            Program::Exec(_) => arguments.first().cloned(),
+        }),
+        shell: Some(matches!(program, Some(Program::Shell(_)))),
+        arguments,
         environment: Some(v1::Environment { variables: variables.collect() }),
         ..v1::CommandInfo::default()
     }
 }
 
-fn container(image: Option<&String>, launch: &Launch) -> Option<v1::ContainerInfo> {
+pub(super) fn container(image: Option<&String>, launch: &Launch) -> Option<v1::ContainerInfo> {
     let image = image.map(|name| v1::Image {
         r#type: v1::image::Type::Docker.into(),
         docker: Some(v1::image::Docker { name: name.clone(), ..Default::default() }),
@@ -168,12 +203,46 @@ fn container(image: Option<&String>, launch: &Launch) -> Option<v1::ContainerInf
         }),
         ..v1::Volume::default()
     });
-    (image.is_some() || !launch.mounts.is_empty()).then(|| v1::ContainerInfo {
+    let Limits { rlimits, shm } = &launch.definition.limits;
+    let rlimits: Vec<RLimit> = rlimits.iter().map(|(name, limit)| rlimit(name, *limit)).collect();
+    let shm_size =
+        shm.map(|size| u32::try_from(size.milli().saturating_add(999) / 1000).unwrap_or(u32::MAX));
+    let is_needed = image.is_some()
+        || !launch.mounts.is_empty()
+        || launch.definition.limits != Limits::default();
+    is_needed.then(|| v1::ContainerInfo {
+        linux_info: shm_size.map(|_| v1::LinuxInfo { shm_size, ..Default::default() }),
+        rlimit_info: (!rlimits.is_empty()).then_some(v1::RLimitInfo { rlimits }),
         r#type: v1::container_info::Type::Mesos.into(),
         mesos: image.map(|image| v1::container_info::MesosInfo { image: Some(image.into()) }),
         volumes: volumes.collect(),
         ..v1::ContainerInfo::default()
     })
+}
+
+fn rlimit(name: &str, limit: Option<u64>) -> RLimit {
+    let kind = r_limit::Type::from_str_name(&format!("RLMT_{}", name.to_ascii_uppercase()));
+    RLimit { r#type: kind.map(Into::into), hard: limit, soft: limit }
+}
+
+fn readiness_check(ready: &Ready, launch: &Launch) -> v1::CheckInfo {
+    let Ready { probe, interval_ms, timeout_ms } = ready.clone();
+    let kind = match probe {
+        Probe::Tcp { .. } => check_info::Type::Tcp,
+        Probe::Http { .. } => check_info::Type::Http,
+        Probe::Command(_) => check_info::Type::Command,
+    };
+    let health = Health { probe, interval_ms, timeout_ms, grace_ms: None, failures: None };
+    let same = health_check(&health, launch);
+    v1::CheckInfo {
+        r#type: Some(kind.into()),
+        command: same.command.map(|command| check_info::Command { command }),
+        http: same.http.map(|http| check_info::Http { port: http.port, path: http.path }),
+        tcp: same.tcp.map(|tcp| check_info::Tcp { port: tcp.port }),
+        delay_seconds: same.delay_seconds,
+        interval_seconds: same.interval_seconds,
+        timeout_seconds: same.timeout_seconds,
+    }
 }
 
 fn health_check(health: &Health, launch: &Launch) -> v1::HealthCheck {
@@ -199,7 +268,7 @@ fn health_check(health: &Health, launch: &Launch) -> v1::HealthCheck {
             v1::health_check::Type::Http
         }
         Probe::Command(script) => {
-            check.command = Some(command(Some(script), &launch.environment));
+            check.command = Some(shell(script));
             v1::health_check::Type::Command
         }
     };

@@ -28,7 +28,7 @@ use crate::api::request::error::ApiError;
 use crate::api::request::redirect::LeaderLocation;
 use crate::diagnostics;
 use crate::leader::Consistency;
-use crate::metrics::{self, MetricInputs, RaftStats, Sample, StateTotals};
+use crate::metrics::{self, MetricInputs, RaftStats, Sample, StateTotals, usage};
 
 pub(crate) use self::frameworks::frameworks;
 pub(crate) use self::state::state;
@@ -95,6 +95,7 @@ pub(crate) async fn samples(app: &App) -> Vec<Sample> {
         raft: RaftStats::from_status(&status),
         counts: app.handle.counts(),
         certificates: app.certificates(),
+        snapshots: app.config.snapshots.snapshot_dir.as_ref().map(|_| app.snapshots.lock().clone()),
         services: app.services.counts.lock().clone(),
         ..MetricInputs::default()
     };
@@ -109,6 +110,7 @@ pub(crate) async fn samples(app: &App) -> Vec<Sample> {
             let offered = offers.iter().map(|offer| (&offer.role, &offer.resources));
             inputs.state = StateTotals::for_leader(&view.state, offered);
             inputs.diagnostics = diagnostics::collect(&view, &app.config.authorizer, None);
+            inputs.backups = diagnostics::backups(&view, None);
             inputs.volumes = view.fullest_volumes(metrics::VOLUMES_MAX, |_| true);
         } else {
             inputs.state = StateTotals::for_follower(&view.state);
@@ -139,7 +141,15 @@ fn authorize_metrics(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
 pub(crate) async fn metrics(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
     const TEXT: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
     authorize_metrics(app, request)?;
-    let mut response = Response::new(Body::from(metrics::prometheus(&samples(app).await)));
+    let mut samples = samples(app).await;
+    let is_leader = matches!(app.leader_watch.leader_location(), LeaderLocation::Local(_));
+    if is_leader && let Ok(view) = app.handle.view(Consistency::Stale).await {
+        let viewer = app.viewer(request);
+        let visible =
+            usage::of_instances(&view, |it| viewer.can_view_role(it.definition.role.as_str()));
+        samples.extend(usage::instance_samples(&visible));
+    }
+    let mut response = Response::new(Body::from(metrics::prometheus(&samples)));
     response.headers_mut().insert(CONTENT_TYPE, TEXT);
     Ok(response)
 }

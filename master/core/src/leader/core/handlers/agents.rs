@@ -56,6 +56,9 @@ impl Core {
                 }
                 actions
             }
+            MessageOutcome::Backup(agent_id, report) => {
+                self.backup_reported(state, &agent_id, *report, now)
+            }
             MessageOutcome::Transfer(agent_id, report) => {
                 self.transfer_reported(state, &agent_id, report, now)
             }
@@ -97,6 +100,7 @@ impl Core {
         }
         for (agent_id, last_seen) in changed {
             self.mover.session_changed(&agent_id);
+            self.backups.session_changed(&agent_id);
             let is_live = self.sessions.is_live(&agent_id);
             let since = last_seen.unwrap_or(now);
             let session = if is_live { Session::Live } else { Session::None { since } };

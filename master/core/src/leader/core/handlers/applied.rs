@@ -43,7 +43,7 @@ impl Core {
                 Effect::CapacityChanged(agent_id) => self.offers.capacity_changed(&agent_id),
                 Effect::Resync(agent_id) => actions.extend(self.sessions.resync(state, &agent_id)),
                 Effect::Instruct(agent_id, instruction) => {
-                    instructions.push((agent_id, *instruction))
+                    instructions.push((agent_id, state.with_stop_notice(*instruction)))
                 }
                 Effect::Notify(framework_id, notice) => {
                     actions.extend(self.notify(&framework_id, *notice, now));

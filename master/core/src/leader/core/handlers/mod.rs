@@ -5,7 +5,7 @@
 //! - `subscribe.rs`, `accept.rs`, `scheduler.rs`: SUBSCRIBE, ACCEPT and the other scheduler calls
 //! - `reconciliation.rs`: statuses that the master generates
 //! - `agents.rs`: agent messages and session changes
-//! - `moves.rs`: the transfers and steps of moves
+//! - `moves.rs`: the work and steps of moves and backup jobs
 //! - `decided.rs`: outcomes of proposals
 //! - `applied.rs`, `rules.rs`: effects of applied entries
 //! - `explain.rs`: explains why a framework gets no offers

@@ -1,5 +1,7 @@
-//! Connects the pure core of moves (`crate::moves`) to the sessions and the log.
+//! Connects the pure cores of moves and backups (`crate::moves`) to the sessions and the log.
 
+use resources::cluster::backup::BackupReport;
+use resources::cluster::capability::Features;
 use resources::cluster::transfer::TransferReport;
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
@@ -7,7 +9,7 @@ use resources::types::time::Timestamp;
 use crate::leader::core::Core;
 use crate::leader::core::frameworks::propose;
 use crate::leader::types::event::{Action, Origin};
-use crate::moves::{Connection, Output};
+use crate::moves::{Connection, Output, backups};
 use crate::state::{CommandKind, State};
 
 impl Core {
@@ -32,6 +34,38 @@ impl Core {
         let output = self.mover.report(state, agent_id, &report, now);
         self.sessions.record_transfer(state, agent_id, report);
         output.and_then(|output| self.move_action(output)).into_iter().collect()
+    }
+
+    pub(crate) fn tick_backups(&mut self, state: &State, now: Timestamp) -> Vec<Action> {
+        let live = self.sessions.views().live;
+        let connection = |id: &AgentId| match live.get(id) {
+            None => Connection::None,
+            Some(session) if session.features.has(Features::BACKUPS) => Connection::Ready,
+            Some(_) => Connection::Outdated,
+        };
+        let outputs = self.backups.tick(state, connection, now);
+        outputs.into_iter().filter_map(|output| self.backup_action(output)).collect()
+    }
+
+    pub(super) fn backup_reported(
+        &mut self,
+        state: &State,
+        agent_id: &AgentId,
+        report: BackupReport,
+        now: Timestamp,
+    ) -> Vec<Action> {
+        let output = self.backups.report(state, agent_id, &report, now);
+        self.sessions.record_backup(state, agent_id, report);
+        output.and_then(|output| self.backup_action(output)).into_iter().collect()
+    }
+
+    fn backup_action(&self, output: backups::Output) -> Option<Action> {
+        match output {
+            Output::Propose(it) => Some(propose(Origin::Internal, CommandKind::Backup(it))),
+            Output::Send(agent_id, work) => self
+                .sessions
+                .send_backups(&agent_id, work.iter().map(|it| (**it).clone()).collect()),
+        }
     }
 
     fn move_action(&self, output: Output) -> Option<Action> {

@@ -254,7 +254,8 @@ impl Core {
         }
         if task.kill == Some(KillRequest { grace }) {
             // The kill is already in the log, so only resend it to the agent.
-            let message = Instruction::Kill { framework_id, task_id, grace };
+            let message = Instruction::Kill { framework_id, task_id, grace, stop: None };
+            let message = state.with_stop_notice(message);
             return CallOutcome::done(self.sessions.instruct(&task.agent_id, message));
         }
         CallOutcome::Log(CommandKind::Kill { framework_id, task_id, grace })

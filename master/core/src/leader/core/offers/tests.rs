@@ -81,6 +81,7 @@ fn registration(number: usize) -> Registration {
         boot_counter: 1,
         process_nonce: None,
         transfer_scheme: None,
+        features: Default::default(),
         imported: None,
         agent_id: None,
         fence: None,

@@ -9,6 +9,7 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use resources::cluster::capability::Features;
 use resources::cluster::message::{AgentInfo, MasterMessage, Registration};
 use resources::cluster::transfer::Scheme;
 use resources::types::id::{AgentId, CheckpointId, Seq};
@@ -32,6 +33,7 @@ const PROBES_MAX: usize = 64;
 #[derive(Debug)]
 pub(super) struct Peer {
     pub(super) checkpoint_id: CheckpointId,
+    pub(super) features: Features,
     pub(super) transfer_scheme: Option<Scheme>,
     process: Process,
     applied_seq: Seq,
@@ -72,6 +74,7 @@ impl Peer {
         let AgentInfo { hostname, host, port, .. } = &registration.info;
         Self {
             checkpoint_id: registration.checkpoint_id.clone(),
+            features: registration.features,
             transfer_scheme: registration.transfer_scheme,
             process: Process {
                 nonce: registration.process_nonce,

@@ -15,6 +15,7 @@ mod reports;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use resources::cluster::backup::{BackupReport, BackupWork};
 use resources::cluster::message::{AgentMessage, ExecutorExit, Instruction, MasterMessage, Order};
 use resources::cluster::transfer::{Transfer, TransferReport};
 use resources::containers::trie::Trie;
@@ -72,6 +73,8 @@ pub(crate) enum MessageOutcome {
     Statuses(AgentId, Vec<StatusUpdate>),
     /// The progress of a transfer.
     Transfer(AgentId, TransferReport),
+    /// The progress of work on a repository.
+    Backup(AgentId, Box<BackupReport>),
     /// Executor exits.
     Exited(AgentId, Vec<ExecutorExit>),
     /// The agent wants to unregister.
@@ -265,6 +268,7 @@ impl Sessions {
             }
             AgentMessage::Unregister => return MessageOutcome::Unregister(agent_id),
             AgentMessage::Statuses(updates) => return MessageOutcome::Statuses(agent_id, updates),
+            AgentMessage::Backup(report) => return MessageOutcome::Backup(agent_id, report),
             AgentMessage::Transfer(report) => return MessageOutcome::Transfer(agent_id, report),
             AgentMessage::Exited(exited) => return MessageOutcome::Exited(agent_id, exited),
             AgentMessage::FrameworkMessage { executor, data } => {
@@ -365,6 +369,19 @@ impl Sessions {
         view.transfers.retain(|known| known.move_id != report.move_id);
         view.transfers.push(report);
         view.transfers.retain(|it| state.find_move(it.move_id).is_some_and(|job| job.is_running()));
+        self.revision += 1;
+    }
+
+    pub(super) fn send_backups(&self, agent_id: &AgentId, all: Vec<BackupWork>) -> Option<Action> {
+        Some(Action::Send(*self.live.get(agent_id)?, Box::new(MasterMessage::Backups(all))))
+    }
+
+    /// Publishes an agent's latest report of a running job.
+    pub(super) fn record_backup(&mut self, state: &State, id: &AgentId, report: BackupReport) {
+        let Some(view) = self.views.live.get_mut(id) else { return };
+        view.backups.retain(|known| known.job != report.job);
+        view.backups.push(report);
+        view.backups.retain(|it| state.running_jobs().any(|job| job.id.0 == it.job));
         self.revision += 1;
     }
 

@@ -113,7 +113,9 @@ mod tests {
             agent_id,
             SessionView {
                 transfer_scheme: None,
+                features: Default::default(),
                 transfers: Vec::new(),
+                backups: Vec::new(),
                 connected_at: now,
                 address,
             },

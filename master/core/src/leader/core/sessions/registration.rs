@@ -1,9 +1,11 @@
 //! Registers an agent session: checks the fence, resolves duplicates, compares the agent with the
 //! state, and sends the initial messages.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use resources::cluster::message::{Fence, MasterMessage, Order, Registration};
+use resources::cluster::message::{Fence, Instruction, MasterMessage, Order, Registration};
+use resources::operation::Operation;
 use resources::types::id::{AgentId, Seq, Term};
 use resources::types::time::Timestamp;
 
@@ -199,11 +201,12 @@ impl Sessions {
             pongs_received: 0,
             probes: Vec::new(),
         });
-        let mut messages = vec![MasterMessage::Welcome {
+        let mut messages = cancellations(state, &agent_id, &orders);
+        messages.push(MasterMessage::Welcome {
             agent_id: agent_id.clone(),
             ping_interval: self.ping_settings.interval,
             pings_missed_max: self.ping_settings.missed_max,
-        }];
+        });
         match sync_status {
             SyncStatus::InSync => {
                 messages.extend(adoption(agent));
@@ -219,8 +222,10 @@ impl Sessions {
             actions.push(live.ping(id, MasterMessage::Masters(self.masters.clone())));
         }
         let view = SessionView {
+            features: session.peer.as_ref().map(|peer| peer.features).unwrap_or_default(),
             transfer_scheme: session.peer.as_ref().and_then(|peer| peer.transfer_scheme),
             transfers: Vec::new(),
+            backups: Vec::new(),
             connected_at: now,
             address: session.address.clone(),
         };
@@ -245,6 +250,25 @@ fn prepare_import(state: &State, registration: &mut Registration) -> Result<(), 
         imported.clear();
     }
     Ok(())
+}
+
+/// Returns the kills of tasks whose launch is among the orders. The usual kill follows the launch,
+/// so the task would run for a moment, perhaps beside its successor on another agent.
+fn cancellations(state: &State, agent_id: &AgentId, orders: &[Order]) -> Vec<MasterMessage> {
+    let mut launched = BTreeSet::new();
+    for order in orders {
+        if let Operation::Launch(launch) = &order.operation {
+            launched.extend(launch.tasks.iter().map(|it| (&launch.framework_id, &it.task_id)));
+        }
+    }
+    if launched.is_empty() {
+        return Vec::new();
+    }
+    let kills = state.instructions(agent_id).filter(|it| {
+        matches!(it, Instruction::Kill { framework_id, task_id, .. }
+            if launched.contains(&(framework_id, task_id)))
+    });
+    kills.map(MasterMessage::Instruct).collect()
 }
 
 /// Returns the operator's reconciliation decision, which the agent must receive before any order.

@@ -5,7 +5,7 @@ use resources::task::{ExecutorName, StatusReason, TaskState, TaskStatus};
 use resources::types::id::{AgentId, FrameworkId, TaskId};
 use std::collections::BTreeMap;
 
-use crate::state::command::{Code, Effect, Message, Notice};
+use crate::state::command::{Code, Effect, Message, Notice, level};
 use crate::state::frameworks::tasks::{TaskName, master_status};
 use crate::state::{Moment, State};
 
@@ -107,9 +107,12 @@ impl State {
         };
         let Some(task) = framework.tasks.get(&name.task_id) else { return Vec::new() };
         let (reason, message) = (cause.0, Message::from(cause.1).at_level(self.level));
-        // An agent reports health only when it changes, so a service needs it kept.
+        // An agent reports checks only when they change, so a service needs their results kept.
         let is_instance = self.service_of(&name.framework_id).is_some();
+        let keeps_readiness = is_instance && self.level >= level::LIFE_CYCLE;
+        let known = task.status().filter(|_| keeps_readiness);
         let status = TaskStatus {
+            wire: known.map(|it| it.wire.into()).unwrap_or_default(),
             healthy: task.status().and_then(|known| known.healthy).filter(|_| is_instance),
             agent_id: Some(task.agent_id.clone()),
             executor_id: task.executor_id.clone(),

@@ -6,19 +6,24 @@ use resources::cluster::message::Registration;
 use resources::types::id::{AgentId, Incarnation, Seq};
 
 use super::DiskState;
-use crate::state::State;
 use crate::state::agents::{Agent, AgentStatus};
 use crate::state::command::{Code, Effect, Response, level};
+use crate::state::{Moment, State};
 
 impl State {
     /// Starts a new incarnation and clears the restored flag. The number never decreases.
     pub(crate) fn start_incarnation(
         &mut self,
+        now: Moment,
         incarnation: Incarnation,
     ) -> (Response, Vec<Effect>) {
         self.incarnation = self.incarnation.max(incarnation);
-        self.is_restored = false;
-        (Response::Done, self.end_restored_drains())
+        if std::mem::take(&mut self.is_restored) {
+            self.log_restore(now);
+        }
+        let mut effects = self.end_restored_drains();
+        effects.extend(self.end_restored_jobs(now));
+        (Response::Done, effects)
     }
 
     /// Returns whether the agent's fence is from an earlier incarnation.

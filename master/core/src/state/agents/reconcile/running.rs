@@ -100,6 +100,7 @@ pub fn stop_unwanted(state: &State, registration: &Registration) -> Vec<Instruct
                 framework_id: framework_id.clone(),
                 task_id: task_id.clone(),
                 grace: None,
+                stop: None,
             });
         }
     }

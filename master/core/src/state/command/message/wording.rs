@@ -15,6 +15,14 @@ pub(super) fn sentence(code: &Code) -> String {
         FreezeExpired => "no longer counts this freeze".into(),
         Redefined(_, _) => "the definition changed".into(),
         RestartsCancelled(count) => format!("cancelled restarts: {count}"),
+        Stops(Some(instance)) => format!("{instance} stops, and keeps its reservations"),
+        Stops(None) => "all instances stop, and keep their reservations".into(),
+        Starts(Some(instance)) => format!("{instance} starts"),
+        Starts(None) => "the instances start".into(),
+        Stopped(name) => {
+            format!("cannot restart {name}, which is stopped; use `holdfast service start {name}`")
+        }
+        AfterCycle(names) => format!("'after' has a cycle: {}", names.join(" -> ")),
         InstanceWaits(reason) => format!("warning: an instance waits: {reason}"),
         Unlabeled(service, index, volume, agent) => format!(
             "volume {service}-{index}-{volume} on {agent} lacks the labels of {service}-{index}, \
@@ -23,10 +31,25 @@ pub(super) fn sentence(code: &Code) -> String {
              holdfast.instance={index} --label holdfast.volume={volume}`, import the data, and \
              scale up"
         ),
+        FixedPortMissing(number) => {
+            format!("the move needs port {number}, which is taken or not in the agent's resources")
+        }
+        ChosenDiskMissing(volume, size, disk) => {
+            format!("volume '{volume}' has `disk: {disk}`, and no such disk has {size} MB free")
+        }
         PlacementLost(rule) => format!("the target no longer satisfies the placement: {rule}"),
         MoveFailed(id, subject, source, target, reason) => {
             format!("move {id} of {subject} from {source} to {target} FAILED: {reason}")
         }
+        UnknownSecret(role, name) => format!(
+            "role '{role}' has no secret '{name}', and a service cannot use one of another role; \
+             create it with `holdfast secret set {name} --role {role} --from-file FILE`"
+        ),
+        BinarySecret(name) => {
+            format!("the secret '{name}' contains NUL or is not UTF-8, so only 'files' can use it")
+        }
+        TooManySecrets(count, max) => format!("it uses {count} secrets; the limit is {max}"),
+        SecretRollsOut(service, revision) => format!("{service} is updated to revision {revision}"),
         Restored => "the masters were restored from an older state".into(),
         ChangedSinceBackup(agent) => {
             format!("the masters were restored, and {agent} has changed since")

@@ -20,9 +20,12 @@ use thiserror::Error;
 
 use super::limits::{PENDING_ORDERS_MAX, TRANSACTION_OPERATIONS_MAX};
 use super::service::ServiceRefusal;
+use super::service::secret::{SecretId, SecretRefusal};
 use crate::state::command::Message;
 pub use crate::state::values::list;
-use crate::state::values::{IdempotencyKey, KeyQuota, SafeguardKind, TaskName};
+use crate::state::values::{
+    DrillRefusal, IdempotencyKey, KeyQuota, PrincipalRefusal, SafeguardKind, TaskName, TokenRefusal,
+};
 
 pub(crate) use self::subject::{AlarmAction, InUse};
 
@@ -270,6 +273,34 @@ pub enum Rejection {
         /// The detailed reason.
         refusal: ServiceRefusal,
     },
+    /// A join token was refused.
+    #[error("{refusal}")]
+    Token {
+        /// The detailed reason.
+        refusal: TokenRefusal,
+    },
+    /// A change to a principal was rejected.
+    #[error("principal '{name}' {refusal}")]
+    Principal {
+        /// The principal.
+        name: String,
+        /// The detailed reason.
+        refusal: PrincipalRefusal,
+    },
+    /// A command on a secret was rejected.
+    #[error("secret {id} {refusal}")]
+    Secret {
+        /// The secret.
+        id: SecretId,
+        /// The detailed reason.
+        refusal: SecretRefusal,
+    },
+    /// A live drill may not start or go on.
+    #[error("{refusal}")]
+    Drill {
+        /// The detailed reason.
+        refusal: DrillRefusal,
+    },
     /// The agent cannot be reactivated or drained.
     #[error("agent {agent_id} {refusal}")]
     Activation {
@@ -318,6 +349,10 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Token { .. }
+            | Self::Secret { .. }
+            | Self::Principal { .. }
+            | Self::Drill { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
             | Self::ClusterFormed { .. }
@@ -353,6 +388,10 @@ impl Rejection {
             | Self::Overloaded { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Token { .. }
+            | Self::Secret { .. }
+            | Self::Principal { .. }
+            | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }

@@ -55,6 +55,10 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Token { .. }
+            | Self::Secret { .. }
+            | Self::Principal { .. }
+            | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -90,6 +94,10 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Token { .. }
+            | Self::Secret { .. }
+            | Self::Principal { .. }
+            | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -129,6 +137,10 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Token { .. }
+            | Self::Secret { .. }
+            | Self::Principal { .. }
+            | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -163,6 +175,10 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Token { .. }
+            | Self::Secret { .. }
+            | Self::Principal { .. }
+            | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -200,6 +216,10 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Token { .. }
+            | Self::Secret { .. }
+            | Self::Principal { .. }
+            | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -236,6 +256,10 @@ impl Rejection {
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::Service { .. }
+            | Self::Token { .. }
+            | Self::Secret { .. }
+            | Self::Principal { .. }
+            | Self::Drill { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }

@@ -1,11 +1,13 @@
 //! The definition of a service, as the log stores it. `services::file` parses it from YAML or JSON.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use resources::resource::value::Scalar;
 use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
 
+pub use super::backup_policy::{BackupPolicy, Keep};
+pub use super::process::{Content, File, Limits, Process, Program, Stop};
 use crate::state::command::level;
 
 /// Maximum length of the name of a service, port or volume.
@@ -32,17 +34,18 @@ pub struct Definition {
     pub role: Role,
     /// The number of instances, which may be zero.
     pub instances: u32,
-    /// A shell command. `None` runs the entry point of the image.
-    pub command: Option<String>,
+    /// `None` runs the entry point of the image.
+    pub command: Option<Program>,
     /// The Unix user. `None` is the image's user, or else that of the agent's process.
     pub user: Option<String>,
     /// The name of a container image.
     pub image: Option<String>,
     /// Additional environment variables.
-    pub env: BTreeMap<String, String>,
+    pub env: BTreeMap<String, Content>,
     /// Files to fetch into the sandbox.
     pub uris: Vec<Uri>,
-    /// Scalar resources of each instance by name, without its volumes. `mem` and `disk` are in MB.
+    /// Scalar resources of each instance by name, without its volumes and sidecars. `mem` and
+    /// `disk` are in MB.
     pub resources: BTreeMap<String, Scalar>,
     /// The names of the ports that each instance reserves.
     pub ports: Vec<String>,
@@ -59,6 +62,56 @@ pub struct Definition {
     /// A voluntary stop waits while this many instances are unavailable. `None` is 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_unavailable: Option<u32>,
+    /// Arguments for the entry point of the image, or after those of `command`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub args: Vec<Content>,
+    /// The numbers of those `ports` that have a fixed one.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub fixed_ports: BTreeMap<String, u16>,
+    /// Files to write before each start.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub files: Vec<File>,
+    /// Steps that run in order before each start.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub init: Vec<Process>,
+    /// Processes that run beside the command.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub sidecars: Vec<Process>,
+    /// The readiness check. Without one, a healthy instance is ready.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ready: Option<Ready>,
+    /// How an instance is stopped.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub stop: Stop,
+    /// The order in which instances start and stop.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub order: StartOrder,
+    /// The services that must be ready before this one starts.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub after: Vec<String>,
+    /// Limits of the processes.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub limits: Limits,
+    /// Additional Linux capabilities, such as `IPC_LOCK`, sorted.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub capabilities: Vec<String>,
+    /// Backups of the instances.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub backup: Option<BackupPolicy>,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// The order in which the instances of a service start and stop.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StartOrder {
+    /// All at once.
+    #[default]
+    Parallel,
+    /// They start by index, and stop in reverse.
+    Serial,
 }
 
 /// A file to fetch before an instance starts.
@@ -85,6 +138,44 @@ pub struct Volume {
     pub path: String,
     /// The size in MB.
     pub size: Scalar,
+    /// The disk for a new volume. `None` is any that has room. Existing volumes stay.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<DiskChoice>,
+}
+
+/// The disks that a volume may be placed on.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DiskChoice {
+    /// The ROOT disk.
+    Root,
+    /// Any PATH disk.
+    Path,
+    /// Any MOUNT disk.
+    Mount,
+    /// The PATH or MOUNT disk with this root, a normalized absolute path.
+    At(String),
+}
+
+impl std::fmt::Display for DiskChoice {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Root => "root",
+            Self::Path => "path",
+            Self::Mount => "mount",
+            Self::At(root) => root,
+        })
+    }
+}
+
+/// A readiness check, which never ends a task.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ready {
+    /// The test to make.
+    pub probe: Probe,
+    /// Time between checks. The default is 1 second.
+    pub interval_ms: Option<u64>,
+    /// Time after which a check has failed. The default is 5 seconds.
+    pub timeout_ms: Option<u64>,
 }
 
 /// A health check. Timings that are `None` take their defaults.
@@ -102,7 +193,7 @@ pub struct Health {
     pub failures: Option<u32>,
 }
 
-/// The test that a health check makes.
+/// The test that a health or readiness check makes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Probe {
     /// A TCP connection succeeds.
@@ -177,6 +268,69 @@ impl Definition {
         self.user.as_deref().unwrap_or(DEFAULT_USER)
     }
 
+    /// Returns [`Self::acl_user`] and the users of the init steps and sidecars. Capabilities
+    /// count as root, because many of them lead to all its rights.
+    #[must_use]
+    pub fn acl_users(&self) -> BTreeSet<&str> {
+        let root = self.capabilities.first().map(|_| DEFAULT_USER);
+        self.processes()
+            .filter_map(|it| it.user.as_deref())
+            .chain(root)
+            .chain([self.acl_user()])
+            .collect()
+    }
+
+    /// Returns whether the task needs an agent with `Features::TASK_EXTRAS`.
+    #[must_use]
+    pub fn has_task_extras(&self) -> bool {
+        let has_parameters =
+            matches!(self.command, Some(Program::Shell(_))) && !self.args.is_empty();
+        has_parameters
+            || self.env.values().any(|it| it.secret().is_some())
+            || self.processes().next().is_some()
+            || self.ready.is_some()
+            || !(self.files.is_empty() && self.capabilities.is_empty())
+            || !(is_default(&self.stop) && is_default(&self.limits))
+    }
+
+    /// Returns the init steps, and then the sidecars.
+    pub fn processes(&self) -> impl Iterator<Item = &Process> {
+        self.init.iter().chain(&self.sidecars)
+    }
+
+    /// Returns every argument, variable and file, including those of init steps and sidecars.
+    pub fn contents(&self) -> impl Iterator<Item = &Content> {
+        let others = self.processes().map(|it| (&it.command, &it.args, &it.env));
+        let all = [(&self.command, &self.args, &self.env)].into_iter().chain(others);
+        all.flat_map(|(command, args, env)| {
+            command.iter().flat_map(Program::words).chain(args).chain(env.values())
+        })
+        .chain(self.files.iter().map(|file| &file.content))
+    }
+
+    /// Returns the names of the secrets that an instance's task gets.
+    #[must_use]
+    pub fn task_secrets(&self) -> BTreeSet<&str> {
+        self.contents().filter_map(Content::secret).collect()
+    }
+
+    /// Returns the names of all secrets in use, including those of `backup`.
+    #[must_use]
+    pub fn secrets(&self) -> BTreeSet<&str> {
+        self.backup.iter().flat_map(BackupPolicy::secrets).chain(self.task_secrets()).collect()
+    }
+
+    /// Returns the scalar resources of an instance with its sidecars, without its volumes.
+    #[must_use]
+    pub fn total_resources(&self) -> BTreeMap<String, Scalar> {
+        let mut total = self.resources.clone();
+        for (name, amount) in self.sidecars.iter().flat_map(|it| &it.resources) {
+            let sum = total.entry(name.clone()).or_default();
+            *sum = Scalar::from_milli(sum.milli().saturating_add(amount.milli()));
+        }
+        total
+    }
+
     /// Returns whether running instances must restart to follow the new definition.
     #[must_use]
     pub fn needs_restart(&self, new: &Self) -> bool {
@@ -191,10 +345,22 @@ impl Definition {
             uris: it.uris,
             resources: it.resources,
             ports: it.ports,
-            volumes: it.volumes,
+            volumes: it.volumes.into_iter().map(|it| Volume { disk: None, ..it }).collect(),
             health: it.health,
             stop_grace_ms: it.stop_grace_ms,
+            args: it.args,
+            fixed_ports: it.fixed_ports,
+            files: it.files,
+            init: it.init,
+            sidecars: it.sidecars,
+            ready: it.ready,
+            stop: it.stop,
+            limits: it.limits,
+            capabilities: it.capabilities,
             // These change without a restart.
+            order: StartOrder::Parallel,
+            after: Vec::new(),
+            backup: None,
             instances: 0,
             placement: Placement::default(),
             wait_for_peers: false,
@@ -205,15 +371,15 @@ impl Definition {
 
     /// Returns the feature level that introduced every key in use. An older master would drop a
     /// field that it does not know, and diverge. No pattern has `..`, so that none is forgotten.
-    pub(super) fn required_level(&self) -> u32 {
+    pub(crate) fn required_level(&self) -> u32 {
         let Self {
             name: _,
             role: _,
             instances: _,
-            command: _,
+            command,
             user: _,
             image: _,
-            env: _,
+            env,
             uris,
             resources: _,
             ports: _,
@@ -223,13 +389,40 @@ impl Definition {
             wait_for_peers: _,
             stop_grace_ms: _,
             max_unavailable,
+            args,
+            fixed_ports,
+            files,
+            init,
+            sidecars,
+            ready,
+            stop,
+            order,
+            after,
+            limits,
+            capabilities,
+            backup,
         } = self;
+        let has_only_first_keys = !matches!(command, Some(Program::Exec(_)))
+            && env.values().all(|it| it.plain().is_some())
+            && volumes.iter().all(|Volume { name: _, path: _, size: _, disk }| disk.is_none())
+            && is_default(args)
+            && is_default(fixed_ports)
+            && is_default(files)
+            && is_default(init)
+            && is_default(sidecars)
+            && is_default(ready)
+            && is_default(stop)
+            && is_default(order)
+            && is_default(after)
+            && is_default(limits)
+            && is_default(capabilities)
+            && is_default(backup);
         let first = level::SERVICES;
         let levels = [
             uris.iter()
                 .map(|Uri { value: _, executable: _, extract: _, cache: _, output_file: _ }| first)
                 .max(),
-            volumes.iter().map(|Volume { name: _, path: _, size: _ }| first).max(),
+            (!has_only_first_keys).then_some(level::DATABASE_KEYS),
             spread.as_ref().map(|(Spread::Agent | Spread::Attribute(_))| first),
             health.as_ref().map(Health::required_level),
             max_unavailable.map(|_| level::DISRUPTION_BUDGET),

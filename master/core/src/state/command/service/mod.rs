@@ -1,10 +1,15 @@
 //! Commands on services, with their results. `state/services/` applies them.
 //!
 //! - `definition.rs`: what a service should be
+//! - `process.rs`, `backup_policy.rs`: parts of a definition
+//! - `secret.rs`: commands on secrets
 //! - `refusal.rs`: the reasons for which a command is rejected
 
+mod backup_policy;
 pub mod definition;
+mod process;
 mod refusal;
+pub mod secret;
 
 use std::fmt;
 
@@ -41,6 +46,9 @@ pub enum ServiceAction {
         definition: Box<Definition>,
         /// Whether volumes may be shrunk or moved to the trash.
         allows_data_loss: bool,
+        /// For an edit, the digest that the service's definition must still have.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        based_on: Option<String>,
     },
     /// Change the number of instances.
     Scale {
@@ -78,6 +86,20 @@ pub enum ServiceAction {
         /// The instance's name.
         instance: Option<String>,
     },
+    /// Stop one instance or the whole service until a `Resume`. The reservations stay.
+    Suspend {
+        /// The instance's name.
+        instance: Option<String>,
+        /// Whether one instance stops regardless of the disruption budget.
+        is_forced: bool,
+    },
+    /// Start one stopped instance, or all of them.
+    Resume {
+        /// The instance's name.
+        instance: Option<String>,
+        /// Whether they start regardless of `order` and `after`.
+        is_forced: bool,
+    },
     /// From the scheduler: stop an instance, if the cause still holds and the budget allows it.
     Stop {
         /// The instance's index.
@@ -105,6 +127,8 @@ pub enum Disruption {
     Restart,
     /// The final pass of a move.
     Move,
+    /// The switch to volumes that were filled from a backup.
+    Restore,
     /// A drain that leaves the instance's volumes on the agent.
     Drain,
     /// A replacement.
@@ -130,6 +154,7 @@ impl fmt::Display for Disruption {
             Self::Update => "update",
             Self::Restart => "restart",
             Self::Move => "move",
+            Self::Restore => "restore",
             Self::Drain => "drain",
             Self::Replace => "replacement",
             Self::Freeze => "freeze",
@@ -153,7 +178,11 @@ impl ServiceCommand {
     /// Returns the feature level that introduced everything in this command.
     pub(super) fn required_level(&self) -> u32 {
         let needed = match &self.action {
+            ServiceAction::Apply { definition, based_on: Some(_), .. } => {
+                definition.required_level().max(level::GUARDED_EDITS)
+            }
             ServiceAction::Apply { definition, .. } => definition.required_level(),
+            ServiceAction::Suspend { .. } | ServiceAction::Resume { .. } => level::LIFE_CYCLE,
             ServiceAction::CancelRestart { .. }
             | ServiceAction::Stop { .. }
             | ServiceAction::Freeze { .. } => level::DISRUPTION_BUDGET,
@@ -173,7 +202,7 @@ impl fmt::Display for ServiceCommand {
         let name = &self.name;
         let flag = |is_set: &bool, text| if *is_set { text } else { "" };
         match &self.action {
-            ServiceAction::Apply { definition, allows_data_loss } => {
+            ServiceAction::Apply { definition, allows_data_loss, .. } => {
                 let loss = flag(allows_data_loss, " allowing data loss");
                 write!(f, "apply-service {name} in role {}{loss}", definition.role)
             }
@@ -193,6 +222,14 @@ impl fmt::Display for ServiceCommand {
             ServiceAction::CancelRestart { instance } => {
                 write!(f, "cancel-restart {}", instance.as_ref().unwrap_or(name))
             }
+            ServiceAction::Suspend { instance, is_forced } => {
+                let subject = instance.as_ref().unwrap_or(name);
+                write!(f, "stop-service {subject}{}", flag(is_forced, " by force"))
+            }
+            ServiceAction::Resume { instance, is_forced } => {
+                let subject = instance.as_ref().unwrap_or(name);
+                write!(f, "start-service {subject}{}", flag(is_forced, " by force"))
+            }
             ServiceAction::Stop { index, cause, .. } => {
                 write!(f, "stop-instance {name}-{index} for its {cause}")
             }
@@ -206,7 +243,7 @@ impl fmt::Display for ServiceCommand {
     }
 }
 
-/// The result of a request on a service.
+/// The result of a request on a service, or on a secret, whose revision is its version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceOutcome {
     /// What happened to the service.

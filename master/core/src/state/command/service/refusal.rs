@@ -6,6 +6,7 @@ use resources::types::id::{Principal, VolumeId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::state::command::backup::JobError;
 use crate::state::command::message::{Message, join};
 
 /// The reason that a command on a service is rejected. The text follows the service's name.
@@ -48,12 +49,18 @@ pub enum ServiceRefusal {
     /// The service's framework cannot be torn down.
     #[error("owns this framework; delete the service instead")]
     OwnsFramework,
+    /// A backup, restore or recovery cannot start, or rules out the request.
+    #[error("is unchanged: {0}")]
+    Job(JobError),
     /// Another change prevents this one for now.
     #[error("{0}")]
     Busy(Message),
     /// The disruption budget does not allow another stop now.
     #[error("must wait for {0}")]
     Budget(Blocked),
+    /// An edit is based on a definition that the service no longer has.
+    #[error("has changed: this edit is based on an older revision of its definition")]
+    OutdatedEdit,
 }
 
 /// The instances that a voluntary stop waits for.
@@ -72,12 +79,14 @@ pub enum Outage {
     Down,
     /// Its task was told to stop.
     Stopping,
-    /// Its health check does not pass.
+    /// Its health or readiness check does not pass.
     Unhealthy,
     /// An export has frozen it.
     Frozen,
     /// It may be serving, but its agent is silent or it has only just started.
     Unconfirmed,
+    /// An operator has stopped it.
+    Stopped,
 }
 
 impl fmt::Display for Blocked {
@@ -85,6 +94,7 @@ impl fmt::Display for Blocked {
         write!(f, "the disruption budget (max_unavailable {})", self.max_unavailable)?;
         for (position, (name, outage)) in self.instances.iter().enumerate() {
             let outage = match outage {
+                Outage::Stopped => "stopped",
                 Outage::Down => "down",
                 Outage::Stopping => "stopping",
                 Outage::Unhealthy => "not healthy",
@@ -109,6 +119,8 @@ impl ServiceRefusal {
             Self::OtherReserver { .. } => "the principal of the reservation",
             Self::MayStillRun { .. } => "an instance that is known to have stopped",
             Self::OwnsFramework => "a framework that belongs to no service",
+            Self::OutdatedEdit => "an edit of the current definition",
+            Self::Job(_) => "a job that can run",
             Self::Budget(_) => "fewer unavailable instances",
             Self::Busy(_) => "a service with no other change in progress",
         }
@@ -125,6 +137,8 @@ impl ServiceRefusal {
             Self::OtherReserver { .. } => "Apply it as the principal who created the service",
             Self::MayStillRun { .. } => "Bring the agent back, or make sure that it stays off",
             Self::OwnsFramework => "Use `holdfast service delete`, which keeps the volumes",
+            Self::OutdatedEdit => "Merge your changes with the current definition",
+            Self::Job(_) => "See `holdfast backup list` and `holdfast backup jobs`",
             Self::Budget(_) => "Wait until they are healthy, or override the budget with --force",
             Self::Busy(_) => "Check `holdfast service inspect` and try again",
         }

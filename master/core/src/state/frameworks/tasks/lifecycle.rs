@@ -64,14 +64,21 @@ impl State {
         name: &TaskName,
         change: impl FnOnce(&mut Task),
     ) -> Option<Vec<Effect>> {
+        let instance = self.instance_task(name);
         let framework = Arc::make_mut(self.frameworks.get_mut(&name.framework_id)?);
         let slot = framework.tasks.get_mut(&name.task_id)?;
         let task = Arc::make_mut(slot);
         let before = task.state;
+        let running_since =
+            task.status().filter(|it| it.state == TaskState::Running).map(|it| it.at);
         framework.unreachable_tasks -= usize::from(task.is_unreachable());
         change(task);
         framework.unreachable_tasks += usize::from(task.is_unreachable());
         let (task, mut effects) = (Arc::clone(slot), Vec::new());
+        if let Some(old) = instance {
+            self.log_task_change(&old, &task);
+        }
+        self.note_instance_progress(&task, running_since);
         if task.state != before {
             effects.push(Effect::Change(Change::TaskUpdated(Arc::clone(&task))));
         }

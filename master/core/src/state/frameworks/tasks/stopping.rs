@@ -52,7 +52,7 @@ impl Process {
     pub(super) fn stop_instruction(&self) -> Instruction {
         match self.clone() {
             Self::Task(TaskName { framework_id, task_id }) => {
-                Instruction::Kill { framework_id, task_id, grace: None }
+                Instruction::Kill { framework_id, task_id, grace: None, stop: None }
             }
             Self::Executor(name) => Instruction::ShutDownExecutor(name),
         }

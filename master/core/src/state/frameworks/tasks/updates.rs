@@ -114,7 +114,7 @@ impl State {
             None
         } else {
             let (framework_id, task_id) = (framework_id.clone(), task_id.clone());
-            Some(Instruction::Kill { framework_id, task_id, grace: None })
+            Some(Instruction::Kill { framework_id, task_id, grace: None, stop: None })
         };
         acknowledge.into_iter().chain(stop)
     }
@@ -156,7 +156,7 @@ impl State {
         let name = TaskName { framework_id: framework_id.clone(), task_id: task_id.clone() };
         self.change_task(&name, |task| task.request_kill(KillRequest { grace }));
         let (framework_id, task_id) = (framework_id.clone(), task_id.clone());
-        let to_send = Instruction::Kill { framework_id, task_id, grace };
+        let to_send = Instruction::Kill { framework_id, task_id, grace, stop: None };
         (Response::Done, vec![Effect::Instruct(agent_id, Box::new(to_send))])
     }
 
@@ -181,7 +181,7 @@ impl State {
             launch.tasks.iter().filter_map(move |task| {
                 let framework = framework.filter(|it| is_forgotten(it, &task.task_id))?;
                 let (framework_id, task_id) = (framework.id.clone(), task.task_id.clone());
-                Some(Instruction::Kill { framework_id, task_id, grace: None })
+                Some(Instruction::Kill { framework_id, task_id, grace: None, stop: None })
             })
         })
     }
@@ -192,7 +192,7 @@ impl State {
             let task = self.task(&name.framework_id, &name.task_id)?;
             let KillRequest { grace } = task.kill.filter(|_| !task.is_ended())?;
             let (framework_id, task_id) = (name.framework_id.clone(), name.task_id.clone());
-            Some(Instruction::Kill { framework_id, task_id, grace })
+            Some(Instruction::Kill { framework_id, task_id, grace, stop: None })
         });
         let orphaned = agent.pending.values().filter_map(|record| match &record.operation {
             Operation::Launch(launch) => self.framework_shutdown(&agent.id, &launch.framework_id),

@@ -33,4 +33,6 @@ pub(crate) enum LockKind {
     Discarded,
     /// On the source after the switch, until it is released. Names the agent with the current copy.
     LeftBehind(CheckpointId),
+    /// On the lost agent of a recovered instance, until an operator chooses a copy.
+    Superseded,
 }

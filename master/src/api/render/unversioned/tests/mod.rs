@@ -71,6 +71,7 @@ fn state() -> State {
         boot_counter: 1,
         process_nonce: None,
         transfer_scheme: None,
+        features: Default::default(),
         imported: None,
         agent_id: None,
         fence: None,

@@ -26,6 +26,10 @@ impl Rejection {
                 format!("{} on agent {agent_id}", names(volumes).join(", "))
             }
             Self::Framework { framework_id, .. } => format!("framework {framework_id}"),
+            Self::Drill { .. } => "the drill".to_owned(),
+            Self::Token { .. } => "join token".to_owned(),
+            Self::Principal { name, .. } => format!("principal {name}"),
+            Self::Secret { id, .. } => format!("secret {id}"),
             Self::Service { name, .. } => format!("service {name}"),
             Self::Quota { role, .. } => format!("quota of role {role}"),
             Self::Maintenance { refusal } => refusal.object(),
@@ -68,6 +72,10 @@ impl Rejection {
             Self::VolumesGuarded { guard, .. } => vec![format!("a volume that is not {guard}")],
             Self::Framework { refusal, .. } => vec![refusal.wanted().to_owned()],
             Self::Quota { refusal, .. } => vec![refusal.wanted()],
+            Self::Drill { .. } => vec!["one drill on a healthy cluster".to_owned()],
+            Self::Token { .. } => Vec::new(),
+            Self::Principal { refusal, .. } => vec![refusal.wanted().to_owned()],
+            Self::Secret { refusal, .. } => vec![refusal.wanted().to_owned()],
             Self::Service { refusal, .. } => vec![refusal.wanted().to_owned()],
             Self::Activation { refusal, .. } => vec![refusal.wanted().to_owned()],
             Self::Reconcile { .. } => vec!["one choice for each object that differs".to_owned()],
@@ -124,6 +132,10 @@ impl Rejection {
             Self::Reconcile { refusal, .. } => vec![refusal.to_string()],
             Self::UnknownAgent { .. }
             | Self::Service { .. }
+            | Self::Token { .. }
+            | Self::Secret { .. }
+            | Self::Principal { .. }
+            | Self::Drill { .. }
             | Self::Framework { .. }
             | Self::Maintenance { .. }
             | Self::Invalid { .. }
@@ -146,6 +158,10 @@ impl Rejection {
             Self::VolumesInUse { tasks, .. } => tasks.iter().map(task_label).collect(),
             Self::VolumesGuarded { volumes, .. } => names(volumes),
             Self::Framework { framework_id, .. } => vec![format!("framework {framework_id}")],
+            Self::Drill { .. }
+            | Self::Token { .. }
+            | Self::Principal { .. }
+            | Self::Secret { .. } => Vec::new(),
             Self::Service { name, .. } => vec![format!("service {name}")],
             Self::Quota { role, .. } => vec![format!("role {role}")],
             Self::Maintenance { refusal } => vec![refusal.object()],
@@ -205,6 +221,10 @@ impl Rejection {
             Self::VolumesGuarded { guard, .. } => safeguard_hint(*guard),
             Self::Framework { refusal, .. } => refusal.hint(),
             Self::Quota { refusal, .. } => refusal.hint(),
+            Self::Drill { refusal } => refusal.hint(),
+            Self::Token { refusal } => refusal.hint(),
+            Self::Principal { refusal, .. } => refusal.hint(),
+            Self::Secret { refusal, .. } => refusal.hint(),
             Self::Service { refusal, .. } => refusal.hint(),
             Self::Activation { refusal, .. } => refusal.hint(),
             Self::Reconcile { refusal, .. } => refusal.hint(),

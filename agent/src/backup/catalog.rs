@@ -1,0 +1,153 @@
+//! Describes snapshots in their tags, so that a repository is usable without the masters' state.
+//! The tags and file names are a storage format.
+
+use std::collections::BTreeSet;
+use std::io::{self, ErrorKind};
+
+use resources::cluster::backup::{FoundRepository, Method, Repository, Snapshot};
+use serde_json::Value;
+
+use super::restic::{Call, Restic};
+use super::within;
+use crate::secrets::SecretValues;
+use crate::storage::archive::mirror::TreeSize;
+
+/// The file with the service's definition.
+pub(super) const MANIFEST: &str = "holdfast.json";
+/// The file with the output of a backup command.
+pub(super) const OUTPUT: &str = "output";
+/// Marks the snapshot with the manifest of a command's output. restic stores a stream alone.
+pub(super) const MANIFEST_TAG: &str = "holds=definition";
+/// Snapshots of one repository that a scan reports.
+const SNAPSHOTS_MAX: usize = 256;
+
+pub(super) fn job_tag(token: &str) -> String {
+    format!("holdfast={token}")
+}
+
+/// Returns the tags of a snapshot that should have this many files.
+pub(super) fn tags(snapshot: &Snapshot, files: u64, sizes: &[(String, TreeSize)]) -> String {
+    let Snapshot { captured_at_ms, method, pause_ms, .. } = snapshot;
+    let method = method.as_str();
+    let mut tags =
+        format!("captured_ms={captured_at_ms},method={method},pause_ms={pause_ms},files={files}");
+    for (name, size) in sizes {
+        tags += &format!(",bytes.{name}={}", size.bytes);
+        if size.has_holes {
+            tags += &format!(",sparse.{name}=1");
+        }
+    }
+    tags
+}
+
+/// A snapshot as restic lists it.
+pub(super) struct Listed(pub(super) Value);
+
+impl Listed {
+    fn id(&self) -> &str {
+        self.0["id"].as_str().unwrap_or_default()
+    }
+
+    fn tag(&self, name: &str) -> Option<&str> {
+        let mut tags = self.0["tags"].as_array()?.iter();
+        tags.find_map(|tag| tag.as_str()?.strip_prefix(name)?.strip_prefix('='))
+    }
+
+    fn number(&self, name: &str) -> Option<u64> {
+        self.tag(name)?.parse().ok()
+    }
+
+    /// Returns `None` for a snapshot that somebody else has made.
+    fn job(&self) -> Option<&str> {
+        self.tag("holdfast")
+    }
+
+    /// Returns the amount of data in a volume, and whether it has sparse files.
+    pub(super) fn volume(&self, name: &str) -> Option<(u64, bool)> {
+        Some((
+            self.number(&format!("bytes.{name}"))?,
+            self.tag(&format!("sparse.{name}")).is_some(),
+        ))
+    }
+
+    /// Returns the backup if it is complete. restic also saves a snapshot that lacks files, and the
+    /// agent may die before it has removed that.
+    pub(super) fn complete(&self) -> Option<Snapshot> {
+        let summary = &self.0["summary"];
+        if summary["total_files_processed"].as_u64()? != self.number("files")? {
+            return None;
+        }
+        let methods = [Method::Snapshot, Method::Reflink, Method::Copy, Method::Command];
+        Some(Snapshot {
+            id: self.id().to_owned(),
+            captured_at_ms: self.number("captured_ms")?,
+            method: methods.into_iter().find(|it| Some(it.as_str()) == self.tag("method"))?,
+            pause_ms: self.number("pause_ms")?,
+            bytes: summary["total_bytes_processed"].as_u64()?,
+            added_bytes: summary["data_added_packed"].as_u64()?,
+        })
+    }
+}
+
+/// Lists the snapshots, oldest first. A missing repository has none.
+async fn list(restic: &Restic<'_>) -> io::Result<Vec<Listed>> {
+    let all: Vec<Value> =
+        match restic.output(&Call::new(["snapshots", "--json", "--no-lock"])).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+            output => serde_json::from_str(&output?)?,
+        };
+    let mut all: Vec<Listed> = all.into_iter().map(Listed).collect();
+    all.sort_by_key(|it| it.number("captured_ms"));
+    Ok(all)
+}
+
+/// Removes these snapshots, the others of their jobs, and those of jobs without a complete one.
+pub(super) async fn forget(restic: &Restic<'_>, ids: &[String]) -> io::Result<()> {
+    let all = list(restic).await?;
+    let named = all.iter().filter(|it| ids.iter().any(|id| id == it.id()));
+    let named: BTreeSet<_> = named.filter_map(Listed::job).collect();
+    let complete = all.iter().filter(|it| it.complete().is_some());
+    let kept: BTreeSet<_> =
+        complete.filter_map(Listed::job).filter(|it| !named.contains(it)).collect();
+    let removed = all.iter().filter(|it| it.job().is_some_and(|job| !kept.contains(job)));
+    let removed: Vec<&str> = removed.map(Listed::id).collect();
+    if removed.is_empty() {
+        return Ok(());
+    }
+    let call = Call::new(["forget", "--json", "--quiet", "--prune"].into_iter().chain(removed));
+    restic.unlocking(async || restic.output(&call).await).await.map(drop)
+}
+
+/// Lists the backups in all repositories below the job's path. One that cannot be read fails the
+/// scan, because it may have the newest backup.
+pub(super) async fn scan(
+    parent: &Restic<'_>,
+    secrets: &SecretValues,
+) -> io::Result<Vec<FoundRepository>> {
+    let (job, mut found) = (parent.job, Vec::new());
+    let base = &job.work.repository;
+    let names = parent.target.list(job.host().config.timeout).await;
+    for name in names.map_err(within(format!("cannot list {base}")))? {
+        let repository = Repository { path: format!("{}/{name}", base.path), ..base.clone() };
+        let restic = Restic::new(job, &repository, secrets).await?;
+        let (all, mut jobs) = (list(&restic).await?, BTreeSet::new());
+        // Of several attempts of a job, the last is the one that was reported.
+        let complete =
+            all.iter().rev().filter(|it| it.complete().is_some() && jobs.insert(it.job()));
+        let complete: Vec<&Listed> = complete.take(SNAPSHOTS_MAX).collect();
+        let Some(&newest) = complete.first() else { continue };
+        let is_command = newest.tag("method") == Some(Method::Command.as_str());
+        let holder = all
+            .iter()
+            .find(|it| is_command && it.job() == newest.job() && it.tag("holds").is_some());
+        let dump =
+            Call::new(["dump", "--json", "--no-lock", holder.unwrap_or(newest).id(), MANIFEST]);
+        found.push(FoundRepository {
+            path: repository.path.clone(),
+            instance: newest.0["hostname"].as_str().unwrap_or_default().to_owned(),
+            manifest: restic.output(&dump).await?,
+            snapshots: complete.into_iter().rev().filter_map(Listed::complete).collect(),
+        });
+    }
+    Ok(found)
+}

@@ -1,0 +1,199 @@
+//! One step of a backup job on this agent: its volumes, its status and its cancellation.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use resources::cluster::backup::{BackupReport, BackupWork, Capture, WorkKind, WorkStatus};
+use resources::resource::Resource;
+use tokio::sync::watch;
+
+use super::{Host, Inventory, Shared, fail};
+use crate::core::event::{VolumeKey, VolumeRecord};
+use crate::storage::volumes::directory::open_root;
+
+/// Time between reports while the status does not change.
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+
+pub(super) struct Job {
+    pub(super) work: BackupWork,
+    pub(super) shared: Arc<Shared>,
+    /// Set once its processes and files are gone.
+    pub(super) ended: OnceLock<()>,
+    /// The volumes that it still needs, by name.
+    keys: Mutex<BTreeMap<String, VolumeKey>>,
+    /// The containers that have used those volumes since the assignment.
+    seen_users: Mutex<BTreeSet<String>>,
+    bytes: AtomicU64,
+    total_bytes: AtomicU64,
+    status: watch::Sender<WorkStatus>,
+    is_assigned: AtomicBool,
+    cancellation: watch::Sender<Option<String>>,
+}
+
+/// An open volume.
+pub(super) struct Volume {
+    /// Its name in the service file, and in a snapshot.
+    pub(super) name: String,
+    pub(super) resource: Resource,
+    pub(super) record: VolumeRecord,
+    pub(super) path: PathBuf,
+    pub(super) root: OwnedFd,
+}
+
+impl Job {
+    pub(super) fn new(work: BackupWork, shared: Arc<Shared>) -> Self {
+        let mut keys = BTreeMap::new();
+        if let WorkKind::Backup(Capture { volumes, .. }) | WorkKind::Restore { volumes, .. } =
+            &work.kind
+        {
+            for (name, id) in volumes.clone() {
+                keys.insert(name, VolumeKey { role: work.role.clone(), id });
+            }
+        }
+        let job = Self {
+            work,
+            shared,
+            ended: OnceLock::new(),
+            keys: Mutex::new(keys),
+            seen_users: Mutex::default(),
+            bytes: AtomicU64::new(0),
+            total_bytes: AtomicU64::new(0),
+            status: watch::Sender::new(WorkStatus::Running),
+            is_assigned: AtomicBool::new(true),
+            cancellation: watch::Sender::new(None),
+        };
+        job.note_users();
+        job
+    }
+
+    pub(super) fn host(&self) -> &Host {
+        &self.shared.host
+    }
+
+    pub(super) fn inventory(&self) -> Arc<Inventory> {
+        Arc::clone(&self.shared.inventory.lock())
+    }
+
+    pub(super) fn needs(&self, key: &VolumeKey) -> bool {
+        self.keys.lock().values().any(|own| own == key)
+    }
+
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        let keys = self.keys.lock().clone();
+        self.work.repository == other.work.repository || keys.values().any(|key| other.needs(key))
+    }
+
+    /// Opens the volumes, if their directories are the ones that this agent created.
+    pub(super) fn volumes(&self) -> io::Result<Vec<Volume>> {
+        let (inventory, volumes) = (self.inventory(), &self.host().context.volumes);
+        let keys = self.keys.lock().clone();
+        let open = |(name, key): (String, VolumeKey)| {
+            let mut all = inventory.volumes.iter();
+            let found = all.find(|(volume, _)| VolumeKey::of(volume).as_ref() == Some(&key));
+            let Some((resource, record)) = found.cloned() else {
+                return fail(format!("volume {key} does not exist on this agent"));
+            };
+            let path = volumes.verify(&resource, &record).and_then(|()| volumes.path_of(&resource));
+            let path =
+                path.or_else(|reason| fail(format!("volume {key} is unavailable: {reason}")))?;
+            Ok(Volume { name, resource, record, root: open_root(&path)?, path })
+        };
+        keys.into_iter().map(open).collect()
+    }
+
+    /// Lets the step continue even if its volumes are destroyed.
+    pub(super) fn release_volumes(&self) {
+        self.keys.lock().clear();
+    }
+
+    /// Returns the containers that use the volumes now.
+    pub(super) fn users(&self) -> BTreeSet<String> {
+        let inventory = self.inventory();
+        let users = inventory.users.iter().filter(|(key, _)| self.needs(key));
+        users.map(|(_, container)| container.clone()).collect()
+    }
+
+    pub(super) fn note_users(&self) {
+        let users = self.users();
+        self.seen_users.lock().extend(users);
+    }
+
+    /// Returns a number that grows before any task starts on the volumes.
+    pub(super) fn launches(&self) -> usize {
+        self.seen_users.lock().len()
+    }
+
+    pub(super) fn is_assigned(&self) -> bool {
+        self.is_assigned.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn withdraw(&self) {
+        self.is_assigned.store(false, Ordering::SeqCst);
+        self.cancel("cancelled".to_owned());
+    }
+
+    pub(super) fn cancel(&self, reason: String) {
+        self.cancellation.send_replace(Some(reason));
+    }
+
+    pub(super) fn check_cancelled(&self) -> io::Result<()> {
+        self.cancellation.borrow().clone().map_or(Ok(()), fail)
+    }
+
+    pub(super) async fn cancelled(&self) -> io::Error {
+        let mut changes = self.cancellation.subscribe();
+        let reason = changes.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+        io::Error::other(reason.unwrap_or_default())
+    }
+
+    /// Starts to count the progress of a phase.
+    pub(super) fn begin(&self, status: WorkStatus, total_bytes: u64) {
+        self.bytes.store(0, Ordering::Relaxed);
+        self.set_total(total_bytes);
+        self.set_status(status);
+    }
+
+    pub(super) fn set_total(&self, total_bytes: u64) {
+        self.total_bytes.store(total_bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn advance(&self, bytes: u64) {
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_status(&self, status: WorkStatus) {
+        self.status.send_if_modified(|old| std::mem::replace(old, status) != *old);
+    }
+
+    pub(super) fn finish(&self, status: WorkStatus) {
+        self.ended.get_or_init(|| ());
+        self.set_status(status);
+    }
+
+    /// Reports the status when it changes and at intervals, until the step is withdrawn.
+    pub(super) async fn repeat_reports(self: Arc<Self>) {
+        let mut changes = self.status.subscribe();
+        loop {
+            let status = changes.borrow_and_update().clone();
+            // Checked second, so that the failure that a withdrawal causes is never reported.
+            if !self.is_assigned() {
+                return;
+            }
+            let BackupWork { job, pass, .. } = self.work;
+            let total_bytes = self.total_bytes.load(Ordering::Relaxed);
+            let bytes = if total_bytes == 0 { self.bytes() } else { self.bytes().min(total_bytes) };
+            (self.host().report)(BackupReport { job, pass, bytes, total_bytes, status });
+            let _elapsed = tokio::time::timeout(REPORT_INTERVAL, changes.changed()).await;
+        }
+    }
+}

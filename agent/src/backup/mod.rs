@@ -1,0 +1,249 @@
+//! Runs the steps of backup jobs with restic (see docs/backup-methods.md). The leader assigns them
+//! like the passes of moves. Each runs on a thread of its own, and is cancelled by dropping its
+//! future, which ends its processes and removes its files.
+//!
+//! Nothing here is checkpointed. A restarted agent removes what the previous one has left, and the
+//! leader assigns the step again.
+//!
+//! - `job.rs`: one assigned step, its status and its cancellation
+//! - `store.rs`, `restore.rs`: the steps that write and read a backup's data
+//! - `catalog.rs`: the tags of snapshots, and the steps that list and remove them
+//! - `capture.rs`: copies all volumes of an instance at one point in time
+//! - `space.rs`: temporary directories, and the disk space that volumes need
+//! - `command.rs`: runs a service's backup and restore commands
+//! - `restic.rs`: runs restic within its limits, and explains its failures
+//! - `target.rs`: checks and lists directories and S3 buckets
+
+mod capture;
+mod catalog;
+mod command;
+mod job;
+mod restic;
+mod restore;
+mod space;
+mod store;
+mod target;
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::{Arc, OnceLock};
+use std::thread;
+
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use resources::cluster::backup::{BackupReport, BackupWork, WorkKind, WorkStatus};
+use resources::resource::Resource;
+use tokio::runtime::Handle as Runtime;
+use tokio::sync::Semaphore;
+use tracing::{info, warn};
+
+use self::job::Job;
+use self::restic::Restic;
+use crate::config::backups::BackupConfig;
+use crate::core::Core;
+use crate::core::event::{VolumeKey, VolumeRecord};
+use crate::exec::runner::SupervisorCommand;
+use crate::exec::runner::plan::LaunchContext;
+use crate::secrets::JobInputs;
+
+/// Steps other than restores that run at the same time. The others wait.
+const RUNNING_MAX: usize = 4;
+/// Completed restores that are remembered.
+const RESTORED_MAX: usize = 256;
+
+type FetchSecrets = dyn Fn(u64) -> BoxFuture<'static, Result<JobInputs, String>> + Send + Sync;
+
+/// The parts of the agent that backups use.
+pub(crate) struct Host {
+    pub(crate) config: BackupConfig,
+    pub(crate) context: LaunchContext,
+    pub(crate) helper: SupervisorCommand,
+    /// Returns the secrets of a job.
+    pub(crate) secrets: Box<FetchSecrets>,
+    /// It may drop a report, because each is repeated.
+    pub(crate) report: Box<dyn Fn(BackupReport) + Send + Sync>,
+}
+
+/// The agent's volumes, and the containers of the tasks that use them.
+#[derive(Debug, Default)]
+pub(crate) struct Inventory {
+    volumes: Vec<(Resource, VolumeRecord)>,
+    users: Vec<(VolumeKey, String)>,
+}
+
+impl Inventory {
+    pub(crate) fn of(core: &Core) -> Self {
+        let mut users = Vec::new();
+        for (task, row, _) in core.tasks().filter(|(.., status)| !status.state.is_terminal()) {
+            for key in row.info.resources.iter().filter_map(VolumeKey::of) {
+                let executor = core.executors().find(|(name, _)| {
+                    name.framework_id == task.framework_id && name.executor_id == row.executor_id
+                });
+                users.extend(executor.map(|(_, executor)| (key, executor.container.clone())));
+            }
+        }
+        Self { volumes: core.recorded_volumes(), users }
+    }
+}
+
+/// The backup work of this agent. Clones share it.
+#[derive(Clone)]
+pub(crate) struct Backups {
+    shared: Arc<Shared>,
+    /// The assigned steps, and withdrawn ones that are still ending.
+    jobs: Arc<Mutex<Vec<Arc<Job>>>>,
+}
+
+struct Shared {
+    host: Host,
+    runtime: Runtime,
+    /// Kept up to date only while there is work.
+    inventory: Mutex<Arc<Inventory>>,
+    slots: Semaphore,
+    /// Set when the processes and files of the previous agent are gone.
+    cleaned: OnceLock<()>,
+    /// The snapshots that have been restored, each with its volumes.
+    restored: Mutex<VecDeque<(String, Vec<VolumeRecord>)>>,
+}
+
+impl Backups {
+    /// Starts to remove what earlier runs have left. Must be called within a Tokio runtime.
+    pub(crate) fn start(host: Host) -> io::Result<Self> {
+        let shared = Arc::new(Shared {
+            host,
+            runtime: Runtime::current(),
+            inventory: Mutex::default(),
+            slots: Semaphore::new(RUNNING_MAX),
+            cleaned: OnceLock::new(),
+            restored: Mutex::default(),
+        });
+        let own = Arc::clone(&shared);
+        spawn(move || {
+            command::end_leftovers(&own.host.context.work_dir);
+            for directory in own.host.context.volumes.staged() {
+                restic::end_leftovers(&directory);
+                space::remove(&directory);
+            }
+            own.cleaned.get_or_init(|| ());
+        })?;
+        Ok(Self { shared, jobs: Arc::default() })
+    }
+
+    /// Starts the steps that are new, and cancels those that are not listed.
+    pub(crate) fn assign(&self, all: Vec<BackupWork>, inventory: Inventory) {
+        *self.shared.inventory.lock() = Arc::new(inventory);
+        let mut jobs = self.jobs.lock();
+        jobs.iter().filter(|job| !all.contains(&job.work)).for_each(|job| job.withdraw());
+        jobs.retain(|job| job.is_assigned() || job.ended.get().is_none());
+        for work in all {
+            if jobs.iter().any(|job| job.is_assigned() && job.work == work) {
+                continue;
+            }
+            info!(%work, "backup work assigned");
+            let job = Arc::new(Job::new(work, Arc::clone(&self.shared)));
+            let earlier = jobs.iter().filter(|other| !other.is_assigned() && other.overlaps(&job));
+            let (earlier, own): (Vec<_>, _) = (earlier.cloned().collect(), Arc::clone(&job));
+            if let Err(error) = spawn(move || run(&own, earlier)) {
+                job.finish(WorkStatus::Failed(format!("cannot start a thread: {error}")));
+            }
+            self.shared.runtime.spawn(Arc::clone(&job).repeat_reports());
+            jobs.push(job);
+        }
+    }
+
+    /// Notes a change of volumes or executors. Must be called before a new executor starts.
+    pub(crate) fn observe(&self, inventory: impl FnOnce() -> Inventory) {
+        let jobs = self.jobs.lock();
+        if jobs.iter().any(|job| job.ended.get().is_none()) {
+            *self.shared.inventory.lock() = Arc::new(inventory());
+            jobs.iter().for_each(|job| job.note_users());
+        }
+    }
+
+    /// Fails the steps that still need one of these volumes, and blocks until they have ended.
+    pub(crate) fn release<'a>(&self, volumes: impl Iterator<Item = &'a Resource>) {
+        let jobs = self.jobs.lock().clone();
+        for key in volumes.filter_map(VolumeKey::of) {
+            for job in jobs.iter().filter(|job| job.needs(&key)) {
+                job.cancel(format!("volume {key} was destroyed or resized meanwhile"));
+                job.ended.wait();
+            }
+        }
+    }
+
+    /// Cancels all work, and blocks until it has ended.
+    pub(crate) fn stop(&self) {
+        let jobs = std::mem::take(&mut *self.jobs.lock());
+        jobs.iter().for_each(|job| job.withdraw());
+        for job in jobs {
+            job.ended.wait();
+        }
+    }
+}
+
+fn spawn(work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    thread::Builder::new().name("agent-backup".to_owned()).spawn(work).map(drop)
+}
+
+fn run(job: &Job, earlier: Vec<Arc<Job>>) {
+    job.shared.cleaned.wait();
+    for other in earlier {
+        other.ended.wait();
+    }
+    let result = job.shared.runtime.block_on(async {
+        tokio::select! {
+            biased;
+            error = job.cancelled() => Err(error),
+            result = Box::pin(execute(job)) => result,
+        }
+    });
+    match &result {
+        Err(error) if job.is_assigned() => warn!(work = %job.work, %error, "backup work failed"),
+        Err(_) => info!(work = %job.work, "backup work cancelled"),
+        Ok(_) => info!(work = %job.work, "backup work done"),
+    }
+    job.finish(result.unwrap_or_else(|error| WorkStatus::Failed(error.to_string())));
+}
+
+async fn execute(job: &Job) -> io::Result<WorkStatus> {
+    let _slot = match job.work.kind {
+        WorkKind::Restore { .. } => None,
+        _ => job.shared.slots.acquire().await.ok(),
+    };
+    let inputs = (job.host().secrets)(job.work.job).await.map_err(io::Error::other)?;
+    let restic = Restic::new(job, &job.work.repository, &inputs.secrets).await?;
+    match &job.work.kind {
+        WorkKind::Backup(capture) => {
+            return store::run(&restic, capture).await.map(WorkStatus::Stored);
+        }
+        WorkKind::Scan => {
+            return catalog::scan(&restic, &inputs.secrets).await.map(WorkStatus::Scanned);
+        }
+        WorkKind::Verify { snapshot } => restore::verify(&restic, snapshot).await?,
+        WorkKind::Forget { snapshots } => catalog::forget(&restic, snapshots).await?,
+        WorkKind::Restore { snapshot, command, .. } => {
+            // The masters may switch to the volumes on a report that is still under way, so a
+            // repeated assignment must not empty them again.
+            let restored = (snapshot.clone(), job.volumes()?.iter().map(|it| it.record).collect());
+            if !job.shared.restored.lock().contains(&restored) {
+                restore::run(&restic, snapshot, command.as_ref(), &inputs).await?;
+                let mut all = job.shared.restored.lock();
+                all.push_front(restored);
+                all.truncate(RESTORED_MAX);
+            }
+        }
+    }
+    Ok(WorkStatus::Done)
+}
+
+fn fail<T>(message: impl Into<String>) -> io::Result<T> {
+    Err(io::Error::other(message.into()))
+}
+
+/// Returns a function that says where an error happened.
+fn within(place: impl std::fmt::Display) -> impl Fn(io::Error) -> io::Error {
+    move |error| io::Error::new(error.kind(), format!("{place}: {error}"))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,194 @@
+//! Points tasks at the agent's DNS server, and runs the standby server in one of their supervisors.
+
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rustix::fs::CWD;
+use rustix::mount::{MountFlags, MoveMountFlags};
+use serde::{Deserialize, Serialize};
+
+use super::enter::{Launch, View};
+use super::entry::{Confinement, Entry};
+use super::{context, mounts, paths};
+use crate::exec::runner::plan::run_directory;
+use crate::names::resolver::{Resolver, host_file, nsswitch_conf};
+use crate::names::serve_standby;
+
+/// The variable that gives a container its hostname.
+const HOSTNAME_VARIABLE: &str = "HOLDFAST_HOSTNAME";
+/// The kernel's limit for a hostname.
+const HOSTNAME_BYTES_MAX: usize = 64;
+/// The directory of a run or bundle with the files that replace those in `/etc`.
+const ETC: &str = "etc";
+const RESOLV_CONF: &str = "resolv.conf";
+const NSSWITCH_CONF: &str = "nsswitch.conf";
+/// The directory with the socket of nscd, which would answer from the host's servers.
+const NSCD: &str = "/var/run/nscd";
+/// The file in the work directory that the supervisor with the standby server has locked.
+const STANDBY_LOCK: &str = "meta/names.lock";
+/// The time between checks whether the host has replaced its files.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The files that replace those in a process's `/etc`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Files {
+    pub(super) directory: PathBuf,
+    /// The name of a container that does not share the host's.
+    pub(super) hostname: Option<String>,
+}
+
+/// Points a launch at the agent's server. `bundle` is that of its container, if it has one.
+pub(crate) fn configure(
+    resolver: &Resolver,
+    launch: &mut Launch,
+    run_dir: &Path,
+    bundle: Option<&Path>,
+) -> io::Result<()> {
+    let View::New(namespace) = &mut launch.view else { return Ok(()) };
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    let hostname = bundle.and(launch.environment.get(HOSTNAME_VARIABLE)).cloned();
+    let hostname = hostname
+        .filter(|it| (1..=HOSTNAME_BYTES_MAX).contains(&it.len()) && it.bytes().all(is_allowed));
+    if let Some(name) = &hostname {
+        launch.environment.entry("HOSTNAME".to_owned()).or_insert_with(|| name.clone());
+    }
+    let directory = bundle.unwrap_or(run_dir).join(ETC);
+    write_files(resolver, &directory, hostname.as_deref())?;
+    namespace.dns = Some(Files { directory, hostname });
+    Ok(())
+}
+
+/// Writes the files, unless an earlier process of the run has mounted them.
+fn write_files(resolver: &Resolver, etc: &Path, hostname: Option<&str>) -> io::Result<()> {
+    let system = rustix::system::uname();
+    let of_host = system.nodename().to_string_lossy();
+    let hostnames = hostname.map(|own| [&*of_host, own]);
+    let files = [
+        (RESOLV_CONF, Some(resolver.resolv_conf(&host_file(RESOLV_CONF), hostnames))),
+        (NSSWITCH_CONF, nsswitch_conf(&host_file(NSSWITCH_CONF))),
+        ("hostname", hostname.map(|name| format!("{name}\n"))),
+    ];
+    fs::create_dir_all(etc).map_err(context("create", etc))?;
+    for (name, text) in files {
+        let path = etc.join(name);
+        if let Some(text) = text.filter(|_| !path.metadata().is_ok_and(|it| it.len() > 0)) {
+            fs::write(&path, text).map_err(context("write", &path))?;
+            fs::set_permissions(path, Permissions::from_mode(0o644))?;
+        }
+    }
+    fs::set_permissions(etc, Permissions::from_mode(0o755))
+}
+
+/// Returns a detached mount of each file in `etc`, with its target.
+fn detach(etc: &Path) -> io::Result<Vec<(OwnedFd, PathBuf)>> {
+    let names = [RESOLV_CONF, NSSWITCH_CONF].into_iter().filter(|it| etc.join(it).exists());
+    names.map(|it| Ok((mounts::clone_path(&etc.join(it))?, Path::new("/etc").join(it)))).collect()
+}
+
+/// Mounts a file. A link is covered and not followed, since its target may be missing or replaced.
+fn attach((file, target): &(OwnedFd, PathBuf)) -> io::Result<()> {
+    rustix::mount::move_mount(file, "", CWD, target, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)
+        .map_err(context("mount on", target))
+}
+
+/// Mounts the files in `etc` over the host's. The calling thread must have its own namespace.
+pub(super) fn mount_files(etc: &Path) -> io::Result<()> {
+    if Path::new(NSCD).is_dir() {
+        mounts::cover(Path::new(NSCD))?;
+    }
+    if identity(&Path::new("/etc").join(RESOLV_CONF)).is_some() {
+        return detach(etc)?.iter().try_for_each(attach);
+    }
+    // There is no mount point, and none may be created on the host.
+    let layer = paths::open(etc)?;
+    let options = format!("lowerdir={}:/etc", paths::link_to(&layer).display());
+    let options = std::ffi::CString::new(options)?;
+    rustix::mount::mount("overlay", "/etc", "overlay", MountFlags::RDONLY, options.as_c_str())
+        .map_err(context("add the missing resolv.conf to", Path::new("/etc")))
+}
+
+/// Tells files apart, also if an inode number is reused.
+fn identity(path: &Path) -> Option<(u64, u64, i64, i64)> {
+    fs::symlink_metadata(path).ok().map(|it| (it.dev(), it.ino(), it.ctime(), it.ctime_nsec()))
+}
+
+/// Mounts the files again in the tasks that see the host's. The kernel detaches a mount in every
+/// namespace when its mount point is replaced, as DHCP clients do with `resolv.conf`.
+fn restore_mounts(work_dir: &Path) {
+    for run in fs::read_dir(run_directory(work_dir, "")).into_iter().flatten().flatten() {
+        let entries = Entry::list(work_dir, &run.file_name().to_string_lossy()).unwrap_or_default();
+        for entry in entries.iter().filter(|it| it.confinement == Confinement::Mounts) {
+            for mount in detach(&run.path().join(ETC)).unwrap_or_default() {
+                let of_host = identity(&mount.1);
+                let restore =
+                    || if identity(&mount.1) == of_host { attach(&mount) } else { Ok(()) };
+                // This fails if the task has just ended.
+                let _restored = entry.in_mount_namespace(restore);
+            }
+        }
+    }
+}
+
+/// Waits until no other supervisor of the agent runs the standby server, and then runs it for the
+/// life of this process. So there is one for as long as any task needs it.
+pub(crate) fn run_standby(resolver: &Resolver) -> io::Result<()> {
+    let path = resolver.work_dir.join(STANDBY_LOCK);
+    let lock = File::options().append(true).create(true).mode(0o600).open(path)?;
+    while let Err(error) = lock.lock() {
+        if error.kind() != io::ErrorKind::Interrupted {
+            return Err(error);
+        }
+    }
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let _server = serve_standby(resolver)?;
+        let mut known = None;
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let found =
+                [RESOLV_CONF, NSSWITCH_CONF].map(|it| identity(&Path::new("/etc").join(it)));
+            if known.replace(found) != Some(found) {
+                restore_mounts(&resolver.work_dir);
+            }
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::on_own_thread;
+    use super::*;
+
+    #[test]
+    fn a_task_gets_its_file_whatever_the_host_has() {
+        if !rustix::process::geteuid().is_root() {
+            return test_support::skip("needs root");
+        }
+        let (own, path) = (tempfile::tempdir().unwrap(), Path::new("/etc/resolv.conf"));
+        fs::write(own.path().join(RESOLV_CONF), "own").unwrap();
+        for kind in ["file", "link", "broken link", "absent"] {
+            let in_task = || {
+                mounts::unshare()?;
+                mount_files(own.path())?;
+                Ok(fs::read_to_string(path)? + &fs::read_to_string("/etc/other")?)
+            };
+            let on_host = || {
+                mounts::unshare()?;
+                mounts::cover(Path::new("/etc"))?;
+                fs::write("/etc/other", " other")?;
+                match kind {
+                    "file" => fs::write(path, "host")?,
+                    "link" => std::os::unix::fs::symlink("other", path)?,
+                    "broken link" => std::os::unix::fs::symlink("missing", path)?,
+                    _ => {}
+                }
+                let before = fs::read(path).ok();
+                Ok((on_own_thread(in_task)?, fs::read(path).ok() == before))
+            };
+            assert_eq!(on_own_thread(on_host).unwrap(), ("own other".to_owned(), true), "{kind}");
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Translates the `Extras` of a service's task: files, init steps, sidecars and the way to stop.
+
+use std::path::Path;
+
+use proto::holdfast::task::{self as wire, Extras, Restartable, file};
+use proto::mesos::v1;
+use resources::task::TaskInfo;
+
+use super::{Planner, decode, environment, program};
+use crate::exec::extras::{Companion, ConfigFile, Content, ProcessExtras, TaskExtras, log_prefix};
+use crate::exec::image::parse_signal;
+use crate::exec::isolation::capabilities::Capabilities;
+use crate::exec::runner::protocol::{Probe, ProcessPlan, TaskPlan};
+use crate::exec::runner::script;
+use crate::exec::runner::volume_plan::{Layout, is_single_name, normalized};
+
+/// The directory in the sandbox for the files that are mounted into an image.
+const IMAGE_FILES: &str = ".files";
+
+impl Planner<'_> {
+    /// Completes the plan of a task's process, and returns the plans of its other processes.
+    pub(super) fn add_extras(
+        &self,
+        task: &TaskInfo,
+        command: &v1::CommandInfo,
+        layout: &Layout,
+        main: &mut ProcessPlan,
+    ) -> Result<TaskExtras, String> {
+        let extras = Extras::of(&task.wire).map_err(|error| format!("undecodable: {error}"))?;
+        let Some(Extras {
+            secret_env,
+            files,
+            init,
+            sidecars,
+            stop_signal,
+            stop_command,
+            capabilities,
+        }) = extras
+        else {
+            return Ok(TaskExtras::default());
+        };
+        let files = files.into_iter().map(|file| config_file(file, layout, main));
+        let files = files.collect::<Result<_, _>>()?;
+        let stop_signal = stop_signal.map(|name| {
+            parse_signal(&name).ok_or_else(|| format!("the stop signal {name} is not supported"))
+        });
+        // A check's variables override the task's, and must not hide a secret.
+        main.environment.retain(|name, _| !secret_env.contains_key(name));
+        main.extras = ProcessExtras {
+            secret_env,
+            files,
+            capabilities: Capabilities::parse(&capabilities)?,
+            stop_signal: stop_signal.transpose()?.map(|signal| signal.as_raw()),
+            log_prefix: String::new(),
+        };
+        script::add_parameters(&mut main.program, command);
+        let plan_all = |all: Vec<wire::Companion>| -> Result<Vec<Companion>, String> {
+            all.into_iter().map(|it| self.companion(it, command, layout, main)).collect()
+        };
+        let (init, mut sidecars) = (plan_all(init)?, plan_all(sidecars)?);
+        for sidecar in &mut sidecars {
+            sidecar.process.extras.log_prefix = log_prefix(&sidecar.name);
+        }
+        Ok(TaskExtras {
+            init,
+            sidecars,
+            stop_command: stop_command.as_ref().map(program).transpose()?,
+        })
+    }
+
+    /// Returns the plan for a restart in place after the task has been ready, if it may restart.
+    pub(super) fn restart_plan(&self, task: &TaskInfo) -> Result<Option<TaskPlan>, String> {
+        let Some(later) = decode::<Restartable>(&task.wire)?.once_ready else { return Ok(None) };
+        let wire = if later.is_empty() { task.wire.clone() } else { later.to_vec().into() };
+        let mut plan = self.task(&TaskInfo { wire, ..task.clone() }, None)?;
+        let companions = plan.extras.init.iter_mut().chain(&mut plan.extras.sidecars);
+        let processes = companions.map(|it| &mut it.process).chain([&mut plan.process]);
+        let of_checks = plan.checks.iter_mut().filter_map(|check| match &mut check.probe {
+            Probe::Command(_, environment) => Some(environment),
+            Probe::Tcp(_) | Probe::Http { .. } => None,
+        });
+        for environment in processes.map(|it| &mut it.environment).chain(of_checks) {
+            // Any other value was set by a service file of an earlier release.
+            if let Some(start) = environment.get_mut("HOLDFAST_START")
+                && matches!(start.as_str(), "bootstrap" | "join" | "replace")
+            {
+                "restart".clone_into(start);
+            }
+        }
+        Ok(Some(plan))
+    }
+
+    fn companion(
+        &self,
+        wire::Companion { name, command, container, secret_env }: wire::Companion,
+        main_command: &v1::CommandInfo,
+        layout: &Layout,
+        main: &ProcessPlan,
+    ) -> Result<Companion, String> {
+        if !is_single_name(Path::new(&name)) {
+            return Err(format!("{name:?} cannot name an init step or a sidecar"));
+        }
+        let command = command.unwrap_or_default();
+        let own = environment(&command)?;
+        let command = v1::CommandInfo { environment: main_command.environment.clone(), ..command };
+        let process = self.process(&command, container.as_ref(), &main.directory, layout.clone());
+        let mut process = process.map_err(|reason| format!("'{name}': {reason}"))?;
+        script::add_parameters(&mut process.program, &command);
+        process.extras = ProcessExtras { stop_signal: None, ..main.extras.clone() };
+        for (variable, value) in own {
+            process.extras.secret_env.remove(&variable);
+            process.environment.insert(variable, value);
+        }
+        process.extras.secret_env.extend(secret_env);
+        let task_id = main.environment.get_key_value("MESOS_TASK_ID");
+        process.environment.extend(task_id.map(|(name, id)| (name.clone(), id.clone())));
+        // The volumes belong to the user of the main process.
+        process.volumes.iter_mut().for_each(|volume| volume.changes_owner = false);
+        Ok(Companion { name, process })
+    }
+}
+
+fn config_file(
+    file: wire::File,
+    layout: &Layout,
+    main: &ProcessPlan,
+) -> Result<ConfigFile, String> {
+    let wire::File { path, mode, source } = file;
+    let target = normalized(&path)?;
+    let (content, default_mode) = match source {
+        Some(file::Source::Content(text)) => (Content::Text(text), 0o644),
+        Some(file::Source::Secret(name)) => (Content::Secret(name), 0o600),
+        None => return Err(format!("file '{path}' has no content that this agent supports")),
+    };
+    let in_volume = layout.in_volume(&target);
+    let is_in_image = in_volume.is_none() && target.is_absolute();
+    if is_in_image && main.container.is_none() {
+        return Err(format!("file '{path}': an absolute path needs an image"));
+    }
+    let (base, beneath) = in_volume.unwrap_or_else(|| {
+        let mounted = target.strip_prefix("/").map(|rest| Path::new(IMAGE_FILES).join(rest));
+        (main.directory.clone(), mounted.unwrap_or_else(|_| target.clone()))
+    });
+    let mode = mode.unwrap_or(default_mode) & 0o777;
+    Ok(ConfigFile { target, base, beneath, is_in_image, mode, content })
+}

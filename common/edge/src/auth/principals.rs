@@ -1,0 +1,159 @@
+//! A process' copy of the principals that are created at run time, and the end of their open
+//! requests at a revocation.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use axum::body::{Body, Bytes, HttpBody};
+use axum::response::Response;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use http::HeaderMap;
+use http::header::AUTHORIZATION;
+use hyper::body::Frame;
+use resources::cluster::account::{Account, Accounts, Rights};
+use resources::types::id::Principal;
+use subtle::ConstantTimeEq as _;
+use tokio::sync::watch;
+
+use super::authn::parse_basic;
+use super::credentials::{Credentials, digest};
+
+/// The error of a request that a revocation has ended.
+pub const REVOKED: &str = "the credential was revoked";
+
+/// Returns the stored form of a secret.
+#[must_use]
+pub fn secret_digest(secret: &str) -> String {
+    hex::encode(digest(secret))
+}
+
+/// The current accounts. Clones share them. A principal in the process' credentials file hides an
+/// account of the same name.
+#[derive(Debug, Clone, Default)]
+pub struct Principals {
+    accounts: watch::Sender<Arc<Accounts>>,
+    file: Arc<Credentials>,
+}
+
+impl Principals {
+    pub(super) fn new(file: Arc<Credentials>, accounts: Arc<Accounts>) -> Self {
+        Self { accounts: watch::Sender::new(accounts), file }
+    }
+
+    /// Returns the accounts.
+    #[must_use]
+    pub fn accounts(&self) -> Arc<Accounts> {
+        Arc::clone(&self.accounts.borrow())
+    }
+
+    /// Replaces the accounts.
+    pub fn replace(&self, accounts: &Arc<Accounts>) {
+        self.accounts.send_replace(Arc::clone(accounts));
+    }
+
+    /// Subscribes to the accounts.
+    #[must_use]
+    pub fn subscribe(&self) -> watch::Receiver<Arc<Accounts>> {
+        self.accounts.subscribe()
+    }
+
+    /// Returns the process' credentials file.
+    #[must_use]
+    pub const fn file(&self) -> &Arc<Credentials> {
+        &self.file
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.accounts.borrow().by_name.is_empty()
+    }
+
+    fn read<T>(&self, name: &Principal, read: impl FnOnce(&Accounts, &Account) -> T) -> Option<T> {
+        if self.file.contains(name) {
+            return None;
+        }
+        let accounts = self.accounts.borrow();
+        accounts.by_name.get(name).map(|account| read(&accounts, account))
+    }
+
+    /// Returns the rights of an account, or `None` if the ACLs govern the principal.
+    #[must_use]
+    pub fn rights(&self, name: Option<&Principal>) -> Option<Rights> {
+        self.read(name?, |_, account| account.rights.clone())
+    }
+
+    /// Returns whether the masters refuse a principal until their restore is finished.
+    #[must_use]
+    pub fn is_suspended(&self, name: &Principal) -> bool {
+        self.read(name, Accounts::is_suspended) == Some(true)
+    }
+
+    pub(super) fn accepts(&self, name: &Principal, presented: &[u8; 32]) -> bool {
+        let matches = |it: &String| it.as_bytes().ct_eq(hex::encode(presented).as_bytes()).into();
+        self.read(name, |_, account| account.digest.as_ref().is_some_and(matches)) == Some(true)
+    }
+
+    /// Returns the revocation of a request's credential, if that names an account.
+    #[must_use]
+    pub fn revocation(&self, headers: &HeaderMap) -> Option<Revocation> {
+        let header = headers.get(AUTHORIZATION).filter(|_| !self.is_empty())?;
+        let (name, secret) = parse_basic(header.to_str().ok()?)?;
+        let name = Principal::new(name);
+        self.read(&name, |_, _| ())?;
+        Some(Revocation { principals: self.clone(), name, presented: digest(&secret) })
+    }
+}
+
+/// The moment at which a credential stops being valid.
+#[derive(Debug, Clone)]
+pub struct Revocation {
+    principals: Principals,
+    name: Principal,
+    presented: [u8; 32],
+}
+
+impl Revocation {
+    /// Returns whether the credential is still valid.
+    #[must_use]
+    pub fn is_pending(&self) -> bool {
+        self.principals.accepts(&self.name, &self.presented)
+    }
+
+    /// Waits until the credential is invalid.
+    pub async fn wait(self) {
+        let mut changes = self.principals.subscribe();
+        while self.is_pending() && changes.changed().await.is_ok() {}
+    }
+
+    /// Makes a streamed response fail at the revocation, if there is one.
+    #[must_use]
+    pub fn limit(revocation: Option<Self>, response: Response) -> Response {
+        match revocation.filter(|_| response.body().size_hint().exact().is_none()) {
+            Some(it) => response.map(|body| Body::new(Revocable(Some((body, it.wait().boxed()))))),
+            None => response,
+        }
+    }
+}
+
+/// A body with its revocation, until that happens.
+struct Revocable(Option<(Body, BoxFuture<'static, ()>)>);
+
+impl HttpBody for Revocable {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        let Some((body, revocation)) = &mut self.0 else { return Poll::Ready(None) };
+        if revocation.poll_unpin(context).is_pending() {
+            return Pin::new(body).poll_frame(context);
+        }
+        self.0 = None;
+        // A clean end would make a truncated export or log look complete.
+        Poll::Ready(Some(Err(axum::Error::new(io::Error::other(REVOKED)))))
+    }
+}

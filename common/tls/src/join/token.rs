@@ -1,0 +1,138 @@
+//! A token is `hf1.PIN.SECRET.CHECKSUM`. The checksum tells a mistyped token from one of another
+//! cluster.
+
+use std::fmt;
+use std::str::FromStr;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use rustls::pki_types::CertificateDer;
+
+use super::{certificates, digest, text};
+use crate::configs::parse;
+use crate::{Files, Tls};
+
+const PREFIX: &str = "hf1";
+
+/// The certificate authorities of a cluster.
+#[derive(Debug)]
+pub struct Authorities(Vec<CertificateDer<'static>>);
+
+impl Authorities {
+    /// Parses PEM.
+    pub fn parse(pem: &str) -> Result<Self, String> {
+        certificates(pem).map(Self)
+    }
+
+    /// Reads the CA file, if there is a usable one.
+    #[must_use]
+    pub fn of(files: &Files) -> Option<Self> {
+        files.authorities().ok().flatten().map(Self)
+    }
+
+    /// Returns a hash of the public keys, which stay the same when an authority is signed again.
+    #[must_use]
+    pub fn pin(&self) -> String {
+        digest(self.keys().collect::<String>())
+    }
+
+    /// Returns whether both have an authority in common.
+    #[must_use]
+    pub fn overlaps(&self, other: &Self) -> bool {
+        self.keys().any(|own| other.keys().any(|key| key == own))
+    }
+
+    /// Returns whether this is one root of this name that allows no intermediate authority.
+    #[must_use]
+    pub fn forbids_intermediates(&self, common_name: &str) -> bool {
+        let [der] = self.0.as_slice() else { return false };
+        parse(der).is_some_and(|root| {
+            let limit = root.basic_constraints().ok().flatten();
+            root.subject().to_string() == format!("CN={common_name}")
+                && root.issuer() == root.subject()
+                && limit.is_some_and(|it| it.value.path_len_constraint == Some(0))
+        })
+    }
+
+    fn keys(&self) -> impl Iterator<Item = String> {
+        self.0.iter().map(|der| parse(der).map_or(digest(""), |it| digest(it.public_key().raw)))
+    }
+
+    /// Returns the certificates, without anything else that their file holds.
+    #[must_use]
+    pub fn pem(&self) -> String {
+        pem(&self.0)
+    }
+
+    /// Returns a client that trusts these authorities and presents no certificate.
+    pub fn client(&self) -> Result<Tls, String> {
+        Tls::trusting(self.0.clone()).map_err(|error| error.reason)
+    }
+}
+
+pub(super) fn pem(certificates: &[CertificateDer<'_>]) -> String {
+    let section = |der: &CertificateDer<'_>| {
+        let lines: Vec<_> = der.chunks(48).map(|line| BASE64_STANDARD.encode(line)).collect();
+        format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"))
+    };
+    certificates.iter().map(section).collect()
+}
+
+/// A token, as the operator passes it on.
+pub struct JoinToken {
+    /// See [`Authorities::pin`].
+    pub pin: String,
+    /// Random hexadecimal digits.
+    pub secret: String,
+}
+
+impl JoinToken {
+    /// Returns the hash of the secret.
+    #[must_use]
+    pub fn digest(&self) -> String {
+        digest(&self.secret)
+    }
+
+    /// Returns the token's public name.
+    #[must_use]
+    pub fn id(&self) -> String {
+        self.digest()[..16].to_owned()
+    }
+}
+
+impl fmt::Display for JoinToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let checked = format!("{PREFIX}.{}.{}", self.pin, self.secret);
+        write!(f, "{checked}.{}", &digest(&checked)[..8])
+    }
+}
+
+impl FromStr for JoinToken {
+    type Err = String;
+
+    fn from_str(written: &str) -> Result<Self, String> {
+        let written = written.trim();
+        let mut parts = written.split('.').skip(1).map(str::to_owned);
+        let token = parts.next().zip(parts.next()).map(|(pin, secret)| Self { pin, secret });
+        token.filter(|token| token.to_string() == written).ok_or_else(|| {
+            text("the token is mistyped or incomplete; copy the output of `holdfast token create`")
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_changed_or_missing_character_is_noticed() {
+        let written = JoinToken { pin: digest("ca"), secret: "0123".to_owned() }.to_string();
+        assert_eq!(format!(" {written}\r\n").parse::<JoinToken>().unwrap().secret, "0123");
+        for at in 0..written.len() {
+            for other in ["", "x"] {
+                let mut wrong = written.clone();
+                wrong.replace_range(at..=at, other);
+                assert!(wrong.parse::<JoinToken>().is_err(), "{wrong}");
+            }
+        }
+    }
+}

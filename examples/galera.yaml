@@ -1,0 +1,60 @@
+# MariaDB Galera from the Debian packages `mariadb-server`, `galera-4` and `rsync`, on three agents.
+# Replication is not authenticated, so keep its ports on a private network.
+#
+#   openssl rand -hex 16 | holdfast secret set galera-password --role db --from-file -
+#   holdfast service apply -f examples/galera.yaml --wait --timeout 5m
+#   holdfast task exec -it galera-0 -- mariadb --defaults-file=my.cnf app
+name: galera
+role: db
+instances: 3
+user: mysql
+order: serial  # only the member that stopped last may start the cluster again
+env:
+  MYSQL_PWD: {secret: galera-password}  # of the user app; MariaDB stores it at the first start
+files:
+  - path: my.cnf
+    template: |
+      [client]
+      host = {{ instance.host }}
+      port = {{ instance.ports.sql }}
+      user = app
+      [mysqld]
+      bind_address = {{ instance.host }}
+      port = {{ instance.ports.sql }}
+      socket = mariadb.sock
+      skip_name_resolve
+      binlog_format = ROW
+      innodb_autoinc_lock_mode = 2
+      wsrep_on = ON
+      wsrep_provider = /usr/lib/galera/libgalera_smm.so
+      wsrep_cluster_address = gcomm://{% for p in peers %}{{ '' if loop.first else ',' }}{{ p.address }}:{{ p.ports.group }}{% endfor %}
+      wsrep_node_name = {{ instance.name }}
+      wsrep_node_address = {{ instance.host }}:{{ instance.ports.group }}
+      wsrep_sst_receive_address = {{ instance.host }}:{{ instance.ports.sst }}
+      wsrep_provider_options = "ist.recv_addr={{ instance.host }}:{{ instance.ports.ist }}"
+init:
+  # The first member creates the database, and the others copy it.
+  - command: |
+      set -e
+      if [ $HOLDFAST_START$HOLDFAST_INDEX != bootstrap0 ] || [ -d data/db ]; then exec mkdir -p data/db; fi
+      rm -rf data/new
+      mariadb-install-db --no-defaults --datadir=./data/new --skip-test-db --skip-name-resolve
+      /usr/sbin/mariadbd --no-defaults --datadir="$PWD/data/new" --bootstrap <<SQL
+      FLUSH PRIVILEGES;
+      CREATE DATABASE app;
+      GRANT ALL ON app.* TO app IDENTIFIED BY '$(printenv MYSQL_PWD | sed "s/['\\]/&&/g")';
+      SQL
+      mv data/new data/db
+command: |
+  set -- --defaults-file="$PWD/my.cnf" --datadir="$(realpath data/db)"
+  if grep -qs 'seqno: *-1' data/db/grastate.dat; then position=$(galera_recovery "$@"); fi
+  if [ $HOLDFAST_START$HOLDFAST_INDEX = bootstrap0 ] || grep -qs 'safe_to_bootstrap: 1' data/db/grastate.dat; then
+    first=--wsrep-new-cluster
+  fi
+  exec /usr/sbin/mariadbd "$@" $position $first
+ready:
+  command: mariadb --defaults-file=my.cnf -e "SHOW STATUS LIKE 'wsrep_local_state_comment'" | grep -q Synced
+resources: {cpus: 0.5, mem: 768MiB}
+ports: {sql: any, group: any, ist: any, sst: any}  # on several machines: 3306, 4567, 4568 and 4444
+volumes: [{name: data, size: 1GiB}]
+placement: {spread: agent}

@@ -1,0 +1,54 @@
+# PostgreSQL under Patroni from the Debian packages `postgresql`, `patroni`, `python3-etcd` and
+# `curl`, on three agents. Replication is synchronous, so a failover loses no commit.
+#
+#   openssl rand -hex 16 | holdfast secret set patroni-password --role db --from-file -
+#   holdfast service apply -f examples/etcd.yaml
+#   holdfast service apply -f examples/patroni.yaml --wait --timeout 5m
+#   holdfast task exec patroni-0 -- patronictl -c patroni.yml list
+name: patroni
+role: db
+instances: 3
+user: postgres
+after: [etcd]
+env:
+  # PostgreSQL stores the password at the first start. Run ALTER ROLE before you change the secret.
+  PATRONI_SUPERUSER_PASSWORD: {secret: patroni-password}
+  PATRONI_REPLICATION_PASSWORD: {secret: patroni-password}
+  PATRONI_RESTAPI_PASSWORD: {secret: patroni-password}
+  PATRONI_RESTAPI_USERNAME: patroni
+  PATRONI_SUPERUSER_USERNAME: postgres
+  PATRONI_REPLICATION_USERNAME: standby
+files:
+  - path: patroni.yml
+    template: |
+      scope: {{ service.name }}
+      name: {{ instance.name }}
+      etcd3:
+        hosts: [{% for p in services.etcd %}"{{ p.address }}:{{ p.ports.client }}", {% endfor %}]
+      restapi:
+        listen: {{ instance.host }}:{{ instance.ports.api }}
+        connect_address: {{ instance.address }}:{{ instance.ports.api }}
+      bootstrap:
+        initdb: [data-checksums, encoding: UTF8]
+        dcs: {loop_wait: 2, synchronous_mode: true, synchronous_mode_strict: true}
+      postgresql:
+        listen: {{ instance.host }}:{{ instance.ports.sql }}
+        connect_address: {{ instance.address }}:{{ instance.ports.sql }}
+        data_dir: data/db
+        use_pg_rewind: true
+        basebackup: [checkpoint: fast]
+        parameters: {unix_socket_directories: ""}
+        pg_hba: ["host all,replication all all scram-sha-256"]
+command: PATH=$PATH:$(pg_config --bindir) PATRONI_POSTGRESQL_PGPASS=$(mktemp) exec patroni patroni.yml
+stop:
+  # A primary that leaves for good waits until a standby has all its commits and has taken over.
+  command: |
+    while [ $HOLDFAST_STOP = remove ] && [ $HOLDFAST_INSTANCES != 0 ] && curl -fs $HOLDFAST_HOST:$PORT_API/primary; do
+      patronictl -c patroni.yml switchover --force
+    done
+stop_grace: 2m
+ready: {http: {port: api, path: /readiness}}
+resources: {cpus: 0.5, mem: 512MiB}
+ports: {sql: any, api: any}  # on several machines: 5432 and 8008
+volumes: [{name: data, size: 1GiB}]
+placement: {spread: agent}

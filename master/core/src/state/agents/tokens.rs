@@ -1,0 +1,245 @@
+//! Join tokens, and the hosts that have joined with them. A token is used once, and a principal
+//! has at most one token whose certificates are accepted.
+
+use std::time::Duration;
+
+use resources::types::id::Principal;
+use resources::types::time::Timestamp;
+
+use super::Agent;
+use crate::state::State;
+pub use crate::state::values::{Token, TokenCommand, TokenRefusal, TokenUse};
+
+/// The start of the principals that `init` and `join` give to agents.
+pub const AGENT_PREFIX: &str = "agent@";
+const UNUSED_MAX: usize = 10_000;
+/// How long an expired token is kept, so that its refusal can name the cause.
+const EXPIRED_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
+
+impl Token {
+    /// Returns whether a host has joined with the token, and may still use its certificates.
+    #[must_use]
+    pub const fn is_joined(&self) -> bool {
+        self.key.is_some() && !self.is_revoked
+    }
+
+    const fn is_unused(&self) -> bool {
+        self.key.is_none() && !self.is_revoked
+    }
+}
+
+impl State {
+    /// Returns all tokens, by id.
+    pub fn tokens(&self) -> impl Iterator<Item = &Token> {
+        self.tokens.values()
+    }
+
+    /// Returns a token.
+    #[must_use]
+    pub fn token(&self, id: &str) -> Option<&Token> {
+        self.tokens.get(id)
+    }
+
+    /// Returns whether a token is from before a restore or recovery of the masters.
+    #[must_use]
+    pub fn predates_restore(&self, token: &Token) -> bool {
+        self.is_restored || token.incarnation != self.incarnation
+    }
+
+    /// Applies a command at the wall time `now`.
+    ///
+    /// # Errors
+    /// A refused command changes nothing.
+    pub fn change_token(
+        &mut self,
+        now: Timestamp,
+        command: &TokenCommand,
+    ) -> Result<(), TokenRefusal> {
+        match command {
+            TokenCommand::Create(token) => self.create_token(now, token)?,
+            TokenCommand::Use(request) => {
+                let token = self.used_token(now, request)?;
+                self.record_join(token);
+            }
+            TokenCommand::Adopt(token) => {
+                if self.token(&token.id).is_none_or(Token::is_unused) {
+                    self.record_join(token.clone());
+                }
+            }
+            TokenCommand::Revoke(id) => {
+                let token = self.token(id).ok_or(TokenRefusal::Unknown)?;
+                let principal = token.principal.as_ref().filter(|_| token.is_joined());
+                if let Some(agent) = self.agents_bound_to(principal).first() {
+                    return Err(TokenRefusal::InUse(agent.id.clone()));
+                }
+                self.revoke_tokens(|token| token.id == *id);
+            }
+        }
+        Ok(())
+    }
+
+    fn create_token(&mut self, now: Timestamp, token: &Token) -> Result<(), TokenRefusal> {
+        let unused = || self.tokens().filter(|it| it.is_unused());
+        if unused().filter(|it| now < it.expires_at).count() >= UNUSED_MAX {
+            return Err(TokenRefusal::TooMany(UNUSED_MAX));
+        }
+        let old = unused().filter(|it| it.expires_at + EXPIRED_RETENTION < now);
+        for id in old.map(|it| it.id.clone()).collect::<Vec<_>>() {
+            self.tokens.remove_mut(&id);
+        }
+        self.tokens.insert_mut(token.id.clone(), token.clone());
+        Ok(())
+    }
+
+    /// Checks a request, and returns the token as it is afterwards.
+    fn used_token(&self, now: Timestamp, request: &TokenUse) -> Result<Token, TokenRefusal> {
+        let token = self.token(&request.id).filter(|it| it.digest == request.digest);
+        let token = token.ok_or(TokenRefusal::Unknown)?;
+        let (key, host) = (Some(request.key.clone()), Some(request.host.clone()));
+        let refusals = [
+            // The same key may repeat a request whose response was lost.
+            (token.key.is_some() && (token.key != key || token.host != host), TokenRefusal::Used),
+            (token.is_revoked, TokenRefusal::Revoked),
+            (token.expires_at <= now, TokenRefusal::Expired),
+            (self.predates_restore(token), TokenRefusal::Restored),
+        ];
+        if let Some((_, refusal)) = refusals.into_iter().find(|(applies, _)| *applies) {
+            return Err(refusal);
+        }
+        let of_key = || self.tokens().find(|it| it.is_joined() && it.key == key)?.principal.clone();
+        let known = token.principal.clone().or_else(of_key).or_else(|| request.previous.clone());
+        let principal =
+            known.unwrap_or_else(|| Principal::new(format!("{AGENT_PREFIX}{}", token.id)));
+        self.check_host_is_free(&request.host, &principal)?;
+        Ok(Token { host, key, principal: Some(principal), ..token.clone() })
+    }
+
+    fn check_host_is_free(&self, host: &str, principal: &Principal) -> Result<(), TokenRefusal> {
+        // One of several agents with this principal could otherwise take the host of another.
+        if let [agent, _, ..] = self.agents_bound_to(Some(principal)).as_slice() {
+            return Err(TokenRefusal::SharedPrincipal(agent.id.clone()));
+        }
+        let is_host = |it: &String| it.trim_matches(['[', ']', '.']).eq_ignore_ascii_case(host);
+        let mut others = self.agents().filter(|it| it.principal.as_ref() != Some(principal));
+        if let Some(agent) = others.find(|it| is_host(&it.info.host) || is_host(&it.info.hostname))
+        {
+            return Err(TokenRefusal::AgentHost(host.to_owned(), agent.id.clone()));
+        }
+        match self.token_of_host(host).filter(|it| it.principal.as_ref() != Some(principal)) {
+            Some(token) => Err(TokenRefusal::JoinedHost(host.to_owned(), token.id.clone())),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the token under which a host gets certificates.
+    #[must_use]
+    pub fn token_of_host(&self, host: &str) -> Option<&Token> {
+        let is_host = |it: &String| it.eq_ignore_ascii_case(host);
+        self.tokens().find(|it| it.is_joined() && it.host.as_ref().is_some_and(is_host))
+    }
+
+    fn record_join(&mut self, token: Token) {
+        self.revoke_tokens(|it| it.is_joined() && it.principal == token.principal);
+        self.tokens.insert_mut(token.id.clone(), token);
+    }
+
+    /// Revokes the tokens of a removed agent, unless its host runs another work directory.
+    pub(super) fn revoke_tokens_of(&mut self, removed: &Agent) {
+        let is_own = |it: &Token| it.principal.is_some() && it.principal == removed.principal;
+        if self.tokens().any(is_own) && self.agents_bound_to(removed.principal.as_ref()).is_empty()
+        {
+            self.revoke_tokens(is_own);
+        }
+    }
+
+    fn revoke_tokens(&mut self, matches: impl Fn(&Token) -> bool) {
+        for token in self.tokens().filter(|it| matches(it)).cloned().collect::<Vec<_>>() {
+            self.tokens.insert_mut(token.id.clone(), Token { is_revoked: true, ..token });
+        }
+    }
+
+    fn agents_bound_to(&self, principal: Option<&Principal>) -> Vec<&Agent> {
+        self.agents()
+            .filter(|it| principal.is_some() && it.principal.as_ref() == principal)
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use resources::types::id::Incarnation;
+
+    use super::*;
+    use crate::state::tests::rig::{Log, agent_id};
+    use crate::state::{CommandKind, codec};
+
+    const NOW: Timestamp = Timestamp::from_nanos(0);
+    const EXPIRY: Timestamp = Timestamp::from_nanos(100);
+
+    /// Returns a cluster with the unused tokens `a` and `b`, and an agent on `h1`.
+    fn cluster() -> Log {
+        let mut log = Log::new(Vec::new());
+        for id in ["a", "b"] {
+            log.apply(CommandKind::Token(Box::new(TokenCommand::Create(Token {
+                id: id.to_owned(),
+                digest: "right".to_owned(),
+                expires_at: EXPIRY,
+                incarnation: Incarnation(1),
+                certificate_seconds: 60,
+                host: None,
+                principal: None,
+                key: None,
+                is_revoked: false,
+            }))));
+        }
+        log
+    }
+
+    fn request(line: &str) -> TokenCommand {
+        let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
+        let [id, digest, host, key] = words.try_into().unwrap();
+        TokenCommand::Use(TokenUse { id, digest, host, key, previous: None })
+    }
+
+    #[test]
+    fn a_token_admits_one_key_to_a_free_host() {
+        let mut state = cluster().state;
+        for (now, line, expected) in [
+            (NOW, "a wrong h2 k1", Err(TokenRefusal::Unknown)),
+            (EXPIRY, "a right h2 k1", Err(TokenRefusal::Expired)),
+            (NOW, "a right h1 k1", Err(TokenRefusal::AgentHost("h1".into(), agent_id()))),
+            (NOW, "a right h2 k1", Ok(())),
+            (NOW, "a right h2 k1", Ok(())),
+            (NOW, "a right h2 k2", Err(TokenRefusal::Used)),
+            (NOW, "a right h3 k1", Err(TokenRefusal::Used)),
+            (NOW, "b right h2 k2", Err(TokenRefusal::JoinedHost("h2".into(), "a".into()))),
+            (NOW, "b right h3 k1", Ok(())),
+            (NOW, "a right h2 k1", Err(TokenRefusal::Revoked)),
+        ] {
+            assert_eq!(state.change_token(now, &request(line)), expected, "{line}");
+        }
+        assert_eq!(state.token("b").unwrap().principal, Some(Principal::new("agent@a")));
+        assert_eq!(codec::from_chunks(codec::chunks(&state.snapshot())).unwrap(), state);
+    }
+
+    #[test]
+    fn restored_masters_adopt_a_host_until_its_agent_is_gone() {
+        let (mut lost, mut log) = (cluster().state, cluster());
+        lost.change_token(NOW, &request("a right h2 k1")).unwrap();
+        log.state.incarnation = Incarnation(2);
+        let reuse = log.state.change_token(NOW, &request("a right h3 k2"));
+        assert_eq!(reuse, Err(TokenRefusal::Restored));
+        let adopt = TokenCommand::Adopt(lost.token("a").unwrap().clone());
+        log.state.change_token(NOW, &adopt).unwrap();
+        assert!(log.state.token_of_host("h2").is_some());
+
+        let principal = Principal::new("agent@a");
+        log.apply(CommandKind::BindAgent { agent_id: agent_id(), principal });
+        let revoked = log.state.change_token(NOW, &TokenCommand::Revoke("a".into()));
+        assert_eq!(revoked, Err(TokenRefusal::InUse(agent_id())));
+        log.apply(CommandKind::MarkGone { agent_id: agent_id() });
+        log.state.change_token(NOW, &adopt).unwrap();
+        assert!(log.state.token("a").unwrap().is_revoked);
+        assert!(log.state.token("b").unwrap().is_unused());
+    }
+}

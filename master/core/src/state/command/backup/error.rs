@@ -1,0 +1,114 @@
+//! The reasons for which a job is refused or fails. Only the variants and values are replicated.
+
+use resources::resource::Resource;
+use resources::resource::value::Scalar;
+use resources::types::id::{AgentId, VolumeId};
+use resources::types::role::Role;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use super::JobId;
+use crate::state::command::{Code, Message, Rejection};
+
+/// The reason that a job is refused or has failed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Error)]
+#[expect(missing_docs, reason = "the sentences document the variants")]
+pub enum JobError {
+    #[error("the service has no instance {0}")]
+    UnknownInstance(String),
+    #[error("there is no backup {0}; see `holdfast backup list`")]
+    UnknownBackup(JobId),
+    #[error("the service has no volume '{0}'; add it to the service file")]
+    UnknownVolume(String),
+    #[error("the service file has no `backup` key; add one and apply it")]
+    NoPolicy,
+    #[error("{0} has no backup")]
+    NoBackup(String),
+    #[error("all backups of {0} hold data that it has given up since; choose one with --backup")]
+    OnlyAbandoned(String),
+    #[error("{0} has no volumes")]
+    NoVolumes(String),
+    #[error("a command wrote backup {0}, but the service file has no `restore_command`")]
+    NoRestoreCommand(JobId),
+    #[error("{0} is not running, and its backup command runs inside it")]
+    NotRunning(String),
+    #[error("{0} has volumes on two agents; see `holdfast service inspect`")]
+    Ambiguous(String),
+    #[error("job {1} is replacing the volumes of {0}; wait, or use `holdfast backup cancel {1}`")]
+    BeingRestored(String, JobId),
+    #[error("move {1} is moving {0}; wait for it or cancel it")]
+    BeingMoved(String, JobId),
+    #[error("{0} jobs are running, which is the limit; try again later")]
+    TooManyJobs(usize),
+    #[error(
+        "the volumes of {0} on {1} are out of reach; if the agent or its disk is lost, use \
+         `holdfast service recover {0}`"
+    )]
+    Lost(String, AgentId),
+    #[error(
+        "{0} has lost no agent or disk; to go back to a backup, use `holdfast service restore {0}`"
+    )]
+    NotLost(String),
+    #[error(
+        "{0} loses all writes since its backup, and must not run twice; make sure that the \
+         machine or disk of agent {1} stays off, and confirm with --yes"
+    )]
+    Unconfirmed(String, AgentId),
+    #[error("volume {0} is protected; lift that with `holdfast volume unprotect`")]
+    Protected(VolumeId),
+    #[error(
+        "a recovery has replaced volume {0}; choose a copy with `holdfast service recover --keep`"
+    )]
+    Superseded(VolumeId),
+    #[error("no recovery has left volumes of {0}")]
+    NothingSuperseded(String),
+    #[error("the upload lacks volume '{0}'; give an export of each volume")]
+    IncompleteUpload(String),
+    #[error("job {0} does not wait for an upload")]
+    NotUploading(JobId),
+    #[error("the upload did not end within {0} hours")]
+    UploadExpired(u64),
+    #[error(
+        "service {0} exists or still has volumes; choose another name, or restore its instances"
+    )]
+    NameTaken(String),
+    #[error("the backups belong to role {0}")]
+    OtherRole(Role),
+    #[error("no connected, active agent supports backups")]
+    NoAgent,
+    #[error("agent {0} is disconnected or disagrees with the log")]
+    AgentAway(AgentId),
+    #[error("agent {0} runs a release without backups; upgrade it first")]
+    AgentOutdated(AgentId),
+    #[error("agent {0} cannot take the instance: {1}")]
+    Unsuitable(AgentId, Message),
+    #[error("agent {} has too little free for {}; make room, or use --to", .0, .1.human())]
+    NoRoom(AgentId, Box<Resource>),
+    #[error("with the new volumes, role {0} would have {1}:{2}; raise its quota limit of {3}")]
+    Quota(Role, String, Scalar, Scalar),
+    #[error("agent {0} no longer has all volumes and reservations that the job needs")]
+    VolumesChanged(AgentId),
+    #[error("the instance was replaced, scaled away or deleted, or its volumes were redefined")]
+    InstanceChanged,
+    #[error("job {0} recovers the instance")]
+    Recovering(JobId),
+    #[error("{0} has no complete backup; check the target and the service's name")]
+    NothingFound(String),
+    #[error("the definition in {0} cannot be read: {1}")]
+    BadManifest(String, String),
+    /// An agent's error, or one that moves have too.
+    #[error("{0}")]
+    Other(Message),
+}
+
+impl From<Code> for JobError {
+    fn from(code: Code) -> Self {
+        Self::Other(code.into())
+    }
+}
+
+impl From<Rejection> for JobError {
+    fn from(rejection: Rejection) -> Self {
+        Code::Rejected(Box::new(rejection)).into()
+    }
+}

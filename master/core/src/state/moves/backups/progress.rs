@@ -1,0 +1,293 @@
+//! The phases of a job. Each step follows from the state or from the agent's report of a pass, so a
+//! new leader continues where the last one stopped.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use resources::set::Resources;
+use resources::types::time::Timestamp;
+
+use super::{Job, JobKind, JobPhase};
+use crate::state::command::backup::{JobError, JobId, PassOutcome};
+use crate::state::command::service::ServiceAction;
+use crate::state::command::{Code, Effect, Rejection};
+use crate::state::operations::{OperationState, name};
+use crate::state::reservations::ownership::locks::LockKind;
+use crate::state::reservations::safeguards::volume_name;
+use crate::state::services::Service;
+use crate::state::{Agent, AgentStatus, Moment, State};
+
+/// The time in which a caller must complete an upload. Nobody reports that it has given up.
+const UPLOAD_HOURS_MAX: u64 = 24;
+
+/// A step that is due.
+#[derive(Debug)]
+enum Step {
+    Enter(JobPhase),
+    /// Start a backup again, on the volumes that its instance has now.
+    Relocate,
+    Kill,
+    Switch,
+}
+
+impl State {
+    /// Returns whether `BackupCommand::Advance` would change a job at this cluster time.
+    #[must_use]
+    pub fn can_advance_job(&self, job: &Job, now: Timestamp) -> bool {
+        !matches!(self.due_step(job, now), Ok(None))
+    }
+
+    /// Returns whether a job can switch as soon as its instance has stopped.
+    #[must_use]
+    pub fn job_awaits_stop(&self, job: &Job) -> bool {
+        let agent = self.agent_by_checkpoint(&job.agent);
+        job.phase == JobPhase::Stopping && agent.is_some_and(|it| it.check_ready_to_move().is_ok())
+    }
+
+    pub(super) fn service_of_job(&self, job: &Job) -> Result<&Service, JobError> {
+        let service = self.wanted_instance(&job.role, &job.service, job.index);
+        service.map_err(|_| JobError::InstanceChanged)
+    }
+
+    /// Checks that the volumes that a job switches to are intact and still wanted.
+    pub(super) fn check_new_volumes(&self, job: &Job, agent: &Agent) -> Result<(), JobError> {
+        let (_, definition) = self.service_of_job(job)?.target(job.index);
+        if job.volumes.keys().any(|name| definition.volume(name).is_none()) {
+            return Err(JobError::InstanceChanged);
+        }
+        let mut records = job.operation_ids.iter().filter_map(|id| self.operation(id));
+        if let Some(it) = records.find(|record| record.state == OperationState::Failed) {
+            return Err(Code::FailedOnTarget(name(&it.operation).to_owned(), it.failure()).into());
+        }
+        let lock = agent.ownership.locks.get(&job.lock_id()).filter(|lock| {
+            lock.volumes().count() == job.volumes.len()
+                && agent.total.contains(&lock.resources().collect())
+                && !agent.trashed().any(|volume| lock.covers(volume))
+        });
+        // A reconciliation may create the volumes again, empty.
+        let lock = lock.filter(|_| agent.status == AgentStatus::Registered);
+        let lock = lock.ok_or_else(|| JobError::VolumesChanged(agent.id.clone()))?;
+        let mut names = lock.volumes().filter_map(volume_name);
+        if let Some((role, id)) = names.find(|name| !agent.is_available(name)) {
+            return Err(Code::UnavailableOnTarget(role, id).into());
+        }
+        if agent.activation.is_active() { Ok(()) } else { Err(Code::TargetInactive.into()) }
+    }
+
+    /// Returns the next step, or the reason that the job cannot finish.
+    fn due_step(&self, job: &Job, now: Timestamp) -> Result<Option<Step>, JobError> {
+        let agent = self.agent_by_checkpoint(&job.agent).ok_or(Code::AgentGone)?;
+        let volumes = || job.volumes.values().map(|id| agent.total.find_volume(&job.role, id));
+        if job.kind.switches() {
+            self.check_new_volumes(job, agent)?;
+        } else if job.kind == JobKind::Backup && job.phase != JobPhase::Pruning {
+            self.service_of_job(job)?;
+            if volumes().any(|volume| volume.is_none_or(|it| self.is_given_up(agent, it))) {
+                return Ok(Some(Step::Relocate));
+            }
+        }
+        Ok(match job.phase {
+            JobPhase::Preparing => {
+                let mut records = job.operation_ids.iter().filter_map(|id| self.operation(id));
+                let is_due = records.all(|record| record.is_settled())
+                    && agent.has_confirmed(&volumes().flatten().collect::<Resources>())
+                    && self.job_awaited_by(job).is_none();
+                let next = if job.work.is_some() { JobPhase::Running } else { JobPhase::Uploading };
+                is_due.then_some(Step::Enter(next))
+            }
+            JobPhase::Uploading
+                if now.since(job.created_at) >= Duration::from_secs(UPLOAD_HOURS_MAX * 3_600) =>
+            {
+                return Err(JobError::UploadExpired(UPLOAD_HOURS_MAX));
+            }
+            JobPhase::Stopping if self.job_awaits_stop(job) => {
+                let service = self.service_of_job(job)?;
+                match self.live_tasks(service).get(&job.index) {
+                    _ if job.kind == JobKind::Recover => Some(Step::Switch),
+                    Some(task) => (job.is_forced && task.kill.is_none()).then_some(Step::Kill),
+                    None => self.is_vacated(job, service).then_some(Step::Switch),
+                }
+            }
+            JobPhase::Running
+            | JobPhase::Uploading
+            | JobPhase::Pruning
+            | JobPhase::Stopping
+            | JobPhase::Finished
+            | JobPhase::Cancelled
+            | JobPhase::Failed(_) => None,
+        })
+    }
+
+    /// Takes steps until none is due.
+    pub(super) fn advance_job(&mut self, now: Moment, id: JobId) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        while let Some(job) = self.running_job(id) {
+            let Some(step) = self.due_step(&job, now.clock).transpose() else { break };
+            effects.extend(match step.and_then(|step| self.take_job_step(now, job, step)) {
+                Ok(effects) => effects,
+                Err(error) => self.abandon_job(now, id, JobPhase::Failed(error)),
+            });
+        }
+        effects
+    }
+
+    fn take_job_step(
+        &mut self,
+        now: Moment,
+        job: Job,
+        step: Step,
+    ) -> Result<Vec<Effect>, JobError> {
+        let next = match step {
+            Step::Enter(phase) => Job { phase, ..job },
+            Step::Relocate => {
+                self.plan_backup(now, self.service_of_job(&job)?, job.index, Some(job))?
+            }
+            Step::Kill => {
+                return Ok(self.kill_instance(&self.service_of_job(&job)?.clone(), job.index));
+            }
+            Step::Switch => return self.switch_volumes(now, job),
+        };
+        self.moves.backups.insert(next);
+        Ok(Vec::new())
+    }
+
+    /// Handles the end of a pass. A report from before the agent's last restart is ignored, because
+    /// the new process may be repeating the pass and emptying the volumes.
+    pub(super) fn end_pass(
+        &mut self,
+        now: Moment,
+        id: JobId,
+        (pass, boot_counter): (u32, u64),
+        outcome: &PassOutcome,
+    ) -> Vec<Effect> {
+        let mut effects = self.advance_job(now, id);
+        let is_current = |job: &Job| {
+            let agent = self.agent_by_checkpoint(&job.agent);
+            job.pass == pass && agent.is_some_and(|it| it.boot_counter == boot_counter)
+        };
+        let Some(job) = self.running_job(id).filter(is_current) else { return effects };
+        let is_running = job.phase == JobPhase::Running;
+        match (outcome, job.current_work().cloned()) {
+            (PassOutcome::Failed(error), _) => {
+                // The absence of an agent says nothing about the backup.
+                if job.kind == JobKind::Verify && matches!(error, JobError::Other(_)) {
+                    self.record_verification(now, &job, Some(error.clone()));
+                }
+                effects.extend(self.abandon_job(now, id, JobPhase::Failed(error.clone())));
+            }
+            (PassOutcome::Stored(it), Some(work)) if job.kind == JobKind::Backup && is_running => {
+                self.record_backup(now, job, &work.repository, it);
+            }
+            (PassOutcome::Scanned(definition, found), Some(work)) if job.kind == JobKind::Scan => {
+                self.import_backups(&work.repository, definition, found);
+                self.end_job(now, job, JobPhase::Finished);
+            }
+            (PassOutcome::Done, Some(work)) if !is_running => self.record_pruned(now, job, &work),
+            (PassOutcome::Done, Some(_)) if job.kind == JobKind::Verify => {
+                self.record_verification(now, &job, None);
+                self.end_job(now, job, JobPhase::Finished);
+            }
+            (PassOutcome::Done, Some(_)) if job.kind.switches() => {
+                effects.extend(self.record_filled(now, job));
+            }
+            (PassOutcome::Done | PassOutcome::Stored(_) | PassOutcome::Scanned(..), _) => {}
+        }
+        effects
+    }
+
+    fn record_verification(&mut self, now: Moment, job: &Job, error: Option<JobError>) {
+        let found = self.catalog_of_job(job).zip(job.backup.as_ref());
+        if let Some(backup) = found.and_then(|(catalog, it)| catalog.entries.get_mut(&it.id)) {
+            let backup = Arc::make_mut(backup);
+            (backup.verified_at, backup.verify_error) = (Some(now.wall), error);
+        }
+    }
+
+    fn record_filled(&mut self, now: Moment, job: Job) -> Vec<Effect> {
+        let id = job.id;
+        // The switch checks this again, but by then the instance has stopped.
+        if let Err(error) =
+            self.service_of_job(&job).and_then(|it| self.check_replaceable(&job, it))
+        {
+            return self.abandon_job(now, id, JobPhase::Failed(error));
+        }
+        self.moves.backups.insert(Job { phase: JobPhase::Stopping, work: None, ..job });
+        self.advance_job(now, id)
+    }
+
+    pub(super) fn complete_upload(
+        &mut self,
+        now: Moment,
+        id: JobId,
+    ) -> Result<Vec<Effect>, Rejection> {
+        let Some(job) = self.find_job(id).cloned() else { return Ok(Vec::new()) };
+        match &job.phase {
+            JobPhase::Uploading => Ok(self.record_filled(now, job)),
+            JobPhase::Stopping | JobPhase::Finished => Ok(Vec::new()),
+            JobPhase::Failed(error) => Err(error.clone().for_service(&job.service)),
+            JobPhase::Preparing | JobPhase::Running | JobPhase::Pruning | JobPhase::Cancelled => {
+                Err(JobError::NotUploading(id).for_service(&job.service))
+            }
+        }
+    }
+
+    /// Ends a running job early, and discards the volumes that it has created.
+    pub(super) fn abandon_job(&mut self, now: Moment, id: JobId, phase: JobPhase) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        let Some(job) = self.running_job(id) else { return effects };
+        let error = if let JobPhase::Failed(error) = &phase { Some(error.clone()) } else { None };
+        let is_stored = job.phase == JobPhase::Pruning;
+        if job.kind.switches() {
+            if let Some(agent) = self.agent_by_checkpoint_mut(&job.agent) {
+                agent.set_lock_kind(id, LockKind::Discarded);
+                let agent_id = agent.id.clone();
+                effects = self.release_moved(now, &agent_id);
+            }
+        } else if let Some(it) = self.catalog_of_job(&job).filter(|_| job.kind == JobKind::Backup) {
+            if is_stored {
+                it.prune_error = error;
+            } else {
+                it.record_failure(now, error);
+            }
+        }
+        self.end_job(now, job, if is_stored { JobPhase::Finished } else { phase });
+        effects
+    }
+
+    pub(super) fn end_job(&mut self, now: Moment, job: Job, phase: JobPhase) {
+        self.log_job(now, &job, &phase);
+        self.moves.backups.insert(Job { phase, work: None, ended_at: Some(now.wall), ..job });
+    }
+
+    /// Fails the jobs that a request on their service rules out, before another can undo it.
+    pub(crate) fn review_jobs_of_service(
+        &mut self,
+        now: Moment,
+        name: &str,
+        action: &ServiceAction,
+    ) -> Vec<Effect> {
+        let (before, mut effects) = (self.snapshot(), Vec::new());
+        let replaced = if let ServiceAction::Replace { instance, .. } = action {
+            Some(instance)
+        } else {
+            None
+        };
+        for job in before.running_jobs().filter(|job| job.service == name) {
+            let is_replaced = !job.volumes.is_empty() && replaced == Some(&job.instance());
+            effects.extend(if is_replaced {
+                self.abandon_job(now, job.id, JobPhase::Failed(JobError::InstanceChanged))
+            } else {
+                self.advance_job(now, job.id)
+            });
+        }
+        effects
+    }
+
+    /// Fails the jobs of a restored state. One may have switched since, and another pass would
+    /// empty volumes that are in use. The restore's holds keep those volumes from being destroyed.
+    pub(crate) fn end_restored_jobs(&mut self, now: Moment) -> Vec<Effect> {
+        let ids: Vec<JobId> = self.running_jobs().map(|job| job.id).collect();
+        let phase = JobPhase::Failed(Code::Restored.into());
+        ids.into_iter().flat_map(|id| self.abandon_job(now, id, phase.clone())).collect()
+    }
+}

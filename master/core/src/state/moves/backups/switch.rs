@@ -1,0 +1,219 @@
+//! Switches an instance to other volumes. A restore puts the old ones in the trash. A recovery
+//! locks them as superseded, because they may be newer than the backup: nothing uses or destroys
+//! them until an operator chooses a copy.
+
+use std::sync::Arc;
+
+use resources::resource::Resource;
+
+use super::start::Draft;
+use super::target::{Filling, named};
+use super::{Job, JobKind, JobPhase};
+use crate::state::command::backup::{JobError, JobId};
+use crate::state::command::{Code, Effect};
+use crate::state::reservations::ownership::locks::{Lock, LockKind, Part};
+use crate::state::reservations::safeguards::{Safeguard, SafeguardKind, volume_name};
+use crate::state::services::holdings::{Holdings, Site, owner};
+use crate::state::services::{Service, TRASH_GRACE};
+use crate::state::{Agent, Moment, State};
+
+impl Agent {
+    /// Returns the volumes that recoveries have replaced, unless they are in the trash. Each comes
+    /// with the id of its recovery.
+    pub fn superseded(&self) -> impl Iterator<Item = (JobId, &Resource)> {
+        let locks = self.ownership.locks.iter().filter(|(_, it)| it.kind == LockKind::Superseded);
+        let volumes = locks.flat_map(|(id, lock)| lock.volumes().map(|volume| (*id, volume)));
+        volumes.filter_map(|(id, volume)| Some((id, self.volume_named_like(volume)?))).filter(
+            |(_, it)| self.safeguard(it).map(Safeguard::kind) != Some(SafeguardKind::Trashed),
+        )
+    }
+
+    fn check_trashable(&self, volume: &Resource) -> Result<(), JobError> {
+        let is_protected = self.safeguard(volume) == Some(&Safeguard::Protected);
+        match volume.volume_id().filter(|_| is_protected) {
+            Some(id) => Err(JobError::Protected(id.clone())),
+            None => Ok(self.check_not_moving(std::slice::from_ref(volume))?),
+        }
+    }
+
+    fn trash_for(&mut self, now: Moment, job: &Job, volumes: &[Resource]) {
+        for name in volumes.iter().filter_map(volume_name) {
+            let (until, principal) = (now.clock + TRASH_GRACE, job.principal.clone());
+            self.ownership.safeguards.insert_mut(name, Safeguard::Trashed { until, principal });
+        }
+        self.unclaim(volumes);
+        self.bump_version(now.index);
+    }
+}
+
+impl State {
+    pub(super) fn kill_instance(&mut self, service: &Service, index: u32) -> Vec<Effect> {
+        let task_id = self.live_tasks(service).get(&index).map(|task| task.task_id.clone());
+        task_id.map(|id| self.kill(&service.framework_id, &id, None).1).unwrap_or_default()
+    }
+
+    /// Returns the instance's sites, each with the volumes that the switch takes from it. Scans the
+    /// cluster's resources.
+    fn old_volumes(&self, job: &Job, service: &Service) -> Vec<(Site, Vec<Resource>)> {
+        let holdings = Holdings::of(self, service.name());
+        let sites = service.sites(&holdings, job.index).into_iter();
+        let sites = sites.filter(|site| site.role == job.role).map(|site| {
+            let is_replaced =
+                |name| site.checkpoint_id != job.agent || job.volumes.contains_key(name);
+            let volumes = service.volumes(self, site).into_iter();
+            let volumes = volumes.filter(|(name, _)| is_replaced(*name)).map(|(_, it)| it.clone());
+            (site.clone(), volumes.collect())
+        });
+        sites.collect()
+    }
+
+    /// Returns whether the agents have confirmed that no process uses the old volumes.
+    pub(super) fn is_vacated(&self, job: &Job, service: &Service) -> bool {
+        self.old_volumes(job, service).iter().all(|(site, volumes)| {
+            let agent = self.agent(&site.agent_id).filter(|_| !volumes.is_empty());
+            agent.is_none_or(|it| {
+                it.accepts_operations().is_ok() && it.check_unused(volumes).is_ok()
+            })
+        })
+    }
+
+    /// Checks that a job may switch: the placement holds, and the old volumes may go to the trash.
+    pub(super) fn check_replaceable(&self, job: &Job, service: &Service) -> Result<(), JobError> {
+        if self.is_restore_open() {
+            return Err(Code::RestoreUnfinished.into());
+        }
+        let sites = self.old_volumes(job, service);
+        let stays = sites.iter().any(|(it, old)| it.checkpoint_id == job.agent && !old.is_empty());
+        // An ACCEPT that was in flight when the job started may have taken the failure domain.
+        if let Some(agent) = self.agent_by_checkpoint(&job.agent).filter(|_| !stays) {
+            let holdings = Holdings::of(self, service.name());
+            let taken = self.taken_domains(service, &holdings, |other, _| other != job.index);
+            service.definition.placement.check(agent, &taken).map_err(|rule| {
+                JobError::Unsuitable(agent.id.clone(), Code::BreaksPlacement(rule).into())
+            })?;
+        }
+        for (site, volumes) in &sites {
+            let Some(agent) = self.agent(&site.agent_id) else { continue };
+            agent.check_not_moving(volumes)?;
+            if job.kind != JobKind::Recover {
+                volumes.iter().try_for_each(|volume| agent.check_trashable(volume))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Unlocks the job's volumes, and takes the old ones from the instance.
+    pub(super) fn switch_volumes(
+        &mut self,
+        now: Moment,
+        job: Job,
+    ) -> Result<Vec<Effect>, JobError> {
+        let mut service = self.service_of_job(&job)?.clone();
+        self.check_replaceable(&job, &service)?;
+        let (sites, is_recovery) = (self.old_volumes(&job, &service), job.kind == JobKind::Recover);
+        // An ACCEPT that was in flight at the start of a recovery may have launched another task.
+        let mut effects = self.kill_instance(&service, job.index);
+
+        let protected = named(sites.iter().flat_map(|(site, volumes)| {
+            let agent = self.agent(&site.agent_id);
+            let guard = move |volume| agent.and_then(|it| it.safeguard(volume));
+            volumes.iter().filter(move |volume| guard(volume) == Some(&Safeguard::Protected))
+        }));
+        let target = self.agent_by_checkpoint_mut(&job.agent).expect("due_step() found it");
+        target.ownership.locks.remove_mut(&job.lock_id());
+        for (name, id) in &job.volumes {
+            let volume = (job.role.clone(), id.clone());
+            if protected.contains_key(name) {
+                target.ownership.safeguards.insert_mut(volume, Safeguard::Protected);
+            }
+        }
+        target.bump_version(now.index);
+        effects.push(Effect::CapacityChanged(target.id.clone()));
+        service.abandoned.retain(|it| it.index != job.index || it.checkpoint_id != job.agent);
+
+        for (site, volumes) in sites.into_iter().filter(|(_, volumes)| !volumes.is_empty()) {
+            if site.checkpoint_id != job.agent {
+                service.abandon(&site, is_recovery && job.is_forced);
+            }
+            let Some(agent) = self.agent_mut(&site.agent_id) else { continue };
+            if is_recovery {
+                agent.unclaim(&volumes);
+                let parts = volumes.into_iter().map(|resource| Part { resource, depth: 0 });
+                let lock = Lock { kind: LockKind::Superseded, parts: parts.collect() };
+                agent.ownership.locks.insert_mut(job.id, lock);
+                agent.bump_version(now.index);
+            } else {
+                agent.trash_for(now, &job, &volumes);
+            }
+            effects.push(Effect::CapacityChanged(site.agent_id));
+        }
+
+        self.catalog_of_job(&job).into_iter().for_each(|catalog| catalog.follow_switch(&job));
+        let catalog = self.catalog_of_job(&job);
+        if let Some(catalog) = catalog.filter(|_| is_recovery || job.kind == JobKind::Clone) {
+            catalog.generation = Some(job.id);
+            // The cause of the last failure is gone, so an overdue backup starts at once.
+            catalog.schedule.iter_mut().for_each(|schedule| schedule.failed_at = None);
+        }
+        service.unfilled.remove(&job.index);
+        service.cycle.forget_start(job.index);
+        self.services.insert_mut(job.service.clone(), Arc::new(service));
+        self.end_job(now, job, JobPhase::Finished);
+        Ok(effects)
+    }
+}
+
+impl<'a> Draft<'a> {
+    /// Returns the superseded volumes of an instance, those of the last recovery last.
+    fn superseded(&self, index: u32) -> Vec<(JobId, &'a Agent, &'a Resource)> {
+        let is_own = |volume: &Resource| {
+            volume.reservation_role() == Some(&self.request.role)
+                && owner(volume)
+                    .is_some_and(|it| it.service == self.request.service && it.index == index)
+        };
+        let agents = self.before.agents();
+        let all = agents.flat_map(|agent| agent.superseded().map(move |(id, it)| (id, agent, it)));
+        let mut own: Vec<_> = all.filter(|(_, _, volume)| is_own(volume)).collect();
+        own.sort_by_key(|(id, ..)| *id);
+        own
+    }
+
+    pub(super) fn keep_recovered(&mut self, index: u32) -> Result<JobId, JobError> {
+        let all = self.superseded(index);
+        let (_, last, _) =
+            all.last().ok_or_else(|| JobError::NothingSuperseded(self.instance(index)))?;
+        let mut job = self.job(JobKind::KeepRecovered, index, last)?;
+        job.principal = self.principal.cloned();
+        for (_, agent, volume) in all {
+            agent.check_trashable(volume)?;
+            let agent = self.state.agent_mut(&agent.id).expect("found above");
+            agent.trash_for(self.now, &job, std::slice::from_ref(volume));
+            self.effects.push(Effect::CapacityChanged(agent.id.clone()));
+        }
+        Ok(self.store(Job { phase: JobPhase::Finished, ended_at: Some(self.now.wall), ..job }))
+    }
+
+    pub(super) fn keep_returned(&mut self, index: u32, is_forced: bool) -> Result<JobId, JobError> {
+        let (service, all) = (self.service(index)?, self.superseded(index));
+        let &(recovery, agent, _) =
+            all.last().ok_or_else(|| JobError::NothingSuperseded(self.instance(index)))?;
+        let kind = JobKind::KeepReturned(recovery);
+        if let Some(job) = self.before.restore_of(service, index).filter(|it| it.kind == kind) {
+            return Ok(self.store(Job { is_forced: is_forced || job.is_forced, ..job.clone() }));
+        }
+        self.check_idle(service, index)?;
+        self.check_usable(agent)?;
+        let volumes = named(all.iter().filter(|(id, ..)| *id == recovery).map(|(_, _, it)| *it));
+        if service.target(index).1.volumes.iter().any(|it| !volumes.contains_key(&it.name)) {
+            return Err(JobError::VolumesChanged(agent.id.clone()));
+        }
+        // The instance must be able to start there again.
+        Filling { kind, service, index, backup: None, only: None, home: None }
+            .place_plain(agent)?;
+        let phase = JobPhase::Stopping;
+        let job = Job { phase, volumes, is_forced, ..self.job(kind, index, agent)? };
+        self.state.check_new_volumes(&job, agent)?;
+        self.state.check_replaceable(&job, service)?;
+        Ok(self.store(job))
+    }
+}

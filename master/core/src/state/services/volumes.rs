@@ -1,0 +1,69 @@
+//! The disk, id and form of an instance's new volumes.
+
+use std::sync::Arc;
+
+use resources::resource::value::Value;
+use resources::resource::{Disk, DiskSourceKind, Persistence, Resource, VolumeMode, VolumeMount};
+use resources::set::Resources;
+use resources::types::id::VolumeId;
+
+use super::Service;
+use super::definition::{Definition, Volume};
+use super::holdings::last_serial;
+use crate::state::Agent;
+
+impl Volume {
+    /// Returns the name under which it appears in the sandbox. A longer path is mounted from it.
+    #[must_use]
+    pub fn sandbox_name(&self) -> String {
+        if self.path.contains('/') { format!(".volume-{}", self.name) } else { self.path.clone() }
+    }
+
+    /// Returns a resource as a task uses it for this volume.
+    #[must_use]
+    pub fn mounted(&self, resource: &Resource) -> Resource {
+        let volume =
+            Some(VolumeMount { container_path: self.sandbox_name(), mode: VolumeMode::Rw });
+        let disk = Disk { volume, ..resource.disk.as_deref().cloned().unwrap_or_default() };
+        Resource { disk: Some(Arc::new(disk)), ..resource.clone() }
+    }
+
+    /// Picks disk from the work directory, else from a PATH disk, else the smallest MOUNT disk that
+    /// is large enough, which is taken whole. Only the volume's choice of disks counts.
+    #[must_use]
+    pub fn pick_disk(&self, free: &Resources) -> Option<Resource> {
+        let disks = free.iter().filter(|it| it.name == "disk" && it.value.quantity() >= self.size);
+        let ranked = disks.filter(|disk| self.allows(disk)).filter_map(|disk| {
+            let part = Resource { value: Value::Scalar(self.size), ..disk.clone() };
+            match disk.disk_source().map(|source| source.kind) {
+                None => Some((0, part)),
+                Some(DiskSourceKind::Path) => Some((1, part)),
+                Some(DiskSourceKind::Mount) => Some((2, disk.clone())),
+                Some(DiskSourceKind::Block | DiskSourceKind::Raw) => None,
+            }
+        });
+        ranked.min_by_key(|(rank, disk)| (*rank, disk.value.quantity())).map(|(_, disk)| disk)
+    }
+
+    /// Returns the volume that a CREATE makes from reserved disk.
+    #[must_use]
+    pub fn created_from(&self, disk: &Resource, id: VolumeId, service: &Service) -> Resource {
+        let persistence = Some(Persistence { id, principal: service.principal.clone() });
+        let info = Disk { persistence, ..disk.disk.as_deref().cloned().unwrap_or_default() };
+        self.mounted(&Resource { disk: Some(Arc::new(info)), ..disk.clone() })
+    }
+}
+
+impl Definition {
+    /// Returns the id for a new volume. If an earlier volume, such as one in the trash, has the
+    /// usual id on this agent, a serial number is appended.
+    #[must_use]
+    pub fn new_volume_id(&self, index: u32, agent: &Agent, volume: &Volume) -> Option<VolumeId> {
+        let usual = format!("{}-{}", self.instance_name(index), volume.name);
+        let volumes = agent.total.volumes().filter(|it| it.reservation_role() == Some(&self.role));
+        match last_serial(volumes, &usual) {
+            None => VolumeId::parse(usual).ok(),
+            Some(last) => VolumeId::parse(format!("{usual}.{}", last.saturating_add(1))).ok(),
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Serves `holdfast/principals.proto`.
+
+use std::sync::Arc;
+
+use futures::stream::{self, BoxStream, StreamExt as _};
+use proto::holdfast::agent::access_report::Exec;
+use proto::holdfast::agent::principal_service_server::{PrincipalService, PrincipalServiceServer};
+use proto::holdfast::agent::{AccessReport, AccessReported, PrincipalsRequest, PrincipalsUpdate};
+use resources::types::id::{AgentId, Principal};
+use resources::types::time::Timestamp;
+use tonic::{Request, Response, Status};
+
+use super::secrets::{Tokens, calling_agent};
+use crate::api::app::App;
+use crate::api::request::audit_buffer::truncate;
+use crate::leader::{self, RequestError};
+use crate::state::Rule;
+use crate::state::cluster::principals::{PrincipalAction, PrincipalUpdate};
+use crate::state::command::audit::Subject;
+use crate::state::command::{CommandKind, EdgeOutcome, EdgeRequest, SourceAddr};
+
+const REPORT_BYTES_MAX: usize = 256 << 10;
+const EXECS_MAX: usize = 128;
+
+/// `holdfast.agent.PrincipalService`.
+pub(crate) struct PrincipalGrpcService {
+    app: Arc<App>,
+    tokens: Tokens,
+}
+
+pub(crate) fn service(
+    app: Arc<App>,
+    tokens: Tokens,
+) -> PrincipalServiceServer<PrincipalGrpcService> {
+    PrincipalServiceServer::new(PrincipalGrpcService { app, tokens })
+        .max_decoding_message_size(REPORT_BYTES_MAX)
+}
+
+impl PrincipalGrpcService {
+    async fn commit(&self, kind: CommandKind) -> Result<(), Status> {
+        let unavailable = || Status::unavailable("the report was not committed");
+        self.app.check_level(kind.required_level()).map_err(|_| unavailable())?;
+        match self.app.handle.execute(leader::Request::internal(kind)).await {
+            // A revocation is rejected if another agent has reported it first.
+            Ok(_) | Err(RequestError::Rejected(_)) => Ok(()),
+            Err(RequestError::Propose(_)) => Err(unavailable()),
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl PrincipalService for PrincipalGrpcService {
+    type WatchStream = BoxStream<'static, Result<PrincipalsUpdate, Status>>;
+
+    async fn watch(
+        &self,
+        request: Request<PrincipalsRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let (metadata, _, PrincipalsRequest { version }) = request.into_parts();
+        let (tokens, headers) = (Arc::clone(&self.tokens), metadata.into_headers());
+        calling_agent(&tokens, &headers)?;
+        let start = (self.app.handle.accounts(), version);
+        let changes = stream::unfold(start, |(mut changes, version)| async move {
+            let accounts = Arc::clone(&*changes.wait_for(|it| it.version != version).await.ok()?);
+            Some((serde_json::to_string(&*accounts).ok()?, (changes, accounts.version)))
+        });
+        let update =
+            move |accounts| calling_agent(&tokens, &headers).map(|_| PrincipalsUpdate { accounts });
+        Ok(Response::new(changes.map(update).boxed()))
+    }
+
+    async fn report(
+        &self,
+        request: Request<AccessReport>,
+    ) -> Result<Response<AccessReported>, Status> {
+        let (metadata, _, AccessReport { revoked, execs, omitted }) = request.into_parts();
+        let agent_id = calling_agent(&self.tokens, &metadata.into_headers())?;
+        if execs.len() > EXECS_MAX {
+            return Err(Status::invalid_argument(format!("more than {EXECS_MAX} records")));
+        }
+        let accounts = Arc::clone(&self.app.handle.accounts().borrow());
+        for (name, account) in &accounts.by_name {
+            if let Some(digest) =
+                account.digest.clone().filter(|it| account.is_restored && revoked.contains(it))
+            {
+                let update =
+                    PrincipalUpdate { name: name.clone(), action: PrincipalAction::Revoke(digest) };
+                self.commit(CommandKind::SetRule(Box::new(Rule::Principal(update.into())))).await?;
+            }
+        }
+        if !execs.is_empty() || omitted > 0 {
+            let requests = execs.into_iter().map(|exec| audit_record(&agent_id, exec)).collect();
+            self.commit(CommandKind::RecordRequests { requests, omitted }).await?;
+        }
+        Ok(Response::new(AccessReported {}))
+    }
+}
+
+fn audit_record(agent_id: &AgentId, exec: Exec) -> EdgeRequest {
+    let description = truncate(exec.description);
+    EdgeRequest {
+        at: Timestamp::from_nanos(exec.unix_nanos),
+        principal: exec.principal.map(|name| Principal::new(truncate(name))),
+        source: SourceAddr(truncate(exec.source)),
+        call: "EXEC".into(),
+        outcome: if exec.is_refused {
+            EdgeOutcome::Refused { status: 403, reason: description.clone() }
+        } else {
+            EdgeOutcome::Started
+        },
+        times: 1,
+        subject: Some(Subject {
+            agent_id: Some(agent_id.clone()),
+            before: vec![description],
+            after: Vec::new(),
+        }),
+    }
+}

@@ -1,0 +1,190 @@
+//! The endpoints of secrets. A value is encrypted here, before it becomes part of a command, and
+//! no error quotes the request's body.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::response::Response;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use resources::types::role::Role;
+use schema::{RekeyResponse, SecretKeys, SecretResponse, SecretStatus, SecretUpdate, SetSecret};
+
+use crate::api::app::App;
+use crate::api::render::{respond, unversioned};
+use crate::api::request::error::{ApiError, RejectionError};
+use crate::api::request::options::{Options, RunMode};
+use crate::api::request::{ApiRequest, negotiate};
+use crate::api::write::{admin, rules};
+use crate::auth::Action;
+use crate::leader::{Consistency, View};
+use crate::state::command::{Code, CommandKind, Rejection, level};
+use crate::state::services::definition::check_name;
+use crate::state::services::secrets::{SecretCommand, SecretId, SecretRefusal, VALUE_BYTES_MAX};
+use crate::state::{Moment, State};
+
+/// The number of values in one command of a rotation, so that it fits a log entry.
+const REKEY_BATCH: usize = 8;
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Response, ApiError> {
+    let (viewer, users) = (app.viewer(request), view.state.secret_users());
+    let all = view.state.secrets().current();
+    let visible = all.filter(|it| viewer.may(Action::ViewSecret, Some(it.id.role.as_str())));
+    let secrets = visible.map(|secret| SecretStatus {
+        name: secret.id.name.clone(),
+        role: secret.id.role.to_string(),
+        version: secret.version,
+        updated_at: unversioned::seconds(secret.updated_at),
+        key_id: secret.value.key_id.clone(),
+        used_by: users.get(&secret.id).into_iter().flatten().map(ToString::to_string).collect(),
+    });
+    respond::json(request, &secrets.collect::<Vec<_>>())
+}
+
+pub(crate) async fn set(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
+    let (id, plain) = parse(&request.bytes().await?)?;
+    rules::check_allowed(app, [&id.role])?;
+    authorize(app, request, &id.role)?;
+    app.check_level(level::SECRETS)?;
+    if app.handle.is_disk_full() {
+        return Err(ApiError::DiskFull);
+    }
+    let view = app.view(request, Consistency::Linearizable).await?;
+    let keys = app.keyring().await;
+    let unusable = |reason| key_error(app, request, &id, reason);
+    if !request.flag("force")? {
+        // With the wrong key, this leader would store a value that no other master can decrypt.
+        keys.check(view.state.secrets().current()).map_err(unusable)?;
+    }
+    let command = SecretCommand::Set {
+        id: id.clone(),
+        value: keys.encrypt(&id, &plain).map_err(unusable)?,
+        fingerprints: keys.fingerprints(&id, &plain),
+        is_text: str::from_utf8(&plain).is_ok_and(|text| !text.contains('\0')),
+    };
+    change(app, request, &view, &id, command).await
+}
+
+fn parse(body: &[u8]) -> Result<(SecretId, Vec<u8>), ApiError> {
+    const FORM: &str = "Expecting a JSON object with the strings 'name', 'role' and 'value_base64'";
+    let body: SetSecret = negotiate::json_object(body).map_err(|_| ApiError::bad_request(FORM))?;
+    check_name(&body.name).map_err(|rule| ApiError::invalid("name", rule))?;
+    let id = SecretId { role: rules::owner_role(&body.role)?, name: body.name };
+    // The `base64` program wraps its lines.
+    let value = BASE64_STANDARD.decode(body.value_base64.replace(['\r', '\n'], ""));
+    let value = value.map_err(|_| ApiError::bad_request("Expecting base64 in 'value_base64'"))?;
+    if value.len() > VALUE_BYTES_MAX {
+        let text = format!("The value has {} bytes; the limit is {VALUE_BYTES_MAX}", value.len());
+        return Err(ApiError::bad_request(text));
+    }
+    // An unset variable or a failed command in a pipe must not roll out an empty password.
+    if matches!(value.as_slice(), b"" | b"\n" | b"\r\n") {
+        return Err(ApiError::bad_request("The value is empty"));
+    }
+    Ok((id, value))
+}
+
+pub(crate) async fn delete(
+    app: &App,
+    request: &ApiRequest,
+    name: &str,
+) -> Result<Response, ApiError> {
+    check_name(name).map_err(|rule| ApiError::NotFound(format!("No such secret: {rule}")))?;
+    let role = request.query()?.get("role");
+    let role = role.ok_or_else(|| ApiError::bad_request("Expecting the parameter 'role'"))?;
+    let id = SecretId::new(&rules::owner_role(role)?, name);
+    authorize(app, request, &id.role)?;
+    let view = app.view(request, Consistency::Linearizable).await?;
+    let delete =
+        if request.flag("force")? { SecretCommand::ForceDelete } else { SecretCommand::Delete };
+    change(app, request, &view, &id, delete(id.clone())).await
+}
+
+async fn change(
+    app: &App,
+    request: &ApiRequest,
+    view: &View,
+    id: &SecretId,
+    command: SecretCommand,
+) -> Result<Response, ApiError> {
+    let (options, kind) = (Options::for_cluster(request)?, CommandKind::Secret(Box::new(command)));
+    let dry_run = options.run_mode == RunMode::DryRun;
+    request.set_command(&kind);
+    let response = if dry_run {
+        let now = Moment { index: view.applied, clock: view.now, wall: view.now };
+        let command = request.caller(None).command(Default::default(), kind);
+        State::clone(&view.state).apply(now, &command).0
+    } else {
+        admin::execute_cluster(app, request, options, kind).await?
+    };
+    app.services.changed.notify_one();
+    let (change, outcome) = super::write::outcome(app, request, response)?;
+    let updates = outcome.differences.iter().filter_map(|line| {
+        let Code::SecretRollsOut(service, revision) = line.code()? else { return None };
+        Some(SecretUpdate { service: service.clone(), revision: *revision })
+    });
+    let response = SecretResponse {
+        name: id.name.clone(),
+        role: id.role.to_string(),
+        change,
+        version: outcome.revision,
+        updates: updates.collect(),
+        dry_run,
+    };
+    respond::json(request, &response)
+}
+
+/// Encrypts every value under the first key. A repeat continues with those that are left.
+pub(crate) async fn rekey(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
+    let dry_run = Options::for_cluster(request)?.run_mode == RunMode::DryRun;
+    let view = app.view(request, Consistency::Linearizable).await?;
+    let (keys, secrets, mut values) = (app.keyring().await, view.state.secrets(), Vec::new());
+    secrets.current().try_for_each(|secret| authorize(app, request, &secret.id.role))?;
+    for secret in secrets.versions().filter(|it| keys.ids().next() != Some(&it.value.key_id)) {
+        let (id, old) = (&secret.id, &secret.value);
+        let new = keys.decrypt(id, old).and_then(|plain| keys.encrypt(id, &plain));
+        let new = new.map_err(|reason| key_error(app, request, id, reason))?;
+        values.push((id.clone(), old.fingerprint.clone(), new));
+    }
+    if !dry_run {
+        for batch in values.chunks(REKEY_BATCH) {
+            let kind = CommandKind::Secret(Box::new(SecretCommand::Rekey(batch.to_vec())));
+            admin::propose(app, request, None, Default::default(), kind).await?;
+        }
+    }
+    respond::json(request, &RekeyResponse { rekeyed: values.len(), dry_run })
+}
+
+fn authorize(app: &App, request: &ApiRequest, role: &Role) -> Result<(), ApiError> {
+    let principal = request.principal.as_ref();
+    Ok(app.config.authorizer.role(principal, Action::ManageSecret, role.as_str())?)
+}
+
+fn key_error(app: &App, request: &ApiRequest, id: &SecretId, reason: String) -> ApiError {
+    let rejection = Rejection::Secret { id: id.clone(), refusal: SecretRefusal::Key(reason) };
+    ApiError::Rejected(Box::new(RejectionError::new(rejection, &app.viewer(request))))
+}
+
+/// Checks this master's keys against its own copy of the state.
+pub(crate) async fn keys(app: &App) -> SecretKeys {
+    let (keys, view) = (app.keyring().await, app.handle.view(Consistency::Stale).await);
+    let mut secrets = view.iter().flat_map(|view| view.state.secrets().versions()).peekable();
+    let needs_keys = app.config.secrets_key.is_some() || secrets.peek().is_some();
+    let error = keys.check(secrets).err().filter(|_| needs_keys);
+    SecretKeys { key_ids: keys.ids().cloned().collect(), error }
+}
+
+/// Logs a missing or wrong key. A follower would otherwise notice only when it leads.
+pub(crate) async fn watch_keys(app: Arc<App>) {
+    let mut known = None;
+    loop {
+        let error = keys(&app).await.error;
+        match &error {
+            _ if error == known => {}
+            Some(error) => tracing::error!("cannot decrypt secrets: {error}"),
+            None => tracing::info!("secrets can be decrypted again"),
+        }
+        known = error;
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}

@@ -1,0 +1,145 @@
+//! Issues certificates to hosts. Their contents come from the replicated record of a token, never
+//! from the signing request.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::SystemTime;
+
+use axum::response::Response;
+use http::header::AUTHORIZATION;
+use resources::types::id::Principal;
+use schema::{CertificateChain, JoinRequest, JoinResponse, RenewCertificate};
+use tls::join::{Issued, Issuer, JoinToken, SigningRequest};
+
+use super::issuer::{self, IssuerFiles};
+use super::{body, check_not_master, propose, refused, wall_time};
+use crate::api::app::App;
+use crate::api::render::respond;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
+use crate::leader::Consistency;
+use crate::state::State;
+use crate::state::agents::tokens::{AGENT_PREFIX, Token, TokenCommand, TokenRefusal, TokenUse};
+
+pub(crate) async fn authorities(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
+    let found = issuer::authorities(&app.config.identities).await;
+    let found = found.map_err(|refusal| ApiError::NotFound(refusal.to_string()))?;
+    respond::json(request, &CertificateChain { pem: found.pem() })
+}
+
+pub(crate) async fn join(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
+    let body: JoinRequest = body(request).await?;
+    let refuse = |refusal| refused(app, request, refusal);
+    let text: JoinToken = body.token.parse().map_err(|it| ApiError::invalid("token", it))?;
+    let address: IpAddr = body.address.parse().map_err(|it| ApiError::invalid("address", it))?;
+    let (id, digest, address) = (text.id(), text.digest(), address.to_canonical());
+    let signing = signing_request(&body.signing_request, &id)?;
+    let earlier = body.certificate.as_deref().and_then(Issued::from_pem);
+    if earlier.as_ref().is_some_and(|it| it.grant.token_id == id) {
+        return Err(refuse(TokenRefusal::Used));
+    }
+    let view = app.view(request, Consistency::Linearizable).await?;
+    let token = view.state.token(&id).ok_or_else(|| refuse(TokenRefusal::Unknown))?;
+    let host = token.host.clone().unwrap_or_else(|| address.to_string());
+    let key = signing.key();
+    let previous = previous_principal(app, request, earlier.filter(|it| it.key == key)).await?;
+    let command =
+        TokenCommand::Use(TokenUse { id: id.clone(), digest, host: host.clone(), key, previous });
+
+    // Every check comes before the proposal, so that a refusal does not use up the token.
+    State::clone(&view.state).change_token(wall_time(), &command).map_err(refuse)?;
+    check_not_master(app, &host).map_err(refuse)?;
+    if token.host.is_none() {
+        check_source(address, &request.source.0).map_err(refuse)?;
+    }
+    let files = IssuerFiles::load(&app.config.identities).await.map_err(refuse)?;
+    propose(app, request, command).await?;
+
+    let token = app.handle.token(&id).ok_or(ApiError::NoLeader)?;
+    let response = JoinResponse {
+        certificate: issue(&files.issuer, &token, &signing)?,
+        authorities: files.authorities.pem(),
+        masters: app.handle.members().into_iter().filter_map(|it| it.advertise).collect(),
+        credentials: files.credentials,
+        acls: files.acls,
+    };
+    respond::json(request, &response)
+}
+
+/// Returns the principal that a host has had: from an earlier token, or from `holdfast init`.
+async fn previous_principal(
+    app: &App,
+    request: &ApiRequest,
+    earlier: Option<Issued>,
+) -> Result<Option<Principal>, ApiError> {
+    if let Some(earlier) = earlier {
+        let token = identify(app, request, &earlier).await?;
+        return Ok(token.principal.filter(|_| !token.is_revoked));
+    }
+    let principal = app.config.authenticator.agent(request.header(AUTHORIZATION)).await;
+    Ok(principal.ok().flatten().filter(|it| it.as_str().starts_with(AGENT_PREFIX)))
+}
+
+/// A host proves its address by connecting from it. One machine has all loopback addresses.
+fn check_source(claimed: IpAddr, source: &str) -> Result<(), TokenRefusal> {
+    let actual = source.parse::<SocketAddr>().map(|it| it.ip().to_canonical());
+    if actual.is_ok_and(|it| it == claimed || (it.is_loopback() && claimed.is_loopback())) {
+        return Ok(());
+    }
+    Err(TokenRefusal::OtherSource(claimed.to_string(), tls::host(source).to_owned()))
+}
+
+/// Renews a certificate, also after its expiry, because the signing request proves the key.
+pub(crate) async fn renew(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
+    let body: RenewCertificate = body(request).await?;
+    let refuse = |refusal| refused(app, request, refusal);
+    let issued = Issued::from_pem(&body.certificate)
+        .ok_or_else(|| ApiError::invalid("certificate", "expected that of a joined agent"))?;
+    let signing = signing_request(&body.signing_request, &issued.grant.token_id)?;
+    if signing.key() != issued.key {
+        return Err(ApiError::invalid("signing_request", "expected the certificate's key"));
+    }
+    // A deposed leader may have missed a revocation.
+    app.view(request, Consistency::Linearizable).await?;
+    let token = identify(app, request, &issued).await?;
+    if token.is_revoked {
+        return Err(refuse(TokenRefusal::Revoked));
+    }
+    token.host.iter().try_for_each(|host| check_not_master(app, host)).map_err(refuse)?;
+    let files = IssuerFiles::load(&app.config.identities).await.map_err(refuse)?;
+    respond::json(request, &CertificateChain { pem: issue(&files.issuer, &token, &signing)? })
+}
+
+async fn identify(app: &App, request: &ApiRequest, issued: &Issued) -> Result<Token, ApiError> {
+    let token = issuer::identify(&app.handle, &app.config.identities, issued).await;
+    token.map_err(|refusal| refused(app, request, refusal))?.ok_or(ApiError::NoLeader)
+}
+
+fn signing_request(pem: &str, token_id: &str) -> Result<SigningRequest, ApiError> {
+    SigningRequest::verify(pem, token_id).map_err(|it| ApiError::invalid("signing_request", it))
+}
+
+fn issue(issuer: &Issuer, token: &Token, signing: &SigningRequest) -> Result<String, ApiError> {
+    let grant = issuer::grant(token).ok_or_else(|| "the token is unused".to_owned());
+    grant.and_then(|it| issuer.issue(&it, signing, SystemTime::now())).map_err(ApiError::Internal)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_gets_only_the_address_that_it_connects_from() {
+        for (claimed, source, is_allowed) in [
+            ("10.0.0.6", "10.0.0.6:1", true),
+            ("10.0.0.6", "[::ffff:10.0.0.6]:1", true),
+            ("127.0.0.9", "127.0.0.1:1", true),
+            ("10.0.0.7", "10.0.0.6:1", false),
+            ("127.0.0.1", "10.0.0.6:1", false),
+            ("10.0.0.6", "127.0.0.1:1", false),
+            ("10.0.0.6", "unknown", false),
+        ] {
+            let result = check_source(claimed.parse().unwrap(), source);
+            assert_eq!(result.is_ok(), is_allowed, "{claimed} from {source}");
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! The keys of `--secrets-key`, and the encryption of secrets with AES-256-GCM. The file is read
+//! for each use, so a rotation or repair needs no restart.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use edge::input;
+use resources::types::raw_message::RawMessage;
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce};
+use ring::rand::{SecureRandom as _, SystemRandom};
+use ring::{hkdf, hmac};
+
+use crate::state::services::secrets::{Encrypted, Secret, SecretId};
+
+const KEY_BYTES: usize = 32;
+/// Maximum number of keys in a file.
+const KEYS_MAX: usize = 16;
+
+/// Returns the text of a new key file.
+#[must_use]
+pub fn generate() -> String {
+    format!("{}\n", hex::encode(random::<KEY_BYTES>()))
+}
+
+fn random<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    SystemRandom::new().fill(&mut bytes).expect("getrandom blocks instead of failing");
+    bytes
+}
+
+/// The keys that are derived from one line of the file.
+struct Key {
+    id: String,
+    cipher: LessSafeKey,
+    mac: hmac::Key,
+}
+
+impl Key {
+    fn derive(bytes: &[u8; KEY_BYTES]) -> Self {
+        const SHORT: &str = "one block is within HKDF's limit";
+        let root = hkdf::Salt::new(hkdf::HKDF_SHA256, b"holdfast secrets").extract(bytes);
+        let cipher = LessSafeKey::new(root.expand(&[b"cipher"], &AES_256_GCM).expect(SHORT).into());
+        let mac = hmac::Key::from(root.expand(&[b"mac"], hmac::HMAC_SHA256).expect(SHORT));
+        Self { id: hex::encode(&hmac::sign(&mac, b"id").as_ref()[..6]), cipher, mac }
+    }
+
+    fn fingerprint(&self, id: &SecretId, value: &[u8]) -> RawMessage {
+        hmac::sign(&self.mac, &[context(id).as_bytes(), value].concat()).as_ref().into()
+    }
+}
+
+/// Returns the associated data, which keeps a value from being used under another role or name.
+fn context(id: &SecretId) -> String {
+    format!("{}\0{}\0", id.role, id.name)
+}
+
+/// A master's keys. The first one encrypts, and all decrypt. Errors include the remedy.
+pub(crate) struct Keyring {
+    keys: Vec<Key>,
+    /// Why there are no keys.
+    error: Option<String>,
+}
+
+impl Keyring {
+    pub(crate) async fn load(path: Option<&PathBuf>) -> Self {
+        let keys = match path.cloned() {
+            Some(path) => {
+                let read = tokio::task::spawn_blocking(move || read(&path)).await;
+                read.unwrap_or_else(|error| Err(error.to_string()))
+            }
+            None => {
+                Err("the master has no key; start every master with --secrets-key FILE, using \
+                         the cluster's key file or, for its first secret, a new one from `openssl \
+                         rand -hex 32`"
+                    .to_owned())
+            }
+        };
+        Self { error: keys.as_ref().err().cloned(), keys: keys.unwrap_or_default() }
+    }
+
+    pub(crate) fn ids(&self) -> impl Iterator<Item = &String> {
+        self.keys.iter().map(|key| &key.id)
+    }
+
+    /// Checks that there are keys, including those of these secrets.
+    pub(crate) fn check<'a>(
+        &self,
+        secrets: impl IntoIterator<Item = &'a Secret>,
+    ) -> Result<(), String> {
+        self.error.clone().map_or(Ok(()), Err)?;
+        let needed: BTreeSet<&String> = secrets.into_iter().map(|it| &it.value.key_id).collect();
+        needed.into_iter().try_for_each(|id| self.find(id).map(drop))
+    }
+
+    fn find(&self, id: &str) -> Result<&Key, String> {
+        self.keys.iter().find(|key| key.id == id).ok_or_else(|| {
+            self.error.clone().unwrap_or_else(|| {
+                format!(
+                    "the master has the wrong key, as its --secrets-key lacks the key {id}; copy \
+                     the cluster's key file to it or, if that is lost, set every secret again \
+                     with --force"
+                )
+            })
+        })
+    }
+
+    pub(crate) fn fingerprints(&self, id: &SecretId, value: &[u8]) -> Vec<RawMessage> {
+        self.keys.iter().map(|key| key.fingerprint(id, value)).collect()
+    }
+
+    pub(crate) fn encrypt(&self, id: &SecretId, value: &[u8]) -> Result<Encrypted, String> {
+        let key = self.keys.first().ok_or_else(|| self.error.clone().unwrap_or_default())?;
+        let (nonce, mut bytes) = (random::<NONCE_LEN>(), value.to_vec());
+        let unique = Nonce::assume_unique_for_key(nonce);
+        key.cipher
+            .seal_in_place_append_tag(unique, Aad::from(context(id)), &mut bytes)
+            .expect("values are far below GCM's limit");
+        let bytes = [&nonce[..], &bytes].concat().into();
+        Ok(Encrypted { key_id: key.id.clone(), fingerprint: key.fingerprint(id, value), bytes })
+    }
+
+    pub(crate) fn decrypt(&self, id: &SecretId, value: &Encrypted) -> Result<Vec<u8>, String> {
+        let key = self.find(&value.key_id)?;
+        let damaged = || format!("the secret {id} is damaged; set a new value");
+        let (nonce, rest) = value.bytes.as_bytes().split_first_chunk().ok_or_else(damaged)?;
+        let (nonce, mut bytes) = (Nonce::assume_unique_for_key(*nonce), rest.to_vec());
+        let opened = key.cipher.open_in_place(nonce, Aad::from(context(id)), &mut bytes);
+        Ok(opened.map_err(|_| damaged())?.to_vec())
+    }
+}
+
+fn read(path: &Path) -> Result<Vec<Key>, String> {
+    let text = input::read_file(path).map_err(|error| error.to_string());
+    text.and_then(|text| parse(&text)).map_err(|reason| {
+        format!("--secrets-key {}: {reason}; copy the cluster's key file there", path.display())
+    })
+}
+
+/// Parses a key file. No error quotes it.
+fn parse(text: &str) -> Result<Vec<Key>, String> {
+    let count = input::lines(text).count();
+    if !(1..=KEYS_MAX).contains(&count) {
+        return Err(format!("expected 1 to {KEYS_MAX} keys, one per line, found {count}"));
+    }
+    let keys = input::lines(text).zip(1..).map(|(line, number)| {
+        let (digits, mut bytes) = (line.split('#').next().unwrap_or(line), [0; KEY_BYTES]);
+        hex::decode_to_slice(input::unquote(digits), &mut bytes)
+            .map_err(|_| format!("key {number} is not {} hexadecimal digits", 2 * KEY_BYTES))?;
+        Ok(Key::derive(&bytes))
+    });
+    keys.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use resources::types::role::Role;
+
+    use super::*;
+
+    fn keyring(text: &str) -> Keyring {
+        Keyring { keys: parse(text).unwrap(), error: None }
+    }
+
+    fn id(role: &str, name: &str) -> SecretId {
+        SecretId::new(&Role::parse(role).unwrap(), name)
+    }
+
+    #[test]
+    fn a_value_needs_its_key_role_and_name() {
+        let (old, new, own) = (generate(), generate(), id("db", "pw"));
+        let value = keyring(&old).encrypt(&own, b"\0\xff\n").unwrap();
+        let both = keyring(&format!("# new\n{new}\n {} # old", old.trim().to_uppercase()));
+        assert_eq!(both.decrypt(&own, &value).unwrap(), b"\0\xff\n");
+        assert_eq!(both.fingerprints(&own, b"\0\xff\n")[1], value.fingerprint);
+        assert!(keyring(&new).decrypt(&own, &value).unwrap_err().contains("wrong key"));
+        for other in [id("web", "pw"), id("db", "key"), id("d", "bpw")] {
+            assert!(both.decrypt(&other, &value).unwrap_err().contains("damaged"));
+            assert!(!both.fingerprints(&other, b"\0\xff\n").contains(&value.fingerprint));
+        }
+        assert_ne!(keyring(&old).encrypt(&own, b"\0\xff\n").unwrap().bytes, value.bytes);
+    }
+
+    /// The derivation is a storage format. The expected values come from Node's crypto module.
+    #[test]
+    fn a_stored_value_stays_readable() {
+        let keys = keyring(&"01".repeat(KEY_BYTES));
+        let bytes = hex::decode("020202020202020202020202598e1ee1f553f08b7380c77157aab67d6d05c2")
+            .unwrap()
+            .into();
+        let fingerprint = keys.fingerprints(&id("db", "pw"), b"abc").remove(0);
+        assert!(hex::encode(fingerprint.as_bytes()).starts_with("2789a4b07629"));
+        let value = Encrypted { key_id: "806ab800d92e".to_owned(), fingerprint, bytes };
+        assert_eq!(keys.decrypt(&id("db", "pw"), &value).unwrap(), b"abc");
+    }
+
+    #[test]
+    fn a_bad_file_is_refused_without_quoting_it() {
+        let key = generate();
+        for (text, error) in [
+            ("# none\n".to_owned(), "expected 1 to 16 keys, one per line, found 0"),
+            (key.repeat(17), "expected 1 to 16 keys, one per line, found 17"),
+            (format!("{key}{}", &key[2..]), "key 2 is not 64 hexadecimal digits"),
+            ("z".repeat(64), "key 1 is not 64 hexadecimal digits"),
+        ] {
+            assert_eq!(parse(&text).err().as_deref(), Some(error));
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Tells the agents that have not registered with a new leader that it leads. If its predecessor
+//! went silent, they would otherwise wait for their keepalive.
+
+use std::time::Duration;
+
+use client::{Method, Request, SendError, Transport};
+use proto::convert::agent::LEADER_HINT_PATH;
+use resources::types::id::AgentId;
+use tls::Tls;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::config::Address;
+use crate::leader::{Consistency, Handle, Leadership};
+
+/// The pause before each pass over the agents. The first lets those register whose connections were
+/// closed. The other passes replace lost hints.
+const PASS_DELAYS: [Duration; 3] =
+    [Duration::from_millis(20), Duration::from_secs(1), Duration::from_secs(3)];
+const BATCH_INTERVAL: Duration = Duration::from_millis(50);
+/// Gives half the rate at which agents return by themselves after a closed connection.
+const BATCH_SIZE: usize = 100;
+const IN_FLIGHT_MAX: usize = 512;
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Sends hints whenever this master starts to lead, until the leader's loop exits.
+pub(crate) async fn run(handle: Handle, tls: Option<Tls>) {
+    let mut leadership = handle.leadership_changes();
+    loop {
+        let led = leadership.borrow_and_update().clone();
+        // Dropping the set ends the hints with the term.
+        let mut announcing = JoinSet::new();
+        if matches!(led, Leadership::Leading { .. }) {
+            announcing.spawn(announce(handle.clone(), tls.clone()));
+        }
+        if leadership.wait_for(|now| *now != led).await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn announce(handle: Handle, tls: Option<Tls>) -> Option<()> {
+    let transport = |tls| Some(Transport::bounded(tls, TIMEOUT, 0).ok()?.with_timeout(TIMEOUT));
+    let transports = [transport(tls.as_ref())?, transport(None)?];
+    let hint = Request::new(Method::POST, LEADER_HINT_PATH)
+        .query([("leader", handle.identity().advertise.as_str())])
+        .header("connection", "close");
+    let (mut sending, mut expected) = (JoinSet::new(), 0);
+    for delay in PASS_DELAYS {
+        sleep(delay).await;
+        let mut missing = missing_agents(&handle).await?.into_iter().peekable();
+        while missing.peek().is_some() {
+            let registered = handle.view(Consistency::Stale).await.ok()?.registered;
+            while sending.try_join_next().is_some() {}
+            expected += BATCH_SIZE;
+            // While agents return faster than hints would bring them, hints only add load.
+            let count = expected.saturating_sub(registered.len()).min(BATCH_SIZE);
+            let batch = missing.by_ref().filter(|(id, _)| !registered.contains_key(id));
+            for (_, address) in batch.take(count.min(IN_FLIGHT_MAX - sending.len())) {
+                sending.spawn(send(transports.clone(), address, hint.clone()));
+            }
+            sleep(BATCH_INTERVAL).await;
+        }
+    }
+    sending.join_all().await;
+    Some(())
+}
+
+/// Lists the agents that have not registered, with their addresses.
+async fn missing_agents(handle: &Handle) -> Option<Vec<(AgentId, String)>> {
+    let view = handle.view(Consistency::Stale).await.ok()?;
+    let present = view.state.agents().filter(|agent| agent.presence.is_present());
+    let missing = present.filter(|agent| !view.has_registered(&agent.id));
+    let addresses = missing.filter_map(|agent| {
+        let address = Address { host: agent.info.host.clone(), port: agent.info.port }.to_string();
+        // The agent has chosen its host, which must not add a path to the URL.
+        (!address.contains(['/', '\\', '?', '#', '@'])).then(|| (agent.id.clone(), address))
+    });
+    Some(addresses.collect())
+}
+
+async fn send([preferred, plain]: [Transport; 2], address: String, hint: Request) {
+    let mut result = preferred.send(&address, &hint).await;
+    // An agent without a certificate serves plain HTTP. A hint contains nothing secret.
+    if matches!(result, Err(SendError::Invalid(_))) {
+        result = plain.send(&address, &hint).await;
+    }
+    if let Err(error) = result {
+        tracing::debug!(address, %error, "cannot send a leader hint");
+    }
+}

@@ -1,0 +1,157 @@
+//! Saves backups of the state on a schedule. Every master saves its own, so that they outlast the
+//! loss of the others. The schedule continues from the files, also after a restart.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, BufReader, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use raft::Archive;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+use crate::config::Config;
+use crate::diagnostics::SnapshotReport;
+use crate::leader::{Consistency, Handle, Leadership};
+
+/// The longest delay after a failure.
+const RETRY_DELAY: Duration = Duration::from_secs(60);
+/// The time after which an unfinished backup is reported as failing.
+const STALLED_AFTER: Duration = Duration::from_secs(300);
+/// The time between checks for a leader.
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Runs the schedule of `--snapshot-dir`, if there is one.
+pub(crate) async fn run(handle: Handle, config: Arc<Config>, report: Arc<Mutex<SnapshotReport>>) {
+    let Some(directory) = &config.snapshots.snapshot_dir else { return };
+    let interval = config.snapshots.snapshot_interval;
+    let fail = |cause: String| {
+        let error = format!("cannot save a backup in {}: {cause}", directory.display());
+        if report.lock().error.replace(error.clone()).as_ref() != Some(&error) {
+            tracing::error!("{error}");
+        }
+    };
+    loop {
+        let mut attempt = Box::pin(save_if_due(&handle, &config, directory));
+        // A write to a hung mount cannot be cancelled, so no second one starts beside it.
+        let result = loop {
+            match timeout(STALLED_AFTER, &mut attempt).await {
+                Ok(result) => break result,
+                Err(_) => fail("there is no leader, or the directory does not respond".to_owned()),
+            }
+        };
+        let delay = match result {
+            Ok(saved_at) => {
+                *report.lock() = SnapshotReport { saved_at, error: None };
+                interval.saturating_sub(age(saved_at).unwrap_or_default())
+            }
+            Err(error) => {
+                fail(error.to_string());
+                RETRY_DELAY.min(interval)
+            }
+        };
+        sleep(delay).await;
+    }
+}
+
+/// Returns the time since a Unix time, or `None` if that is in the future.
+fn age(seconds: u64) -> Option<Duration> {
+    SystemTime::now().duration_since(UNIX_EPOCH).ok()?.checked_sub(Duration::from_secs(seconds))
+}
+
+/// Returns the Unix time of the newest backup, after saving one if that is due.
+async fn save_if_due(handle: &Handle, config: &Config, directory: &Path) -> io::Result<u64> {
+    // Without a leader, copies of an outdated state would replace the earlier backups.
+    let prefix = loop {
+        if handle.leadership() != Leadership::Unknown
+            && let Ok(view) = handle.view(Consistency::Stale).await
+            && let Some(cluster) = view.state.cluster_id()
+        {
+            break format!("{cluster}-{}-master{}-", view.state.incarnation().0, config.id.0);
+        }
+        sleep(LEADER_POLL_INTERVAL).await;
+    };
+    let series = Series { directory: directory.to_owned(), prefix };
+    let (times, series) = spawn_blocking(move || (series.times(), series)).await?;
+    let is_recent = |it: &u64| age(*it).is_some_and(|it| it < config.snapshots.snapshot_interval);
+    if let Some(newest) = times?.pop().filter(is_recent) {
+        return Ok(newest);
+    }
+    let export = handle.export().await.map_err(io::Error::other)?;
+    let (now, keep) = (age(0).unwrap_or_default().as_secs(), config.snapshots.snapshot_keep.get());
+    spawn_blocking(move || {
+        // Raft cannot replace its snapshot during an export, so that must not wait for the target.
+        let parts = export.collect::<io::Result<Vec<Bytes>>>()?;
+        series.save(parts, now, keep).map(|()| now)
+    })
+    .await?
+}
+
+/// The backups of one master in one incarnation of a cluster. Other files are never deleted, so a
+/// new or restored cluster keeps the backups of its predecessor.
+struct Series {
+    directory: PathBuf,
+    prefix: String,
+}
+
+impl Series {
+    fn path(&self, time: u64) -> PathBuf {
+        self.directory.join(format!("{}{time}.snap", self.prefix))
+    }
+
+    /// Returns the Unix times of the backups, oldest first. Creates a missing directory.
+    fn times(&self) -> io::Result<Vec<u64>> {
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
+        let mut times = Vec::new();
+        for entry in fs::read_dir(&self.directory)? {
+            let name = entry?.file_name();
+            let time = name.to_str().and_then(|it| it.strip_prefix(&self.prefix));
+            times.extend(time.and_then(|it| it.strip_suffix(".snap")?.parse::<u64>().ok()));
+        }
+        times.sort_unstable();
+        Ok(times)
+    }
+
+    /// Adds a backup, and only then deletes the oldest ones.
+    fn save(&self, parts: Vec<Bytes>, now: u64, keep: usize) -> io::Result<()> {
+        let earlier = self.times()?;
+        let partial = self.directory.join(format!(".{}partial", self.prefix));
+        // A crash may have left one. If it cannot be removed, the write reports that.
+        let _ = fs::remove_file(&partial);
+        write_verified(&partial, parts).inspect_err(|_| _ = fs::remove_file(&partial))?;
+        // The newest must sort last, even if the clock was set back.
+        let path = self.path(earlier.last().map_or(now, |last| now.max(last.saturating_add(1))));
+        fs::rename(&partial, &path)?;
+        File::open(&self.directory)?.sync_all()?;
+        tracing::info!(path = %path.display(), "saved a backup");
+        earlier.iter().rev().skip(keep - 1).try_for_each(|time| fs::remove_file(self.path(*time)))
+    }
+}
+
+fn write_verified(path: &Path, parts: Vec<Bytes>) -> io::Result<()> {
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+    parts.into_iter().try_for_each(|part| file.write_all(&part))?;
+    file.sync_all()?;
+    Archive::read(BufReader::new(File::open(path)?)).map(drop).map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_backup_leaves_no_file_and_deletes_none() {
+        let directory = tempfile::tempdir().unwrap();
+        let series = Series { directory: directory.path().into(), prefix: "c-0-master1-".into() };
+        for name in ["c-0-master1-9.snap", "c-0-master1-10.snap", "c-0-master12-7.snap"] {
+            fs::write(directory.path().join(name), "").unwrap();
+        }
+        series.save(vec![Bytes::from("damaged")], 11, 1).unwrap_err();
+        assert_eq!(series.times().unwrap(), [9, 10]);
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 3);
+    }
+}

@@ -1,0 +1,184 @@
+//! Starts jobs, shows them, and waits for them through changes of the leader.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use client::Request;
+use edge::input::size;
+use schema::mesos::Raw;
+use schema::{BackupJob, BackupJobState, StartBackupJob, routes};
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::cli::client::{Client, decode};
+use crate::cli::commands::volume::backup::bar;
+use crate::cli::commands::volume::moves::wait_until_healthy;
+use crate::cli::listing::Listing;
+use crate::cli::mutation;
+use crate::cli::output::{Output, cell, print, row, time};
+use crate::cli::resolve::agent;
+use crate::exit::Failure;
+use crate::progress::Progress;
+
+pub(super) const COLUMNS: &str =
+    "JOB, KIND, OF, AGENT, STATE, BACKUP, DONE, NOTE | ROLE, PRINCIPAL, STARTED, ENDED";
+
+pub(super) type Job = Raw<BackupJob>;
+
+/// Flags of every command that starts jobs.
+#[derive(Debug, Args)]
+pub(crate) struct JobFlags {
+    /// Show the job without starting it
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    /// Wait until the job has ended, and a restored instance is healthy
+    #[arg(long)]
+    pub(super) wait: bool,
+    /// Maximum time to wait; the job continues afterwards
+    #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = mutation::duration)]
+    pub(super) timeout: Duration,
+    /// Idempotency key: repeating the command with the same key returns the first result instead of
+    /// executing again [default: random]
+    #[arg(long, value_name = "TEXT", value_parser = mutation::key)]
+    pub(super) key: Option<String>,
+}
+
+impl JobFlags {
+    pub(super) async fn run(
+        &self,
+        client: &mut Client,
+        output: Output,
+        body: &StartBackupJob,
+    ) -> Result<(), Failure> {
+        let jobs = self.start(client, body, false).await?;
+        self.finish(client, output, jobs, matches!(body, StartBackupJob::Clone { .. })).await
+    }
+
+    /// Sends the request, and returns at least one job.
+    pub(super) async fn start(
+        &self,
+        client: &mut Client,
+        body: &StartBackupJob,
+        force: bool,
+    ) -> Result<Vec<Job>, Failure> {
+        #[derive(Deserialize)]
+        struct Started {
+            jobs: Vec<Job>,
+        }
+        let call =
+            routes::start_backup_job(body).flag("force", force).flag("dry_run", self.dry_run);
+        let request = mutation::with_key(Request::from(call), self.key.as_deref(), self.dry_run);
+        let response = client.execute(request.may_take(Duration::ZERO)).await?;
+        let jobs = Some(decode::<Started>(response)?.value.jobs).filter(|it| !it.is_empty());
+        jobs.ok_or_else(|| Failure::Unknown("the response has no job".to_owned()))
+    }
+
+    /// Waits if `--wait` was given, and prints the jobs. Their JSON is a list only with `is_list`.
+    pub(super) async fn finish(
+        &self,
+        client: &mut Client,
+        output: Output,
+        mut jobs: Vec<Job>,
+        is_list: bool,
+    ) -> Result<(), Failure> {
+        let (deadline, waits) = (Instant::now() + self.timeout, self.wait && !self.dry_run);
+        for job in jobs.iter_mut().filter(|_| waits) {
+            follow(client, job, BackupJobState::Finished, deadline).await?;
+        }
+        let mut data = json!(jobs.iter().map(|job| &job.json).collect::<Vec<_>>());
+        let data = if is_list { data } else { data[0].take() };
+        Listing::new(COLUMNS, jobs.iter().map(|job| cells(job)), data).print(output)?;
+        if !waits {
+            return note_dry_run(output, self.dry_run);
+        }
+        jobs.iter().try_for_each(|job| check(job, BackupJobState::Finished))?;
+        let switched = jobs.iter().filter(|job| !matches!(job.kind.as_str(), "backup" | "verify"));
+        for instance in switched.filter_map(|job| job.instance.as_ref()) {
+            wait_until_healthy(client, instance, "restored", deadline).await?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn note_dry_run(output: Output, is_dry_run: bool) -> Result<(), Failure> {
+    if is_dry_run && !output.is_data() { print("dry run: nothing was changed\n") } else { Ok(()) }
+}
+
+pub(super) async fn agent_id(
+    client: &mut Client,
+    name: Option<&str>,
+) -> Result<Option<String>, Failure> {
+    let Some(name) = name else { return Ok(None) };
+    agent::resolve(client, name).await.map(Some)
+}
+
+/// Updates `job` until it has reached a state or ended, or the deadline has passed.
+pub(super) async fn follow(
+    client: &mut Client,
+    job: &mut Job,
+    wanted: BackupJobState,
+    deadline: Instant,
+) -> Result<(), Failure> {
+    let (id, label) = (job.job_id, format!("{} {}", job.kind, subject(job)));
+    let (progress, mut since) = (Progress::start(&label), Instant::now());
+    while job.state != wanted && job.ended_at.is_none() && Instant::now() < deadline {
+        let found = client.poll(routes::get_backup_job(id).returning::<Job>(), deadline).await?;
+        let found =
+            found.ok_or_else(|| Failure::Unknown(format!("job {id} is no longer known")))?;
+        if std::mem::replace(job, found.value).state != job.state {
+            since = Instant::now();
+        }
+        let state = job.state.as_str().to_lowercase();
+        let is_copying = matches!(job.state, BackupJobState::Capturing | BackupJobState::Running);
+        progress.set_text(|| match &job.reason {
+            Some(reason) => format!("{label}: {reason}"),
+            None if is_copying && (job.bytes > 0 || job.total_bytes.is_some()) => {
+                format!("{label}: {state} {}", bar(job.bytes, job.total_bytes, since.elapsed()))
+            }
+            None => format!("{label}: {state}"),
+        });
+    }
+    Ok(())
+}
+
+/// Fails unless the job is in the wanted state.
+pub(super) fn check(job: &BackupJob, wanted: BackupJobState) -> Result<(), Failure> {
+    let name = format!("job {} ({} {})", job.job_id, job.kind, subject(job));
+    match job.state {
+        state if state == wanted => Ok(()),
+        BackupJobState::Cancelled => Err(Failure::Refused(format!("{name} was cancelled"))),
+        BackupJobState::Failed => {
+            Err(Failure::Refused(format!("{name} failed: {}", cell(&job.reason))))
+        }
+        _ => Err(Failure::Unknown(format!(
+            "{name} is still {}; see: holdfast backup jobs",
+            job.reason.as_deref().unwrap_or("running")
+        ))),
+    }
+}
+
+fn subject(job: &BackupJob) -> &str {
+    job.instance.as_ref().unwrap_or(&job.service)
+}
+
+pub(super) fn cells(job: &BackupJob) -> Vec<String> {
+    let BackupJob { job_id, kind, state, role, .. } = job;
+    let [agent, note, principal] = [&job.agent_id, &job.reason, &job.principal].map(cell);
+    let (backup, done) =
+        (cell(&job.backup_id), cell(&(job.bytes > 0).then(|| size::format(job.bytes))));
+    let (started, ended) = (time::date(job.started_at), time::date(job.ended_at));
+    row![
+        job_id,
+        kind,
+        subject(job),
+        agent,
+        state,
+        backup,
+        done,
+        note,
+        role,
+        principal,
+        started,
+        ended
+    ]
+}

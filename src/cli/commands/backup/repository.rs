@@ -1,0 +1,125 @@
+//! `service restore --from`: stores the keys of a target as secrets, scans the target, and clones
+//! the service under its own name.
+
+use std::path::PathBuf;
+use std::time::Instant;
+
+use clap::Args;
+use schema::{BackupJobState, SecretReference, ServiceBackup, StartBackupJob, routes};
+
+use super::job::{self, JobFlags};
+use crate::cli::client::Client;
+use crate::cli::commands::secret;
+use crate::cli::output::{Output, cell};
+use crate::exit::Failure;
+
+/// The flags that open a target which the cluster does not know.
+#[derive(Debug, Args)]
+pub(super) struct Repository {
+    /// Restore a whole service with its definition from this directory or s3:URL, which was `to` in
+    /// its file; give the service's name instead of an instance's
+    #[arg(long, value_name = "TARGET", requires = "password_file")]
+    #[arg(conflicts_with_all = ["backup", "from_file", "to", "force", "dry_run", "key"])]
+    from: Option<String>,
+    /// File with the password of the backups; - reads standard input
+    #[arg(long, value_name = "FILE", requires = "from")]
+    password_file: Option<PathBuf>,
+    /// File with the S3 access key
+    #[arg(long, value_name = "FILE", requires_all = ["from", "secret_key_file"])]
+    access_key_file: Option<PathBuf>,
+    /// File with the S3 secret key
+    #[arg(long, value_name = "FILE", requires = "access_key_file")]
+    secret_key_file: Option<PathBuf>,
+    /// S3 region
+    #[arg(long, requires = "access_key_file")]
+    region: Option<String>,
+    /// Role of the service; an error names the right one [default: the service's name]
+    #[arg(long, requires = "from")]
+    role: Option<String>,
+    /// Agent that lists the target (id, id suffix or hostname) [default: any]
+    #[arg(long, requires = "from")]
+    agent: Option<String>,
+}
+
+impl Repository {
+    pub(super) const fn is_given(&self) -> bool {
+        self.from.is_some()
+    }
+
+    pub(super) async fn restore(
+        &self,
+        client: &mut Client,
+        output: Output,
+        name: &str,
+        flags: &JobFlags,
+    ) -> Result<(), Failure> {
+        if cell(&self.from).starts_with("s3:") != self.access_key_file.is_some() {
+            let text = "--access-key-file and --secret-key-file are needed exactly for s3:URL";
+            return Err(Failure::Usage(text.to_owned()));
+        }
+        if client.find(routes::get_service(name)).await?.is_some() {
+            return Err(Failure::Conflict(format!(
+                "service {name} exists; use `holdfast backup scan {name}` and restore its instances"
+            )));
+        }
+        let (role, mut stored) = (self.role.as_deref().unwrap_or(name), Vec::new());
+        if let Err(failure) = self.scan(client, (name, role), flags, &mut stored).await {
+            for name in stored {
+                let delete = routes::delete_secret(&name).query([("role", role)]);
+                if client.execute(delete.into()).await.is_err() {
+                    eprintln!("warning: secret {name} is left in role {role}");
+                }
+            }
+            return Err(failure);
+        }
+        let (service, role) = (name.to_owned(), Some(role.to_owned()));
+        let body = StartBackupJob::Clone { name: service.clone(), service, role, backup_id: None };
+        let jobs = flags.start(client, &body, false).await.inspect_err(|_| {
+            let next = format!("holdfast service clone {name} {name}");
+            eprintln!("found the backups; after this error, go on with: {next}");
+        })?;
+        flags.finish(client, output, jobs, true).await
+    }
+
+    /// Scans the target. `stored` gets the names of the new secrets, also after a failure.
+    async fn scan(
+        &self,
+        client: &mut Client,
+        (service, role): (&str, &str),
+        flags: &JobFlags,
+        stored: &mut Vec<String>,
+    ) -> Result<(), Failure> {
+        let agent_id = job::agent_id(client, self.agent.as_deref()).await?;
+        // Random names, so that a wrong password cannot replace a secret that is in use.
+        let suffix: u32 = rand::random();
+        let files = [&self.password_file, &self.access_key_file, &self.secret_key_file];
+        for (key, file) in
+            ["password", "access-key", "secret-key"].iter().zip(files.into_iter().flatten())
+        {
+            let name = format!("backup-{key}-{suffix:08x}");
+            client
+                .execute(routes::set_secret(&secret::from_file(&name, role, file)?).into())
+                .await?;
+            stored.push(name);
+        }
+        let mut secrets = stored.iter().cloned().map(|secret| SecretReference { secret });
+        let backup = Box::new(ServiceBackup {
+            to: cell(&self.from),
+            password: secrets.next().expect("--from requires --password-file"),
+            access_key: secrets.next(),
+            secret_key: secrets.next(),
+            region: self.region.clone(),
+            ..ServiceBackup::default()
+        });
+        let body =
+            StartBackupJob::Scan { service: service.into(), role: role.into(), backup, agent_id };
+        let mut scan = flags.start(client, &body, false).await?.remove(0);
+        job::follow(client, &mut scan, BackupJobState::Finished, Instant::now() + flags.timeout)
+            .await?;
+        // The secrets are deleted after a failure, so advice must name the flag instead.
+        let secret = format!("the secret '{}'", stored[0]);
+        scan.value.reason =
+            scan.value.reason.take().map(|it| it.replace(&secret, "--password-file"));
+        job::check(&scan, BackupJobState::Finished)
+    }
+}

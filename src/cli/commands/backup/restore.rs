@@ -1,0 +1,185 @@
+//! `holdfast service restore`, `service recover` and `service clone`.
+
+use clap::Args;
+use schema::{BackupJob, KeptCopy, StartBackupJob, routes};
+
+use super::job::{self, JobFlags};
+use super::repository::Repository;
+use super::upload::Exports;
+use crate::cli::client::Client;
+use crate::cli::commands::service::name;
+use crate::cli::mutation::confirm;
+use crate::cli::output::abbreviate::shorten;
+use crate::cli::output::{Output, cell, print_line, time};
+use crate::exit::Failure;
+
+/// Flags of `service restore`.
+#[derive(Debug, Args)]
+pub(crate) struct Restore {
+    #[command(flatten)]
+    switch: Switch,
+    #[command(flatten)]
+    repository: Repository,
+}
+
+/// Flags of `service recover`.
+#[derive(Debug, Args)]
+pub(crate) struct Recover {
+    #[command(flatten)]
+    switch: Switch,
+    /// Once the lost machine is back, choose the volumes to keep; the others go to the trash
+    #[arg(long, value_name = "COPY", value_parser = ["recovered", "returned"])]
+    #[arg(conflicts_with_all = ["backup", "from_file", "to"])]
+    keep: Option<String>,
+}
+
+/// Flags of `service clone`.
+#[derive(Debug, Args)]
+pub(crate) struct CloneService {
+    /// Name of the service that was backed up; it may have been deleted
+    #[arg(value_parser = name)]
+    service: String,
+    /// Name of the new service
+    #[arg(value_parser = name)]
+    new: String,
+    /// Use this backup, and for other instances the newest that is not later [default: the newest]
+    #[arg(long, value_name = "ID")]
+    backup: Option<u64>,
+    /// Role of the backups, if several roles have had a service of this name
+    #[arg(long)]
+    role: Option<String>,
+    #[command(flatten)]
+    flags: JobFlags,
+}
+
+/// Flags of the commands that switch an instance to other volumes.
+#[derive(Debug, Args)]
+struct Switch {
+    /// Name of the instance, such as db-0
+    #[arg(value_parser = name)]
+    instance: String,
+    /// Backup to use, of any instance in the same role [default: the instance's newest]
+    #[arg(long, value_name = "ID", conflicts_with = "from_file")]
+    backup: Option<u64>,
+    #[command(flatten)]
+    exports: Exports,
+    /// Agent for the new volumes (id, id suffix or hostname) [default: the instance's own in a
+    /// restore, and else the one with the most free disk]
+    #[arg(long, value_name = "AGENT")]
+    to: Option<String>,
+    /// Stop the instance although the disruption budget is used up; also applies to a running job
+    #[arg(long)]
+    force: bool,
+    /// Skip the confirmation prompt
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    flags: JobFlags,
+}
+
+impl Restore {
+    pub(crate) async fn run(self, client: &mut Client, output: Output) -> Result<(), Failure> {
+        let Self { switch, repository } = self;
+        if repository.is_given() {
+            return repository.restore(client, output, &switch.instance, &switch.flags).await;
+        }
+        let instance = &switch.instance;
+        let question =
+            format!("{instance} restarts on this data, and its volumes go to the trash. Continue?");
+        let body = |backup_id, upload, to| StartBackupJob::Restore {
+            instance: instance.clone(),
+            backup_id,
+            upload,
+            to,
+        };
+        switch.run(client, output, &question, &body).await
+    }
+}
+
+impl Recover {
+    pub(crate) async fn run(self, client: &mut Client, output: Output) -> Result<(), Failure> {
+        let (switch, instance) = (&self.switch, &self.switch.instance);
+        let (copy, loss) = match self.keep.as_deref() {
+            Some("returned") => {
+                (KeptCopy::Returned, "restarts, and loses its writes since the recovery")
+            }
+            Some(_) => (KeptCopy::Recovered, "gives up the writes that only the old machine has"),
+            None => {
+                let question = format!(
+                    "If {instance} still runs on its old machine, two copies will take writes. Is \
+                     that machine off, or its disk lost?"
+                );
+                let body = |backup_id, upload, to| {
+                    let instance = instance.clone();
+                    StartBackupJob::Recover {
+                        instance,
+                        backup_id,
+                        upload,
+                        to,
+                        machine_is_off: true,
+                    }
+                };
+                return switch.run(client, output, &question, &body).await;
+            }
+        };
+        let body = |_, _, _| StartBackupJob::Keep { instance: instance.clone(), copy };
+        switch.run(client, output, &format!("{instance} {loss}. Continue?"), &body).await
+    }
+}
+
+impl CloneService {
+    pub(crate) async fn run(self, client: &mut Client, output: Output) -> Result<(), Failure> {
+        let Self { service, new: name, backup: backup_id, role, flags } = self;
+        flags.run(client, output, &StartBackupJob::Clone { service, role, name, backup_id }).await
+    }
+}
+
+/// Builds a request from the backup, the volumes to upload and the target agent.
+type Body<'a> = &'a (dyn Fn(Option<u64>, Vec<String>, Option<String>) -> StartBackupJob + Sync);
+
+impl Switch {
+    async fn run(
+        &self,
+        client: &mut Client,
+        output: Output,
+        question: &str,
+        body: Body<'_>,
+    ) -> Result<(), Failure> {
+        let archives = self.exports.open(client, &self.instance).await?;
+        let names: Vec<String> = archives.keys().cloned().collect();
+        let to = job::agent_id(client, self.to.as_deref()).await?;
+        let (asks, mut backup_id) = (!self.yes && !self.flags.dry_run, self.backup);
+        if asks {
+            let call = routes::start_backup_job(&body(backup_id, names.clone(), to.clone()));
+            for job in &client.preview(call.flag("force", self.force)).await?.jobs {
+                // A backup that ends during the prompt is not the one that was confirmed.
+                backup_id = job.backup_id;
+                source(job).inspect(|line| eprintln!("{line}"));
+            }
+            confirm(question).map_err(|failure| match failure {
+                Failure::Usage(_) => Failure::Usage(format!("{question} Confirm with --yes")),
+                other => other,
+            })?;
+        }
+        let mut jobs = self.flags.start(client, &body(backup_id, names, to), self.force).await?;
+        if let Some(line) = source(&jobs[0]).filter(|_| !asks && !output.is_data()) {
+            print_line(&line)?;
+        }
+        if !archives.is_empty() && !self.flags.dry_run {
+            Box::pin(self.exports.upload(client, &mut jobs[0], archives, self.flags.timeout))
+                .await?;
+        }
+        self.flags.finish(client, output, jobs, false).await
+    }
+}
+
+/// Describes the backup that a job reads.
+fn source(job: &BackupJob) -> Option<String> {
+    let (id, at) = job.backup_id.zip(job.captured_at)?;
+    Some(format!(
+        "backup {id} goes to agent {}; it is {} old, and lacks all writes after {}",
+        shorten(&cell(&job.agent_id)),
+        time::age(at),
+        time::date(at)
+    ))
+}

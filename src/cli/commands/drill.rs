@@ -1,0 +1,119 @@
+//! `holdfast drill live`: the one drill that takes the connection flags of operator commands.
+
+use std::io::{self, IsTerminal as _};
+use std::path::{Path, PathBuf};
+
+use chaos::drills::live::{self, Lease};
+use chaos::report::record::Record;
+use clap::Subcommand;
+use schema::routes;
+
+use crate::cli::client::Client;
+use crate::cli::mutation::confirm;
+use crate::cli::output::{Output, print, print_data};
+use crate::exit::{self, Failure};
+use crate::progress::Progress;
+use crate::signals::Interrupts;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Rehearse failovers on a cluster in use, and report the gaps for writes, agents and
+    /// frameworks
+    #[command(after_help = "Example: holdfast drill live --rounds 3 --report drill.html")]
+    Live {
+        /// Number of rounds. Each transfers leadership, and then isolates the leader
+        #[arg(long, value_name = "N", default_value = "1")]
+        #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
+        rounds: u16,
+        /// Write an HTML report, or JSON if the name ends in .json
+        #[arg(long, value_name = "FILE")]
+        report: Option<PathBuf>,
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+    },
+}
+
+pub(crate) async fn run(
+    client: &mut Client,
+    output: Output,
+    principal: Option<&str>,
+    Command::Live { rounds, report: path, yes }: Command,
+) -> Result<(), Failure> {
+    path.as_deref().map_or(Ok(()), check_writable)?;
+    let lease = take_lease(client, rounds, yes).await?;
+    let mut interrupts = Interrupts::new().map_err(refused)?;
+    let record = Record::default();
+    let interrupted = async {
+        interrupts.next().await;
+        record.cancel();
+        eprintln!("stopping after this fault; press Ctrl-C again to let the masters clean up");
+        interrupts.next().await;
+    };
+    let progress = Progress::start("running the drill".to_owned());
+    let report = tokio::select! {
+        report = Box::pin(live::run(&lease, principal, rounds.into(), &record)) => report,
+        () = interrupted => return exit::with_code(exit::INTERRUPTED),
+    };
+    drop(progress);
+    let report = report.map_err(refused)?;
+    let (summary, json) = (report.summary(), serde_json::json!(report));
+    if output.is_data() {
+        print_data(output, &json)?;
+    } else {
+        print(&format!("{summary}\n"))?;
+    }
+    if let Some(path) = path {
+        let text = if path.extension().is_some_and(|it| it == "json") {
+            format!("{json:#}\n")
+        } else {
+            report.to_html(format!("holdfast drill live --rounds {rounds}"), &record)
+        };
+        std::fs::write(&path, text).map_err(|it| refused(format!("{}: {it}", path.display())))?;
+    }
+    match summary.violations.len() {
+        0 if record.is_running() => Ok(()),
+        0 => exit::with_code(exit::INTERRUPTED),
+        count => Err(refused(format!("{count} violations"))),
+    }
+}
+
+async fn take_lease(client: &mut Client, rounds: u16, yes: bool) -> Result<Lease, Failure> {
+    let status = client.find(routes::get_drill()).await?;
+    let status = status.ok_or_else(|| refused("the leader is too old; upgrade all masters"))?;
+    // The only master that was given may be the one that is isolated.
+    let members = client.get(routes::list_servers()).await?;
+    client.add_members(&members);
+    if !yes {
+        if !io::stdin().is_terminal() {
+            return Err(Failure::Usage("drill live causes real failovers: add --yes".to_owned()));
+        }
+        confirm(&format!(
+            "Cause {} failovers on {}, with the leader isolated for {:.0} s in half of them?",
+            2 * rounds,
+            client.masters().join(","),
+            status.isolation_seconds
+        ))?;
+    }
+    let lease = Lease::new(client.api().clone());
+    if let Some(previous) = &status.running {
+        let (id, seconds) = (previous.id, previous.expires_in);
+        eprintln!("waiting up to {seconds:.0} s to see whether drill {id} is still running");
+        lease.wait_for_previous().await.map_err(refused)?;
+    }
+    client.execute(routes::step_drill(&lease.start()).into()).await?;
+    Ok(lease)
+}
+
+/// Finds a wrong path before the failovers, and leaves an earlier report as it is.
+fn check_writable(path: &Path) -> Result<(), Failure> {
+    let is_new = path.symlink_metadata().is_err();
+    let opened = std::fs::File::options().append(true).create(true).open(path);
+    opened
+        .and_then(|_| if is_new { std::fs::remove_file(path) } else { Ok(()) })
+        .map_err(|error| Failure::Usage(format!("--report {}: {error}", path.display())))
+}
+
+fn refused(error: impl std::fmt::Display) -> Failure {
+    Failure::Refused(format!("drill live: {error:#}"))
+}

@@ -1,0 +1,159 @@
+//! `holdfast principal create|list|rotate|delete`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{ArgMatches, Subcommand};
+use client::{Credential, Request};
+use edge::auth::secret_digest;
+use rand::distr::{Alphanumeric, SampleString as _};
+use reqwest::{Method, StatusCode};
+use resources::cluster::account::check_name;
+use schema::{CreatePrincipal, PrincipalStatus, RotatePrincipal, routes};
+use serde_json::json;
+use tokio::task::JoinSet;
+
+use super::context::{CA_DATA, SECRET};
+use crate::cli::client::Client;
+use crate::cli::client::context::CONTEXTS;
+use crate::cli::listing::{ListFlags, Listing};
+use crate::cli::mutation;
+use crate::cli::output::{Output, cell, print, print_data, print_result, row, time};
+use crate::exit::Failure;
+
+/// 190 bits.
+const SECRET_LENGTH: usize = 32;
+/// The longest wait for the followers to accept a new secret.
+const FOLLOWER_WAIT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The subcommands.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Create a principal, and print a context with its secret for `holdfast context import`
+    #[command(after_help = "Example: holdfast principal create alice --role ads")]
+    Create {
+        /// Name of the principal
+        #[arg(value_parser = name)]
+        name: String,
+        /// The role whose services, volumes, secrets and backups it manages, never as root
+        #[arg(long, required_unless_present = "admin")]
+        role: Option<String>,
+        /// Let it only view the role and read its logs
+        #[arg(long)]
+        read_only: bool,
+        /// Let it do everything, on masters and agents
+        #[arg(long, conflicts_with_all = ["role", "read_only"])]
+        admin: bool,
+    },
+    /// List the principals and the services that they own
+    #[command(after_help = "Example: holdfast principal list")]
+    List(ListFlags),
+    /// Revoke a principal's secret, and print a context with a new one
+    #[command(after_help = "Example: holdfast principal rotate alice")]
+    Rotate {
+        /// Name of the principal
+        name: String,
+    },
+    /// Delete a principal, and end its streams and sessions
+    #[command(after_help = "Example: holdfast principal delete alice --new-owner bob")]
+    Delete {
+        /// Name of the principal
+        name: String,
+        /// The principal that takes over its services, which keep running
+        #[arg(long, value_name = "NAME")]
+        new_owner: Option<String>,
+    },
+}
+
+fn name(text: &str) -> Result<String, String> {
+    check_name(text).map(|()| text.to_owned())
+}
+
+/// Runs the subcommand.
+pub(crate) async fn run(
+    client: &mut Client,
+    output: Output,
+    command: Command,
+    matches: &ArgMatches,
+) -> Result<(), Failure> {
+    let secret = Alphanumeric.sample_string(&mut rand::rng(), SECRET_LENGTH);
+    let secret_sha256 = secret_digest(&secret);
+    let (request, principal) = match command {
+        Command::Create { name, role, read_only, admin } => {
+            let body = CreatePrincipal { name, role, read_only, admin, secret_sha256 };
+            (routes::create_principal(&body), body.name)
+        }
+        Command::Rotate { name } => {
+            (routes::rotate_principal(&name, &RotatePrincipal { secret_sha256 }), name)
+        }
+        Command::List(view) => {
+            let fetch = async |client: &mut Client| {
+                Ok(list(&client.get(routes::list_principals()).await?.value))
+            };
+            return view.show(client, output, fetch).await;
+        }
+        Command::Delete { name, new_owner } => {
+            let query = new_owner.as_deref().map(|owner| ("new_owner", owner));
+            send(client, routes::delete_principal(&name).query(query).into()).await?;
+            let result = json!({"name": name, "new_owner": new_owner});
+            return print_result(output, &result, &format!("principal {name} deleted"));
+        }
+    };
+    // Built first, because a failure after the change would lose the secret.
+    let mut context = json!({"master": client.masters(), "principal": principal, SECRET: secret});
+    if let Some(certificates) = authority(matches)? {
+        context[CA_DATA] = certificates.into();
+    }
+    let text = toml::to_string(&json!({CONTEXTS: {principal.as_str(): context}}));
+    let text = text.map_err(|error| Failure::Refused(error.to_string()))?;
+    send(client, request.into()).await?;
+    wait_for_followers(client, Credential { principal, secret }).await;
+    if output.is_data() {
+        return print_data(output, &context);
+    }
+    print(&format!("# For `holdfast context import`. The secret is not shown again.\n{text}"))
+}
+
+async fn send(client: &mut Client, request: Request) -> Result<(), Failure> {
+    let request = mutation::with_key(request, None, false);
+    client.execute(request.may_take(Duration::ZERO)).await.map(drop)
+}
+
+/// Returns the certificates that this command trusts, without any key in the same file.
+fn authority(matches: &ArgMatches) -> Result<Option<String>, Failure> {
+    let path = ["tls_ca", "tls_cert"].into_iter().find_map(|id| matches.get_one::<PathBuf>(id));
+    let Some(path) = path else { return Ok(None) };
+    let text = edge::input::read_file(path)
+        .map_err(|error| Failure::Usage(format!("{}: {error}", path.display())))?;
+    let (begin, end) = ("-----BEGIN CERTIFICATE-----", "-----END CERTIFICATE-----");
+    let bodies = text.split(begin).skip(1).filter_map(|rest| rest.split_once(end));
+    Ok(Some(bodies.map(|(body, _)| format!("{begin}{body}{end}\n")).collect()))
+}
+
+/// A follower authenticates a request before it redirects it, and lags behind the leader.
+async fn wait_for_followers(client: &Client, credential: Credential) {
+    let transport = client.api().transport().clone().with_credential(credential);
+    let checks = client.masters().iter().map(|address| {
+        let (url, transport) = (transport.url(address, "/api/v1/principals"), transport.clone());
+        async move {
+            loop {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                let response = transport.builder(Method::GET, &url).send().await;
+                if !response.is_ok_and(|it| it.status() == StatusCode::UNAUTHORIZED) {
+                    return;
+                }
+            }
+        }
+    });
+    let _lagging =
+        tokio::time::timeout(FOLLOWER_WAIT, checks.collect::<JoinSet<()>>().join_all()).await;
+}
+
+fn list(principals: &[PrincipalStatus]) -> Listing {
+    let rows = principals.iter().map(|it| {
+        let updated = cell(&it.updated_at.map(time::date));
+        row![it.name, it.access, cell(&it.role), it.state, updated, it.services.join(",")]
+    });
+    Listing::new("NAME, ACCESS, ROLE, STATE, UPDATED, SERVICES", rows, json!(principals))
+}

@@ -1,0 +1,137 @@
+"""Drops the leader's packets in a cluster on separate hosts, and measures how soon each part follows
+the next leader. Start it with `tests/workloads/run HOLDFAST silent-leader [ROUNDS]`."""
+
+import base64
+import json
+import os
+import signal
+import ssl
+import statistics
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from http.client import HTTPSConnection
+from pathlib import Path
+from typing import Any
+
+import hosts
+
+# The time from one failover to the next fault.
+INTERVAL_SECONDS = 2
+# They crash in turn, so that each has run for long enough to restart without backoff.
+INSTANCES = 6
+TITLES = ["Next write", "Call confirmed by an agent", "Crashed instance runs again", "Next event"]
+
+
+class Master:
+    """An open connection to one master."""
+
+    def __init__(self, host: str) -> None:
+        context = ssl.create_default_context(cafile=os.environ["HOLDFAST_TLS_CA"])
+        self.login = json.loads(Path(os.environ["HOLDFAST_CREDENTIAL"]).read_text())
+        self.connection = HTTPSConnection(host, 5050, context=context, timeout=hosts.DEADLINE)
+        self.connection.connect()
+
+    def send(self, method: str, path: str, body: Any = None) -> tuple[int, bytes]:
+        token = base64.b64encode("{principal}:{secret}".format(**self.login).encode()).decode()
+        headers = {"authorization": f"Basic {token}", "content-type": "application/json"}
+        self.connection.request(method, path, body and json.dumps(body), headers)
+        response = self.connection.getresponse()
+        return response.status, response.read()
+
+    def status(self) -> Any:
+        return json.loads(self.send("GET", "/api/v1/server")[1])
+
+    def reserves(self, agent: str, role: str) -> bool:
+        reservation = {"type": "DYNAMIC", "role": role, "principal": self.login["principal"]}
+        resource = {"name": "mem", "type": "SCALAR", "scalar": {"value": 1}, "reservations": [reservation]}
+        call = {"agent_id": {"value": agent}, "resources": [resource]}
+        status, body = self.send("POST", "/api/v1", {"type": "RESERVE_RESOURCES", "reserve_resources": call})
+        hosts.require(status in (202, 307, 503, 504), body)
+        return status == 202
+
+
+def time_of(condition: Callable[[], object], pause: float = 0.005) -> float:
+    """Returns the time at which a condition first holds."""
+    deadline = time.monotonic() + hosts.DEADLINE
+    while not condition():
+        hosts.require(time.monotonic() < deadline, f"gave up after {hosts.DEADLINE} s")
+        time.sleep(pause)
+    return time.monotonic()
+
+
+def instances() -> set[int]:
+    """The processes of the service. The benchmark has a pid namespace of its own."""
+    found = set()
+    for pid in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(OSError):
+            if Path("/proc", pid, "cmdline").read_bytes() == b"sleep\0infinity\0":
+                found.add(int(pid))
+    return found
+
+
+def deploy() -> None:
+    definition = {"name": "idle", "role": "bench", "instances": INSTANCES, "command": "exec sleep infinity"}
+    definition["resources"] = {"cpus": 0.1, "mem": "32MiB"}
+    hosts.holdfast("service apply -f - --wait", input=json.dumps(definition))
+
+
+def measure(agent: str, role: str, due: float) -> tuple[float, list[float]]:
+    """Cuts the leader off at the time `due`. Returns the actual time, and one for each of `TITLES`."""
+    masters = {host: Master(host) for host in hosts.MASTERS}
+
+    def leaders() -> list[str]:
+        return [host for host, master in masters.items() if master.status()["role"] == "leader"]
+
+    time_of(lambda: len(leaders()) == 1, 0.05)
+    leader, before = leaders()[0], instances()
+    del masters[leader]
+    time.sleep(max(0, due - time.monotonic()))
+    begin = time.monotonic()
+    # The link stays up, so neither side gets an error.
+    hosts.output("ip", "link", "set", f"v{leader}", "nomaster")
+    os.kill(min(before), signal.SIGKILL)
+    call = f"reservation create --agent {agent} --role bench --resources mem:1 --wait -o json"
+    with ThreadPoolExecutor(len(TITLES)) as pool:
+        waits = [
+            pool.submit(time_of, lambda: any(it.reserves(agent, role) for it in masters.values())),
+            pool.submit(time_of, lambda: hosts.holdfast(call)),
+            pool.submit(time_of, lambda: instances() - before, 0.02),
+            pool.submit(time_of, lambda: f'"{role}"' in Path("events").read_text(), 0.02),
+        ]
+    hosts.output("ip", "link", "set", f"v{leader}", "master", "br0")
+    hosts.require(len(instances() & before) == INSTANCES - 1, "another instance has stopped")
+    return begin, [wait.result() for wait in waits]
+
+
+def term() -> int:
+    return max(int(Master(host).status()["term"]) for host in hosts.MASTERS)
+
+
+def main(folder: str, _name: str, rounds: str = "20") -> None:
+    os.chdir(folder)
+    del hosts.AGENTS[2:]
+    hosts.create()
+    deploy()
+    agent, first_term = hosts.query("agent list")[0]["id"], term()
+    with open("events", "w") as events:
+        subprocess.Popen(["./holdfast", "events", "-o", "json"], stdout=events)
+    time_of(lambda: Master(hosts.leader()).reserves(agent, "bench") and Path("events").read_text(), 0.1)
+    results, written_at = [], time.monotonic()
+    # Round 0 only provides the failover that precedes round 1.
+    for number in range(int(rounds) + 1):
+        begin, times = measure(agent, f"round{number}", written_at + INTERVAL_SECONDS)
+        results.append([round((at - begin) * 1000) for at in times])
+        print(f"round {number}, after {begin - written_at:.1f} s: {results[-1]} ms", file=sys.stderr)
+        written_at = times[0]
+    print("| From the silence of the leader to | Median | Range |\n|---|---|---|")
+    for title, values in zip(TITLES, zip(*results[1:], strict=True), strict=True):
+        print(f"| {title} | {statistics.median(values):,.0f} ms | {min(values):,} to {max(values):,} ms |")
+    print(f"{len(results)} failovers took {term() - first_term} terms")
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

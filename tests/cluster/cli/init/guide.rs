@@ -1,0 +1,124 @@
+//! Replays the sections of `docs/operations.md` that change a running cluster. Its hosts become
+//! loopback addresses, and child processes stand in for systemd.
+
+use std::fs;
+use std::time::Duration;
+
+use chaos::client::wait;
+use serde_json::Value;
+
+use super::running::Secured;
+use crate::support::harness::DEADLINE;
+
+const GUIDE: &str = include_str!("../../../../docs/operations.md");
+
+/// Returns the lines of the code blocks below a heading, without comments.
+fn commands(heading: &str) -> Vec<String> {
+    let (_, section) = GUIDE.split_once(&format!("## {heading}\n")).expect(heading);
+    let section = section.split("\n#").next().unwrap();
+    let section = section.replace("10.0.0.", "127.0.0.").replace("production", "out");
+    let lines = section.split("```").skip(1).step_by(2).flat_map(|block| block.lines().skip(1));
+    let lines: Vec<_> =
+        lines.map(|line| line.split('#').next().unwrap().trim().to_owned()).collect();
+    assert!(!lines.is_empty(), "{heading} has no commands");
+    lines
+}
+
+impl Secured {
+    /// Runs a section in which `host` is the new host. Returns the token that it has created.
+    fn replay(&mut self, heading: &str, host: &'static str, token_flags: &str) -> String {
+        let mut token = String::new();
+        for line in commands(heading) {
+            match line.split(' ').collect::<Vec<_>>()[..] {
+                ["holdfast", "token", "create"] => {
+                    token = self.work.run(&format!("token create --host {host}{token_flags}"));
+                }
+                ["holdfast", "join", master, "--token", "TOKEN"] => {
+                    self.work.run(&self.join_line(master, &token, "joined"));
+                }
+                ["systemctl", .., "holdfast-agent"] => self.start_joined(),
+                ["systemctl", .., "holdfast-master"] => self.start("master", host),
+                ["rsync", .., files, _] => assert_eq!(files, format!("out/hosts/{host}/master*")),
+                ["holdfast", ref words @ .., ">", file] => {
+                    let output = self.work.run(&words.join(" "));
+                    fs::write(self.work.path("..").join(file), output).unwrap();
+                }
+                ["holdfast", ref words @ ..] => drop(self.work.run(&words.join(" "))),
+                _ => panic!("{heading}: cannot replay '{line}'"),
+            }
+        }
+        token
+    }
+
+    fn join_line(&self, master: &str, token: &str, out: &str) -> String {
+        format!("join {master}:{} --token {} --out out/{out}", self.port, token.trim())
+    }
+
+    fn start_joined(&mut self) {
+        self.start_with("agent", "joined", "--config out/joined/agent.toml");
+    }
+
+    fn agent_of_instance(&self) -> String {
+        let text = self.work.run("service inspect counter -o json");
+        let service: Value = serde_json::from_str(&text).unwrap();
+        service["instances"][0]["agent_id"].as_str().unwrap().to_owned()
+    }
+
+    fn check_refusals(&self, used: &str, expired: &str) {
+        let mut foreign: tls::join::JoinToken = used.parse().unwrap();
+        foreign.pin = "0".repeat(64);
+        let (foreign, taken) =
+            (foreign.to_string(), self.work.run("token create --host 127.0.0.4"));
+        for (token, cause) in [
+            (used, "already been used"),
+            (expired, "has expired"),
+            (&used[1..], "mistyped"),
+            (&foreign, "another certificate authority"),
+            (&taken, "is the host of agent"),
+        ] {
+            self.work.assert_fails(&self.join_line("127.0.0.1", token, "refused"), cause);
+            assert!(!self.work.path("refused").exists(), "{cause}");
+        }
+        self.work.assert_fails("token create --host 127.0.0.3", "is the host of a master");
+        self.work.assert_fails("token create --credential out/clients/join.json", "join tokens");
+        self.work.assert_fails("server add 9 127.0.0.6:1", "a joined agent");
+    }
+}
+
+#[tokio::test]
+async fn hosts_and_teams_change_without_a_restart() {
+    let mut cluster = Secured::deploy(&["127.0.0.4"]).await;
+    let expired = cluster.work.run("token create --ttl 1s");
+    let used = cluster.replay("Add an agent", "127.0.0.6", "");
+    cluster.wait_for("agent list", "127.0.0.6", 1).await;
+    cluster.work.run("service move counter-0 --to 127.0.0.6 --wait");
+    let agent = cluster.agent_of_instance();
+    let id = expired.parse::<tls::join::JoinToken>().unwrap().id();
+    cluster.wait_for("token list", &format!("{id}  expired"), 1).await;
+    cluster.check_refusals(&used, &expired);
+
+    cluster.replay("Change an agent's address", "127.0.0.8", " --certificate-ttl 5s");
+    cluster.wait_for("agent list", "127.0.0.8", 1).await;
+    // The agent stays off until its certificate has expired.
+    cluster.stop("agent", "joined");
+    cluster.replay("Add a team", "", "");
+    cluster.stop("master", "127.0.0.2");
+    cluster.replay("Replace a master", "127.0.0.7", "");
+    cluster.wait_for("server list", "127.0.0.2", 0).await;
+    cluster.wait_for("server list", " voter ", 3).await;
+    let written =
+        cluster.work.path("joined/agent/host.pem").metadata().unwrap().modified().unwrap();
+    let has_expired = async || {
+        let age = written.elapsed().ok().filter(|age| *age > Duration::from_secs(6));
+        age.ok_or_else(String::new)
+    };
+    wait::until("the expiry", DEADLINE, has_expired).await.unwrap();
+    cluster.start_joined();
+    cluster.wait_for_log("agent", "joined", "registered").await;
+    cluster.wait_for("task exec counter-0 -- head -n 2 data/history", "started at", 2).await;
+    assert_eq!(cluster.agent_of_instance(), agent);
+
+    cluster.replay("Renew certificates", "", "");
+    cluster.work.run(&format!("agent gone {agent} --yes"));
+    cluster.wait_for("token list", " revoked", 2).await;
+}

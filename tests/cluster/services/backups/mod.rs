@@ -1,0 +1,119 @@
+//! Backups of a service to a directory, through the command line.
+//!
+//! - `commands.rs`: restores, clones, permissions and failures
+//! - `pair.rs`: the backup and restore commands of a service
+//! - `runbook.rs`: the runbook of `docs/backups.md`
+//! - `unfinished.rs`: volumes that a job has not filled
+
+mod commands;
+mod pair;
+mod runbook;
+mod unfinished;
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Output;
+
+use chaos::client::wait;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::cli::stdout;
+use crate::support::harness::{DEADLINE, DevCluster, command, stderr_of};
+
+const PAGE: &str = include_str!("../../../../docs/backups.md");
+/// Each start appends the contents of its volumes to a file outside them.
+const SERVICE: &str = "\
+name: db
+role: db
+command: echo $HOLDFAST_INSTANCE $(cat data/row wal/row) >> $STARTS; touch up; exec sleep 600
+resources: {cpus: 0.1, mem: 32MiB}
+volumes: [{name: data, size: 16MiB}, {name: wal, size: 16MiB}]
+health: {command: test -e up, interval: 100ms, timeout: 60s}
+";
+
+/// A cluster, and an operator's directory with the service file, the password and the target.
+struct Operator {
+    dev: DevCluster,
+    home: TempDir,
+}
+
+fn start_cluster(home: &TempDir, masters: u16, agents: u16) -> DevCluster {
+    let allowed = format!("--agent-flag=backup-dirs={}", home.path().display());
+    // A leader that loses its quorum disconnects the agents, and jobs are refused without them.
+    let timeout = format!("--master-flag=election-timeout={masters}s");
+    DevCluster::start_with(masters, agents, &[&allowed, &timeout, "--master-flag=audit-trail-mb=8"])
+}
+
+impl Operator {
+    fn start(masters: u16, agents: u16) -> Option<Self> {
+        if !test_support::restic::is_installed() {
+            return None;
+        }
+        let home = tempfile::tempdir().unwrap();
+        let this = Self { dev: start_cluster(&home, masters, agents), home };
+        let key = PAGE.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
+        let (key, starts) = (this.localize(key), this.path("starts"));
+        let file =
+            format!("{SERVICE}env: {{STARTS: {}}}\n{key}  max_pause: 60s\n", starts.display());
+        fs::write(this.path("db.yaml"), file).unwrap();
+        fs::write(this.path("backup-key.txt"), test_support::restic::PASSWORD).unwrap();
+        test_support::restic::seed(&this.path("backups/db/db-0"));
+        Some(this)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.home.path().join(name)
+    }
+
+    fn localize(&self, text: &str) -> String {
+        text.replace("/mnt/backups", self.path("backups").to_str().unwrap())
+            .replace("/var/lib/holdfast/master", &self.dev.cluster.layout().masters[0].work_dir)
+    }
+
+    fn output(&self, line: &str) -> Output {
+        let mut command = command(&["--master", &self.dev.cluster.masters().join(",")]);
+        command.args(self.localize(line).split(' ')).current_dir(self.home.path());
+        // Only ends a test that hangs.
+        command.args(line.contains("--wait").then_some("--timeout=3m")).output().unwrap()
+    }
+
+    #[track_caller]
+    fn run(&self, line: &str) -> String {
+        stdout(self.output(line))
+    }
+
+    #[track_caller]
+    fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.run(&format!("{line} -o json"))).unwrap()
+    }
+
+    #[track_caller]
+    fn fails(&self, line: &str, message: &str) {
+        let output = self.output(line);
+        let error = stderr_of(&output);
+        assert!(!output.status.success() && error.contains(message), "{line}: {error}");
+    }
+
+    /// Waits until the output of a command, which may fail, satisfies a condition.
+    async fn until(&self, line: &str, condition: impl Fn(&str) -> bool) {
+        let probe = async || {
+            let text = String::from_utf8(self.output(line).stdout).unwrap();
+            if condition(&text) { Ok(()) } else { Err(text) }
+        };
+        wait::until(line, DEADLINE, probe).await.unwrap();
+    }
+
+    /// Replaces the contents of both volumes of `db-0`.
+    fn write(&self, row: &str) {
+        let script = format!("echo {row} | tee data/row wal/row");
+        stdout(super::cli::run(&self.dev, &["task", "exec", "db-0", "--", "sh", "-c", &script]));
+    }
+
+    /// Returns the starts of instances since the last call, each with the data that it found.
+    fn starts(&self) -> Vec<String> {
+        let text = fs::read_to_string(self.path("starts")).unwrap();
+        fs::write(self.path("starts"), "").unwrap();
+        text.lines().map(str::to_owned).collect()
+    }
+}

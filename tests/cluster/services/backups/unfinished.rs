@@ -1,0 +1,46 @@
+//! Volumes that a job has not filled.
+
+use std::fs;
+
+use chaos::cluster::Member;
+use serde_json::json;
+
+use super::Operator;
+
+#[tokio::test]
+async fn no_instance_starts_on_a_volume_that_was_not_filled() {
+    let Some(mut it) = Operator::start(1, 1) else { return };
+    it.run("secret set backup-key --role db --from-file backup-key.txt");
+    it.run("service apply -f db.yaml --wait");
+    it.write("saved");
+    it.run("backup create db-0 --wait");
+    it.run("snapshot save masters.snap");
+
+    // The masters take the caller's word for an upload, but the agent does not.
+    let upload = json!({"restore": {"instance": "db-0", "upload": ["wal"]}});
+    it.dev.post("/api/v1/backup-jobs", &[], &upload).await.expect("the restore", 202, "");
+    it.until("backup jobs -o json", |text| text.contains("UPLOADING")).await;
+    it.dev.post("/api/v1/backup-jobs/2/uploaded", &[], &json!({})).await.expect("its end", 200, "");
+    it.until("service inspect db -o json", |text| text.contains("db-0-wal.2 is incomplete")).await;
+    it.run("service stop db --wait");
+
+    it.dev.cluster.stop_members(&[Member::Master(0)]).await.unwrap();
+    let master = &it.dev.cluster.layout().masters[0];
+    fs::remove_dir_all(&master.work_dir).unwrap();
+    let flags = format!("--id 1 --work-dir {} --peers 1={}", master.work_dir, master.peer);
+    it.run(&format!("snapshot restore masters.snap {flags}"));
+    it.dev.cluster.start(Member::Master(0)).unwrap();
+    it.until("agent reconcile S0", |text| text.contains("db-0-wal.2")).await;
+    it.run("agent reconcile S0 --accept --yes");
+    it.until("doctor -o json", |text| {
+        text.contains("volume_unavailable") && !text.contains("agent_absent")
+    })
+    .await;
+
+    // Even the wrong choice starts nothing, and does not become the newest backup.
+    it.run("restore keep db/db-0-wal.2 --agent S0 --yes");
+    it.run("restore finish --yes");
+    it.fails("backup create db-0", "out of reach");
+    it.run("service recover db-0 --yes --wait");
+    assert_eq!(it.starts(), ["db-0", "db-0 saved saved"]);
+}

@@ -1,0 +1,39 @@
+//! Empty restic repositories that open at once. The key of `restic init` takes half a second of CPU
+//! time at each use, so the one in `tests/data/restic` has the least cost that scrypt allows.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+/// The password of these repositories.
+pub const PASSWORD: &str = "test-password";
+/// The SHA-256 of the key file, which is its name.
+const KEY_ID: &str = "2f440cf7d2c3f0e4db45a504b491896bf230eef855aa9f7a2efd75a97c55414e";
+
+/// Returns whether restic 0.18 or later is installed, and otherwise reports the test as skipped.
+#[must_use]
+pub fn is_installed() -> bool {
+    let help = Command::new("restic").args(["restore", "--help"]).output();
+    let is_recent =
+        help.is_ok_and(|it| String::from_utf8_lossy(&it.stdout).contains("--exclude-xattr"));
+    if !is_recent {
+        crate::skip("needs restic 0.18");
+    }
+    is_recent
+}
+
+/// Creates a repository.
+///
+/// # Panics
+/// If the directory is not writable.
+pub fn seed(directory: &Path) {
+    let create = || {
+        fs::create_dir_all(directory.join("keys"))?;
+        fs::write(
+            directory.join("keys").join(KEY_ID),
+            include_bytes!("../../data/restic/key.json"),
+        )?;
+        fs::write(directory.join("config"), include_bytes!("../../data/restic/config"))
+    };
+    create().expect("the test's directory is writable");
+}

@@ -1,0 +1,149 @@
+"""A cluster from `holdfast init` with a network namespace for each host, inside those of `run`."""
+
+import json
+import os
+import signal
+import subprocess
+import time
+from contextlib import suppress
+from pathlib import Path
+
+MASTERS = [f"192.0.2.{number}" for number in (1, 2, 3)]
+AGENTS = [f"192.0.2.{number}" for number in range(11, 17)]
+# Ends a run that hangs. No step should come near it.
+DEADLINE = int(os.environ.get("DEADLINE", "300"))
+
+
+class Failed(Exception):
+    """A command or request failed, or a condition does not hold."""
+
+
+def require(condition, message):
+    if not condition:
+        raise Failed(message)
+
+
+def output(*words, **options):
+    try:
+        done = subprocess.run(words, capture_output=True, text=True, check=False, **options)
+    except subprocess.TimeoutExpired as error:
+        raise Failed(error) from error
+    require(done.returncode == 0, f"{' '.join(words)}: {done.stdout}{done.stderr}")
+    return done.stdout
+
+
+def until(probe):
+    """Waits until `probe` does not fail, and returns its result."""
+    end = time.monotonic() + DEADLINE
+    while time.monotonic() < end:
+        with suppress(Failed):
+            return probe()
+        time.sleep(0.5)
+    return probe()
+
+
+def holdfast(line, **options):
+    return output("./holdfast", *line.split(), **options)
+
+
+def query(line):
+    return json.loads(holdfast(line + " -o json"))
+
+
+def shell(script):
+    output("sh", "-ec", script)
+
+
+def create():
+    """Writes the configuration, and starts all hosts."""
+    holdfast(f"init --in-place --out cluster --masters {','.join(MASTERS)} --agents {','.join(AGENTS)}")
+    os.environ.update(
+        HOLDFAST_MASTER=",".join(f"{host}:5050" for host in MASTERS),
+        HOLDFAST_CREDENTIAL="cluster/clients/operator.json",
+        HOLDFAST_TLS_CA="cluster/clients/ca.pem",
+    )
+    # The client asks an agent for names. The hosts have no working resolver.
+    shell(f"""
+        echo nameserver {AGENTS[0]} > client.conf; echo nameserver 127.0.0.1 > host.conf
+        mount --bind client.conf /etc/resolv.conf
+        mkdir -p /run/netns; mount -t tmpfs none /run/netns
+        mount -t tmpfs none /usr/local/sbin; ln -s {Path(__file__).parent}/hdfs $(command -v restic) /usr/local/sbin
+        ip link set lo up; ip link add br0 up address 02:00:00:00:00:01 type bridge
+        ip addr add 192.0.2.254/24 dev br0""")
+    for host in MASTERS + AGENTS:
+        connect(host)
+        boot(host)
+    until(lambda: require(len(query("agent list")) == len(AGENTS), "agents are missing"))
+
+
+def connect(host):
+    shell(f"""
+        ip netns add {host}; ip link add v{host} up master br0 type veth peer name eth0 netns {host}
+        ip -n {host} addr add {host}/24 dev eth0
+        ip -n {host} link set eth0 up; ip -n {host} link set lo up""")
+
+
+def boot(host):
+    kind = "master" if host in MASTERS else "agent"
+    line = f"./holdfast {kind} --config cluster/hosts/{host}/{kind}.toml"
+    if kind == "agent":
+        line += " --isolation auto"
+        line += f" --dns-listen {host}:53 --cgroups-root workloads-{Path.cwd().suffix[1:]}"
+    script = f"mount --bind host.conf /etc/resolv.conf; hostname localhost; {line} >> {host}.log 2>&1 &"
+    enter = ["nsenter", f"--net=/run/netns/{host}", "unshare", "--mount", "--uts"]
+    output(*enter, "sh", "-ec", script, env={"PATH": "/usr/local/sbin:/usr/sbin:/usr/bin"})
+
+
+def crash(hosts):
+    """Kills every process of these hosts. All are stopped first, so that none sees another end."""
+    while pids := [pid for host in hosts for pid in output("ip", "netns", "pids", host).split()]:
+        for number in signal.SIGSTOP, signal.SIGKILL:
+            for pid in pids:
+                with suppress(ProcessLookupError):
+                    os.kill(int(pid), number)
+        # A process leaves its namespace before it releases its ports and locks.
+        until(lambda: require(not any(Path("/proc", pid).exists() for pid in pids), "processes remain"))
+
+
+def leader():
+    found = [host for host, it in zip(MASTERS, query("server list"), strict=True) if it.get("leader")]
+    require(found, "no leader")
+    return found[0]
+
+
+def kill_leader():
+    old = until(leader)
+    crash([old])
+    until(lambda: require(leader() != old, "no new leader"))
+    boot(old)
+
+
+def restore_masters(snapshot=None, current=None):
+    """Replaces all masters by a snapshot, by default a new one, and accepts what the agents have.
+
+    `current` maps the volumes that may have moved since the snapshot to their hosts.
+    """
+    if not snapshot:
+        snapshot = "masters.snap"
+        holdfast(f"snapshot save {snapshot}")
+    crash(MASTERS)
+    peers = ",".join(f"{number}={host}:6050" for number, host in enumerate(MASTERS, 1))
+    for number, host in enumerate(MASTERS, 1):
+        shell(f"rm -r cluster/data/{host}/master")
+        holdfast(f"snapshot restore {snapshot} --id {number} --peers {peers} --work-dir cluster/data/{host}/master")
+        boot(host)
+
+    def reconcile():
+        held = query("restore status")["agents"]
+        for agent in held:
+            if agent["state"] == "unreconciled":
+                holdfast(f"agent reconcile {agent['agent_id']} --accept --yes")
+        require(not held, f"agents are held: {held}")
+
+    current = current or {}
+    until(lambda: [holdfast(f"agent inspect {host}") for host in current.values()])
+    until(reconcile)
+    for volume, host in current.items():
+        if volume in holdfast("restore status"):
+            holdfast(f"restore keep {volume} --agent {host} --yes")
+    holdfast("restore finish --yes")

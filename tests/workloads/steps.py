@@ -1,0 +1,191 @@
+"""The steps of `run`. After each, every member must have every key that was ever acknowledged."""
+
+import importlib
+import itertools
+import os
+import re
+import subprocess
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import hosts
+from databases import DATABASES, PASSWORD, Sql
+from hosts import Failed, holdfast, query, require, until
+
+EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
+WAIT = f"--wait --timeout {2 * hosts.DEADLINE}s"
+
+
+def for_several_machines(text):
+    """Changes an example as its comments advise."""
+
+    def fix_ports(line):
+        numbers = iter(re.findall(r"\d+", line[2]))
+        return re.sub(r"\bany\b", lambda _: next(numbers), line[1])
+
+    text = re.sub(r"(ports: .*)# on several machines:(.*)", fix_ports, text)
+    return text.replace("LISTEN: 127.0.0.1", "LISTEN: 0.0.0.0").replace("# placement:", "placement:")
+
+
+def instances(service):
+    return until(lambda: query(f"service inspect {service}"))["instances"]
+
+
+def move_each(service):
+    for instance in instances(service):
+        taken = {it["host"] for it in instances(service)}
+        target = next(host for host in hosts.AGENTS if host not in taken)
+        holdfast(f"service move {instance['name']} --to {target} {WAIT}")
+
+
+class Trial:
+    def __init__(self, database):
+        self.database, self.service = database, database.service
+        self.count = 1 if self.service == "postgres" else 3
+        self.file = Path(database.files[-1] + ".yaml")
+        # Each acknowledged key with its time.
+        self.written = []
+        self.last_error = None
+
+    def member(self, index):
+        return f"{self.service}-{index}.{self.service}.holdfast"
+
+    def write(self):
+        index = 0
+        for key in map(str, itertools.count()):
+            try:
+                self.database.write(self.member(index), key)
+                self.written.append((key, time.monotonic()))
+            except Failed as error:
+                index, self.last_error = (index + 1) % self.count, error
+            time.sleep(0.4)
+
+    def check(self):
+        wanted = len(self.written) + 2
+        until(lambda: require(len(self.written) >= wanted, f"no writes: {self.last_error}"))
+        keys = {key for key, _ in self.written[:]}
+
+        def is_complete():
+            require(query(f"service inspect {self.service}")["state"] == "ready", "it is not ready")
+            for member in map(self.member, range(self.count)):
+                size = self.database.size(member)
+                require(size == self.count, f"{member} counts {size} members")
+                missing = keys - set(self.database.read(member))
+                require(not missing, f"{member} lacks {missing}")
+
+        until(is_complete)
+
+    def through_failover(self, *lines):
+        """Runs commands together, and kills the leader at the first stop. One member may be down."""
+        with ThreadPoolExecutor() as pool:
+            commands = [pool.submit(holdfast, f"{line} {WAIT}") for line in lines]
+            has_failed_over = False
+            while not all(it.done() for it in commands):
+                down = [it for it in instances(self.service) if it["state"] in ("starting", "stopping")]
+                require(len(down) <= 1, f"down together: {down}")
+                if down and not has_failed_over:
+                    hosts.kill_leader()
+                    has_failed_over = True
+                time.sleep(0.5)
+            for command in commands:
+                command.result()
+
+    def deploy(self):
+        if isinstance(self.database, Sql):
+            holdfast(f"secret set {self.service}-password --role db --from-file -", input=PASSWORD)
+        for name in self.database.files:
+            Path(name + ".yaml").write_text(for_several_machines((EXAMPLES / f"{name}.yaml").read_text()))
+            holdfast(f"service apply -f {name}.yaml {WAIT}")
+        threading.Thread(target=self.write, daemon=True).start()
+
+    def update(self):
+        before = {it["task_id"] for it in instances(self.service)}
+        head, key, tail = self.file.read_text().rpartition("\nenv:\n")
+        self.file.write_text(f"{head}{key}  VERSION: '2'\n{tail}")
+        self.through_failover(f"service apply -f {self.file}")
+        require(before.isdisjoint(it["task_id"] for it in instances(self.service)), "an old task runs")
+
+    def move(self):
+        move_each(self.service)
+
+    def replace(self):
+        # The first member is the one that might start a second cluster.
+        holdfast(f"service replace {self.service}-0 {WAIT}")
+
+    def scale(self):
+        self.count = 5
+        holdfast(f"service scale {self.service} 5 {WAIT}")
+        self.check()
+        # A member that restarts among five must count three afterwards.
+        holdfast(f"service restart {self.service}-1 {WAIT}")
+        self.count = 3
+        holdfast(f"service scale {self.service} 3 {WAIT}")
+
+    def delete(self):
+        holdfast(f"service delete {self.service} {WAIT}")
+        holdfast(f"service apply -f {self.file} {WAIT}")
+
+    def drain(self):
+        drained = {it["host"] for it in instances(self.service)[:2]}
+        self.through_failover(*(f"agent drain {host} --move-volumes --yes" for host in drained))
+        require(drained.isdisjoint(it["host"] for it in instances(self.service)), "a member has stayed")
+        for host in drained:
+            holdfast(f"agent reactivate {host}")
+
+    def crash(self):
+        hosts.crash(hosts.MASTERS + hosts.AGENTS)
+        for host in hosts.MASTERS + hosts.AGENTS:
+            hosts.boot(host)
+
+    def masters(self):
+        hosts.restore_masters()
+
+    def dependency(self):
+        move_each(self.database.dependency)
+
+    def stop(self):
+        holdfast(f"service stop {self.service} {WAIT}")
+        holdfast(f"service start {self.service} {WAIT}")
+
+    def run(self, step):
+        start = time.monotonic()
+        if hasattr(self, step):
+            getattr(self, step)()
+        else:
+            importlib.import_module(step).run(self)
+        self.check()
+        times = [start] + [at for _, at in self.written if at > start]
+        gap = max(later - earlier for earlier, later in itertools.pairwise(times))
+        print(
+            f"{self.service} {step}: ok in {time.monotonic() - start:.0f} s, "
+            f"{len(self.written)} keys, longest time without a write {gap:.1f} s"
+        )
+
+
+def show(line):
+    subprocess.run(line, shell=True, check=False)
+
+
+def main(folder, name, *steps):
+    os.chdir(folder)
+    trial = Trial(DATABASES[name]())
+    usual = ["update", "move", "replace", "scale", "delete", "drain", "masters", "crash", "stop"]
+    usual += ["dependency"] if trial.database.dependency else []
+    try:
+        hosts.create()
+        for step in ["deploy", *(steps or usual)]:
+            trial.run(step)
+    except Failed:
+        show(f"tail -n 8 ./*.log; ./holdfast service inspect {trial.service}")
+        for index in range(trial.count):
+            show(f"./holdfast task logs {trial.service}-{index} --stderr | tail -n 30")
+        raise
+    finally:
+        show("./holdfast doctor")
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

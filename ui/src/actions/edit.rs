@@ -1,0 +1,52 @@
+//! The editor of a service's definition. The form carries the digest of the definition that it was
+//! opened with, so that the masters can refuse an outdated edit.
+
+use schema::{ServiceResponse, ServiceText, routes};
+
+use crate::api::Error;
+use crate::context::Context;
+use crate::url::Params;
+use crate::view::{Body, Form, Section, diff};
+
+/// The name of the input.
+pub(super) const TEXT: &str = "text";
+const DIGEST: &str = "digest";
+
+async fn current(cx: &Context) -> Result<ServiceText, Error> {
+    cx.api.optional(routes::get_service_file(cx.params.get("service")).into()).await
+}
+
+/// Fills a new form with the current definition.
+pub(super) async fn prefill(cx: &Context, params: &mut Params) -> Result<(), Error> {
+    if params.get(DIGEST).is_empty() {
+        let ServiceText { text, digest } = current(cx).await?;
+        params.0.extend([(TEXT.to_owned(), text), (DIGEST.to_owned(), digest)]);
+    }
+    Ok(())
+}
+
+pub(super) async fn body(cx: &Context, params: &mut Params) -> Result<ServiceText, Error> {
+    if params.get("step") == "rebase" {
+        params.0.insert(DIGEST.to_owned(), current(cx).await?.digest);
+    }
+    // Browsers send each line break as CRLF, which would count against the size limit.
+    let text = params.get(TEXT).replace("\r\n", "\n");
+    Ok(ServiceText { text, digest: params.get(DIGEST).to_owned() })
+}
+
+/// Adds the changed lines and restarts to a preview. For an outdated edit, returns the current
+/// definition.
+pub(super) async fn complete(cx: &Context, params: &Params, form: &mut Form) -> Option<Section> {
+    form.hidden.push((DIGEST, params.get(DIGEST).to_owned()));
+    let current = current(cx).await.ok()?;
+    if form.confirm.is_some() {
+        form.lines = diff::lines(&current.text, params.get(TEXT));
+        let after: ServiceResponse = serde_json::from_str(params.get("dry_run")).ok()?;
+        if after.revision > cx.api.get(routes::get_service(&after.name)).await.ok()?.revision {
+            form.changes.push(("note", "Running instances restart in turn.".to_owned()));
+        }
+        return None;
+    }
+    form.is_outdated = current.digest != params.get(DIGEST);
+    form.is_outdated.then(|| Section::new("Current definition", Body::Text(current.text)))
+}
