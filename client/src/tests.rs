@@ -14,6 +14,8 @@ const LOST: &str = "";
 /// Keeps the connection open without a response.
 const SILENT: &str = "silent";
 const TRUNCATED: &str = "202 \r\ncontent-length: 9|{";
+/// The interval at which a test polls for a state.
+const PAUSE: Duration = Duration::from_millis(10);
 
 struct Master {
     address: String,
@@ -198,7 +200,7 @@ async fn a_stream_is_replaced_only_in_a_later_term() {
     let stream = client.open(&write()).await.unwrap();
     let polled_again = async {
         while follower.requests.lock().len() < 3 {
-            tokio::time::sleep(Duration::from_millis(10)).await;
+            tokio::time::sleep(PAUSE).await;
         }
     };
     tokio::select! {
