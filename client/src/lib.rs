@@ -39,14 +39,17 @@ pub use crate::request::Request;
 pub use crate::response::{Response, redirect_target};
 pub use crate::transport::{Credential, InProcess, SendError, Transport, root_cause};
 
-/// The JSON bodies and routes of the API. The shorthands for services use the [`basic`] types, and
-/// the routes use the full ones.
+/// The JSON bodies and routes of the API. Where a type has gained fields, the shorthands use its
+/// [`basic`] form and the routes its full one.
 ///
 /// [`basic`]: ::schema::basic
 pub mod schema {
-    pub use ::schema::basic::{ServiceDefinition, ServiceList, ServiceStatus};
+    pub use ::schema::basic::{
+        InstanceStatus, MovePreview, Server, ServiceDefinition, ServiceList, ServiceStatus, Volume,
+    };
     pub use ::schema::{
+        InstanceStatus as FullInstanceStatus, MovePreview as FullMovePreview, Server as FullServer,
         ServiceDefinition as FullServiceDefinition, ServiceList as FullServiceList,
-        ServiceStatus as FullServiceStatus, *,
+        ServiceStatus as FullServiceStatus, Volume as FullVolume, *,
     };
 }

@@ -66,8 +66,8 @@ impl Client {
     }
 
     /// Reads the status of the first master that answers.
-    pub async fn server(&self) -> Result<Server, Error> {
-        self.call(routes::get_server()).send().await
+    pub async fn server(&self) -> Result<basic::Server, Error> {
+        self.call(routes::get_server().returning()).send().await
     }
 
     /// Lists the certificates of the first master that answers.
@@ -111,8 +111,8 @@ impl Client {
     }
 
     /// Lists volumes.
-    pub async fn volumes(&self, filters: Filters<'_>) -> Result<Vec<Volume>, Error> {
-        self.filter(routes::list_volumes(), filters).await
+    pub async fn volumes(&self, filters: Filters<'_>) -> Result<Vec<basic::Volume>, Error> {
+        self.filter(routes::list_volumes().returning(), filters).await
     }
 
     /// Lists operations.

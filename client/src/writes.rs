@@ -32,8 +32,8 @@ impl Client {
     }
 
     /// Starts a move of a volume or an instance.
-    pub fn start_move(&self, body: &StartMove) -> Call<'_, MoveStatus, MovePreview> {
-        self.call(routes::start_move(body))
+    pub fn start_move(&self, body: &StartMove) -> Call<'_, MoveStatus, basic::MovePreview> {
+        self.request(routes::start_move(body).into())
     }
 
     /// Cancels a move.

@@ -59,6 +59,7 @@ pub use crate::operations::*;
 pub use crate::outcome::*;
 pub use crate::overview::*;
 pub use crate::resource::*;
+pub use crate::routes::basic;
 pub use crate::routes::filters;
 pub use crate::search::*;
 pub use crate::security::*;

@@ -146,7 +146,9 @@ async fn jobs(api: &Client, volume: &Volume) {
     assert_eq!(api.purges(&[]).await.unwrap(), [ended]);
 
     let body = StartMove { volume: Some(name), ..StartMove::default() };
-    let target = api.start_move(&body).dry_run().await.unwrap().to;
+    // A pattern without `..`, as written for 0.2.0.
+    let MovePreview { to: target, from, dry_run } = api.start_move(&body).dry_run().await.unwrap();
+    assert!(dry_run && from != target);
     let id = api.start_move(&body).send().await.unwrap().move_id;
     assert!(api.cancel_move(id).send().await.unwrap().ended_at.is_some());
     assert_eq!(api.move_status(id).await.unwrap().unwrap().to, target);

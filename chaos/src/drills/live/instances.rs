@@ -1,6 +1,8 @@
 //! Compares the instances of all services before and after a fault.
 
-use client::schema::{InstanceState, InstanceStatus, MoveStatus, ServiceState, ServiceStatus};
+use client::schema::{
+    FullInstanceStatus, FullServiceStatus, InstanceState, MoveStatus, ServiceState,
+};
 
 #[derive(Debug, Default)]
 pub(super) struct Comparison {
@@ -11,13 +13,13 @@ pub(super) struct Comparison {
 }
 
 pub(super) fn compare(
-    before: &[ServiceStatus],
-    after: &[ServiceStatus],
+    before: &[FullServiceStatus],
+    after: &[FullServiceStatus],
     moves: &[MoveStatus],
 ) -> Comparison {
     let mut found = Comparison::default();
     for service in before {
-        let is_steady = |it: &ServiceStatus| {
+        let is_steady = |it: &FullServiceStatus| {
             !matches!(it.state, ServiceState::Updating | ServiceState::Deleting)
         };
         let now = after.iter().find(|it| it.name == service.name);
@@ -43,8 +45,8 @@ pub(super) fn compare(
 
 /// Returns `None` if an operator has ended the instance's process.
 fn has_restarted(
-    old: &InstanceStatus,
-    new: Option<&InstanceStatus>,
+    old: &FullInstanceStatus,
+    new: Option<&FullInstanceStatus>,
     is_changed: bool,
 ) -> Option<bool> {
     let new = new?;
@@ -66,7 +68,7 @@ mod tests {
 
     #[test]
     fn only_restarts_that_nobody_ordered_count() {
-        let instance = |task: &str, agent: &str, crashed: &str| -> InstanceStatus {
+        let instance = |task: &str, agent: &str, crashed: &str| -> FullInstanceStatus {
             let status = json!({
                 "name": "db-0", "index": 0, "state": "running", "healthy": true, "up_to_date": true,
                 "agent_id": agent, "ports": {}, "task_id": task, "volumes": [], "failures": 0,

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use client::Client;
-use client::schema::{DrillAction, DrillStatus};
+use client::schema::{DrillAction, DrillStatus, routes};
 use futures::future::try_join_all;
 
 use self::canary::Canary;
@@ -95,7 +95,8 @@ impl Drill<'_> {
 
     async fn run_rounds(&mut self, rounds: usize) -> anyhow::Result<()> {
         let client = &self.lease.client;
-        let mut services = client.services().await?;
+        let list = || client.call(routes::list_services()).send();
+        let mut services = list().await?.services;
         for round in 1..=rounds {
             for fault in [DrillAction::Transfer, DrillAction::Isolate] {
                 if !self.record.is_running() || !self.report.violations.is_empty() {
@@ -104,7 +105,7 @@ impl Drill<'_> {
                 let failover = Box::pin(self.fail_over(round, fault)).await;
                 failover.with_context(|| format!("round {round}, {fault}"))?;
                 self.check_canaries().await?;
-                let before = std::mem::replace(&mut services, client.services().await?);
+                let before = std::mem::replace(&mut services, list().await?.services);
                 let found = instances::compare(&before, &services, &client.moves(&[]).await?);
                 self.report.instances = self.report.instances.max(found.checked);
                 self.report.instances_restarted += found.restarts.len();

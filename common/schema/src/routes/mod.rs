@@ -3,6 +3,7 @@
 //!
 //! - `table.rs`: the declarations
 //! - `endpoint.rs`: a prepared request
+//! - `basic.rs`: the bodies of release 0.2.0, for the client crate
 //! - `filters.rs`: the fields that lists can be filtered by
 
 /// The authentication flag of the masters that protects a route.
@@ -122,6 +123,7 @@ macro_rules! routes {
     };
 }
 
+pub mod basic;
 mod endpoint;
 pub mod filters;
 mod table;

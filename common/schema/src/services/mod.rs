@@ -1,13 +1,11 @@
 //! Services: their definitions, their status and the calls that change them.
 //!
 //! - `keys.rs`: the values of a definition's keys for processes, files and backups
-//! - `basic.rs`: the types of release 0.2.0, for the client crate
 //! - `history.rs`: earlier definitions, and files with several services
 //! - `activity.rs`: usage, events and targets for Prometheus
 //! - `secrets.rs`: secrets and their keys
 
 mod activity;
-pub mod basic;
 mod history;
 mod keys;
 mod secrets;
