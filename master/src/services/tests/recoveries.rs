@@ -399,6 +399,7 @@ fn recovery_skips_the_backups_of_data_that_was_given_up() {
     world.work(succeed);
     world.apply(CommandKind::Backup(BackupCommand::Uploaded(MoveId(2))));
     world.complete_jobs();
+    world.refuses_job(JobAction::Restore(NEWEST), "choose one with --backup");
     world.disconnected.insert(agent(0));
     world.refuses_job(RECOVER, "choose one with --backup");
     world.disconnected.clear();

@@ -222,13 +222,10 @@ impl<'a> Draft<'a> {
         let (backup, only) = match &restore.source {
             DataSource::Newest => {
                 let catalog = self.before.catalog(&self.request.role, service.name(), index);
-                let newest = catalog.and_then(|catalog| catalog.newest());
-                let mut newest = newest.ok_or_else(|| JobError::NoBackup(self.instance(index)))?;
-                if kind == JobKind::Recover {
-                    let current = catalog.and_then(|catalog| catalog.newest_current());
-                    newest =
-                        current.ok_or_else(|| JobError::OnlyAbandoned(self.instance(index)))?;
-                }
+                let catalog = catalog.filter(|it| it.newest().is_some());
+                let catalog = catalog.ok_or_else(|| JobError::NoBackup(self.instance(index)))?;
+                let newest = catalog.newest_current();
+                let newest = newest.ok_or_else(|| JobError::OnlyAbandoned(self.instance(index)))?;
                 (Some(newest), None)
             }
             DataSource::Backup(id) => (Some(self.backup(*id)?), None),
