@@ -12,12 +12,12 @@ async fn fails_over_twice_and_then_refuses_a_degraded_cluster() {
     let (master, page) = (dev.leader_address().await, dev.dir().join("drill.html"));
     let flag = format!("--report={}", page.display());
     let drill = || holdfast(&["drill", "live", "--master", &master, "--yes", "-o=json", &flag]);
-    // On a busy machine a follower can stall, which the drill rightly reports.
-    let output = wait::until("no master stalls", DEADLINE, async || {
+    // The drill refuses to start until the followers have caught up.
+    let output = wait::until("the drill starts", DEADLINE, async || {
         let output = drill();
-        let text = stderr_of(&output) + &String::from_utf8_lossy(&output.stdout);
-        let has_stalled = text.contains("cannot spare") || text.contains("no new leader");
-        if has_stalled { Err(text) } else { Ok(output) }
+        let text = stderr_of(&output);
+        let is_refused = output.stdout.is_empty() && text.contains("cannot spare");
+        if is_refused { Err(text) } else { Ok(output) }
     })
     .await
     .unwrap();
