@@ -89,7 +89,7 @@ fn authorize_contents(app: &App, request: &ApiRequest, state: &State) -> Result<
     )))
 }
 
-fn authorize_restore(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
+pub(super) fn authorize_restore(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
     let principal = request.principal.as_ref();
     if app.config.authorizer.may(principal, Action::ManageServers, None) {
         return Ok(());

@@ -31,6 +31,14 @@ async fn no_instance_starts_on_a_volume_that_was_not_filled() {
     it.run(&format!("snapshot restore masters.snap {flags}"));
     it.dev.cluster.start(Member::Master(0)).unwrap();
     it.until("agent reconcile S0", |text| text.contains("db-0-wal.2")).await;
+    let acls = json!({
+        "manage_acls": [{"principals": {"type": "ANY"}, "acls": {"type": "ANY"}}],
+        "manage_servers": [{"principals": {"type": "ANY"}, "servers": {"type": "NONE"}}],
+    });
+    fs::write(it.path("acls.json"), acls.to_string()).unwrap();
+    it.run("auth acls --set acls.json");
+    it.fails("agent reconcile S0 --accept --yes", "a restore of the masters");
+    it.run("auth acls --reset");
     it.run("agent reconcile S0 --accept --yes");
     it.until("doctor -o json", |text| {
         text.contains("volume_unavailable") && !text.contains("agent_absent")
