@@ -263,56 +263,56 @@ impl Attempt<'_> {
         let (mut _names, mut _principals) = (None, None);
         loop {
             tokio::select! {
-                            biased;
-                            signal = signals.recv() => match signal {
-                                Some(Signal::Registered { agent_id, ping_interval }) => {
-                                    ping_timeout = Some(ping_interval.saturating_mul(MISSED_PINGS_MAX));
-                                    deadline = deadline_after(ping_timeout);
-                                    finder.registered(target, agent_id.as_str(), term);
-            _principals = self.driver.follow_principals();
-                                    _names = self.follow_names(names_channel.clone(), agent_id.as_str());
-                                }
-                                Some(Signal::Close { reason, pause: Pause::Short }) => {
-                                    return AttemptOutcome::Lost(reason);
-                                }
-                                Some(Signal::Close { reason, pause: Pause::Long }) => {
-                                    return AttemptOutcome::Refused(reason);
-                                }
-                                Some(Signal::Close { reason, pause: Pause::Told(wait) }) => {
-                                    return AttemptOutcome::RetryLater(reason, wait);
-                                }
-                                Some(Signal::Close { reason, pause: Pause::Foreign }) => {
-                                    return AttemptOutcome::Foreign(reason);
-                                }
-                                None => return AttemptOutcome::Lost("replaced by another session".to_owned()),
-                            },
-                            envelope = incoming.next(), if !is_finished => {
-                                let envelope = match envelope {
-                                    Some(Ok(envelope)) => envelope,
-                                    Some(Err(status)) => return classify_status(&status),
-                                    None => {
-                                        return AttemptOutcome::Lost("the master ended the session".to_owned());
-                                    }
-                                };
-                                match convert::master_from_wire(envelope) {
-                                    Ok((_, MasterMessage::Refused { reason, retry: Retry::Duplicate, .. })) => {
-                                        return AttemptOutcome::Duplicate(reason);
-                                    }
-                                    Ok((fence, message)) => {
-                                        if matches!(message, MasterMessage::Ping | MasterMessage::Masters(_)) {
-                                            deadline = deadline_after(ping_timeout);
-                                        }
-                                        (term, is_finished) = (fence.term, is_last(&message));
-                                        self.deliver(fence, message).await;
-                                    }
-                                    Err(error) => return AttemptOutcome::Lost(error.to_string()),
-                                }
-                            }
-                            () = tokio::time::sleep_until(deadline) => {
-                                let timed_out = |time| AttemptOutcome::Lost(format!("no ping for {time:?}"));
-                                return ping_timeout.map_or(AttemptOutcome::Unanswered, timed_out);
-                            }
+                biased;
+                signal = signals.recv() => match signal {
+                    Some(Signal::Registered { agent_id, ping_interval }) => {
+                        ping_timeout = Some(ping_interval.saturating_mul(MISSED_PINGS_MAX));
+                        deadline = deadline_after(ping_timeout);
+                        finder.registered(target, agent_id.as_str(), term);
+                        _principals = self.driver.follow_principals();
+                        _names = self.follow_names(names_channel.clone(), agent_id.as_str());
+                    }
+                    Some(Signal::Close { reason, pause: Pause::Short }) => {
+                        return AttemptOutcome::Lost(reason);
+                    }
+                    Some(Signal::Close { reason, pause: Pause::Long }) => {
+                        return AttemptOutcome::Refused(reason);
+                    }
+                    Some(Signal::Close { reason, pause: Pause::Told(wait) }) => {
+                        return AttemptOutcome::RetryLater(reason, wait);
+                    }
+                    Some(Signal::Close { reason, pause: Pause::Foreign }) => {
+                        return AttemptOutcome::Foreign(reason);
+                    }
+                    None => return AttemptOutcome::Lost("replaced by another session".to_owned()),
+                },
+                envelope = incoming.next(), if !is_finished => {
+                    let envelope = match envelope {
+                        Some(Ok(envelope)) => envelope,
+                        Some(Err(status)) => return classify_status(&status),
+                        None => {
+                            return AttemptOutcome::Lost("the master ended the session".to_owned());
                         }
+                    };
+                    match convert::master_from_wire(envelope) {
+                        Ok((_, MasterMessage::Refused { reason, retry: Retry::Duplicate, .. })) => {
+                            return AttemptOutcome::Duplicate(reason);
+                        }
+                        Ok((fence, message)) => {
+                            if matches!(message, MasterMessage::Ping | MasterMessage::Masters(_)) {
+                                deadline = deadline_after(ping_timeout);
+                            }
+                            (term, is_finished) = (fence.term, is_last(&message));
+                            self.deliver(fence, message).await;
+                        }
+                        Err(error) => return AttemptOutcome::Lost(error.to_string()),
+                    }
+                }
+                () = tokio::time::sleep_until(deadline) => {
+                    let timed_out = |time| AttemptOutcome::Lost(format!("no ping for {time:?}"));
+                    return ping_timeout.map_or(AttemptOutcome::Unanswered, timed_out);
+                }
+            }
         }
     }
 }

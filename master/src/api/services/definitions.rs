@@ -1,5 +1,5 @@
-//! The endpoints that apply, show and edit a file, show a service's history, and revert to a version
-//! in it.
+//! The endpoints that apply, show and edit a file, show a service's history, and revert to a
+//! version in it.
 
 use axum::response::Response;
 use resources::types::truncate;

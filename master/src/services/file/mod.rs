@@ -90,7 +90,7 @@ pub fn to_yaml(definition: &Definition) -> String {
     let file = render(definition).to_file();
     let entries = keys::KEYS.iter().filter_map(|key| Some(BTreeMap::from([(key, file.get(key)?)])));
     let yaml: Result<String, _> = entries.map(|entry| serde_saphyr::to_string(&entry)).collect();
-    // Indentation can take a large definition over the size limit. JSON needs none, and is YAML too.
+    // Indentation can take a large definition over the size limit. JSON, a subset, needs none.
     let is_exact = |text: &String| parse(text).is_ok_and(|read| read == *definition);
     yaml.ok().filter(is_exact).unwrap_or_else(|| file.to_string())
 }
