@@ -16,6 +16,11 @@ impl Core {
         recorded.collect()
     }
 
+    /// Returns the checkpoint record of a volume.
+    pub(crate) fn record_of(&self, volume: &Resource) -> Option<&VolumeRecord> {
+        self.volumes.get(&VolumeKey::of(volume)?)
+    }
+
     /// Returns the volumes that no task or executor holds.
     pub(crate) fn unused_volumes(&self) -> Vec<Resource> {
         let is_unused = |volume: &&Resource| {

@@ -115,7 +115,7 @@ impl Runner {
     /// Executes an action of the core.
     pub(crate) fn run(&mut self, run: RunnerAction, core: &Core) {
         match run {
-            RunnerAction::Launch(launch) => self.launch(*launch),
+            RunnerAction::Launch(launch) => self.launch(*launch, core),
             RunnerAction::Recover(name, row, last_event) => {
                 let monitor = self.new_monitor(name, *row, last_event);
                 self.runtime.spawn(monitor.recover());
@@ -123,7 +123,8 @@ impl Runner {
             RunnerAction::Add { executor, tasks, framework, unshared } => {
                 let Some(row) = find_executor(core, &executor).cloned() else { return };
                 let launch = ExecutorLaunch { name: executor, row, framework, tasks, unshared };
-                match plan::group_plans(&self.context, &launch) {
+                let verified = self.verify_volumes(&launch.name, &launch.tasks, core);
+                match verified.and_then(|()| plan::group_plans(&self.context, &launch)) {
                     Ok(plans) => self.send_order(&launch.name, JobOrder::Add(plans)),
                     Err(reason) => self.fail(&launch.name, &launch.tasks, &reason),
                 }
@@ -135,8 +136,13 @@ impl Runner {
                     JobOrder::Kill { task_id: task_id.to_string(), grace, stop },
                 );
             }
-            RunnerAction::ResolveCrash(name, number, outcome) => {
-                if outcome == CrashOutcome::Restart {
+            RunnerAction::ResolveCrash(name, number, mut outcome) => {
+                if outcome == CrashOutcome::Restart
+                    && let Err(reason) = self.verify_volumes(&name, live_tasks(core, &name), core)
+                {
+                    warn!(task = %name, reason, "cannot restart a crashed instance");
+                    outcome = CrashOutcome::End;
+                } else if outcome == CrashOutcome::Restart {
                     warn!(task = %name, number, "no leader answers; restarting a crashed instance");
                 }
                 self.send_order(&name, JobOrder::ResolveCrash(number, outcome));
@@ -156,6 +162,25 @@ impl Runner {
             // The driver handles this one.
             RunnerAction::Retired => {}
         }
+    }
+
+    /// Checks the volumes of an executor and of tasks that are about to start. The periodic check
+    /// is too late: a database crashes when its disk goes, and would restart on the mount point.
+    fn verify_volumes<'a>(
+        &self,
+        name: &ExecutorName,
+        tasks: impl IntoIterator<Item = &'a TaskInfo>,
+        core: &'a Core,
+    ) -> Result<(), String> {
+        let own = find_executor(core, name).and_then(|row| row.info.as_ref());
+        let own = own.into_iter().flat_map(|info| info.resources.iter());
+        for volume in own.chain(tasks.into_iter().flat_map(|task| task.resources.iter())) {
+            if let Some(record) = core.record_of(volume) {
+                let verified = self.context.volumes.verify(volume, record);
+                verified.map_err(|reason| format!("volume {volume} is unavailable: {reason}"))?;
+            }
+        }
+        Ok(())
     }
 
     /// Thaws what is about to be stopped by a custom executor or by the supervisor of an older
@@ -205,6 +230,7 @@ impl Runner {
     /// Checks a task of a custom executor, and gives the executor its resources and volumes.
     fn prepare(&self, name: &ExecutorName, task: &TaskInfo, core: &Core) -> Result<(), String> {
         plan::check_forwarded(task)?;
+        self.verify_volumes(name, [task], core)?;
         let Some(row) = find_executor(core, name) else { return Ok(()) };
         let (run_dir, sandbox) = (self.run_directory(row), self.sandbox(name, row));
         let limits = allocation::of_task(&self.context, task).limits;
@@ -241,12 +267,13 @@ impl Runner {
         });
     }
 
-    fn launch(&mut self, launch: ExecutorLaunch) {
+    fn launch(&mut self, launch: ExecutorLaunch, core: &Core) {
         if let Some(tokens) = &self.context.tokens {
             tokens.admit(&launch.name, &launch.row.container);
         }
         self.executors.retain(|_, orders| !orders.is_closed());
-        match plan::job(&self.context, &launch) {
+        let verified = self.verify_volumes(&launch.name, &launch.tasks, core);
+        match verified.and_then(|()| plan::job(&self.context, &launch)) {
             Ok(job) => {
                 let with_secrets =
                     launch.tasks.into_iter().find(has_secrets).map(|task| task.task_id);

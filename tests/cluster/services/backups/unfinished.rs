@@ -1,4 +1,4 @@
-//! Volumes that a job has not filled.
+//! Volumes that a job has not filled, or that have lost their directory.
 
 use std::fs;
 
@@ -51,4 +51,18 @@ async fn no_instance_starts_on_a_volume_that_was_not_filled() {
     it.fails("backup create db-0", "out of reach");
     it.run("service recover db-0 --yes --wait");
     assert_eq!(it.starts(), ["db-0", "db-0 saved saved"]);
+}
+
+#[tokio::test]
+async fn no_instance_restarts_on_a_directory_that_has_just_replaced_its_volume() {
+    let Some(it) = Operator::start(1, 1) else { return };
+    it.run("secret set backup-key --role db --from-file backup-key.txt");
+    it.run("service apply -f db.yaml --wait");
+    it.write("saved");
+    let (volume, away) = (it.dev.work_dir(0).join("volumes/roles/db/db-0-data"), it.path("away"));
+    fs::rename(&volume, &away).unwrap();
+    fs::create_dir(&volume).unwrap();
+    it.run("service restart db-0 --force");
+    it.until("doctor -o json", |text| text.contains("volume_unavailable")).await;
+    assert_eq!(it.starts(), ["db-0"]);
 }
