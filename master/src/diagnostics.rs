@@ -120,7 +120,7 @@ fn backup_health(view: &View, service: &Service, index: u32) -> BackupHealth {
     let every = definition.backup.as_ref().and_then(|it| it.every_ms).unwrap_or_default();
     let delay = Duration::from_millis(every).clamp(BACKUP_DELAY_MIN, BACKUP_DELAY_MAX);
     let newest = catalog.and_then(|it| it.newest()).map(|it| it.snapshot.captured_at_ms);
-    let all = catalog.into_iter().flat_map(|it| it.backups());
+    let damaged = catalog.into_iter().flat_map(|it| it.damaged());
     BackupHealth {
         service: name.to_owned(),
         instance: format!("{name}-{index}"),
@@ -128,7 +128,7 @@ fn backup_health(view: &View, service: &Service, index: u32) -> BackupHealth {
         overdue: view.state.backup_due_at(service, index).is_some_and(|at| at + delay < view.now),
         error: catalog.and_then(|it| it.failure.as_ref()).map(|(_, error)| error.to_string()),
         prune_error: catalog.and_then(|it| it.prune_error.as_ref()).map(ToString::to_string),
-        unverifiable: all.filter(|it| it.verify_error.is_some()).map(|it| it.id.0).collect(),
+        unverifiable: damaged.map(|it| it.id.0).collect(),
         returned_agents: Vec::new(),
     }
 }

@@ -60,7 +60,7 @@ pub fn of_instance(health: &BackupHealth, now: f64) -> Vec<Finding> {
         let message = format!("backups of {instance} that could not be read back: {ids}");
         let advice = format!(
             "see the error in `holdfast backup list {instance} -o yaml`, repair the repository, \
-             and verify them again; later backups may share the damaged data"
+             and verify them or a later backup; until then, `keep` removes nothing"
         );
         add(Severity::Problem, Kind::BackupDamaged, message, advice);
     }

@@ -181,7 +181,26 @@ fn damaged_backup_displaces_no_good_one() {
     world.back_up();
     assert_eq!(world.listed(), [1, 2, 4]);
     world.back_up();
-    assert_eq!(world.listed(), [4, 5]);
+    world.start_job(JobAction::Verify(MoveId(1))).unwrap();
+    world.work(succeed);
+    world.back_up();
+    assert_eq!(world.listed(), [1, 2, 4, 5, 7], "the later ones may share the damage");
+    world.start_job(JobAction::Verify(MoveId(7))).unwrap();
+    world.work(succeed);
+    world.back_up();
+    assert_eq!(world.listed(), [7, 9]);
+}
+
+#[test]
+fn last_backup_before_a_replacement_stays() {
+    let mut world = backed_up(&policy(&json!({"keep": {"last": 1}})));
+    world
+        .request(ServiceAction::Replace { instance: "db-0".to_owned(), is_forced: false })
+        .unwrap();
+    world.settle();
+    world.back_up();
+    world.back_up();
+    assert_eq!(world.listed(), [1, 3]);
 }
 
 #[test]

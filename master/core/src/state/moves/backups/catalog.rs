@@ -38,7 +38,8 @@ pub struct Backup {
     /// The index of its instance.
     pub index: u32,
     /// The framework of its service, which tells services of the same name apart. Only that
-    /// service's `keep` applies to it. `None` if a scan found it.
+    /// service's `keep` applies to it. `None` if a scan found it, or if it is the last one
+    /// before a replacement.
     pub framework_id: Option<FrameworkId>,
     /// Its repository.
     pub repository: Repository,
@@ -138,6 +139,14 @@ impl Catalog {
     #[must_use]
     pub fn newest_current(&self) -> Option<&Arc<Backup>> {
         self.backups().filter(|it| it.abandoned_by.is_none()).max_by_key(|it| it.recency())
+    }
+
+    /// Returns the backups that failed their verification, unless a later one has passed since.
+    pub fn damaged(&self) -> impl Iterator<Item = &Arc<Backup>> {
+        self.backups().filter(|it| it.verify_error.is_some()).filter(|failed| {
+            let mut later = self.backups().filter(|it| it.recency() > failed.recency());
+            !later.any(|it| it.verify_error.is_none() && it.verified_at >= failed.verified_at)
+        })
     }
 
     /// Marks the backups of the data that a job's switch gives up.

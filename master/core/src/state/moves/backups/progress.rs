@@ -268,6 +268,7 @@ impl State {
     ) -> Vec<Effect> {
         let (before, mut effects) = (self.snapshot(), Vec::new());
         let replaced = if let ServiceAction::Replace { instance, .. } = action {
+            self.spare_newest_backup(instance);
             Some(instance)
         } else {
             None

@@ -57,6 +57,10 @@ impl State {
     /// Marks the backups that `keep` does not select and no job uses.
     pub(super) fn expire_backups(&mut self, service: &Service, job: &Job) {
         let Some(keep) = service.definition.backup.as_ref().and_then(|it| it.keep) else { return };
+        // Later backups may share the damaged data, so any earlier one may be the last good one.
+        if self.catalog_of_job(job).is_some_and(|it| it.damaged().next().is_some()) {
+            return;
+        }
         let mut all = self.prunable(job);
         all.retain(|backup| !backup.is_expired);
         let mut kept = select(keep, &Vec::from_iter(all.iter().map(|it| it.recency())));
@@ -69,6 +73,20 @@ impl State {
         for backup in all.into_iter().filter(|backup| !kept.contains(&backup.id)) {
             let expired = Backup { is_expired: true, ..Arc::unwrap_or_clone(backup) };
             catalog.entries.insert_mut(expired.id, Arc::new(expired));
+        }
+    }
+
+    /// Exempts an instance's newest backup from `keep`, so that backups of its next, empty volumes
+    /// do not remove the last copy of its data.
+    pub(super) fn spare_newest_backup(&mut self, instance: &str) {
+        let newest = self.service_of_instance(instance).and_then(|(service, index)| {
+            self.catalog(&service.definition.role, service.name(), index)?.newest_current()
+        });
+        let Some(backup) = newest.map(|it| Backup::clone(it)) else { return };
+        let spared =
+            Backup { framework_id: None, repository: self.repository_of(&backup), ..backup };
+        if let Some(catalog) = self.moves.backups.catalogs.get_mut(&spared.key()) {
+            catalog.entries.insert_mut(spared.id, Arc::new(spared));
         }
     }
 
