@@ -64,6 +64,18 @@ pub(super) async fn main_process(job: &Job) -> io::Result<Option<Entry>> {
     Ok(None)
 }
 
+/// Wraps a script so that `dump | gzip` fails if `dump` does. Debian 12's `sh` lacks the option.
+fn with_pipefail(script: &str) -> String {
+    let quoted = script.replace('\'', r"'\''");
+    format!(
+        r#"set -- '{quoted}'
+        for shell in /bin/sh bash; do
+          $shell -o pipefail -c : 2>/dev/null && exec $shell -o pipefail -c "$1"
+        done
+        exec /bin/sh -c "$1""#
+    )
+}
+
 /// Runs a script inside a task, with this standard input and output.
 pub(super) async fn run(
     entry: Entry,
@@ -71,7 +83,7 @@ pub(super) async fn run(
     environment: BTreeMap<String, String>,
     [stdin, stdout]: [OwnedFd; 2],
 ) -> io::Result<()> {
-    let command = v1::CommandInfo { value: Some(script.to_owned()), ..Default::default() };
+    let command = v1::CommandInfo { value: Some(with_pipefail(script)), ..Default::default() };
     let program = plan::program(&command).or_else(fail)?;
     let (errors, stderr) = io::pipe()?;
     let streams = [stdin, stdout, stderr.into()];

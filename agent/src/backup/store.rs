@@ -44,7 +44,7 @@ pub(super) async fn run(restic: &Restic<'_>, request: &Capture) -> io::Result<Sn
         directory: Some(&captured.tree.0),
         ..backup_call(request, captured.at, &tags, paths)
     };
-    upload(restic, &call, files, snapshot).await
+    upload(restic, request, &call, files, snapshot).await
 }
 
 async fn store_output(
@@ -59,7 +59,7 @@ async fn store_output(
     fs::write(restic.home.0.join(MANIFEST), &request.manifest)?;
     let at = Timestamp::now() - Duration::from_secs(1);
     let call = backup_call(request, at, MANIFEST_TAG, [MANIFEST]);
-    upload(restic, &call, 1, describe(at, Method::Command, Duration::ZERO)).await?;
+    upload(restic, request, &call, 1, describe(at, Method::Command, Duration::ZERO)).await?;
 
     restic.job.begin(WorkStatus::Running, 0);
     let at = Timestamp::now();
@@ -80,7 +80,7 @@ async fn store_output(
         drop(writer);
         Ok(())
     };
-    Ok(tokio::try_join!(produce, upload(restic, &call, 1, snapshot))?.1)
+    Ok(tokio::try_join!(produce, upload(restic, request, &call, 1, snapshot))?.1)
 }
 
 fn describe(at: Timestamp, method: Method, pause: Duration) -> Snapshot {
@@ -119,6 +119,7 @@ fn backup_call<'a>(
 /// Runs a backup of this many files, and completes its description.
 async fn upload(
     restic: &Restic<'_>,
+    request: &Capture,
     call: &Call<'_>,
     files: u64,
     snapshot: Snapshot,
@@ -132,6 +133,13 @@ async fn upload(
     let attempt = async || restic.follow(call, keep_summary).await;
     let mut result = restic.unlocking(&attempt).await;
     if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+        // A new repository would hide the loss, or land below the mount point of absent storage.
+        if request.has_backups {
+            return fail(
+                "the repository of the earlier backups is missing; mount its storage on this \
+                 agent, or if it is lost, change `backup.to`",
+            );
+        }
         restic.output(&Call::new(["init", "--json"])).await?;
         result = attempt().await;
     }

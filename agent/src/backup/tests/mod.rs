@@ -167,6 +167,7 @@ impl Rig {
 
     fn capture(&self, max_pause_ms: u64) -> WorkKind {
         WorkKind::Backup(Capture {
+            has_backups: false,
             instance: "db-0".to_owned(),
             token: self.last_job.get().to_string(),
             volumes: volumes(""),

@@ -93,6 +93,9 @@ pub struct Capture {
     pub max_pause_ms: u64,
     /// A script whose output is stored instead of the volumes.
     pub command: Option<String>,
+    /// Whether the repository has listed backups. It must then not be created again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_backups: bool,
     /// JSON with the service's definition. It is stored as `holdfast.json`.
     pub manifest: String,
 }

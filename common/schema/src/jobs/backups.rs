@@ -158,6 +158,9 @@ pub struct BackupJob {
     pub backup_id: Option<u64>,
     /// The Unix time at which that backup was captured.
     pub captured_at: Option<f64>,
+    /// The reasons to doubt that this backup has the data that the instance needs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// The bytes processed so far.
     pub bytes: u64,
     /// The bytes to process, once they are known.

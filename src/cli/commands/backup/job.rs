@@ -15,7 +15,7 @@ use crate::cli::commands::volume::backup::bar;
 use crate::cli::commands::volume::moves::wait_until_healthy;
 use crate::cli::listing::Listing;
 use crate::cli::mutation;
-use crate::cli::output::{Output, cell, print, row, time};
+use crate::cli::output::{Output, cell, print, print_line, print_warnings, row, time};
 use crate::cli::resolve::agent;
 use crate::exit::Failure;
 use crate::progress::Progress;
@@ -81,6 +81,10 @@ impl JobFlags {
         mut jobs: Vec<Job>,
         is_list: bool,
     ) -> Result<(), Failure> {
+        for job in jobs.iter().filter(|job| job.kind == "clone" && !output.is_data()) {
+            super::restore::source(job).iter().try_for_each(|line| print_line(line))?;
+            print_warnings(&job.warnings);
+        }
         let (deadline, waits) = (Instant::now() + self.timeout, self.wait && !self.dry_run);
         for job in jobs.iter_mut().filter(|_| waits) {
             follow(client, job, BackupJobState::Finished, deadline).await?;

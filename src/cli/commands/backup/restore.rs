@@ -10,7 +10,7 @@ use crate::cli::client::Client;
 use crate::cli::commands::service::name;
 use crate::cli::mutation::confirm;
 use crate::cli::output::abbreviate::shorten;
-use crate::cli::output::{Output, cell, print_line, time};
+use crate::cli::output::{Output, cell, print_line, print_warnings, time};
 use crate::exit::Failure;
 
 /// Flags of `service restore`.
@@ -155,6 +155,7 @@ impl Switch {
                 // A backup that ends during the prompt is not the one that was confirmed.
                 backup_id = job.backup_id;
                 source(job).inspect(|line| eprintln!("{line}"));
+                print_warnings(&job.warnings);
             }
             confirm(question).map_err(|failure| match failure {
                 Failure::Usage(_) => Failure::Usage(format!("{question} Confirm with --yes")),
@@ -164,6 +165,7 @@ impl Switch {
         let mut jobs = self.flags.start(client, &body(backup_id, names, to), self.force).await?;
         if let Some(line) = source(&jobs[0]).filter(|_| !asks && !output.is_data()) {
             print_line(&line)?;
+            print_warnings(&jobs[0].warnings);
         }
         if !archives.is_empty() && !self.flags.dry_run {
             Box::pin(self.exports.upload(client, &mut jobs[0], archives, self.flags.timeout))
@@ -174,7 +176,7 @@ impl Switch {
 }
 
 /// Describes the backup that a job reads.
-fn source(job: &BackupJob) -> Option<String> {
+pub(super) fn source(job: &BackupJob) -> Option<String> {
     let (id, at) = job.backup_id.zip(job.captured_at)?;
     Some(format!(
         "backup {id} goes to agent {}; it is {} old, and lacks all writes after {}",

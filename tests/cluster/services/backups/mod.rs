@@ -2,10 +2,12 @@
 //!
 //! - `commands.rs`: restores, clones, permissions and failures
 //! - `pair.rs`: the backup and restore commands of a service
+//! - `mistakes.rs`: backups that lack the expected data
 //! - `runbook.rs`: the runbook of `docs/backups.md`
 //! - `unfinished.rs`: volumes that a job has not filled
 
 mod commands;
+mod mistakes;
 mod pair;
 mod runbook;
 mod unfinished;

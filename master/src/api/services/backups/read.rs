@@ -129,6 +129,7 @@ pub(super) fn describe(view: &View, job: &Job) -> BackupJob {
         volumes: job.volumes.iter().map(|(name, id)| (name.clone(), id.to_string())).collect(),
         backup_id: backup.map(|it| it.id.0),
         captured_at: backup.map(captured_at),
+        warnings: warnings(&view.state, job),
         bytes: bytes.unwrap_or_default(),
         total_bytes: report.map(|it| it.total_bytes).filter(|total| *total > 0).or(size),
         blocked: obstacle.is_some(),
@@ -137,6 +138,27 @@ pub(super) fn describe(view: &View, job: &Job) -> BackupJob {
         started_at: unversioned::seconds(job.started_at),
         ended_at: job.ended_at.map(unversioned::seconds),
     }
+}
+
+fn warnings(state: &State, job: &Job) -> Vec<String> {
+    let Some(backup) = job.backup.as_ref().filter(|_| job.kind.switches()) else {
+        return Vec::new();
+    };
+    let mut found = Vec::from_iter(
+        backup.verify_error.as_ref().map(|it| format!("failed its verification: {it}")),
+    );
+    found.extend(backup.abandoned_by.map(|id| format!("holds data that job {id} gave up")));
+    if job.kind != JobKind::Clone {
+        let owners = state.service(&job.service).zip(backup.framework_id.as_ref());
+        if backup.instance() != job.instance() {
+            found.push(format!("is of another instance, {}", backup.instance()));
+        } else if owners.is_some_and(|(service, id)| service.framework_id != *id) {
+            found.push("is of an earlier service with this name".to_owned());
+        }
+    }
+    let lacking = job.volumes.keys().filter(|name| !backup.volumes.contains(*name));
+    found.extend(lacking.map(|name| format!("lacks volume '{name}', which will be empty")));
+    found.iter().map(|it| format!("backup {} {it}", backup.id)).collect()
 }
 
 /// Returns the reason that a running job makes no progress. Only the leader can tell.

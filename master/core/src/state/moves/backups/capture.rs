@@ -201,12 +201,15 @@ impl State {
             None => format!("{name}/{instance}"),
         };
         let manifest = Manifest { level: definition.required_level(), index, definition };
+        let mut listed = self.catalog(role, name, index).into_iter().flat_map(Catalog::backups);
         let capture = Capture {
             instance,
             token: format!("{}-{}", job.id, job.started_at.as_nanos()),
             volumes: volumes.clone(),
             max_pause_ms: policy.max_pause_ms.unwrap_or(MAX_PAUSE_MS),
             command: policy.command.clone(),
+            has_backups: listed
+                .any(|it| it.repository.target == policy.to && it.repository.path == path),
             manifest: serde_json::to_string(&manifest).expect("all keys of its maps are strings"),
         };
         job.assign(policy.repository(path), WorkKind::Backup(capture));
