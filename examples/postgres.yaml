@@ -17,7 +17,9 @@ files:
 init:
   # The rename keeps an interrupted initdb from being taken for a database.
   - command: |
+      rm -f $PGDATA/postmaster.pid  # a clone has that of its original
       [ -d $PGDATA ] && exit
+      [ $HOLDFAST_START != restart ] || { echo "$PGDATA is missing" >&2; exit 1; }
       rm -rf $PGDATA.new
       printenv PGPASSWORD | $(pg_config --bindir)/initdb $PGDATA.new -U postgres -E UTF8 --pwfile /dev/stdin &&
         mv $PGDATA.new $PGDATA
