@@ -89,7 +89,7 @@ impl AgentClient {
     pub(crate) fn failure(&self, error: &reqwest::Error) -> Failure {
         let text = format!("agent {}: {}", self.base, root_cause(error));
         if tls::reason(error).is_some() {
-            let hint = "if the agents have no certificates, pass --agent-plaintext";
+            let hint = "see `holdfast doctor`; if agents have no TLS, pass --agent-plaintext";
             return Failure::Refused(format!("{text}\n{DETAIL_INDENT}next: {hint}"));
         }
         Failure::Refused(text)

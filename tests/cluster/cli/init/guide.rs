@@ -97,6 +97,14 @@ async fn hosts_and_teams_change_without_a_restart() {
     cluster.wait_for("token list", &format!("{id}  expired"), 1).await;
     cluster.check_refusals(&used, &expired);
 
+    // A copy of the machine would send the same request.
+    let line = cluster.join_line(
+        "127.0.0.1",
+        &cluster.work.run("token create --host 127.0.0.9"),
+        "joined",
+    );
+    cluster.work.assert_fails(&line, "still runs on 127.0.0.6");
+    cluster.stop("agent", "joined");
     cluster.replay("Change an agent's address", "127.0.0.8", " --certificate-ttl 5s");
     cluster.wait_for("agent list", "127.0.0.8", 1).await;
     // The agent stays off until its certificate has expired.

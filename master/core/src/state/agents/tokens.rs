@@ -28,6 +28,15 @@ impl Token {
     }
 }
 
+impl Agent {
+    /// Returns whether the agent has this address or host name.
+    #[must_use]
+    pub fn is_on(&self, host: &str) -> bool {
+        let is_host = |it: &String| it.trim_matches(['[', ']', '.']).eq_ignore_ascii_case(host);
+        is_host(&self.info.host) || is_host(&self.info.hostname)
+    }
+}
+
 impl State {
     /// Returns all tokens, by id.
     pub fn tokens(&self) -> impl Iterator<Item = &Token> {
@@ -119,10 +128,8 @@ impl State {
         if let [agent, _, ..] = self.agents_bound_to(Some(principal)).as_slice() {
             return Err(TokenRefusal::SharedPrincipal(agent.id.clone()));
         }
-        let is_host = |it: &String| it.trim_matches(['[', ']', '.']).eq_ignore_ascii_case(host);
         let mut others = self.agents().filter(|it| it.principal.as_ref() != Some(principal));
-        if let Some(agent) = others.find(|it| is_host(&it.info.host) || is_host(&it.info.hostname))
-        {
+        if let Some(agent) = others.find(|it| it.is_on(host)) {
             return Err(TokenRefusal::AgentHost(host.to_owned(), agent.id.clone()));
         }
         match self.token_of_host(host).filter(|it| it.principal.as_ref() != Some(principal)) {

@@ -100,6 +100,8 @@ pub enum TokenRefusal {
     TooMany(usize),
     #[error("the masters cannot issue certificates: {0}")]
     NoIssuer(String),
+    #[error("this host would take the identity of agent {0}, which still runs on {1}")]
+    StillRunning(AgentId, String),
 }
 
 impl TokenRefusal {
@@ -120,6 +122,9 @@ impl TokenRefusal {
             Self::OtherSource(..) => "Name the host with `holdfast token create --host`",
             Self::SharedPrincipal(_) => "Give it one with `holdfast agent set-principal`",
             Self::InUse(_) => "Remove the agent with `holdfast agent gone`, which revokes it",
+            Self::StillRunning(..) => {
+                "Stop that agent first; on a copy of its machine, remove its key and work directory"
+            }
             Self::TooMany(_) => "Use them, or wait until they expire",
             Self::NoIssuer(_) => "Run `holdfast init renew`, and copy the masters' files",
         }

@@ -2,13 +2,14 @@
 //! from the signing request.
 
 use std::net::{IpAddr, SocketAddr};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use axum::response::Response;
 use http::header::AUTHORIZATION;
 use resources::types::id::Principal;
 use schema::{CertificateChain, JoinRequest, JoinResponse, RenewCertificate};
 use tls::join::{Issued, Issuer, JoinToken, SigningRequest};
+use tokio::net::TcpStream;
 
 use super::issuer::{self, IssuerFiles};
 use super::{body, check_not_master, propose, refused, wall_time};
@@ -16,9 +17,11 @@ use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
-use crate::leader::Consistency;
+use crate::leader::{Consistency, View};
 use crate::state::State;
 use crate::state::agents::tokens::{AGENT_PREFIX, Token, TokenCommand, TokenRefusal, TokenUse};
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) async fn authorities(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
     let found = issuer::authorities(&app.config.identities).await;
@@ -46,11 +49,14 @@ pub(crate) async fn join(app: &App, request: &mut ApiRequest) -> Result<Response
         TokenCommand::Use(TokenUse { id: id.clone(), digest, host: host.clone(), key, previous });
 
     // Every check comes before the proposal, so that a refusal does not use up the token.
-    State::clone(&view.state).change_token(wall_time(), &command).map_err(refuse)?;
+    let mut draft = State::clone(&view.state);
+    draft.change_token(wall_time(), &command).map_err(refuse)?;
     check_not_master(app, &host).map_err(refuse)?;
     if token.host.is_none() {
         check_source(address, &request.source.0).map_err(refuse)?;
     }
+    let principal = draft.token(&id).and_then(|it| it.principal.as_ref());
+    check_has_left(&view, principal, &host).await.map_err(refuse)?;
     let files = IssuerFiles::load(&app.config.identities).await.map_err(refuse)?;
     propose(app, request, command).await?;
 
@@ -77,6 +83,24 @@ async fn previous_principal(
     }
     let principal = app.config.authenticator.agent(request.header(AUTHORIZATION)).await;
     Ok(principal.ok().flatten().filter(|it| it.as_str().starts_with(AGENT_PREFIX)))
+}
+
+/// A copy of an agent's machine must not replace the original, whose tasks would then run twice.
+/// A session outlasts a change of address, so the old address must also answer.
+async fn check_has_left(
+    view: &View,
+    principal: Option<&Principal>,
+    host: &str,
+) -> Result<(), TokenRefusal> {
+    let agent = view.state.agents().find(|it| it.principal.as_ref() == principal);
+    let Some(agent) = agent.filter(|it| view.is_connected(&it.id) && !it.is_on(host)) else {
+        return Ok(());
+    };
+    let address = (agent.info.host.trim_matches(['[', ']']), agent.info.port);
+    match tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await {
+        Ok(Ok(_)) => Err(TokenRefusal::StillRunning(agent.id.clone(), agent.info.host.clone())),
+        Ok(Err(_)) | Err(_) => Ok(()),
+    }
 }
 
 /// A host proves its address by connecting from it. One machine has all loopback addresses.
