@@ -113,8 +113,14 @@ fn show(output: Output, status: &Reply<RestoreStatus>) -> Result<(), Failure> {
     }
     for conflict in &status.conflicts {
         lines.push("choose the current copy:".to_owned());
-        for CandidateCopy { role, volume_id, agent_id, has_instance, .. } in &conflict.copies {
-            let note = if *has_instance { "  # has the instance's CPUs and memory" } else { "" };
+        for CandidateCopy { role, volume_id, agent_id, has_instance, in_trash } in &conflict.copies
+        {
+            let note = match (has_instance, in_trash) {
+                (true, false) => "  # has the instance's CPUs and memory",
+                (true, true) => "  # has the instance's CPUs and memory, but was not in use",
+                (false, true) => "  # was not in use",
+                (false, false) => "",
+            };
             let command = format!("holdfast restore keep {role}/{volume_id} --agent {agent_id}");
             lines.push(format!("{DETAIL_INDENT}{command}{note}"));
         }

@@ -406,3 +406,20 @@ fn recovery_skips_the_backups_of_data_that_was_given_up() {
     world.back_up();
     assert_eq!(recovered_from(&mut world), 3);
 }
+
+#[test]
+fn restored_masters_need_no_choice_among_the_trash_of_a_deleted_service() {
+    let mut world = single();
+    world.start_job(JobAction::Restore(NEWEST)).unwrap();
+    world.complete_jobs();
+    world.request(ServiceAction::Delete { deletes_volumes: true }).unwrap();
+    world.settle();
+    let older = world.state.clone();
+    // Orders after the backup put every volume of the agent in doubt.
+    world.deploy(&json!({"volumes": []}));
+    world.request(ServiceAction::Delete { deletes_volumes: true }).unwrap();
+    world.settle();
+    let lost = world.restore(older);
+    (0..3).for_each(|number| world.rejoin(&lost, number));
+    assert_eq!(world.finish(false), Ok(()));
+}

@@ -49,6 +49,11 @@ pub struct VolumeCopy {
     is_left_by_move: bool,
 }
 
+/// Returns whether there are several copies, unless all were given up, as by a deleted service.
+pub(super) fn has_rivals(copies: &[VolumeCopy]) -> bool {
+    copies.len() > 1 && copies.iter().any(|it| !it.is_given_up)
+}
+
 /// Reduces the copies of one volume to those that an operator must choose from, if any.
 fn conflict(mut copies: Vec<VolumeCopy>) -> Option<Vec<VolumeCopy>> {
     copies.retain(|it| it.is_changed || !it.is_given_up);
@@ -58,9 +63,9 @@ fn conflict(mut copies: Vec<VolumeCopy>) -> Option<Vec<VolumeCopy>> {
     }
     // A move that finished after the backup may have made its leftover the only copy.
     let is_needed = |it: &VolumeCopy| it.is_given_up && (it.has_instance || it.is_left_by_move);
-    let is_in_doubt = copies.len() > 1 || copies.iter().any(is_needed);
+    let is_in_doubt = has_rivals(&copies) || copies.iter().any(is_needed);
     // Serial numbers decide nothing, because a later volume may be that of an unfinished job.
-    copies.sort_by_key(|it| !it.has_instance);
+    copies.sort_by_key(|it| (!it.has_instance, it.is_given_up));
     (is_in_doubt && copies.iter().any(|it| it.is_changed)).then_some(copies)
 }
 

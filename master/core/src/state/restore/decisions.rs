@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use resources::types::id::{AgentId, LogIndex};
 
-use super::VolumeCopy;
+use super::copies::{VolumeCopy, has_rivals};
 use crate::state::agents::reconcile::ReconcileRefusal;
 use crate::state::command::restore::RestoreCommand;
 use crate::state::command::{Code, Effect, Rejection, Response};
@@ -154,9 +154,9 @@ impl State {
             return Err(refusal(&agent.id, reason));
         }
         // Unrelated volumes may share an id, but the copies of an instance's volume are related.
-        // A single leftover may stay in the trash: its volume may have been deleted on purpose.
+        // Leftovers may stay in the trash: their volume may have been deleted on purpose.
         let needs_choice = |copies: &Vec<VolumeCopy>| {
-            !is_forced || copies.len() > 1 || copies.iter().any(|it| it.has_instance)
+            !is_forced || has_rivals(copies) || copies.iter().any(|it| it.has_instance)
         };
         let mut copies = self.restore_conflicts().into_iter().filter(needs_choice).flatten();
         let Some(copy) = copies.find(|it| !is_forced || owner(&it.volume).is_some()) else {
