@@ -35,7 +35,10 @@ pub(crate) async fn run(client: &mut Client, output: Output) -> Result<(), Failu
         (_, None) => Err(Failure::NoLeader("no master that was asked knows a leader".to_owned())),
         (0, Some(_)) if output.is_data() => Ok(()),
         (0, Some(_)) => {
-            let (masters, agents) = (cluster.masters.len(), cluster.agent_count);
+            let (masters, agents) = (
+                cluster.masters.iter().filter(|it| it.response.is_ok()).count(),
+                cluster.agent_count,
+            );
             let verdict = match count(Severity::Warning) {
                 0 => "all is well".to_owned(),
                 1 => "found 1 warning".to_owned(),

@@ -119,6 +119,13 @@ pub(crate) fn print_line(text: &str) -> Result<(), Failure> {
     print(&(escape::line(text) + "\n"))
 }
 
+/// Prints warnings to standard error.
+pub(crate) fn print_warnings(warnings: &[String]) {
+    for warning in warnings {
+        eprintln!("warning: {}", escape::line(warning.clone()));
+    }
+}
+
 /// Whether standard output is still open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pipe {

@@ -3,6 +3,7 @@
 use clap::Args;
 use reqwest::Method;
 use schema::mesos::{Raw, Task, Tasks};
+use schema::routes;
 use serde_json::Value;
 
 use super::has_ended;
@@ -27,7 +28,24 @@ pub(crate) struct Selector {
 impl Selector {
     /// Returns the task's entry in `/tasks`.
     pub(super) async fn find(&self, client: &mut Client) -> Result<Raw<Task>, Failure> {
-        choose(&all(client, self.framework.as_deref()).await?, &self.task).cloned()
+        choose(&self.candidates(client).await?, &self.task).cloned()
+    }
+
+    /// Leaves out the task that a recovered or replaced instance still has on an absent agent.
+    async fn candidates(&self, client: &mut Client) -> Result<Vec<Raw<Task>>, Failure> {
+        let mut tasks = all(client, self.framework.as_deref()).await?;
+        if matches!(choose(&tasks, &self.task), Err(Failure::Usage(_)))
+            && let Some((name, _)) = self.task.rsplit_once('-')
+            && let Ok(service) = client.get(routes::get_service(name)).await
+        {
+            let current: Vec<_> = service.instances.iter().flat_map(|it| &it.task_id).collect();
+            tasks.retain(|it| {
+                it.framework_id != service.framework_id
+                    || has_ended(it)
+                    || current.contains(&&it.id)
+            });
+        }
+        Ok(tasks)
     }
 }
 
@@ -48,7 +66,7 @@ impl Locator {
         client: &mut Client,
         only_ended: bool,
     ) -> (Result<(Raw<Task>, AgentClient), Failure>, bool) {
-        let Selector { task: name, framework } = &self.selector;
+        let name = &self.selector.task;
         let pick = |tasks: Vec<Raw<Task>>| {
             if only_ended { choose_ended(tasks, name) } else { choose(&tasks, name).cloned() }
         };
@@ -57,7 +75,7 @@ impl Locator {
             return (of_agent(&agent).await.and_then(pick).map(|task| (task, agent)), true);
         }
         let read = async |client: &mut Client| {
-            let task = pick(all(client, framework.as_deref()).await?)?;
+            let task = pick(self.selector.candidates(client).await?)?;
             client.agent(&task.slave_id).await.map(|agent| (task, agent))
         };
         match Box::pin(client.read_or_stale(read)).await {

@@ -12,7 +12,7 @@ use crate::cli::commands::service::{CRASH_LOOP_FAILURES, service_of};
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{self, Mutation};
 use crate::cli::output::abbreviate::shorten;
-use crate::cli::output::{Output, cell, escape, print_result, row, time};
+use crate::cli::output::{Output, cell, print_result, print_warnings, row, time};
 use crate::cli::resolve::agent;
 use crate::cli::resolve::volume::VolumeSelector;
 use crate::exit::Failure;
@@ -239,13 +239,6 @@ fn check_finished(job: &MoveStatus) -> Result<(), Failure> {
             "move {number} is still {}; see: holdfast move inspect {number}",
             job.reason.as_deref().unwrap_or("running")
         ))),
-    }
-}
-
-/// Prints the warnings of a dry run.
-pub(crate) fn print_warnings(warnings: &[String]) {
-    for warning in warnings {
-        eprintln!("warning: {}", escape::line(warning.clone()));
     }
 }
 

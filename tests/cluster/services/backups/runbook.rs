@@ -86,6 +86,7 @@ async fn a_service_survives_the_loss_of_a_disk_an_agent_the_majority_and_the_clu
     it.replay("An agent is lost").await;
     assert_eq!(it.starts(), ["db-0 saved saved"]);
     assert_ne!(it.agent().await, lost);
+    assert_eq!(it.run("task exec db-0 -- cat data/row").trim(), "saved");
 
     it.dev.cluster.start(Member::Agent(lost)).unwrap();
     it.until("doctor -o json", |text| text.contains("volume_superseded")).await;
