@@ -87,6 +87,8 @@ pub(crate) struct LeaderContact {
     is_watcher_waiting: AtomicBool,
     received: Notify,
     invalidated: Notify,
+    /// The last term in which this node has led.
+    led_term: AtomicU64,
     /// The last term in which this node resigned as leader.
     resigned_term: AtomicU64,
     /// Deadline of the last known leadership transfer.
@@ -118,6 +120,11 @@ impl LeaderContact {
             return;
         }
         let (term, leader) = (vote.leader_id().term(), *vote.leader_id().node_id());
+        // When a partition heals, the messages of the leader that this node replaced still arrive.
+        // Their delay must not count as jitter, which would slow down the next failover.
+        if term < self.led_term.load(Ordering::Acquire) {
+            return;
+        }
         {
             let mut last = self.last.lock();
             if last.is_some_and(|last| last.term > term) {
@@ -217,6 +224,9 @@ impl LeadershipWatcher {
             leader_contact.is_watcher_waiting.store(true, Ordering::Release);
             let (leadership, deadline) =
                 current_leadership(&metrics.borrow_and_update(), leader_contact, self.timeout);
+            if let Leadership::Leading { term } = leadership {
+                leader_contact.led_term.store(term.0, Ordering::Release);
+            }
             self.publish(leadership);
             let expired = async {
                 match deadline {
@@ -269,5 +279,23 @@ fn current_leadership<M: Machine>(
             (following, Some(deadline))
         }
         _ => (Leadership::Unknown { term: Term(term) }, None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn late_messages_of_a_replaced_leader_add_no_allowance() {
+        let ms = Duration::from_millis;
+        for (led_term, expected) in [(0, 2_000), (2, 0)] {
+            let (contact, vote) = (LeaderContact::default(), Vote::new_committed(1, 7));
+            contact.record(&vote, 1);
+            contact.led_term.store(led_term, Ordering::Release);
+            tokio::time::advance(ms(625)).await;
+            contact.record(&vote, 1);
+            assert_eq!(contact.latest().unwrap().gaps.allowance(ms(100), ms(0)), ms(expected));
+        }
     }
 }
