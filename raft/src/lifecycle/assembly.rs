@@ -437,7 +437,7 @@ impl<M: Machine> Parts<M> {
             lease: config.lease(),
             timeout_min: config.election_timeout,
             heartbeat: config.heartbeat,
-            yielded: None.into(),
+            early_role: parking_lot::Mutex::default(),
             dialer: self.dialer.clone(),
             timeout: config.election_timeout_max(),
             disk_reserve: self.disk_reserve.clone(),

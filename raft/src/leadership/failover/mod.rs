@@ -26,7 +26,6 @@ use openraft::raft::TransferLeaderRequest;
 use openraft::vote::RaftLeaderId;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 use crate::adapter::types::{Raft, Types, Vote};
 use crate::health::disk_reserve::DiskReserve;
@@ -55,8 +54,7 @@ pub(crate) struct Failover<M: Machine> {
     /// The shortest election timeout.
     pub(crate) timeout_min: Duration,
     pub(crate) heartbeat: Duration,
-    /// The start of the last silence in which this node left the early election to a lower id.
-    pub(crate) yielded: Mutex<Option<Instant>>,
+    pub(crate) early_role: Mutex<silence::EarlyRole>,
     pub(crate) dialer: Dialer<M>,
     pub(crate) disk_reserve: Arc<DiskReserve>,
     pub(crate) raft: Raft<M>,

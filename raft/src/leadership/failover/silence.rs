@@ -36,6 +36,25 @@ struct VoterState {
     configs: Vec<BTreeSet<u64>>,
 }
 
+/// This node's part in the early election of one silence. Two candidates that grant each other's
+/// pre-vote would split the vote, so a node campaigns or yields to a lower id, but never both.
+#[derive(Debug, Default)]
+pub(crate) struct EarlyRole(Option<(Instant, Role)>);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Role {
+    Candidate,
+    Voter,
+}
+
+impl EarlyRole {
+    /// Takes a role for the silence that began at `since`. Fails if it has the other one.
+    fn take(&mut self, since: Instant, role: Role) -> bool {
+        self.0.take_if(|(at, _)| *at != since);
+        self.0.get_or_insert((since, role)).1 == role
+    }
+}
+
 impl<M: Machine> Failover<M> {
     /// Handles each silence of a leader once. Never returns.
     pub(crate) async fn watch_silence(self: Arc<Self>) {
@@ -98,14 +117,18 @@ impl<M: Machine> Failover<M> {
         let may_campaign = || {
             self.is_silent_since(contact)
                 && self.is_eligible()
-                && *self.yielded.lock() != Some(contact.at)
+                && self.early_role.lock().0 != Some((contact.at, Role::Voter))
         };
         while may_campaign() {
             let (state, began) = (self.voter_state(contact).await?, Instant::now());
             let is_granted = self.early_pre_vote(&state, &voters, contact.leader).await;
             // The pre-vote has measured a round trip. On a slow link, this is not yet the time.
             let is_due = Instant::now() >= self.suspicion_time(contact, began.elapsed());
-            if is_granted && is_due && may_campaign() {
+            if is_granted
+                && is_due
+                && may_campaign()
+                && self.early_role.lock().take(contact.at, Role::Candidate)
+            {
                 let (leader, silence) = (contact.leader, contact.at.elapsed());
                 tracing::info!(leader, ?silence, "a quorum lost the leader; starting an election");
                 // The core ignores this if its vote has changed meanwhile.
@@ -155,11 +178,9 @@ impl<M: Machine> Failover<M> {
         let is_granted = candidate.term() > contact.term
             && request.last_log_id >= state.last_log
             && self.is_silent_since(&contact)
-            && Instant::now() >= self.suspicion_time(&contact, Duration::ZERO);
-        // Two candidates that grant each other's pre-vote would split the vote.
-        if is_granted && *candidate.node_id() < self.id {
-            *self.yielded.lock() = Some(contact.at);
-        }
+            && Instant::now() >= self.suspicion_time(&contact, Duration::ZERO)
+            && (*candidate.node_id() > self.id
+                || self.early_role.lock().take(contact.at, Role::Voter));
         is_granted.then(|| VoteResponse::new(state.vote, state.last_log, true))
     }
 
@@ -179,5 +200,19 @@ impl<M: Machine> Failover<M> {
             // Fails only when the core has stopped.
             drop(self.raft.trigger().elect(true).await);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_role_holds_until_the_next_silence() {
+        let (mut role, start) = (EarlyRole::default(), Instant::now());
+        assert!(role.take(start, Role::Candidate) && !role.take(start, Role::Voter));
+        let next = start + STAGGER;
+        assert!(role.take(next, Role::Voter) && role.take(next, Role::Voter));
+        assert!(!role.take(next, Role::Candidate));
     }
 }
