@@ -1,5 +1,6 @@
 """Drops the leader's packets in a cluster on separate hosts, and measures how soon each part follows
-the next leader. Start it with `tests/workloads/run HOLDFAST silent-leader [ROUNDS]`."""
+the next leader. Start it with `tests/workloads/run HOLDFAST silent-leader [ROUNDS]`. With
+`killed-leader`, the leader's process gets SIGKILL instead."""
 
 import base64
 import json
@@ -79,7 +80,7 @@ def deploy() -> None:
     hosts.holdfast("service apply -f - --wait", input=json.dumps(definition))
 
 
-def measure(agent: str, role: str, due: float) -> tuple[float, list[float]]:
+def measure(agent: str, role: str, due: float, kills: bool) -> tuple[float, list[float]]:
     """Cuts the leader off at the time `due`. Returns the actual time, and one for each of `TITLES`."""
     masters = {host: Master(host) for host in hosts.MASTERS}
 
@@ -89,10 +90,14 @@ def measure(agent: str, role: str, due: float) -> tuple[float, list[float]]:
     time_of(lambda: len(leaders()) == 1, 0.05)
     leader, before = leaders()[0], instances()
     del masters[leader]
+    pid = int(hosts.output("ip", "netns", "pids", leader))
     time.sleep(max(0, due - time.monotonic()))
     begin = time.monotonic()
-    # The link stays up, so neither side gets an error.
-    hosts.output("ip", "link", "set", f"v{leader}", "nomaster")
+    if kills:
+        os.kill(pid, signal.SIGKILL)
+    else:
+        # The link stays up, so neither side gets an error.
+        hosts.output("ip", "link", "set", f"v{leader}", "nomaster")
     os.kill(min(before), signal.SIGKILL)
     call = f"reservation create --agent {agent} --role bench --resources mem:1 --wait -o json"
     with ThreadPoolExecutor(len(TITLES)) as pool:
@@ -102,7 +107,11 @@ def measure(agent: str, role: str, due: float) -> tuple[float, list[float]]:
             pool.submit(time_of, lambda: instances() - before, 0.02),
             pool.submit(time_of, lambda: f'"{role}"' in Path("events").read_text(), 0.02),
         ]
-    hosts.output("ip", "link", "set", f"v{leader}", "master", "br0")
+    if kills:
+        hosts.boot(leader)
+        hosts.until(lambda: hosts.holdfast(f"status --master {leader}:5050"))
+    else:
+        hosts.output("ip", "link", "set", f"v{leader}", "master", "br0")
     hosts.require(len(instances() & before) == INSTANCES - 1, "another instance has stopped")
     return begin, [wait.result() for wait in waits]
 
@@ -111,7 +120,7 @@ def term() -> int:
     return max(int(Master(host).status()["term"]) for host in hosts.MASTERS)
 
 
-def main(folder: str, _name: str, rounds: str = "20") -> None:
+def main(folder: str, name: str, rounds: str = "20") -> None:
     os.chdir(folder)
     del hosts.AGENTS[2:]
     hosts.create()
@@ -123,11 +132,11 @@ def main(folder: str, _name: str, rounds: str = "20") -> None:
     results, written_at = [], time.monotonic()
     # Round 0 only provides the failover that precedes round 1.
     for number in range(int(rounds) + 1):
-        begin, times = measure(agent, f"round{number}", written_at + INTERVAL_SECONDS)
+        begin, times = measure(agent, f"round{number}", written_at + INTERVAL_SECONDS, name == "killed-leader")
         results.append([round((at - begin) * 1000) for at in times])
         print(f"round {number}, after {begin - written_at:.1f} s: {results[-1]} ms", file=sys.stderr)
         written_at = times[0]
-    print("| From the silence of the leader to | Median | Range |\n|---|---|---|")
+    print("| From the failure of the leader to | Median | Range |\n|---|---|---|")
     for title, values in zip(TITLES, zip(*results[1:], strict=True), strict=True):
         print(f"| {title} | {statistics.median(values):,.0f} ms | {min(values):,} to {max(values):,} ms |")
     print(f"{len(results)} failovers took {term() - first_term} terms")
