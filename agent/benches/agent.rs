@@ -338,8 +338,8 @@ async fn restart(folder: &Path) {
 
 /// Repeatedly kills the leader and elects another master after that one has rejected the agent.
 async fn failover(folder: &Path) {
-    let free = || async { TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap() };
-    let addresses = [free().await, free().await, free().await];
+    let addresses: [SocketAddr; 3] =
+        std::array::from_fn(|_| test_support::ports::free_address().parse().unwrap());
     let mut master = MockMaster::start(1, addresses[0]).await;
     let _agent = Process::start(&folder.join("failover"), &addresses);
     master.registered().await;

@@ -294,10 +294,7 @@ async fn a10_lost_registrations_are_repeated() {
 /// the new leader is still found.
 #[tokio::test]
 async fn hint_to_a_dead_leader_does_not_hold_up_the_search() {
-    let dead = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = dead.local_addr().unwrap().port();
-    drop(dead);
-    let dead = Address { host: "127.0.0.1".to_owned(), port };
+    let dead: Address = test_support::ports::free_address().parse().unwrap();
     let mut first = MockMaster::start(Behaviour::Follow(Some(dead.clone()))).await;
     let second = MockMaster::start(Behaviour::Follow(Some(dead.clone()))).await;
     let masters = vec![dead, first.address.clone(), second.address.clone()];

@@ -277,9 +277,7 @@ mod tests {
 
     #[tokio::test]
     async fn refused_connection_is_not_executed() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        drop(listener);
+        let address = test_support::ports::free_address();
         let client = Client::new(None).unwrap();
         let outcome = client.call(&address, &serde_json::json!({"type": "GET_HEALTH"})).await;
         assert_eq!(outcome, Outcome::NotExecuted { leader: None });

@@ -7,7 +7,7 @@
 //! were before it.
 
 use std::fs;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -221,8 +221,11 @@ fn add_agent(fixture: &mut Fixture) -> anyhow::Result<usize> {
         let path = dir.join(name).into_os_string().into_string();
         path.map_err(|path| anyhow::anyhow!("{} is not UTF-8", path.display()))
     };
-    let http = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
     let first = fixture.cluster.layout().agents.first().context("an agent")?.clone();
+    // Not an ephemeral port, which any connection could take while the agent is down.
+    let last: SocketAddr = fixture.cluster.layout().agents.last().unwrap_or(&first).http.parse()?;
+    let mut above = (last.port()..=u16::MAX).skip(1).map(|port| SocketAddr::new(last.ip(), port));
+    let http = above.find(|it| TcpListener::bind(it).is_ok()).context("no free port")?.to_string();
     let work_dir = path_of("drill-agent")?;
     disk::remove(Path::new(&work_dir))?;
     fs::create_dir_all(&work_dir)?;

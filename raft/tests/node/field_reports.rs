@@ -12,8 +12,9 @@ use raft::{
 use raft_test_support::register::{Register, padded, put};
 use resources::types::id::{LogIndex, MasterId};
 use resources::types::time::Timestamp;
+use test_support::ports::free_address;
 
-use crate::harness::{Cluster, config, eventually, free_address, with_timeout};
+use crate::harness::{Cluster, config, eventually, with_timeout};
 use crate::membership::{add, leader, other_than, promote_when_ready, roles, voters, write};
 
 fn snapshots_every(snapshot_entries: u64) -> Limits {

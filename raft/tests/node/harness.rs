@@ -2,10 +2,7 @@
 //! runtime, so that it can be killed: its sockets close without a graceful shutdown.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::net::TcpListener;
-use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use raft::adapter::env::{OsDisk, OsNetwork};
@@ -16,6 +13,7 @@ use raft_test_support::register::{Register, put};
 use raft_test_support::stall::{Gate, StallingDisk};
 use resources::types::id::{MasterId, Term};
 use tempfile::TempDir;
+use test_support::ports::free_address;
 use tokio::runtime::{Builder, Runtime};
 
 /// A timeout far above what any test needs, so that only a bug triggers it.
@@ -44,27 +42,6 @@ impl Drop for Cluster {
 /// Builds a single-threaded runtime, so that during a kill no task can react to the end of another.
 fn runtime() -> Runtime {
     Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
-}
-
-static PORTS: AtomicU16 = AtomicU16::new(0);
-/// Lock files of the ports in use, held until the process exits.
-static PORT_LOCKS: Mutex<Vec<File>> = Mutex::new(Vec::new());
-
-/// Returns an unused address below the ports of tasks. A lock file keeps other test processes
-/// off the port while nothing listens on it.
-pub(crate) fn free_address() -> String {
-    for _ in 0..4_000 {
-        let next = u32::from(PORTS.fetch_add(1, Ordering::Relaxed));
-        let port = 29_000 + (std::process::id() * 7 + next) % 2_000;
-        let lock = std::env::temp_dir().join(format!("holdfast-test-ports-{port}"));
-        let lock = File::create(lock).unwrap();
-        let address = format!("127.0.0.1:{port}");
-        if lock.try_lock().is_ok() && TcpListener::bind(&address).is_ok() {
-            PORT_LOCKS.lock().unwrap().push(lock);
-            return address;
-        }
-    }
-    panic!("no free port");
 }
 
 pub(crate) fn config(

@@ -14,9 +14,10 @@ use resources::types::id::{LogIndex, MasterId};
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
+use test_support::ports::free_address;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::harness::{config, eventually, free_address};
+use crate::harness::{config, eventually};
 
 /// The next version of the register, which adds a command that doubles a value.
 #[derive(Default, Clone)]

@@ -8,8 +8,9 @@ use raft::{Limits, Node, NodeConfig, StartError};
 use raft_test_support::register::{Register, put};
 use resources::types::id::MasterId;
 use tempfile::TempDir;
+use test_support::ports::free_address;
 
-use crate::harness::{config, free_address};
+use crate::harness::config;
 
 struct SingleNode {
     dir: TempDir,

@@ -3,10 +3,12 @@
 //!
 //! - `authority`: a certificate authority
 //! - `damage`: corrupted input for decoders
+//! - `ports`: unused addresses
 //! - `restic`: repositories for backups
 
 pub mod authority;
 pub mod damage;
+pub mod ports;
 pub mod restic;
 
 use std::io::Write as _;

@@ -18,6 +18,7 @@ use resources::set::Resources;
 use resources::types::id::{AgentId, CheckpointId, MasterId, OperationId, Principal, Seq};
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
+use test_support::ports::free_address;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
@@ -133,11 +134,6 @@ async fn leader(masters: &[Master]) -> usize {
     let (won, position, _) = within(futures::future::select_all(waits)).await;
     won.unwrap();
     position
-}
-
-/// Returns an unused address. A master keeps its address across restarts.
-fn free_address() -> String {
-    std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
 }
 
 async fn within<F: Future>(future: F) -> F::Output {

@@ -17,6 +17,7 @@ use resources::types::id::{AgentId, CheckpointId, Seq};
 use resources::types::role::Role;
 use serde_json::Value;
 use tempfile::TempDir;
+use test_support::ports::free_address;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
@@ -53,17 +54,18 @@ impl Cluster {
     /// Configures `members` masters with `extra_flags`, and starts the first `started`.
     pub(crate) async fn start(members: usize, started: usize, extra_flags: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let ports = free_ports(2 * members);
+        let peer_addresses: Vec<String> = (0..members).map(|_| free_address()).collect();
         let peers: Vec<String> =
-            (0..members).map(|n| format!("{}=127.0.0.1:{}", n + 1, ports[members + n])).collect();
+            (0..members).map(|n| format!("{}={}", n + 1, peer_addresses[n])).collect();
         let peers = peers.join(",");
         let mut cluster = Self { addresses: Vec::new(), _folder: folder, masters: Vec::new() };
-        for (n, port) in ports.iter().take(started).enumerate() {
+        for (n, peer_address) in peer_addresses.iter().take(started).enumerate() {
+            let address = free_address();
             let work_dir = cluster._folder.path().join(format!("m{n}"));
             let args = [
                 format!("--id={}", n + 1),
-                format!("--listen=127.0.0.1:{port}"),
-                format!("--peer-listen=127.0.0.1:{}", ports[members + n]),
+                format!("--listen={address}"),
+                format!("--peer-listen={peer_address}"),
                 format!("--peers={peers}"),
                 format!("--work-dir={}", work_dir.display()),
             ];
@@ -76,7 +78,7 @@ impl Cluster {
             let flags =
                 CommandLine::try_parse_from(args).unwrap_or_else(|error| panic!("{error}")).flags;
             let config: Config = flags.into_config().unwrap();
-            cluster.addresses.push(format!("127.0.0.1:{port}"));
+            cluster.addresses.push(address);
             cluster.masters.push(tokio::spawn(async move {
                 master::run(config, None).await.unwrap_or_else(|error| panic!("{error}"));
             }));
@@ -128,12 +130,6 @@ pub(crate) async fn until_some<T>(
     tokio::time::timeout(DEADLINE, search)
         .await
         .unwrap_or_else(|_| panic!("timed out waiting for: {description}"))
-}
-
-fn free_ports(count: usize) -> Vec<u16> {
-    let sockets: Vec<_> =
-        (0..count).map(|_| std::net::TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    sockets.iter().map(|socket| socket.local_addr().unwrap().port()).collect()
 }
 
 /// Builds a client that does not follow redirects.
