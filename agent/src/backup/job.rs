@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -105,6 +105,15 @@ impl Job {
             Ok(Volume { name, resource, record, root: open_root(&path)?, path })
         };
         keys.into_iter().map(open).collect()
+    }
+
+    /// Returns the volume of this agent that contains a path without links.
+    pub(super) fn volume_around(&self, path: &Path) -> Option<VolumeKey> {
+        let (inventory, volumes) = (self.inventory(), &self.host().context.volumes);
+        inventory.volumes.iter().find_map(|(volume, _)| {
+            let root = volumes.path_of(volume).ok()?.canonicalize().ok()?;
+            VolumeKey::of(volume).filter(|_| path.starts_with(root))
+        })
     }
 
     /// Lets the step continue even if its volumes are destroyed.

@@ -22,8 +22,13 @@ use crate::exec::isolation::entry::Entry;
 const SUCCEEDED: &str = "succeeded";
 
 pub(super) async fn run(restic: &Restic<'_>, request: &Capture) -> io::Result<Snapshot> {
-    if let Target::Directory { device, .. } = restic.target {
-        restic.space.watch_if_shared(device);
+    if let Target::Directory { path, device } = &restic.target {
+        if let Some(volume) = restic.job.volume_around(path) {
+            return fail(format!(
+                "the target is inside volume {volume} and would be lost with it; change `backup.to`"
+            ));
+        }
+        restic.space.watch_if_shared(*device);
     }
     // A stopped instance cannot run its command, but its files can be copied without a pause.
     if let Some(script) = &request.command

@@ -26,3 +26,16 @@ fn missing_data_is_reported() {
     let warnings = stderr_of(&it.output("service restore db-0 --dry-run"));
     assert!(warnings.contains("backup 1 lacks volume 'log', which will be empty"), "{warnings}");
 }
+
+#[test]
+fn a_target_inside_a_volume_is_refused() {
+    let Some(it) = Operator::start(1, 1) else { return };
+    let volume =
+        format!("{}/volumes/roles/db/db-0-data", it.dev.cluster.layout().agents[0].work_dir);
+    fs::remove_dir_all(it.path("backups")).unwrap();
+    std::os::unix::fs::symlink(volume, it.path("backups")).unwrap();
+    it.run("secret set backup-key --role db --from-file backup-key.txt");
+    it.run("service apply -f db.yaml --wait");
+    it.fails("backup create db-0 --wait", "the target is inside volume");
+    assert!(!it.path("backups/db").exists());
+}

@@ -41,7 +41,8 @@ struct Operator {
 }
 
 fn start_cluster(home: &TempDir, masters: u16, agents: u16) -> DevCluster {
-    let allowed = format!("--agent-flag=backup-dirs={}", home.path().display());
+    // The parent also holds the agents' work directories.
+    let allowed = format!("--agent-flag=backup-dirs={}", home.path().parent().unwrap().display());
     // A leader that loses its quorum disconnects the agents, and jobs are refused without them.
     let timeout = format!("--master-flag=election-timeout={masters}s");
     DevCluster::start_with(masters, agents, &[&allowed, &timeout, "--master-flag=audit-trail-mb=8"])
