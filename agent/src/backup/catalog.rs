@@ -18,8 +18,6 @@ pub(super) const MANIFEST: &str = "holdfast.json";
 pub(super) const OUTPUT: &str = "output";
 /// Marks the snapshot with the manifest of a command's output. restic stores a stream alone.
 pub(super) const MANIFEST_TAG: &str = "holds=definition";
-/// Snapshots of one repository that a scan reports.
-const SNAPSHOTS_MAX: usize = 256;
 
 pub(super) fn job_tag(token: &str) -> String {
     format!("holdfast={token}")
@@ -134,7 +132,7 @@ pub(super) async fn scan(
         // Of several attempts of a job, the last is the one that was reported.
         let complete =
             all.iter().rev().filter(|it| it.complete().is_some() && jobs.insert(it.job()));
-        let complete: Vec<&Listed> = complete.take(SNAPSHOTS_MAX).collect();
+        let complete: Vec<&Listed> = complete.take(FoundRepository::SNAPSHOTS_MAX).collect();
         let Some(&newest) = complete.first() else { continue };
         let is_command = newest.tag("method") == Some(Method::Command.as_str());
         let holder = all

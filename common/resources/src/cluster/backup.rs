@@ -190,8 +190,13 @@ pub struct FoundRepository {
     pub instance: String,
     /// The manifest of its newest snapshot.
     pub manifest: String,
-    /// Its newest snapshots, at most 256, oldest first.
+    /// Its newest snapshots, oldest first.
     pub snapshots: Vec<Snapshot>,
+}
+
+impl FoundRepository {
+    /// Snapshots of one repository that a scan reports.
+    pub const SNAPSHOTS_MAX: usize = 256;
 }
 
 impl BackupWork {

@@ -175,8 +175,9 @@ fn scanned(job: &Job, work: &BackupWork, all: &[FoundRepository]) -> Result<Pass
         let Manifest { index, definition, .. } = read_manifest(job, repository)?;
         let volumes = definition.volumes.iter().map(|volume| volume.name.clone()).collect();
         let snapshots = repository.snapshots.iter().filter(|it| is_valid(it)).cloned().collect();
+        let is_truncated = repository.snapshots.len() >= FoundRepository::SNAPSHOTS_MAX;
         found.push((
-            Listing { index, path: repository.path.clone(), volumes, snapshots },
+            Listing { index, path: repository.path.clone(), volumes, snapshots, is_truncated },
             definition,
         ));
     }
@@ -195,7 +196,8 @@ fn scanned(job: &Job, work: &BackupWork, all: &[FoundRepository]) -> Result<Pass
         if listings.iter().all(|listing| listing.snapshots.len() < 2) {
             return Ok(failure(&format!("{} repositories are too many to list", listings.len())));
         }
-        for Listing { snapshots, .. } in &mut listings {
+        for Listing { snapshots, is_truncated, .. } in &mut listings {
+            *is_truncated = true;
             snapshots.drain(..snapshots.len() / 2);
         }
     }

@@ -302,4 +302,15 @@ fn new_cluster_gets_the_service_from_its_newest_repository() {
     assert_eq!(world.runs_on(), [agent(0)]);
     assert_eq!(world.back_up(), ["c-S0: back up db-0 to /mounted/db/db-0.8"]);
     assert_eq!(world.listed(), [5, 6, 9]);
+
+    // Backup 5 was captured at 70. Only a listing that covers that time shows that it is gone.
+    for (captures, is_listed) in [(60..61, true), (100..356, true), (355..356, false)] {
+        let snapshots = captures.map(snapshot).collect();
+        let all = vec![FoundRepository { snapshots, ..found("db/db-0", 0, good) }];
+        let scan = JobAction::Scan { repository: repository.clone(), agent_id: None };
+        world.start_job(scan).unwrap();
+        world.work(|_| WorkStatus::Scanned(all.clone()));
+        assert_eq!(world.listed().contains(&5), is_listed);
+    }
+    assert!(matches!(world.listed()[..], [6, 9, _]), "{:?}", world.listed());
 }

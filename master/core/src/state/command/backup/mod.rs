@@ -163,6 +163,8 @@ pub struct Listing {
     pub volumes: BTreeSet<String>,
     /// Its newest snapshots, oldest first.
     pub snapshots: Vec<Snapshot>,
+    /// Whether it may have older ones.
+    pub is_truncated: bool,
 }
 
 impl BackupCommand {

@@ -149,6 +149,26 @@ impl Catalog {
         })
     }
 
+    /// Drops the backups that a scanned repository no longer has, such as those that `keep` removed
+    /// after the snapshot that the masters were restored from.
+    fn drop_missing(&mut self, target: &str, listing: &Listing) {
+        let found = &listing.snapshots;
+        let Some((oldest, newest)) = found.first().zip(found.last()) else { return };
+        let start = if listing.is_truncated { oldest.captured_at_ms } else { 0 };
+        // A later backup may have been stored since the repository was listed.
+        let covered = start..newest.captured_at_ms;
+        for backup in self.entries.clone().values() {
+            let is_missing = backup.repository.target == target
+                && backup.repository.path == listing.path
+                && covered.contains(&backup.snapshot.captured_at_ms)
+                && found.iter().all(|it| it.id != backup.snapshot.id);
+            // A damaged one suspends `keep`, and later ones may still share its data.
+            if is_missing && backup.verify_error.is_none() {
+                self.entries.remove_mut(&backup.id);
+            }
+        }
+    }
+
     /// Marks the backups of the data that a job's switch gives up.
     pub(super) fn follow_switch(&mut self, job: &Job) {
         let source = job.backup.as_ref().filter(|it| it.key() == self.key());
@@ -285,6 +305,9 @@ impl State {
             }
             catalog.entries.insert_mut(id, Arc::new(backup));
             self.moves.backups.last_id = Some(id);
+        }
+        for listing in listings {
+            self.open_catalog(definition, listing.index).drop_missing(&scanned.target, listing);
         }
         self.trim_catalogs();
     }
