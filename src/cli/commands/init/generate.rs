@@ -3,7 +3,7 @@
 
 use serde::Serialize;
 use serde_json::json;
-use tls::join::Authorities;
+use tls::join::{Authorities, Issued};
 
 use super::access::{self, Credential, Credentials};
 use super::authority::{self, Authority};
@@ -70,7 +70,11 @@ impl Generator {
                 dir.write_once(&format!("{folder}/{ca}.pem"), |_| Ok(authority.pem.clone()))?;
                 let name = format!("{folder}/{name}");
                 let exists = dir.has(&format!("{name}.pem")) && dir.has(&format!("{name}-key.pem"));
-                if !exists || certificates == Certificates::Renew {
+                // An agent that has joined in this directory renews its own certificate.
+                let is_joined = dir
+                    .read(&format!("{name}.pem"))
+                    .is_ok_and(|it| Issued::from_pem(&it).is_some());
+                if !exists || (certificates == Certificates::Renew && !is_joined) {
                     authority.issue(dir, &name, host, inventory.days)?;
                 }
             }

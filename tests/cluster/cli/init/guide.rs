@@ -126,7 +126,14 @@ async fn hosts_and_teams_change_without_a_restart() {
     cluster.wait_for("task exec counter-0 -- head -n 2 data/history", "started at", 2).await;
     assert_eq!(cluster.agent_of_instance(), agent);
 
-    cluster.replay("Renew certificates", "", "");
     cluster.work.run(&format!("agent gone {agent} --yes"));
     cluster.wait_for("token list", " revoked", 2).await;
+
+    let token = cluster.work.run("token create --host 127.0.0.10");
+    cluster.stop("agent", "127.0.0.4");
+    cluster.work.run(&cluster.join_line("127.0.0.1", &token, "hosts/127.0.0.4"));
+    let certificate = cluster.work.path("hosts/127.0.0.4/agent/host.pem");
+    let joined = fs::read_to_string(&certificate).unwrap();
+    cluster.replay("Renew certificates", "", "");
+    assert_eq!(fs::read_to_string(certificate).unwrap(), joined);
 }
