@@ -72,7 +72,9 @@ def revoke() -> None:
     streams = []
     for line in "task logs ads-0 --follow", "task exec ads-0 -- tail -f data/owner":
         stream = subprocess.Popen(
-            ["./holdfast", "--context=ann", *line.split()], stdout=subprocess.PIPE
+            ["./holdfast", "--context=ann", *line.split()],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
         )
         require(stream.stdout and stream.stdout.read(1), f"{line} has no output")
         streams.append(stream)
@@ -80,6 +82,8 @@ def revoke() -> None:
     holdfast("principal delete ann --new-owner operator")
     for stream in streams:
         require(stream.wait(hosts.DEADLINE) != 0, "a stream ended without an error")
+    error = streams[-1].communicate()[1].decode()
+    require("revoked" in error, f"exec does not name the cause: {error}")
     until(check_revoked)
     require(instance("ads")["task_id"] == task, "the instance restarted")
     until(

@@ -87,7 +87,12 @@ impl AgentClient {
 
     /// Describes a failed connection, or a response body that broke off.
     pub(crate) fn failure(&self, error: &reqwest::Error) -> Failure {
-        let text = format!("agent {}: {}", self.base, root_cause(error));
+        let mut cause = root_cause(error);
+        // This is how rustls describes any connection that its peer has dropped.
+        if cause.contains("close_notify") {
+            cause = "it closed the connection; it has stopped, or your access was revoked".into();
+        }
+        let text = format!("agent {}: {cause}", self.base);
         if tls::reason(error).is_some() {
             let hint = "see `holdfast doctor`; if agents have no TLS, pass --agent-plaintext";
             return Failure::Refused(format!("{text}\n{DETAIL_INDENT}next: {hint}"));
