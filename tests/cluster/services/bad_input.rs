@@ -10,7 +10,15 @@ use crate::support::harness::{DEADLINE, DevCluster};
 async fn refused_definition_changes_nothing() {
     let dev = DevCluster::start(1, 1);
     stdout(apply(&dev, IDLE, &["--wait"]));
-    let before = inspect(&dev, "idle");
+    // Usage changes with each of the agent's samples.
+    let without_usage = || {
+        let mut service = inspect(&dev, "idle");
+        for instance in service["instances"].as_array_mut().unwrap() {
+            instance["usage"].take();
+        }
+        service
+    };
+    let before = without_usage();
     for (from, to, code, part) in [
         ("instances", "replicas", 2, "line 3: unknown key 'replicas' in the service; did you mean"),
         ("32MiB", "32MiBs", 2, "line 5: mem: unknown unit 'MiBs'; did you mean 32MiB?"),
@@ -30,7 +38,7 @@ async fn refused_definition_changes_nothing() {
         matches!(&outcome, Outcome::Refused { status: 400, text } if is_explained(text)),
         "{outcome:?}"
     );
-    assert_eq!(inspect(&dev, "idle"), before);
+    assert_eq!(without_usage(), before);
 
     stdout(apply(&dev, &IDLE.replace("64MiB", "32MiB"), &["--allow-data-loss", "--wait"]));
     assert_eq!(inspect(&dev, "idle")["definition"]["volumes"][0]["size"], "32MiB");
