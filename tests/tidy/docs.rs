@@ -13,7 +13,8 @@ use super::{assert_none, root};
 
 const RELEASED_FLAGS: &str = concat!(
     include_str!("../data/release-28d7c57/flags.txt"),
-    include_str!("../data/release-604c3a8e/flags.txt")
+    include_str!("../data/release-604c3a8e/flags.txt"),
+    include_str!("../data/release-7a9f6a56/flags.txt")
 );
 const GUIDE: &str = "docs/operations.md";
 const RULES: &str = "packaging/prometheus/alerts.yml";
@@ -236,10 +237,13 @@ fn links_to_sections_have_a_heading() {
 #[test]
 fn help_names_the_flags_of_the_manual() {
     let mut found = Vec::new();
+    let mut program = Command::new(env!("CARGO_BIN_EXE_holdfast"));
+    let connection = program.args(["help", "connection"]).output().unwrap().stdout;
+    let connection = String::from_utf8(connection).unwrap();
     for (command, flags) in &Manual::generate().0 {
         let mut program = Command::new(env!("CARGO_BIN_EXE_holdfast"));
         let help = program.args(command.split(' ').skip(1)).arg("--help").output().unwrap().stdout;
-        let help = String::from_utf8(help).unwrap();
+        let help = String::from_utf8(help).unwrap().replace("help connection", &connection);
         let wanted = flags.keys().filter(|flag| !["-h", "--help"].contains(&flag.as_str()));
         let wanted = wanted.cloned().chain([format!("Usage: {command}")]);
         found.extend(wanted.filter(|it| !help.contains(it)).map(|it| format!("{command}: {it}")));
@@ -335,11 +339,9 @@ fn every_alert_has_a_docs_section_and_a_test_case() {
 
 /// Runs the alert rules' unit tests with `promtool`.
 #[test]
+#[ignore = "system: needs promtool"]
 fn alerts_fire_and_end() {
-    match Command::new("promtool").args(["test", "rules"]).arg(root().join(CASES)).output() {
-        Ok(output) => {
-            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        }
-        Err(error) => test_support::skip(format!("needs promtool: {error}")),
-    }
+    let output = Command::new("promtool").args(["test", "rules"]).arg(root().join(CASES)).output();
+    let output = output.expect("this test needs promtool");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

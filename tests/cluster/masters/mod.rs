@@ -5,7 +5,7 @@
 //! - `disk_full.rs`, `divergence.rs`, `power_cut.rs`: storage faults
 //! - `live_drill.rs`: failovers that the masters inject themselves
 //! - `mesos_flags.rs`: a cluster with the configuration of Mesos
-//! - `release.rs`: compatibility with the data of an earlier release
+//! - `release/`: compatibility with the data of an earlier release
 
 mod backups;
 mod consensus;

@@ -1,19 +1,24 @@
 //! Checks that the current build opens the data of releases 28d7c57 and 604c3a8e. The READMEs in
 //! `tests/data/` describe the data.
+//!
+//! - `restores.rs`: the same for release 7a9f6a56, whose cluster has TLS and ACLs
 
-use std::fs::{self, File};
-use std::path::PathBuf;
+mod restores;
+
+use std::fs;
+use std::path::{Path, PathBuf};
 
 use chaos::client::{Outcome, wait};
 use chaos::cluster::Member;
 use flate2::read::GzDecoder;
 use rustix::fs::XattrFlags;
 use serde_json::Value;
+use test_support::ports::PortLock;
 
 use crate::support::harness::{DEADLINE, DevCluster, assert_success, holdfast, reserved, volume};
 
-const ARCHIVE: &[u8] = include_bytes!("../../data/release-28d7c57/cluster.tar.gz");
-const SERVICES_ARCHIVE: &[u8] = include_bytes!("../../data/release-604c3a8e/cluster.tar.gz");
+const ARCHIVE: &[u8] = include_bytes!("../../../data/release-28d7c57/cluster.tar.gz");
+const SERVICES_ARCHIVE: &[u8] = include_bytes!("../../../data/release-604c3a8e/cluster.tar.gz");
 const ROLES: [&str; 2] = ["in-snapshot", "in-log"];
 /// Keys whose values depend on the agent's current port or on sessions, which only a leader knows.
 const VOLATILE: [&str; 5] = ["pid", "port", "reregistered_time", "active", "recovered_slaves"];
@@ -37,17 +42,28 @@ async fn unpack(archive: &[u8], mut dev: DevCluster) -> (DevCluster, Value) {
         fs::remove_dir_all(dev.cluster.log(member).with_extension("")).unwrap();
     }
     tar::Archive::new(GzDecoder::new(archive)).unpack(dev.dir()).unwrap();
-    let responses = fs::read(dev.dir().join("answers.json")).unwrap();
+    let responses = restore_stamps(&dev.dir());
+    dev.cluster.save().unwrap();
+    (dev, responses)
+}
+
+/// Restores the extended attributes of the volumes in `dir`, and returns the recorded responses.
+fn restore_stamps(dir: &Path) -> Value {
+    let responses = fs::read(dir.join("answers.json")).unwrap();
     let responses: Value = serde_json::from_slice(&responses).unwrap();
     // Unpacked directories have new inodes; as after any restore, their stamps identify them.
     let namespace = if rustix::process::geteuid().is_root() { "trusted" } else { "user" };
     for (path, stamp) in responses["stamps"].as_object().unwrap() {
         let (name, stamp) = (format!("{namespace}.holdfast.made"), stamp.as_str().unwrap());
-        rustix::fs::setxattr(dev.dir().join(path), name, stamp.as_bytes(), XattrFlags::empty())
-            .unwrap();
+        rustix::fs::setxattr(dir.join(path), name, stamp.as_bytes(), XattrFlags::empty()).unwrap();
     }
-    dev.cluster.save().unwrap();
-    (dev, responses)
+    responses
+}
+
+/// Waits for the ports of a pinned cluster, which other tests on this machine may be using.
+async fn lock_ports(first: u16) -> PortLock {
+    let acquire = async || PortLock::acquire(first).ok_or_else(|| "in use".to_owned());
+    wait::until("the release's ports", 30 * DEADLINE, acquire).await.unwrap()
 }
 
 /// Lists the differences between `recorded` and `found`. Objects may have gained keys.
@@ -136,10 +152,8 @@ async fn assert_intact(dev: &mut DevCluster, responses: &Value) {
 
 /// Starts the masters on the peer ports that their log names. Returns a lock, because other test
 /// runs on this machine need the same ports.
-fn resume_on_ports(dev: &mut DevCluster, first: u16) -> File {
-    let lock = std::env::temp_dir().join(format!("holdfast-test-ports-{first}"));
-    let lock = File::create(lock).unwrap();
-    lock.lock().unwrap();
+async fn resume_on_ports(dev: &mut DevCluster, first: u16) -> PortLock {
+    let lock = lock_ports(first).await;
     let addresses = [0, 1, 2].map(|offset| format!("127.0.0.1:{}", first + offset));
     let peers: Vec<String> = (1..).zip(&addresses).map(|(id, it)| format!("{id}={it}")).collect();
     for (place, address) in addresses.iter().enumerate() {
@@ -203,7 +217,7 @@ async fn assert_move_finishes(dev: &DevCluster, responses: &Value) {
 #[tokio::test]
 async fn opens_work_directories_of_the_release() {
     let (mut dev, responses) = unpack_release().await;
-    let _ports = resume_on_ports(&mut dev, 8450);
+    let _ports = resume_on_ports(&mut dev, 8450).await;
     assert_intact(&mut dev, &responses).await;
     drop(dev);
 }
@@ -219,7 +233,7 @@ async fn restores_backup_of_the_release() {
 async fn finishes_a_move_from_work_directories_of_the_release() {
     let (mut dev, responses) =
         unpack(SERVICES_ARCHIVE, DevCluster::start_with(3, 2, &[RESOURCES])).await;
-    let _ports = resume_on_ports(&mut dev, 8470);
+    let _ports = resume_on_ports(&mut dev, 8470).await;
     assert_move_finishes(&dev, &responses).await;
     drop(dev);
 }
