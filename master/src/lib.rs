@@ -124,6 +124,9 @@ async fn serve(mut config: Config, ui: Option<api::WebUi>) -> Result<(), RunErro
     for flag in &config.ignored {
         tracing::warn!("{}", crate::config::IgnoredFlags::warning(flag));
     }
+    for warning in &config.warnings {
+        tracing::warn!("{warning}");
+    }
     // Some clients use only the IP address.
     if config.ip.is_none() {
         config.ip = dns::ip(&config.advertise).await;

@@ -233,3 +233,9 @@ fn a_whitelist_holds_its_roles_and_star() {
     assert_eq!(names(""), ["*"]);
     assert!(config(&[]).unwrap().whitelist.is_none());
 }
+
+#[test]
+fn a_repeated_acl_key_is_a_warning() {
+    let config = config(&["--acls", r#"{"run_tasks":[],"run_tasks":[]}"#]).unwrap();
+    assert!(config.warnings.concat().contains("duplicate key 'run_tasks'"));
+}

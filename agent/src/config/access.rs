@@ -47,7 +47,7 @@ pub struct Access {
 
 impl AccessFlags {
     /// Reads and validates the credential and ACL files.
-    pub(super) fn access(&self) -> Result<Access, ConfigError> {
+    pub(super) fn access(&self, warnings: &mut Vec<String>) -> Result<Access, ConfigError> {
         let required = AuthRequirements {
             readonly: self.authenticate_http_readonly,
             readwrite: self.authenticate_http_readwrite,
@@ -55,7 +55,7 @@ impl AccessFlags {
         };
         let is_given = |value: &&str| !value.is_empty();
         let credentials = self.http_credentials.as_deref().filter(is_given);
-        let credentials = credentials.map(read_credentials).transpose()?;
+        let credentials = credentials.map(|file| read_credentials(file, warnings)).transpose()?;
         if credentials.is_none()
             && let Some(flag) = required.first_flag(false)
         {
@@ -65,7 +65,8 @@ impl AccessFlags {
                 "--http-credentials as well",
             ));
         }
-        let acls = self.acls.as_deref().filter(is_given).map(read_acls).transpose()?;
+        let acls = self.acls.as_deref().filter(is_given);
+        let acls = acls.map(|lists| read_acls(lists, warnings)).transpose()?;
         let authorizer = acls.map(Authorizer::new).unwrap_or_default();
         let authenticator = Authenticator::new(credentials.unwrap_or_default(), required);
         let authorizer = authorizer.with_principals(authenticator.principals());
@@ -88,16 +89,17 @@ impl AccessFlags {
     }
 }
 
-fn read_credentials(file: &str) -> Result<Credentials, ConfigError> {
+fn read_credentials(file: &str, warnings: &mut Vec<String>) -> Result<Credentials, ConfigError> {
     const FLAG: &str = "http-credentials";
     let text = read_file(FLAG, flag_value::path(file))?;
     let fail =
         |error| invalid_flag(FLAG, format!("{file}: {error}"), "credentials in Mesos' JSON form");
-    input::json::credentials(&text).map_err(fail)
+    input::json::credentials(&text, warnings).map_err(fail)
 }
 
-fn read_acls(lists: &str) -> Result<Acls, ConfigError> {
+fn read_acls(lists: &str, warnings: &mut Vec<String>) -> Result<Acls, ConfigError> {
     let fail = |reason: String| invalid_flag("acls", reason, "Mesos' access control lists");
     let text = flag_value::content(lists).map_err(|error| fail(format!("{lists}: {error}")))?;
-    Acls::parse(&input::json::acls(&text).map_err(fail)?).map_err(|error| fail(error.to_string()))
+    let text = input::json::configured_acls(&text, warnings).map_err(fail)?;
+    Acls::parse(&text).map_err(|error| fail(error.to_string()))
 }

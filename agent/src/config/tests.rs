@@ -126,3 +126,9 @@ fn zk_url_is_parsed_and_its_secret_is_not_shown() {
         assert!(!parse(url).unwrap_err().to_string().contains("hunter2"));
     }
 }
+
+#[test]
+fn a_repeated_acl_key_is_a_warning() {
+    let config = parse_flags(&["--acls", r#"{"view_flags":[],"view_flags":[]}"#]).unwrap();
+    assert!(config.warnings.concat().contains("duplicate key 'view_flags'"));
+}

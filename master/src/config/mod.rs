@@ -134,6 +134,8 @@ pub struct Config {
     pub flags: BTreeMap<String, String>,
     /// Flags that were set but have no effect.
     pub ignored: Vec<&'static str>,
+    /// Mistakes in the configuration that do not prevent the start.
+    pub warnings: Vec<String>,
 }
 
 /// An invalid flag or combination of flags. The exit status is 2.
@@ -283,7 +285,8 @@ impl Flags {
         let entries = self.dormant.entries();
         let ignored = entries.iter().filter(|entry| entry.given.is_some()).map(|e| e.name);
         let description = self.description.validate(&advertise)?;
-        let authenticator = self.authenticator()?;
+        let mut warnings = Vec::new();
+        let authenticator = self.authenticator(&mut warnings)?;
         Ok(Config {
             id,
             flags: self.values(&listen, &advertise, &peer_listen, join.as_ref()),
@@ -301,8 +304,9 @@ impl Flags {
             join,
             replaces: self.replaces.map(MasterId),
             identities,
-            authorizer: self.authorizer()?.with_principals(authenticator.principals()),
+            authorizer: self.authorizer(&mut warnings)?.with_principals(authenticator.principals()),
             authenticator,
+            warnings,
             secrets_key: self.secrets_key.as_deref().map(|it| edge::flag_value::path(it).into()),
             audit_bytes: u64::from(self.audit_trail_mb) << 20,
             weights: self.role_weights(whitelist.as_ref())?,
@@ -353,7 +357,7 @@ impl Flags {
         Ok(())
     }
 
-    fn authenticator(&self) -> Result<Authenticator, ConfigError> {
+    fn authenticator(&self, warnings: &mut Vec<String>) -> Result<Authenticator, ConfigError> {
         let all = self.authenticate_http;
         let required = AuthRequirements {
             readonly: all || self.authenticate_http_readonly,
@@ -370,7 +374,7 @@ impl Flags {
                 };
                 let text = input::read_file(edge::flag_value::path(given))
                     .map_err(|error| file(error.to_string()))?;
-                Some(input::json::credentials(&text).map_err(file)?)
+                Some(input::json::credentials(&text, warnings).map_err(file)?)
             }
             None => None,
         };
@@ -382,7 +386,7 @@ impl Flags {
         Ok(Authenticator::new(credentials.unwrap_or_default(), required))
     }
 
-    fn authorizer(&self) -> Result<Authorizer, ConfigError> {
+    fn authorizer(&self, warnings: &mut Vec<String>) -> Result<Authorizer, ConfigError> {
         let Some(given) = &self.acls else { return Ok(Authorizer::default()) };
         let fail = |reason: String| ConfigError::File {
             flag: "acls",
@@ -390,7 +394,7 @@ impl Flags {
             reason,
         };
         let text = edge::flag_value::content(given).map_err(|error| fail(error.to_string()))?;
-        let text = input::json::acls(&text).map_err(fail)?;
+        let text = input::json::configured_acls(&text, warnings).map_err(fail)?;
         Acls::parse(&text).map(Authorizer::new).map_err(|error| fail(error.to_string()))
     }
 

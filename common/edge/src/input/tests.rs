@@ -125,13 +125,47 @@ fn repeated_keys_are_refused_in_new_acls_but_not_in_stored_ones() {
 }
 
 #[test]
-fn credentials() {
-    let strict = r#"{"credentials":[{"principal":"a","secret":"b"}]}"#;
-    for text in [strict, &strict.replace(['[', ']'], "")] {
-        assert!(!json::credentials(text).unwrap().is_empty());
-        let twice = text.replace(r#""secret""#, r#""secret":"c","secret""#);
-        assert!(json::credentials(&twice).unwrap_err().starts_with("duplicate key 'secret'"));
+fn configured_acls_may_repeat_a_key_unless_a_denial_is_lost() {
+    let rule = |name, kind| {
+        format!(r#"[{{"principals":{{"values":["{name}"]}},"users":{{"type":"{kind}"}}}}]"#)
+    };
+    let (ann, bob, not_ann) = (rule("ann", "ANY"), rule("bob", "ANY"), rule("ann", "none"));
+    let (own, alias) = (Action::LaunchNested.key(), "launch_nested_containers");
+    for (entries, expected) in [
+        (format!(r#""{own}":{ann},"{own}":{bob},"permissive":false"#), Ok(())),
+        (format!(r#""{own}":{bob},"{alias}":{ann},"permissive":false"#), Ok(())),
+        (format!(r#""{own}":{not_ann},"{own}":{not_ann}"#), Ok(())),
+        (format!(r#""{own}":{bob},"permissive":"true","permissive":false"#), Ok(())),
+        (format!(r#""{own}":{not_ann},"{own}":{bob}"#), Err("denies access")),
+        (format!(r#""{own}":{bob},"{alias}":{not_ann}"#), Err("denies access")),
+        (r#""permissive":false,"permissive":true"#.to_owned(), Err("denies access")),
+        (r#""run_tasks":[{"users":{},"users":{}}]"#.to_owned(), Err("duplicate key 'users'")),
+    ] {
+        let mut warnings = Vec::new();
+        let result = json::configured_acls(&format!("\u{feff}{{{entries}}}"), &mut warnings);
+        if let Err(cause) = expected {
+            assert!(result.unwrap_err().contains(cause), "{entries}");
+            continue;
+        }
+        let acls = Acls::parse(&result.unwrap()).unwrap();
+        let may = ["ann", "bob"].map(|name| acls.may(Action::LaunchNested, Some(name), Some("u")));
+        assert_eq!((may, warnings.len()), ([false, true], 1), "{entries}");
     }
+}
+
+#[test]
+fn credentials() {
+    let read = |text: &str| {
+        let mut warnings = Vec::new();
+        json::credentials(text, &mut warnings).map(|it| (it.names().count(), warnings.len()))
+    };
+    let list = r#"{"credentials":[{"principal":"a","secret":"b"}]}"#;
+    let single = list.replace(['[', ']'], "");
+    assert_eq!([read(list), read(&single)], [Ok((1, 0)), Ok((1, 0))]);
+    let twice = |text: &str| read(&text.replace(r#""secret""#, r#""secret":"c","secret""#));
+    assert_eq!(twice(&single), Ok((1, 1)));
+    assert!(twice(list).unwrap_err().starts_with("duplicate key 'secret'"));
+    assert_eq!(read(&list.replacen('{', r#"{"note":"x","note":"y","#, 1)), Ok((1, 1)));
 }
 
 #[test]
