@@ -54,17 +54,22 @@ impl Failure {
     pub(crate) fn text(&self) -> &str {
         self.parts().1
     }
+
+    /// Prints the message to standard error.
+    pub(crate) fn report(&self) {
+        eprintln!("holdfast: {}", format_failure(self.text()));
+    }
 }
 
 /// Prints the failure, if any, and returns the exit code.
 pub(crate) fn code(result: Result<(), Failure>) -> ExitCode {
     let Err(failure) = result else { return ExitCode::SUCCESS };
-    let (code, text) = failure.parts();
+    let (code, _) = failure.parts();
     if let Failure::Help(text) = &failure {
         // A closed pipe (`| head`) is not an error.
         let _ = crate::cli::print(text);
     } else if !matches!(failure, Failure::Exit(_)) {
-        eprintln!("holdfast: {}", format_failure(text));
+        failure.report();
     }
     ExitCode::from(code)
 }

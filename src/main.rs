@@ -81,6 +81,7 @@ fn main() -> ExitCode {
 
 fn run() -> Result<(), Failure> {
     let argv = arguments()?;
+    let argv = cli::expand_help(&argv).unwrap_or(argv);
     let rest = argv.get(1..).unwrap_or_default();
     match argv.first().map(String::as_str) {
         Some("master") => master(rest),

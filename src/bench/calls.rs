@@ -7,7 +7,7 @@ use super::target::ClusterApi;
 
 /// Role of everything that a bench reserves.
 pub(super) const ROLE: &str = "bench";
-/// Memory reserved by one operation, in MB.
+/// Memory reserved by one operation, in MiB.
 const AMOUNT_MB: f64 = 0.01;
 /// Operations per transaction during setup and teardown.
 const OPERATIONS_PER_TRANSACTION: usize = 500;

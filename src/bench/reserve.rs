@@ -16,7 +16,7 @@ use crate::flags::Process;
 
 const BENCH: Process = Process {
     name: "bench reserve",
-    about: "Reserves and unreserves 0.01 MB of memory in turn and measures the calls; leaves the \
+    about: "Reserves and unreserves 0.01 MiB of memory in turn and measures the calls; leaves the \
          state unchanged",
     example: "--clients 1,64 --seconds 10",
 };

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::client::Client;
-use super::output::{Output, Screen, print, table};
+use super::output::{Output, Screen, human, print, table};
 use super::watch::Watch;
 use crate::exit::Failure;
 
@@ -32,9 +32,15 @@ impl Listing {
         rows: impl IntoIterator<Item = Vec<String>>,
         json: Value,
     ) -> Self {
-        let headers = columns.split([',', '|']).map(str::trim).collect();
+        let headers: Vec<_> = columns.split([',', '|']).map(str::trim).collect();
         let default_columns = columns.split('|').take(1).flat_map(|it| it.split(',')).count();
-        Self { headers, default_columns, rows: rows.into_iter().collect(), json }
+        let mut rows: Vec<_> = rows.into_iter().collect();
+        if let Some(index) = headers.iter().position(|header| *header == "STATE") {
+            for cell in rows.iter_mut().filter_map(|row| row.get_mut(index)) {
+                *cell = human::state(cell);
+            }
+        }
+        Self { headers, default_columns, rows, json }
     }
 
     /// Returns the first row as pairs of column and value.
@@ -77,7 +83,9 @@ impl Listing {
 
     /// Sorts the rows, and the JSON entries with them, by a column.
     fn sort(&mut self, column: &str) -> Result<(), Failure> {
-        let index = self.headers.iter().position(|header| header.eq_ignore_ascii_case(column));
+        // As in sizes, MB is another name for MiB.
+        let name = if column.eq_ignore_ascii_case("mb") { "MiB" } else { column };
+        let index = self.headers.iter().position(|header| header.eq_ignore_ascii_case(name));
         let index = index.ok_or_else(|| {
             let known = self.headers.join(", ").to_lowercase();
             Failure::Usage(format!("--sort-by '{column}': expected one of {known}"))

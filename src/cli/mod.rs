@@ -30,29 +30,36 @@ mod selection;
 mod watch;
 
 pub(crate) use commands::completion::{COMPLETE_COMMAND, complete};
+pub(crate) use commands::help::expand_help;
 pub(crate) use listing::Listing;
 pub(crate) use output::human::translate;
 pub(crate) use output::{Output, print};
 
 use self::commands::{
     agent, apply, audit, auth, backup, completion, context, debug, doctor, events, explain,
-    framework, import, init, maintenance, manual, operation, principal, purge, quota, recover,
-    reservation, restore, role, secret, server, service, snapshot, status, task, token, top,
-    volume, weight,
+    framework, help, import, init, maintenance, manual, operation, principal, purge, quota,
+    recover, reservation, restore, role, secret, server, service, snapshot, status, task, token,
+    top, volume, weight,
 };
+use client::Client;
 use client::target::Target;
 use watch::Watch;
 
 /// Commands that contact no master, and so must work even if the current context is invalid.
-const WITHOUT_CLUSTER: [&str; 6] = ["context", "init", "join", "recover", "man", "completion"];
+const WITHOUT_CLUSTER: [&str; 7] =
+    ["context", "init", "join", "recover", "man", "completion", "help"];
 
-/// Raft-replicated cluster master for dynamic reservations and persistent volumes
+/// Run stateful services, and manage reservations and persistent volumes
 #[derive(Debug, Parser)]
 #[command(name = "holdfast", bin_name = "holdfast", version, disable_help_subcommand = true)]
-#[command(after_help = "Example: holdfast --master 10.0.0.1:5050,10.0.0.2:5050 status")]
+#[command(after_help = "Example: holdfast service apply -f cache.yaml --wait")]
 struct Cli {
     #[command(flatten)]
     target: Target,
+    /// Output format: table, wide, json or yaml
+    #[arg(short, long, global = true, value_enum, default_value = "table")]
+    #[arg(value_name = "FORMAT", hide_possible_values = true)]
+    output: Output,
     #[command(subcommand)]
     command: Command,
 }
@@ -61,31 +68,30 @@ struct Cli {
 /// flags elsewhere and appear here so that `--help` lists them. `drill live` is parsed here.
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run one master of a cluster (see: holdfast master --help)
+    /// Run one master of a cluster
     #[command(disable_help_flag = true)]
     Master,
-    /// Run an agent (see: holdfast agent --help), or manage agents: list, inspect, drain,
-    /// deactivate, reactivate, gone, reconcile, set-principal
+    /// Run an agent, or list, inspect, drain and remove agents
     #[command(subcommand_required = true, arg_required_else_help = true)]
     Agent {
         #[command(subcommand)]
         command: agent::Command,
     },
-    /// Run a local cluster of separate processes (see: holdfast dev --help)
+    /// Run a local cluster of separate processes
     #[command(disable_help_flag = true)]
     Dev,
-    /// Inject faults into a cluster and check its invariants (see: holdfast drill --help)
+    /// Inject faults into a cluster and check its invariants
     Drill {
         #[command(subcommand)]
         command: commands::drill::Command,
     },
-    /// Benchmark a cluster (see: holdfast bench --help)
+    /// Benchmark a cluster
     #[command(disable_help_flag = true)]
     Bench,
-    /// Stop this host's tasks before it shuts down (see: holdfast stop-tasks --help)
+    /// Stop this host's tasks before it shuts down
     #[command(disable_help_flag = true)]
     StopTasks,
-    /// Write the configurations, certificates, credentials and ACLs of a secured cluster
+    /// Write the configuration and credentials of a secured cluster
     #[command(after_help = "Example: holdfast init --masters 10.0.0.1,10.0.0.2,10.0.0.3 \
                             --agents 10.0.0.4,10.0.0.5 --out production")]
     Init(init::Init),
@@ -94,19 +100,19 @@ enum Command {
         #[command(subcommand)]
         command: token::Command,
     },
-    /// Make this host an agent of a secured cluster, or give its agent a new address
+    /// Make this host an agent, or give its agent a new address
     #[command(after_help = "Example: holdfast join 10.0.0.1 --token TOKEN")]
     Join(init::join::Join),
     /// Show the masters' roles and digests, and a summary of the agents
     #[command(after_help = "Example: holdfast status --watch")]
     Status(Watch),
-    /// Show a live view of masters, agents, reservations and events; press q to quit
+    /// Show a live view of the cluster; press q to quit
     #[command(after_help = "Example: holdfast top --interval 5s")]
     Top(top::Top),
-    /// Diagnose problems with masters, disks, clocks and agents, and suggest fixes
+    /// Check masters, disks, clocks and agents, and suggest fixes
     #[command(after_help = "Example: holdfast doctor")]
     Doctor,
-    /// Run stateful services from a definition file
+    /// Deploy, inspect, restore and recover services; read their logs
     Service {
         #[command(subcommand)]
         command: service::Command,
@@ -126,7 +132,7 @@ enum Command {
         #[command(subcommand)]
         command: reservation::Command,
     },
-    /// Manage persistent volumes
+    /// Create, resize, move, export and destroy persistent volumes
     Volume {
         #[command(subcommand)]
         command: volume::Command,
@@ -136,15 +142,14 @@ enum Command {
         #[command(subcommand)]
         command: volume::moves::Command,
     },
-    /// Apply several operations, on one or more agents, as one atomic transaction
+    /// Change several reservations and volumes in one transaction
     Apply(apply::Apply),
-    /// Destroy the unprotected volumes and release the dynamic reservations of a role, framework or
-    /// label; waits for unreachable agents
+    /// Delete the volumes and reservations of a role, framework or label
     Purge {
         #[command(subcommand)]
         command: purge::Command,
     },
-    /// Explain why a reservation, volume or offer is not possible, agent by agent
+    /// Explain why a reservation, volume or offer is not possible
     Explain {
         #[command(subcommand)]
         command: explain::Command,
@@ -159,7 +164,7 @@ enum Command {
         #[command(subcommand)]
         command: framework::Command,
     },
-    /// List, inspect and kill tasks, read their logs and run commands in them
+    /// List and kill tasks, read their logs and run commands in them
     Task {
         #[command(subcommand)]
         command: task::Command,
@@ -183,6 +188,7 @@ enum Command {
         command: snapshot::Command,
     },
     /// Review and finish a restore or recovery of the masters
+    #[command(after_help = "To restore a service's data, see: holdfast help service restore")]
     Restore {
         #[command(subcommand)]
         command: restore::Command,
@@ -197,7 +203,7 @@ enum Command {
         #[command(subcommand)]
         command: weight::Command,
     },
-    /// Manage the maintenance schedule, and take machines down or bring them up
+    /// Schedule maintenance, and take machines down or bring them up
     Maintenance {
         #[command(subcommand)]
         command: maintenance::Command,
@@ -207,8 +213,11 @@ enum Command {
         #[command(subcommand)]
         command: import::Command,
     },
-    /// Rebuild a single-master cluster from one survivor after the majority is permanently lost
-    #[command(after_help = "Example: holdfast recover --work-dir m3 --dry-run")]
+    /// Rebuild the masters from one survivor of a lost majority
+    #[command(
+        after_help = "To recover a service's instance, see: holdfast help service recover\n\n\
+                            Example: holdfast recover --work-dir m3 --dry-run"
+    )]
     Recover(recover::Recover),
     /// Dump a stopped master's log or state, or collect a support bundle
     Debug {
@@ -245,7 +254,7 @@ enum Command {
         #[arg(long, value_name = "DIR")]
         dir: PathBuf,
     },
-    /// Print a shell completion script for commands, flags and object names
+    /// Print a shell completion script for commands, flags and names
     #[command(after_help = "Example: holdfast completion bash > \
                             /etc/bash_completion.d/holdfast")]
     Completion {
@@ -253,17 +262,22 @@ enum Command {
         #[arg(value_enum)]
         shell: Shell,
     },
+    /// Show the help of a command, or the connection flags
+    #[command(after_help = "Example: holdfast help service apply")]
+    Help(help::Help),
 }
 
 /// Builds the clap definition. Each noun's help lists the examples of its subcommands.
 fn definition() -> clap::Command {
-    Cli::command().mut_subcommands(|noun| {
+    mutation::accept_yes(Cli::command()).mut_subcommands(|noun| {
         let mut examples: Vec<String> = noun.get_subcommands().filter_map(example).collect();
         if examples.is_empty() {
             return noun;
         }
         examples.splice(0..0, example(&noun));
-        let examples = format!("Examples:\n  {}", examples.join("\n  "));
+        let note = noun.get_after_help().filter(|_| example(&noun).is_none());
+        let note = note.map(|text| format!("{text}\n\n")).unwrap_or_default();
+        let examples = format!("{note}Examples:\n  {}", examples.join("\n  "));
         noun.after_help(examples)
     })
 }
@@ -286,13 +300,17 @@ struct Invocation {
     origins: Origins,
 }
 
+fn uses_context(matches: &ArgMatches) -> bool {
+    !matches.subcommand_name().is_some_and(|name| WITHOUT_CLUSTER.contains(&name))
+}
+
 /// Parses a command line and merges in the flags of its context.
 fn parse_invocation(argv: &[String]) -> Result<Invocation, Failure> {
-    let command = definition().no_binary_name(true);
+    let command = help::arrange(definition()).no_binary_name(true);
     let to_failure = |error: &clap::Error| flags::failure(error, "");
     let mut matches = command.clone().try_get_matches_from(argv).map_err(|e| to_failure(&e))?;
     let mut origins = Origins::default();
-    if !matches.subcommand_name().is_some_and(|name| WITHOUT_CLUSTER.contains(&name)) {
+    if uses_context(&matches) {
         let (mut args, from) = client::context::flags(&matches)?;
         if !args.is_empty() {
             args.extend_from_slice(argv);
@@ -317,58 +335,70 @@ fn with_origin(origins: &Origins, failure: Failure) -> Failure {
 /// Runs the operator command of `argv`.
 pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
     let Invocation { cli, matches, origins } = parse_invocation(argv)?;
-    let output = cli.target.output;
     let client = cli.target.client(&matches).map_err(|failure| with_origin(&origins, failure));
     let (mut client, principal) = client?;
-    let principal = principal.as_deref();
-    match cli.command {
+    if uses_context(&matches) {
+        client.context_hint = client::context::unused_hint(&matches);
+    }
+    let result =
+        dispatch(&mut client, cli.output, principal.as_deref(), cli.command, &matches).await;
+    result.map_err(|failure| client.suggest_context(failure))
+}
+
+async fn dispatch(
+    client: &mut Client,
+    output: Output,
+    principal: Option<&str>,
+    command: Command,
+    matches: &ArgMatches,
+) -> Result<(), Failure> {
+    match command {
         Command::Master | Command::Dev | Command::Bench | Command::StopTasks => {
             let text = "master, dev, bench and stop-tasks have their own flags: put the \
                  command before any flag";
             Err(Failure::Usage(text.to_owned()))
         }
-        Command::Agent { command } => agent::run(&mut client, output, command).await,
-        Command::Init(init) => init::run(output, init, &matches),
-        Command::Token { command } => token::run(&mut client, output, command).await,
+        Command::Agent { command } => agent::run(client, output, command).await,
+        Command::Init(init) => init::run(output, init, matches),
+        Command::Token { command } => token::run(client, output, command).await,
         Command::Join(flags) => Box::pin(init::join::run(output, flags)).await,
-        Command::Status(watch) => status::run(&mut client, output, &watch).await,
-        Command::Top(top) => top::run(&mut client, &top).await,
+        Command::Status(watch) => status::run(client, output, &watch).await,
+        Command::Top(top) => top::run(client, &top).await,
         Command::Drill { command } => {
-            commands::drill::run(&mut client, output, principal, command).await
+            commands::drill::run(client, output, principal, command).await
         }
-        Command::Doctor => doctor::run(&mut client, output).await,
-        Command::Principal { command } => {
-            principal::run(&mut client, output, command, &matches).await
-        }
-        Command::Secret { command } => secret::run(&mut client, output, command).await,
-        Command::Service { command } => service::run(&mut client, output, command).await,
+        Command::Doctor => doctor::run(client, output).await,
+        Command::Principal { command } => principal::run(client, output, command, matches).await,
+        Command::Secret { command } => secret::run(client, output, command).await,
+        Command::Service { command } => service::run(client, output, command).await,
         Command::Reservation { command } => {
-            reservation::run(&mut client, output, principal, command).await
+            reservation::run(client, output, principal, command).await
         }
-        Command::Volume { command } => volume::run(&mut client, output, principal, command).await,
-        Command::Backup { command } => backup::run(&mut client, output, command).await,
-        Command::Move { command } => volume::moves::run(&mut client, output, command).await,
-        Command::Apply(apply) => apply::run(&mut client, output, apply).await,
-        Command::Purge { command } => purge::run(&mut client, output, command).await,
-        Command::Explain { command } => explain::run(&mut client, output, principal, command).await,
-        Command::Operation { command } => operation::run(&mut client, output, command).await,
-        Command::Framework { command } => framework::run(&mut client, output, command).await,
-        Command::Task { command } => task::run(&mut client, output, command).await,
-        Command::Run(run) => commands::run::run(&mut client, principal, run).await,
-        Command::Role { command } => role::run(&mut client, output, command).await,
-        Command::Server { command } => server::run(&mut client, output, command).await,
-        Command::Snapshot { command } => snapshot::run(&mut client, output, command).await,
-        Command::Restore { command } => restore::run(&mut client, output, command).await,
-        Command::Quota { command } => quota::run(&mut client, output, command).await,
-        Command::Weight { command } => weight::run(&mut client, output, command).await,
-        Command::Maintenance { command } => maintenance::run(&mut client, output, command).await,
-        Command::Import { command } => import::run(&mut client, output, command).await,
+        Command::Volume { command } => volume::run(client, output, principal, command).await,
+        Command::Backup { command } => backup::run(client, output, command).await,
+        Command::Move { command } => volume::moves::run(client, output, command).await,
+        Command::Apply(apply) => apply::run(client, output, apply).await,
+        Command::Purge { command } => purge::run(client, output, command).await,
+        Command::Explain { command } => explain::run(client, output, principal, command).await,
+        Command::Operation { command } => operation::run(client, output, command).await,
+        Command::Framework { command } => framework::run(client, output, command).await,
+        Command::Task { command } => task::run(client, output, command).await,
+        Command::Run(run) => commands::run::run(client, principal, run).await,
+        Command::Role { command } => role::run(client, output, command).await,
+        Command::Server { command } => server::run(client, output, command).await,
+        Command::Snapshot { command } => snapshot::run(client, output, command).await,
+        Command::Restore { command } => restore::run(client, output, command).await,
+        Command::Quota { command } => quota::run(client, output, command).await,
+        Command::Weight { command } => weight::run(client, output, command).await,
+        Command::Maintenance { command } => maintenance::run(client, output, command).await,
+        Command::Import { command } => import::run(client, output, command).await,
         Command::Recover(recover) => recover::run(output, recover).await,
-        Command::Debug { command } => debug::run(&mut client, output, command).await,
-        Command::Events(events) => events::run(&client, output, events).await,
-        Command::Audit { command } => audit::run(&mut client, output, command).await,
-        Command::Auth { command } => auth::run(&mut client, output, command).await,
-        Command::Context { command } => context::run(output, command, &matches),
+        Command::Debug { command } => debug::run(client, output, command).await,
+        Command::Events(events) => events::run(client, output, events).await,
+        Command::Audit { command } => audit::run(client, output, command).await,
+        Command::Auth { command } => auth::run(client, output, command).await,
+        Command::Context { command } => context::run(output, command, matches),
+        Command::Help(help) => help.run(),
         Command::Man { dir } => manual::man(&dir),
         Command::Completion { shell } => completion::script(shell),
     }
@@ -395,6 +425,45 @@ mod tests {
                 assert!(!globals.contains(&id), "{}: give '{id}' another id", command.get_name());
             }
             commands.extend(command.get_subcommands());
+        }
+    }
+
+    /// Returns the commands that have no subcommands, with their full names.
+    fn leaves(command: &clap::Command, path: &str) -> Vec<(String, clap::Command)> {
+        if !command.has_subcommands() {
+            return vec![(path.to_owned(), command.clone())];
+        }
+        let below = |it: &clap::Command| leaves(it, &format!("{path} {}", it.get_name()));
+        command.get_subcommands().flat_map(below).collect()
+    }
+
+    /// Goes by the descriptions, so that it also finds a command with a new verb.
+    #[test]
+    fn every_command_that_deletes_accepts_yes() {
+        let deletes =
+            regex::Regex::new(r"(?i)\b(delete|destroy|remove|revoke|unreserve|withdraw|give up)\b")
+                .unwrap();
+        let mut all = leaves(&manual::all(), "holdfast");
+        all.retain(|(_, it)| deletes.is_match(&it.get_about().unwrap().to_string()));
+        assert!(all.len() > 15, "found too few commands");
+        all.retain(|(_, it)| !it.get_arguments().any(|flag| flag.get_long() == Some("yes")));
+        let without: Vec<String> = all.into_iter().map(|(path, _)| path).collect();
+        assert!(without.is_empty(), "{without:?}");
+    }
+
+    #[test]
+    fn arguments_use_one_vocabulary() {
+        for (path, command) in leaves(&definition(), "holdfast") {
+            for argument in command.get_arguments() {
+                let help = argument.get_help().map(ToString::to_string).unwrap_or_default();
+                let is_agent = argument.get_value_names().is_some_and(|it| it[0] == "AGENT");
+                assert_eq!(
+                    is_agent,
+                    help.contains("(id, id suffix or hostname)"),
+                    "{path}: {help}"
+                );
+                assert!(!help.contains(" MB"), "{path}: {help}");
+            }
         }
     }
 

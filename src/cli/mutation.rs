@@ -4,7 +4,7 @@
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::{Arg, ArgAction, Args, Command, ValueEnum};
 use client::{Reply, Request, Response};
 use resources::format::parse;
 use schema::routes::Endpoint;
@@ -17,6 +17,9 @@ use super::output::{Output, escape, human, join, print, print_data, print_line, 
 use super::resource;
 use crate::exit::{DETAIL_INDENT, Failure};
 use crate::progress::Progress;
+
+/// The names of the subcommands that delete an object, or give it up for a new one.
+const DELETING_VERBS: [&str; 6] = ["delete", "destroy", "remove", "replace", "revoke", "rotate"];
 
 /// The state that a mutating command waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -42,9 +45,11 @@ pub(super) struct Mutation {
     /// Show the changes or the failing checks without executing anything
     #[arg(long)]
     dry_run: bool,
-    /// Wait for this state; a bare --wait means checkpointed on the agent's disk
+    /// Wait until the masters have the change (committed), or also the agent's disk
+    /// (checkpointed, or a bare --wait)
     #[arg(long, value_enum, num_args = 0..=1, require_equals = true, value_name = "STATE")]
     #[arg(default_value = "committed", default_missing_value = "checkpointed")]
+    #[arg(hide_possible_values = true)]
     wait: Wait,
     /// Maximum time to wait for the agent
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
@@ -135,13 +140,14 @@ impl Mutation {
         decode(self.submit(client, endpoint).await?)
     }
 
-    /// Sends a call, and prints its operation id or the result of its dry run.
+    /// Sends a call, and prints the confirmation `done` or the result of its dry run.
     pub(super) async fn send<T>(
         &self,
         client: &mut Client,
         output: Output,
         endpoint: Endpoint<T>,
         if_version: Option<u64>,
+        done: &str,
     ) -> Result<(), Failure> {
         let request = if_version.into_iter().fold(self.request(endpoint), Request::if_version);
         let waits_for_agent = self.wait == Wait::Checkpointed && !self.dry_run;
@@ -151,12 +157,13 @@ impl Mutation {
             return show_dry_run(&decode(response)?, output);
         }
         let (state, id) = (self.wait.name(), response.operation_id());
-        let line = match (id, serde_json::from_slice(&response.body)) {
-            (_, Ok(TransactionResponse { transaction_id, operation_ids: all, .. })) => {
-                format!("{state}: transaction {transaction_id} of {} operations", all.len())
+        let transaction = serde_json::from_slice::<TransactionResponse>(&response.body).ok();
+        let line = match transaction.as_ref().map(|it| it.transaction_id.as_str()).or(id) {
+            // The agent can still fail the operation.
+            Some(id) if !waits_for_agent => {
+                format!("{done}; to wait for the agent, run: holdfast operation wait {id}")
             }
-            (Some(id), Err(_)) => format!("{state}: operation {id}"),
-            (None, Err(_)) => state.to_owned(),
+            Some(_) | None => done.to_owned(),
         };
         let mut data = json!({"operation_id": id, "state": state});
         let extra: Map<String, Value> = serde_json::from_slice(&response.body).unwrap_or_default();
@@ -215,6 +222,17 @@ fn format_change(change: &ResourceChange) -> String {
         }
     }
     text
+}
+
+/// Adds `--yes` to the commands that delete without a prompt, so that a script need not know which
+/// ones ask.
+pub(super) fn accept_yes(command: Command) -> Command {
+    let has_flag = command.get_arguments().any(|flag| flag.get_id() == "yes");
+    if has_flag || !DELETING_VERBS.contains(&command.get_name()) {
+        return command.mut_subcommands(accept_yes);
+    }
+    let help = "Accepted by every command that deletes; this one has no confirmation prompt";
+    command.arg(Arg::new("yes").long("yes").action(ArgAction::SetTrue).help(help))
 }
 
 /// Asks for confirmation on the terminal. Without a terminal, `--yes` is required.

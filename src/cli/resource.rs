@@ -36,7 +36,7 @@ pub(super) fn read(resource: &schema::Resource) -> Result<Resource, Failure> {
 
 /// Formats a resource that the master has sent, as JSON if it does not parse.
 pub(super) fn describe(sent: &schema::Resource) -> String {
-    read(sent).map_or_else(|_| json!(sent).to_string(), |resource| resource.human().to_string())
+    read(sent).map_or_else(|_| json!(sent).to_string(), |resource| human::describe(&resource))
 }
 
 /// Reads `cpus:1;mem:128`.
@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn summaries_leave_zeros_out() {
         let value = json!({"cpus": 4.0, "gpus": 0.0, "mem": 0.5, "ports": "[1-2]"});
-        assert_eq!(summary(value.as_object().unwrap()), "cpus 4, mem 0.5 MB, ports 1-2");
+        assert_eq!(summary(value.as_object().unwrap()), "cpus 4, mem 0.5 MiB, ports 1-2");
     }
 
     #[test]
@@ -146,7 +146,7 @@ mod tests {
         let volume = &reserved(&parsed(agent)).unwrap()[0];
         assert_eq!(principal(volume), Some("ops"));
         let sent = to_schema(volume);
-        assert_eq!(describe(&sent), "disk 512 MB (role ads, principal ops, volume v1)");
+        assert_eq!(describe(&sent), "disk 512 MiB (role ads, principal ops, volume v1)");
         assert_eq!(count_volumes([&sent]), 1);
     }
 }

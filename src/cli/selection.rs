@@ -45,7 +45,8 @@ impl Fields {
     ) -> Result<Endpoint<T>, Failure> {
         let mut wanted = BTreeMap::new();
         for (name, value) in &self.fields {
-            let value = match name.as_str() {
+            let name = if name == "agent" { AGENT_ID } else { name };
+            let value = match name {
                 AGENT_ID => agent::resolve(client, value).await?,
                 "id" if list.path == routes::list_agents().path => {
                     agent::resolve(client, value).await?
@@ -53,7 +54,7 @@ impl Fields {
                 "state" if list.path == routes::list_operations().path => full_state(value),
                 _ => value.clone(),
             };
-            if wanted.insert(name.as_str(), value).is_some() {
+            if wanted.insert(name, value).is_some() {
                 return Err(Failure::Usage(format!("--field {name}: given more than once")));
             }
         }

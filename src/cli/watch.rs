@@ -11,7 +11,7 @@ use resources::format::parse;
 
 use super::client::Client;
 
-use super::output::{Pipe, Screen, escape, print, print_raw, printable};
+use super::output::{Pipe, Screen, print, print_raw, printable};
 use crate::exit::Failure;
 
 /// The shortest polling interval.
@@ -78,7 +78,7 @@ async fn repeat(
                 }
             }
             // Keep watching through an election.
-            Err(Failure::NoLeader(reason)) => eprintln!("holdfast: {}", escape::line(reason)),
+            Err(failure @ Failure::NoLeader(_)) => client.suggest_context(failure).report(),
             Err(failure) => return Err(failure),
         }
         tokio::time::sleep(interval).await;

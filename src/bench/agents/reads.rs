@@ -55,7 +55,7 @@ impl Bench {
             times.sort_unstable();
             print_line(&format!(
                 "{name}: {}, {}; up to {growth_kib} KiB more",
-                edge::input::size::format(size as u64),
+                crate::cli::output::human::size(size as u64),
                 format_latencies(&times)
             ))?;
         }

@@ -148,6 +148,30 @@ pub(crate) fn flags(matches: &ArgMatches) -> Result<(Vec<String>, Origins), Fail
     Ok((args, origins))
 }
 
+/// Says how to use the saved contexts, if neither a context nor `--master` has chosen the masters.
+/// `matches` includes the arguments from [`flags`].
+pub(crate) fn unused_hint(matches: &ArgMatches) -> Option<String> {
+    let source = matches.value_source("master").filter(|it| *it != ValueSource::CommandLine)?;
+    describe_unused(&File::read().ok()?, source)
+}
+
+/// `source` is that of the masters' addresses.
+fn describe_unused(file: &File, source: ValueSource) -> Option<String> {
+    let mut names = file.names();
+    names.retain(|name| file.table[CONTEXTS][*name].get("master").is_some());
+    let (subject, name) = match names.as_slice() {
+        [] => return None,
+        [name] => (format!("context '{name}' is"), *name),
+        several => (format!("contexts '{}' are", several.join("', '")), "NAME"),
+    };
+    let advice = if source == ValueSource::EnvVariable {
+        format!(", because HOLDFAST_MASTER is set; add --context {name}")
+    } else {
+        format!("; run: holdfast context use {name}")
+    };
+    Some(format!("the saved {subject} not in use{advice}"))
+}
+
 /// Returns all context names, for shell completion.
 pub(crate) fn names() -> Vec<String> {
     let file = File::read();
@@ -181,6 +205,15 @@ master = 'c:1'
         let flags = file.context("production", "--context").unwrap();
         let masters = vec!["a:1".to_owned(), "b:1".to_owned()];
         assert_eq!(flags, [("master", masters), ("tls-ca", vec!["/etc/ca.pem".to_owned()])]);
+    }
+
+    #[test]
+    fn unused_contexts_are_named() {
+        let hint = |text| describe_unused(&file(text).unwrap(), ValueSource::DefaultValue);
+        let expected = "the saved context 'x' is not in use; run: holdfast context use x";
+        assert_eq!(hint("[context.x]\nmaster = 'a:1'").unwrap(), expected);
+        assert!(hint(TEXT).unwrap().contains("contexts 'production', 'test' are not in use"));
+        assert_eq!(["", "[context.x]\nprincipal = 'p'"].map(hint), [None, None]);
     }
 
     #[test]

@@ -10,6 +10,8 @@ use crate::exit::{DETAIL_INDENT, Failure};
 
 /// Prefix of the 503 message of a master that knows no leader.
 const NO_LEADER: &str = "No leader";
+/// Prefix of the 400 message with which a TLS port answers plain HTTP.
+pub(super) const NEEDS_TLS: &str = "This port speaks TLS";
 
 pub(super) fn of_config(error: ConfigError) -> Failure {
     Failure::Usage(match error {
@@ -163,7 +165,7 @@ mod tests {
             "wanted": ["cpus:2", "mem:1"], "available": null, "blocked_by": [], "hint": "wait",
             "index": 1}"#;
         let expected =
-            "not enough (409)\n  element: 1\n  wanted: cpus 2, mem 1 MB\n  next: wait".to_owned();
+            "not enough (409)\n  element: 1\n  wanted: cpus 2, mem 1 MiB\n  next: wait".to_owned();
         check(409, body, Failure::Conflict(expected));
     }
 }

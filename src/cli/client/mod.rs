@@ -28,8 +28,8 @@ use tls::Tls;
 
 pub(crate) use ::client::Credential;
 
-use crate::cli::output::escape;
-use crate::exit::Failure;
+use crate::cli::output::{escape, human};
+use crate::exit::{DETAIL_INDENT, Failure};
 use crate::progress::{Progress, StderrWriter};
 
 /// Total time to look for a leader.
@@ -56,6 +56,8 @@ pub(crate) struct Client {
     leader: Option<(String, String)>,
     /// Whether to report leader changes; true if standard error is a terminal.
     is_interactive: bool,
+    /// Names the saved contexts that are not in use.
+    pub(super) context_hint: Option<String>,
 }
 
 impl Client {
@@ -69,7 +71,7 @@ impl Client {
         let api = api.map_err(error::of_config)?.with_deadline(LEADER_TIMEOUT);
         let is_interactive = std::io::stderr().is_terminal();
         let agents = agent::AgentSettings::default();
-        Ok(Self { api, agents, leader: None, is_interactive })
+        Ok(Self { api, agents, leader: None, is_interactive, context_hint: None })
     }
 
     /// Returns the configured masters, followed by the discovered ones.
@@ -88,6 +90,26 @@ impl Client {
     pub(crate) fn add_peers(&mut self, server: &schema::Server) {
         self.add_members(&server.members);
         server.leader.iter().for_each(|leader| self.api.add_master(&leader.advertise));
+    }
+
+    /// Adds the unused contexts to a connection error, since the user may have meant one of them.
+    pub(crate) fn suggest_context(&self, failure: Failure) -> Failure {
+        let Some(hint) = &self.context_hint else { return failure };
+        let add = |text: &str| {
+            format!(
+                "{text}
+{DETAIL_INDENT}next: {}",
+                escape::line(hint)
+            )
+        };
+        match failure {
+            Failure::NoLeader(text) => Failure::NoLeader(add(&text)),
+            // On the host of a secured master, the default address does answer.
+            Failure::Refused(text) if text.starts_with(error::NEEDS_TLS) => {
+                Failure::Refused(add(&text))
+            }
+            other => other,
+        }
     }
 
     /// Stops reporting leader changes.
@@ -152,7 +174,7 @@ impl Client {
         progress: &Progress,
     ) -> Result<Vec<u8>, Failure> {
         let report = |bytes: usize| {
-            progress.set_text(|| format!("{} received", edge::input::size::format(bytes as u64)));
+            progress.set_text(|| format!("{} received", human::size(bytes as u64)));
         };
         let request = Request::get(path).may_take(DOWNLOAD_TIMEOUT);
         Ok(self.run(self.api.clone().send_with_progress(request, &report)).await?.body.into())

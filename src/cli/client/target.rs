@@ -1,4 +1,4 @@
-//! The global flags of operator commands: masters, identity, TLS and output format.
+//! The connection flags of operator commands: masters, identity and TLS.
 
 use std::path::PathBuf;
 
@@ -7,15 +7,14 @@ use clap::{ArgMatches, Args};
 use tls::{ClientAuth, FileKind, Files, Tls};
 
 use super::{Client, Credential};
-use crate::cli::output::Output;
 use crate::exit::Failure;
 
-/// The global flags.
+/// The connection flags.
 #[derive(Debug, Args)]
 #[command(next_display_order = 100)]
 pub(crate) struct Target {
     /// Public addresses of the masters, separated by commas
-    #[arg(long, global = true, value_name = "H:P,…", env = "HOLDFAST_MASTER")]
+    #[arg(long, global = true, value_name = "HOST:PORT,…", env = "HOLDFAST_MASTER")]
     #[arg(default_value = "127.0.0.1:5050", value_delimiter = ',')]
     master: Vec<String>,
     /// Use the connection flags saved under this name (see: holdfast context)
@@ -46,9 +45,6 @@ pub(crate) struct Target {
     /// Connect to agents without TLS although the masters use it
     #[arg(long, global = true, env = "HOLDFAST_AGENT_PLAINTEXT")]
     agent_plaintext: bool,
-    /// Output format
-    #[arg(short, long, global = true, value_enum, default_value = "table")]
-    pub(crate) output: Output,
 }
 
 impl Target {

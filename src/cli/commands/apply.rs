@@ -28,6 +28,8 @@ The file: {\"operations\": [{\"agent_id\": \"S0\", \"type\": \"RESERVE\",
 Each operation is Mesos' Offer.Operation plus an agent_id, which is an id, an id suffix or a
 hostname. Each operation sees the results of the earlier ones.
 
+To deploy a service, see: holdfast help service apply
+
 Example: holdfast apply -f changes.json --dry-run";
 
 /// Flags of `apply`.
@@ -49,7 +51,7 @@ pub(crate) async fn run(client: &mut Client, output: Output, apply: Apply) -> Re
     let body = Value::Object(body);
     // The file is sent as it is, because the masters accept more of Mesos' JSON than the schema.
     let call = routes::apply_transaction(&TransactionRequest::default()).text(body.to_string());
-    apply.mutation.send(client, output, call, None).await?;
+    apply.mutation.send(client, output, call, None, "transaction applied").await?;
     if !apply.mutation.is_dry_run() {
         quota::warn_above_limits(client, &reserved_roles(&body)).await;
     }

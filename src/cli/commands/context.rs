@@ -115,8 +115,12 @@ fn save(file: &File, new: Vec<(String, Table)>) -> Result<(), Failure> {
         names.push(name);
     }
     write(&file.path, &document)?;
-    let names = names.join(", ");
-    print_line(&format!("{}: saved {names}; see: holdfast context use", file.path.display()))
+    let next = match names.as_slice() {
+        [name] if file.current() == Some(name) => String::new(),
+        [name] => format!("; to use it, run: holdfast context use {name}"),
+        _ => "; to use one, run: holdfast context use NAME".to_owned(),
+    };
+    print_line(&format!("{}: saved {}{next}", file.path.display(), names.join(", ")))
 }
 
 /// Reads the contexts of another file. Their paths are relative to that file.

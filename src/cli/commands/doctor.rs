@@ -8,7 +8,7 @@ use schema::routes;
 use serde_json::{Value, json};
 
 use crate::cli::client::Client;
-use crate::cli::output::{Output, escape, print, print_data, table};
+use crate::cli::output::{Output, escape, human, print, print_data, table};
 use crate::exit::Failure;
 
 /// Requests per master; the first one also pays for the connection.
@@ -183,7 +183,8 @@ fn text(finding: &Finding) -> String {
         Severity::Warning => "warn:  ",
         Severity::Note => "note:  ",
     };
-    let (message, advice) = (escape::line(&finding.message), escape::line(&finding.advice));
+    let (message, advice) =
+        (escape::line(human::translate(&finding.message)), escape::line(&finding.advice));
     format!("{}{}", wrapped(begin, &message), wrapped("       ", &advice))
 }
 

@@ -146,10 +146,10 @@ mod tests {
         assert_eq!(listing.headers.len(), listing.rows[0].len());
         assert_eq!(listing.rows[0][..3], ["all", "FRAMEWORK", "ads"]);
         assert_eq!(listing.rows[1][..2], ["c-S0", "none"]);
-        assert_eq!(listing.rows[1][5], "cpus 1, mem 2 MB");
+        assert_eq!(listing.rows[1][5], "cpus 1, mem 2 MiB");
         let listing = list(&findings, Value::Null, false);
         assert_eq!(listing.headers.len(), listing.rows[0].len());
-        assert_eq!(listing.rows[1][4], "cpus 1, mem 2 MB");
+        assert_eq!(listing.rows[1][4], "cpus 1, mem 2 MiB");
         assert_eq!(list(&[], Value::Null, true).json, json!([]));
     }
 }

@@ -81,7 +81,7 @@ pub(crate) async fn run(
     output: Output,
     command: Command,
 ) -> Result<(), Failure> {
-    let (call, mutation) = match command {
+    let (call, mutation, done) = match command {
         Command::Schedule(view) => {
             let fetch = async |client: &mut Client| {
                 Ok(windows(&client.get_path::<Schedule>(Schedule::PATH).await?.windows))
@@ -94,18 +94,24 @@ pub(crate) async fn run(
             };
             return view.show(client, output, fetch).await;
         }
-        Command::Set(set) => (forward(Type::UpdateMaintenanceSchedule, &read(&set)?), set.mutation),
+        Command::Set(set) => (
+            forward(Type::UpdateMaintenanceSchedule, &read(&set)?),
+            set.mutation,
+            "maintenance schedule set".to_owned(),
+        ),
         Command::Start(Machines { machines, yes, mutation }) => {
             mutation.confirm(yes, &format!("Take {} machines down?", machines.len()))?;
+            let done = format!("maintenance started on {}", machines.join(", "));
             let machines = resolve(client, &machines).await?;
-            (mesos_call!(start_maintenance, StartMaintenance { machines }), mutation)
+            (mesos_call!(start_maintenance, StartMaintenance { machines }), mutation, done)
         }
         Command::Stop(Machines { machines, mutation, .. }) => {
+            let done = format!("maintenance stopped on {}", machines.join(", "));
             let machines = resolve(client, &machines).await?;
-            (mesos_call!(stop_maintenance, StopMaintenance { machines }), mutation)
+            (mesos_call!(stop_maintenance, StopMaintenance { machines }), mutation, done)
         }
     };
-    mutation.send(client, output, call, None).await
+    mutation.send(client, output, call, None, &done).await
 }
 
 fn read(set: &Set) -> Result<Value, Failure> {

@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// List pending and recently completed operations
-    #[command(after_help = "Example: holdfast operation list --field state=OPERATION_PENDING")]
+    #[command(after_help = "Example: holdfast operation list --field state=pending")]
     List {
         #[command(flatten)]
         fields: Fields,
@@ -65,17 +65,17 @@ pub(crate) async fn run(
             let _progress = Progress::start(format!("{id} is pending"));
             loop {
                 let operation = find(client, &id).await?;
-                match operation.state {
-                    "PENDING" | "COMMITTED" if begin.elapsed() < timeout => {
+                match operation.state.as_str() {
+                    "pending" | "committed" if begin.elapsed() < timeout => {
                         tokio::time::sleep(POLL_INTERVAL).await;
                     }
-                    "PENDING" | "COMMITTED" => {
+                    "pending" | "committed" => {
                         return Err(Failure::Unknown(format!(
                             "{id} is still pending after {} ms",
                             begin.elapsed().as_millis()
                         )));
                     }
-                    "FINISHED" => return show(operation, output),
+                    "finished" => return show(operation, output),
                     other => {
                         let messages = operation.members.into_iter().filter_map(|it| it.message);
                         let reason = human::translate(&join(messages, "; "));
@@ -90,7 +90,7 @@ pub(crate) async fn run(
 /// A transaction, or an operation as its only member.
 struct Found {
     transaction_id: Option<String>,
-    state: &'static str,
+    state: String,
     members: Vec<OperationStatus>,
     json: Value,
 }
@@ -102,23 +102,18 @@ async fn find(client: &mut Client, id: &str) -> Result<Found, Failure> {
         return Err(Failure::Usage(format!("'{id}' is not a valid operation id")));
     }
     if let Some(it) = client.find(routes::get_operation(id)).await? {
-        let (state, json) = (state(it.state.as_str()), it.json());
+        let (state, json) = (human::state(it.state.as_str()), it.json());
         return Ok(Found { transaction_id: None, state, members: vec![it.value], json });
     }
     let it = client.find(routes::get_transaction(id)).await?.ok_or_else(|| {
         Failure::Refused(format!("no operation or transaction '{id}' found; it may have expired"))
     })?;
-    let (state, json, it) = (state(it.state.as_str()), it.json(), it.value);
+    let (state, json, it) = (human::state(it.state.as_str()), it.json(), it.value);
     Ok(Found { transaction_id: Some(it.transaction_id), state, members: it.operations, json })
 }
 
-/// `OPERATION_PENDING` as `PENDING`, `TRANSACTION_PARTIAL` as `PARTIAL`.
-fn state(full: &str) -> &str {
-    full.split_once('_').map_or(full, |(_, state)| state)
-}
-
 fn cells(it: &OperationStatus) -> Vec<String> {
-    let (state, message) = (state(it.state.as_str()), human::list(&it.message));
+    let (state, message) = (it.state, human::list(&it.message));
     let [agent, principal] = [&it.agent_id, &it.principal].map(cell);
     let (submitted, settled) = (time::date(it.submitted_at), time::date(it.settled_at));
     let resources = join(it.resources.iter().map(resource::describe), ", ");

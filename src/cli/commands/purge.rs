@@ -204,11 +204,12 @@ fn objects(objects: &[PurgeItem], json: Value) -> Result<Listing, Failure> {
     for object in objects {
         let resource = resource::read(&object.resource)?;
         let description = match resource.volume_id() {
-            Some(id) => format!("volume {id}, {} MB", resource.value),
+            Some(id) => format!("volume {id}, {} MiB", resource.value),
             None => human::amount(&resource.name, &resource.value.to_string()),
         };
         let (role, note) = (cell(&resource.reservation_role()), human::list(&object.reason));
-        rows.push(row![object.agent_id, role, description, object.action, note, resource.human()]);
+        let full = human::describe(&resource);
+        rows.push(row![object.agent_id, role, description, object.action, note, full]);
     }
     Ok(Listing::new("AGENT, ROLE, WHAT, ACTION, NOTE | RESOURCE", rows, json))
 }

@@ -91,12 +91,14 @@ pub(crate) async fn run(
         Command::Set(set) => {
             let (force, quota_configs) = (Some(set.force), vec![config(&set)?]);
             let call = mesos_call!(update_quota, UpdateQuota { force, quota_configs });
-            set.mutation.send(client, output, call, None).await
+            let done = format!("quota of role {} set", set.role);
+            set.mutation.send(client, output, call, None, &done).await
         }
         Command::Remove(Remove { role, yes, mutation }) => {
             mutation.confirm(yes, &format!("Remove the quota of role {role}?"))?;
             let call = mesos_call!(remove_quota, RemoveQuota { role: role.to_string() });
-            mutation.send(client, output, call, None).await
+            let done = format!("quota of role {role} removed");
+            mutation.send(client, output, call, None, &done).await
         }
     }
 }
@@ -171,7 +173,7 @@ mod tests {
             "limits": {"cpus": {"value": 2.0}, "mem": {"value": 0.0}}}]});
         let roles = json!({"roles": [{"name": "web"},
             {"name": "ads", "quota": {"consumed": {"cpus": 1.0}}}]});
-        let expected = ["ads", "cpus 1.5", "cpus 2, mem 0 MB", "cpus 1"];
+        let expected = ["ads", "cpus 1.5", "cpus 2, mem 0 MiB", "cpus 1"];
         assert_eq!(list(parsed(quotas), &parsed(roles)).rows, [expected.map(str::to_owned)]);
     }
 }

@@ -14,6 +14,7 @@ use crate::cli::client::Client;
 use crate::cli::client::call::{agent_id, mesos_call};
 use crate::cli::listing::ListFlags;
 use crate::cli::mutation::{IfVersion, Mutation};
+use crate::cli::output::abbreviate::shorten;
 use crate::cli::output::{Output, cell, join, row, yes_no};
 use crate::cli::resolve::agent;
 use crate::cli::selection::{Fields, Labels};
@@ -59,7 +60,7 @@ pub(crate) enum Command {
 /// Flags of `reservation create`.
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// Agent id, id suffix (such as S0) or hostname
+    /// Agent (id, id suffix or hostname)
     #[arg(long)]
     agent: String,
     #[command(flatten)]
@@ -122,7 +123,7 @@ pub(crate) struct Delete {
     #[arg(conflicts_with_all = ["agent", "role", "label"])]
     #[arg(required_unless_present_all = ["agent", "role"])]
     id: Option<String>,
-    /// Agent id, id suffix (such as S0) or hostname
+    /// Agent (id, id suffix or hostname)
     #[arg(long, requires = "role")]
     agent: Option<String>,
     /// Role of the reservation
@@ -154,11 +155,13 @@ pub(crate) async fn run(
         }
         Command::Create(create) => {
             let agent_id = agent_id(&agent::find(&agent::all(client).await?, &create.agent)?.id);
+            let (role, agent) = (&create.wanted.role, shorten(&agent_id.value));
+            let done = format!("resources reserved for role {role} on agent {agent}");
             let wanted = create.wanted.reserved(principal)?;
             let (resources, source) = (wanted.iter().map(resource::to_wire).collect(), Vec::new());
             let call =
                 mesos_call!(reserve_resources, ReserveResources { agent_id, resources, source });
-            create.mutation.send(client, output, call, create.version.if_version).await?;
+            create.mutation.send(client, output, call, create.version.if_version, &done).await?;
             if !create.mutation.is_dry_run() {
                 quota::warn_above_limits(client, &[create.wanted.role.as_str()]).await;
             }
@@ -171,7 +174,8 @@ pub(crate) async fn run(
                 RenewReservations { agent_id: agent_id.as_str().into(), resources };
             let call =
                 routes::operator_call(&OperatorCall::RenewReservations { renew_reservations });
-            mutation.send(client, output, call, version.if_version).await
+            let done = format!("reservation {id} renewed");
+            mutation.send(client, output, call, version.if_version, &done).await
         }
         Command::Delete(delete) => {
             let (agent_id, reserved) = if let Some(id) = &delete.id {
@@ -182,10 +186,11 @@ pub(crate) async fn run(
                 let agent = agent::find(&agents, delete.agent.as_deref().unwrap_or_default())?;
                 (agent_id(&agent.id), resource::reserved(agent))
             };
+            let done = format!("resources unreserved on agent {}", shorten(&agent_id.value));
             let released = to_unreserve(reserved?, principal, &delete)?;
             let resources = released.iter().map(resource::to_wire).collect();
             let call = mesos_call!(unreserve_resources, UnreserveResources { agent_id, resources });
-            delete.mutation.send(client, output, call, delete.version.if_version).await
+            delete.mutation.send(client, output, call, delete.version.if_version, &done).await
         }
     }
 }

@@ -22,7 +22,7 @@ pub(crate) enum Command {
         /// Role and id of the copy, as `restore status` shows them
         #[arg(value_name = "ROLE/ID")]
         volume: String,
-        /// Agent that has the copy: id, id suffix (such as S0) or hostname
+        /// Agent that has the copy (id, id suffix or hostname)
         #[arg(long)]
         agent: String,
         #[command(flatten)]

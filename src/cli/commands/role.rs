@@ -52,7 +52,9 @@ pub(crate) async fn run(
             let guarded = matches!(command, Command::Guard(_));
             let guard_role = GuardRole { role: guard.role.to_string(), guarded };
             let call = routes::operator_call(&OperatorCall::GuardRole { guard_role });
-            guard.mutation.send(client, output, call, None).await
+            let done =
+                format!("role {} {}", guard.role, if guarded { "guarded" } else { "unguarded" });
+            guard.mutation.send(client, output, call, None, &done).await
         }
     }
 }
@@ -80,7 +82,7 @@ mod tests {
         let role = json!({"name": "ads", "weight": 1.0, "frameworks": ["c-0001"],
             "reserved": {"disk": 100.0}, "allocated": {}, "offered": {"cpus": 1.5},
             "quota": {"limit": {"mem": 0.0}}, "a_future_key": 1});
-        let expected = ["ads", "1", "1", "disk 100 MB", "", "cpus 1.5", "", "mem 0 MB", "no"];
+        let expected = ["ads", "1", "1", "disk 100 MiB", "", "cpus 1.5", "", "mem 0 MiB", "no"];
         let listing = list(&parsed(json!({"roles": [role]})));
         assert_eq!(listing.rows[0], expected);
         assert_eq!(listing.json, json!([role]));

@@ -9,9 +9,9 @@ use schema::{AddMember, Member, MemberId, ReplaceMember, TransferLeader, routes}
 use serde_json::Value;
 
 use super::status;
-use crate::cli::client::Client;
+use crate::cli::client::{Client, decode};
 use crate::cli::listing::{ListFlags, Listing};
-use crate::cli::mutation::Mutation;
+use crate::cli::mutation::{Mutation, show_dry_run};
 use crate::cli::output::{Output, cell, row};
 use crate::exit::Failure;
 use crate::progress::Progress;
@@ -118,7 +118,7 @@ pub(crate) async fn run(
         }
     };
     if mutation.is_dry_run() {
-        return mutation.send(client, output, call, None).await;
+        return show_dry_run(&decode(mutation.submit(client, call).await?)?, output);
     }
     let progress = Progress::start(format!("server {verb}: waiting for the masters"));
     let wait = mutation.wait_timeout().unwrap_or_default().max(CHANGE_TIMEOUT);

@@ -41,7 +41,7 @@ pub(crate) struct Create {
     /// Name or IP address at which others reach the agent [default: the address that it joins from]
     #[arg(long)]
     host: Option<String>,
-    /// Give the host the identity of this agent, which has lost its key
+    /// Give the host the identity of this agent (id, id suffix or hostname), which has lost its key
     #[arg(long)]
     agent: Option<String>,
 }

@@ -13,7 +13,7 @@ use crate::cli::client::Client;
 use crate::cli::client::call::mesos_call;
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::Mutation;
-use crate::cli::output::{Output, row};
+use crate::cli::output::{Output, join, row};
 use crate::exit::Failure;
 
 /// The subcommands.
@@ -57,9 +57,11 @@ pub(crate) async fn run(
             view.show(client, output, fetch).await
         }
         Command::Set(set) => {
+            let roles = join(set.weights.iter().map(|(role, _)| role.to_string()), ", ");
             let weight_infos = infos(set.weights)?;
             let call = mesos_call!(update_weights, UpdateWeights { weight_infos });
-            set.mutation.send(client, output, call, None).await
+            let done = format!("weight set for {roles}");
+            set.mutation.send(client, output, call, None, &done).await
         }
     }
 }

@@ -1,10 +1,10 @@
-//! Abbreviates ids for narrow tables, to forms that commands accept.
+//! Abbreviates ids for tables on a terminal, to forms that commands accept.
 
 /// Length of a cluster id, which prefixes agent and framework ids.
 const CLUSTER_ID_LEN: usize = 19;
 /// Prefix of reservation ids.
 pub(crate) const RESERVATION: &str = "rsv-";
-/// Length of an abbreviated reservation id in narrow tables.
+/// Length of an abbreviated reservation id in tables on a terminal.
 const RESERVATION_SHORT_LEN: usize = RESERVATION.len() + 8;
 
 /// Returns the abbreviation of an id that commands accept, or `None` if `id` has no known form.

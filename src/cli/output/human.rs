@@ -1,4 +1,6 @@
-//! Rewrites resources and timestamps in the masters' texts for people. Error messages and audit
+//! The wording of resources, sizes and states: units are MiB or GiB, and states are in lower case.
+//!
+//! Resources and timestamps in the masters' texts are rewritten to it. Error messages and audit
 //! lines use Mesos' notation, such as `disk(reservations: [(DYNAMIC,ads)])[v1:data]:512`, and
 //! cannot change because they are stored or digested. Text that does not parse is left as it is.
 
@@ -19,8 +21,11 @@ use super::time;
 /// Only these names are rewritten in a plain `name:number`, which could also be `host:port`.
 const STANDARD_SCALARS: [&str; 4] = ["cpus", "disk", "gpus", "mem"];
 
-/// Matches a suggested command, a maintenance window or a resource. Reservations exclude `…`, so
-/// that a truncated resource does not extend into the next one.
+/// The prefixes of states in the API.
+pub(crate) const STATE_PREFIXES: [&str; 3] = ["TASK_", "OPERATION_", "TRANSACTION_"];
+
+/// Matches a suggested command, a maintenance window, a size or a resource. Reservations exclude
+/// `…`, so that a truncated resource does not extend into the next one.
 static NOTATION: LazyLock<Regex> = LazyLock::new(|| {
     compile(
         r"(?x)
@@ -28,6 +33,7 @@ static NOTATION: LazyLock<Regex> = LazyLock::new(|| {
         | \x20from\x20(?<start>-?[0-9]+)
           (?: \x20ns (?:\x20for\x20(?<length>-?[0-9]+)\x20ns)?
             | (?:\x20for\x20(?<bare_length>-?[0-9]+))? (?<bracket>\]) )
+        | (?<size>[0-9]\x20[KMGTP])B\b
         | (?<name>[0-9A-Za-z_/@][0-9A-Za-z_./@-]*)
           (?<details>
             (?: \(allocated:\x20[^()]*\) )?
@@ -62,11 +68,14 @@ fn compile(pattern: &str) -> Regex {
     Regex::new(pattern).expect("the patterns are constants that the tests compile")
 }
 
-/// Rewrites every resource and maintenance window in `text`. Suggested commands keep the syntax of
-/// `--resources`. The result still has to be escaped.
+/// Rewrites every resource, size and maintenance window in `text`. Suggested commands keep the
+/// syntax of `--resources`. The result still has to be escaped.
 pub(crate) fn translate(text: &str) -> String {
     let rewrite = |captures: &Captures<'_>| {
-        window(captures).or_else(|| resource(captures)).unwrap_or_else(|| captures[0].to_owned())
+        let size = group(captures, "size").map(|size| format!("{size}iB"));
+        size.or_else(|| window(captures))
+            .or_else(|| resource(captures))
+            .unwrap_or_else(|| captures[0].to_owned())
     };
     NOTATION.replace_all(text, rewrite).into_owned()
 }
@@ -79,9 +88,33 @@ pub(crate) fn list<'a>(texts: impl IntoIterator<Item = &'a String>) -> String {
 /// Formats an unreserved amount, given as `1.5`, `[80-80, 90-99]` or `{a, b}`.
 pub(crate) fn amount(name: &str, amount: &str) -> String {
     match value(amount) {
-        Some(value) => Resource::plain(name, value).human().to_string(),
+        Some(value) => describe(&Resource::plain(name, value)),
         None => format!("{name} {amount}"),
     }
+}
+
+/// Formats a resource, such as `disk 192 MiB (role ads, volume v1)`.
+pub(crate) fn describe(resource: &Resource) -> String {
+    // `Resource::human` keeps Mesos' name of the unit, because masters replicate its text.
+    let amount = format!("{} {}", resource.name, resource.value);
+    let text = resource.human().to_string();
+    match text.strip_prefix(&format!("{amount} MB")) {
+        Some(details) => format!("{amount} MiB{details}"),
+        None => text,
+    }
+}
+
+/// Formats a size in the largest unit that fits, such as `1.5 GiB`.
+pub(crate) fn size(bytes: u64) -> String {
+    translate(&edge::input::size::format(bytes))
+}
+
+/// Formats a state of the API: `TASK_RUNNING` and `RUNNING` are `running`. Other text is kept.
+pub(crate) fn state(name: &str) -> String {
+    if name.contains(char::is_lowercase) {
+        return name.to_owned();
+    }
+    STATE_PREFIXES.iter().find_map(|it| name.strip_prefix(it)).unwrap_or(name).to_lowercase()
 }
 
 fn group<'a>(captures: &Captures<'a>, name: &str) -> Option<&'a str> {
@@ -118,7 +151,7 @@ fn resource(captures: &Captures<'_>) -> Option<String> {
     let shares = group(captures, "shares").filter(|shares| *shares != "1");
     let shares = shares.map(|shares| format!(" ×{shares}")).unwrap_or_default();
     let separator = if captures.name("separator").is_some() { "; " } else { "" };
-    Some(format!("{}{shares}{separator}", resource.human()))
+    Some(format!("{}{shares}{separator}", describe(&resource)))
 }
 
 fn value(text: &str) -> Option<Value> {
@@ -176,24 +209,27 @@ mod tests {
     fn resources_are_rewritten() {
         for (text, expected) in [
             ("cpus:1 does not contain cpus:2.5.", "cpus 1 does not contain cpus 2.5."),
-            ("limits cpus:2;mem:0", "limits cpus 2; mem 0 MB"),
+            ("limits cpus:2;mem:0", "limits cpus 2; mem 0 MiB"),
             ("(ports:[80-80, 90-99]; zones:{a, b})", "(ports 80,90-99; zones {a, b})"),
             ("cpus(allocated: ads){REV}:1", "cpus 1 (revocable)"),
             ("fpga(reservations: [(DYNAMIC,ads)]):2", "fpga 2 (role ads)"),
             (
                 "disk(reservations: [(DYNAMIC,ads,ops)])[v1:data]:512; mem:1",
-                "disk 512 MB (role ads, principal ops, volume v1); mem 1 MB",
+                "disk 512 MiB (role ads, principal ops, volume v1); mem 1 MiB",
             ),
             (
                 "cpus(reservations: [(STATIC,a),(DYNAMIC,a/b,CN=x,O=y,{j, k: (v]: 1)})]):1",
                 "cpus 1 (role a, static, refined to a/b, principal CN=x,O=y, label j, label \
                  k=(v]: 1))",
             ),
-            ("mem(reservations: [(DYNAMIC,a,{k: x\ny})]):1", "mem 1 MB (role a, label k=x\ny)"),
-            ("disk[PATH:/p1]:8", "disk 8 MB (PATH /p1)"),
-            ("disk[RAW(v,d1,fast)]:8", "disk 8 MB (RAW d1)"),
-            ("disk[MOUNT:/m1,v1:data]<SHARED>:8<2>", "disk 8 MB (MOUNT /m1, volume v1, shared) ×2"),
-            ("disk[PATHS:data]<SHARED>:8<1>", "disk 8 MB (volume PATHS, shared)"),
+            ("mem(reservations: [(DYNAMIC,a,{k: x\ny})]):1", "mem 1 MiB (role a, label k=x\ny)"),
+            ("disk[PATH:/p1]:8", "disk 8 MiB (PATH /p1)"),
+            ("disk[RAW(v,d1,fast)]:8", "disk 8 MiB (RAW d1)"),
+            (
+                "disk[MOUNT:/m1,v1:data]<SHARED>:8<2>",
+                "disk 8 MiB (MOUNT /m1, volume v1, shared) ×2",
+            ),
+            ("disk[PATHS:data]<SHARED>:8<1>", "disk 8 MiB (volume PATHS, shared)"),
             (
                 "cpus(reservations: [(DYNAMIC,a,{k: x… or cpus(reservations: [(DYNAMIC,b)]):1",
                 "cpus(reservations: [(DYNAMIC,a,{k: x… or cpus 1 (role b)",
@@ -201,6 +237,20 @@ mod tests {
         ] {
             assert_eq!(translate(text), expected);
         }
+    }
+
+    #[test]
+    fn sizes_have_binary_units() {
+        assert_eq!([7, 1024, 3 << 29].map(size), ["7 B", "1 KiB", "1.5 GiB"]);
+        assert_eq!(translate("from 32 MB to 1.5 GB; 8 MBit"), "from 32 MiB to 1.5 GiB; 8 MBit");
+        let labelled = translate("mem(reservations: [(DYNAMIC,a,{k: 1 MB})]):1");
+        assert_eq!(labelled, "mem 1 MiB (role a, label k=1 MB)");
+    }
+
+    #[test]
+    fn states_are_in_lower_case() {
+        let states = ["TASK_GONE_BY_OPERATOR", "OPERATION_PENDING", "COPYING", "(TLS error)"];
+        assert_eq!(states.map(state), ["gone_by_operator", "pending", "copying", "(TLS error)"]);
     }
 
     #[test]

@@ -5,13 +5,13 @@
 //! - `color.rs`: colours of states
 //! - `escape.rs`: escaping
 //! - `abbreviate.rs`: short ids
-//! - `human.rs`: rewrites Mesos' resource notation in the masters' texts
+//! - `human.rs`: the wording of resources, sizes and states, also in the masters' texts
 //! - `time.rs`: dates and durations
 
 pub(super) mod abbreviate;
 mod color;
 pub(crate) mod escape;
-pub(super) mod human;
+pub(crate) mod human;
 pub(crate) mod table;
 pub(super) mod time;
 

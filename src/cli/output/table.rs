@@ -54,14 +54,11 @@ pub(crate) fn render_fields(fields: &[[String; 2]], screen: Option<Screen>) -> S
     lines(table)
 }
 
-/// Fits a table to `columns_max`. Ids are abbreviated first; then the widest cells are truncated,
+/// Fits a table to `columns_max`. Ids are always abbreviated. The widest cells are truncated,
 /// those of the first column last. Numbers and headers are never truncated.
 pub(crate) fn fit(headers: &[&str], rows: &mut [Vec<String>], columns_max: usize) {
     // Escape first, because escapes add width.
     rows.iter_mut().flatten().for_each(|cell| *cell = escape::line(&cell));
-    if columns(&widths(headers, rows, |_| true)) <= columns_max {
-        return;
-    }
     for cell in rows.iter_mut().flatten() {
         if let Some(short) = abbreviate::short(cell).map(str::to_owned) {
             *cell = short;
@@ -135,7 +132,7 @@ mod tests {
     }
 
     fn fitted(row: [&str; 4], columns_max: usize) -> Vec<String> {
-        let headers = ["ID", "AGENT", "MB", "TEXT"];
+        let headers = ["ID", "AGENT", "MiB", "TEXT"];
         let mut rows = vec![row.map(str::to_owned).to_vec()];
         fit(&headers, &mut rows, columns_max);
         let lines = render(&headers, &rows);
@@ -147,8 +144,7 @@ mod tests {
     fn a_table_that_is_too_wide_is_made_to_fit() {
         let agent = "4ex4si26u2saqzhkral-S0";
         let row = ["v1", agent, "1024.5", "and some more"];
-        assert_eq!(fitted(row, 80), row);
-        assert_eq!(fitted(row, 40), ["v1", "S0", "1024.5", "and some more"]);
+        assert_eq!(fitted(row, 80), ["v1", "S0", "1024.5", "and some more"]);
         assert_eq!(fitted(row, 24), ["v1", "S0", "1024.5", "and …"]);
         let long = ["a-volume-with-a-long-name", agent, "1024.5", "and some more"];
         assert_eq!(fitted(long, 30), ["a-volume…", "S0", "1024.5", "and…"]);

@@ -121,7 +121,7 @@ async fn create_that_fails_on_its_agent_makes_it_partial() {
     let id = accepted["transaction_id"].as_str().unwrap();
     let output = holdfast(&["--master", &dev.leader_address().await, "operation", "wait", id]);
     assert_eq!(output.status.code(), Some(1), "{}", stderr_of(&output));
-    assert!(stderr_of(&output).contains("PARTIAL"), "{}", stderr_of(&output));
+    assert!(stderr_of(&output).contains("is partial"), "{}", stderr_of(&output));
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Output;
 
-use crate::support::harness::{DevCluster, assert_success, command, stderr_of};
+use crate::support::harness::{DevCluster, assert_success, command, free_port, stderr_of};
 
 /// Runs a command with `home` as the configuration directory.
 fn run(home: &Path, line: &str) -> Output {
@@ -59,7 +59,7 @@ async fn contexts_store_connection_settings() {
 
     let line = usage_error(home, "--context nowhere status");
     assert!(line.contains("'nowhere'") && line.contains("has gone, here"), "{line}");
-    stdout_of(home, "context remove here");
+    stdout_of(home, "context remove here --yes");
     assert_eq!(run(home, "context show").status.code(), Some(1));
     fs::write(&file, "current = 'a'\n[context.a]\nmaster = 'b'\n").unwrap();
     let line = usage_error(home, "status");
@@ -70,4 +70,23 @@ async fn contexts_store_connection_settings() {
     assert!(
         usage_error(home, "context set b --master a:1 --principal p --secret s").contains("file")
     );
+}
+
+#[test]
+fn a_connection_error_names_the_context_that_is_not_in_use() {
+    let folder = tempfile::tempdir().unwrap();
+    let (home, closed) = (folder.path(), format!("127.0.0.1:{}", free_port()));
+    let saved = stdout_of(home, &format!("context set prod --master {closed}"));
+    assert!(saved.ends_with("holdfast context use prod\n"), "{saved}");
+    let error = |arguments: &[&str]| {
+        let mut command = command(arguments);
+        command.env("XDG_CONFIG_HOME", home).env("HOLDFAST_MASTER", &closed);
+        let output = command.output().unwrap();
+        assert_eq!(output.status.code(), Some(3), "{output:?}");
+        stderr_of(&output)
+    };
+    let text = error(&["doctor"]);
+    assert!(text.contains("next: the saved context 'prod' is not in use"), "{text}");
+    assert!(!error(&["doctor", "--context", "prod"]).contains("context"));
+    assert!(!error(&["doctor", "--master", &closed]).contains("context"));
 }

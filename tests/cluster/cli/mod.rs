@@ -3,7 +3,7 @@
 //! - `operator.rs`, `lists.rs`, `purges.rs`, `rules.rs`: operator commands
 //! - `tasks.rs`: `run`, and the logs, details and kills of tasks
 //! - `contexts.rs`, `terminal.rs`: client configuration, colours and completion
-//! - `startup.rs`, `dev_stop.rs`, `logs.rs`: starting, stopping and logging
+//! - `startup.rs`, `dev_stop.rs`, `logs.rs`: help, starting, stopping and logging
 //! - `init/`: the files of a secured cluster, and a cluster that runs on them
 //! - `doctor.rs`, `bundle.rs`: diagnostics
 //! - `drill.rs`: drills and benchmarks

@@ -66,7 +66,7 @@ async fn volume_lifecycle_by_command_line() {
     ));
     assert_eq!(created["state"], "checkpointed");
     let operation = created["operation_id"].as_str().unwrap();
-    assert!(operator.text(&format!("operation wait {operation}")).contains("FINISHED"));
+    assert!(operator.text(&format!("operation wait {operation}")).contains("finished"));
     assert_eq!(operator.json(&format!("operation inspect {operation}"))["agent_id"], id);
     assert!(operator.text("operation list").contains(operation));
     let reservations = operator.json("reservation list");
@@ -76,7 +76,8 @@ async fn volume_lifecycle_by_command_line() {
     assert!(operator.text("reservation list").contains(reservation));
 
     let volume = format!("--agent {agent} --role {ROLE} --id v1");
-    operator.text(&format!("volume create {volume} --size 128 --path data --wait"));
+    let created = operator.text(&format!("volume create {volume} --size 128 --path data --wait"));
+    assert_eq!(created, format!("volume v1 created on agent {agent}\n"));
     let folder =
         dev.work_dir(agent_index(&dev, id).await).join("volumes/roles").join(ROLE).join("v1");
     assert!(folder.is_dir());
@@ -105,11 +106,30 @@ async fn volume_lifecycle_by_command_line() {
         ["resource_version"].as_u64().unwrap();
     let delete = format!("reservation delete {reservation}");
     assert_eq!(operator.exit_code(&format!("{delete} --if-version {}", version - 1)), 5);
-    operator.text(&format!("{delete} --if-version {version} --key last --wait"));
+    operator.text(&format!("{delete} --if-version {version} --key last --wait --yes"));
     assert_eq!(operator.json("reservation list"), Value::Array(Vec::new()));
     assert_eq!(operator.exit_code("volume inspect v1"), 1);
     assert_eq!(operator.exit_code("agent inspect nobody"), 1);
     assert_eq!(operator.exit_code("operation inspect no-such-operation"), 1);
+}
+
+#[test]
+fn a_confirmation_says_how_to_wait_for_the_agent() {
+    let dev = DevCluster::start(1, 1);
+    let operator = Operator { masters: dev.cluster.masters().join(",") };
+    for (line, expected) in [
+        ("volume create v1 --agent S0 --role a --size 8 --path d --reserve", "created on agent S0"),
+        ("volume shrink v1 --by 2", "shrunk"),
+    ] {
+        let text = operator.text(line);
+        let (done, wait) = text.split_once("; to wait for the agent, run: holdfast ").unwrap();
+        assert_eq!(done, format!("volume v1 {expected}"));
+        assert!(operator.text(wait).contains("finished"));
+    }
+    for flags in ["--field agent=S0 --sort-by mib", "--field agent_id=S0 --sort-by mb"] {
+        let list = operator.text(&format!("volume list {flags}"));
+        assert!(list.contains(" MiB ") && list.contains("\nv1 "), "{list}");
+    }
 }
 
 /// Checks `explain` on two agents, of which `id` has the volume `v1`.

@@ -27,21 +27,24 @@ async fn quota_and_weights_by_command_line() {
     let set = "quota set ads --guarantee cpus:1 --limit cpus:2;mem:0";
     assert!(run(&format!("{set} --dry-run")).unwrap().contains("would be accepted"));
     assert_eq!(run("-o json quota list").unwrap().trim(), "[]");
-    assert_eq!(run(set).unwrap().trim(), "committed");
+    assert_eq!(run(set).unwrap().trim(), "quota of role ads set");
     let listed = run("quota list").unwrap();
-    for text in ["ads", "cpus 1", "cpus 2, mem 0 MB", "disk 100 MB"] {
+    for text in ["ads", "cpus 1", "cpus 2, mem 0 MiB", "disk 100 MiB"] {
         assert!(listed.contains(text), "'{listed}' lacks '{text}'");
     }
     assert_eq!(run("quota set ads --limit disk:99"), Err(1));
-    assert_eq!(run("quota set ads --limit disk:99 --force").unwrap().trim(), "committed");
+    assert_eq!(
+        run("quota set ads --limit disk:99 --force").unwrap().trim(),
+        "quota of role ads set"
+    );
     assert_eq!(run("quota set web --guarantee cpus:5"), Err(1));
     assert_eq!(run("quota set web"), Err(2));
     assert_eq!(run("quota set a/b --limit cpus:1"), Err(1));
     assert_eq!(run("quota remove ads"), Err(2), "must not prompt on a pipe");
-    assert_eq!(run("quota remove ads --yes").unwrap().trim(), "committed");
+    assert_eq!(run("quota remove ads --yes").unwrap().trim(), "quota of role ads removed");
     assert_eq!(run("quota remove ads --yes"), Err(1));
 
-    assert_eq!(run("weight set ads=2.5 *=3 --key w").unwrap().trim(), "committed");
+    assert_eq!(run("weight set ads=2.5 *=3 --key w").unwrap().trim(), "weight set for ads, *");
     assert_eq!(run("weight set ads=0"), Err(2));
     let weights = json!([{"role": "*", "weight": 3.0}, {"role": "ads", "weight": 2.5}]);
     let listed = run("-o json weight list").unwrap();
@@ -89,16 +92,25 @@ async fn maintenance_by_command_line() {
         "unavailability": {"start": {"nanoseconds": 5_000_000_000_i64}}}]});
     std::fs::write(&file, schedule.to_string()).unwrap();
     assert_eq!(run(&format!("maintenance start {host} --yes")), Err(1));
-    assert_eq!(run(&format!("maintenance set -f {}", file.display())).unwrap().trim(), "committed");
+    assert_eq!(
+        run(&format!("maintenance set -f {}", file.display())).unwrap().trim(),
+        "maintenance schedule set"
+    );
     let listed = run("maintenance schedule").unwrap();
     assert!(listed.contains(&host) && listed.contains("1970-01-01T00:00:05Z"), "{listed}");
     assert!(run("maintenance status").unwrap().contains("draining"));
     assert_eq!(run(&format!("maintenance start {host}")), Err(2), "must not prompt on a pipe");
-    assert_eq!(run(&format!("maintenance start {host} --yes")).unwrap().trim(), "committed");
+    assert_eq!(
+        run(&format!("maintenance start {host} --yes")).unwrap().trim(),
+        format!("maintenance started on {host}")
+    );
     assert!(run("maintenance status").unwrap().contains("down"));
     let slaves = dev.client.get(&dev.leader_address().await, "/slaves").await.unwrap();
     assert_eq!(slaves["slaves"], json!([]), "the agent is removed at once");
-    assert_eq!(run(&format!("maintenance stop {host}")).unwrap().trim(), "committed");
+    assert_eq!(
+        run(&format!("maintenance stop {host}")).unwrap().trim(),
+        format!("maintenance stopped on {host}")
+    );
     wait::until("the agent is back", DEADLINE, async || match dev.slave(0).await["active"] {
         Value::Bool(true) => Ok(()),
         ref other => Err(other.to_string()),

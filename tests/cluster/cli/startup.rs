@@ -23,6 +23,8 @@ fn assert_fails(output: &Output, code: i32, part: &str) {
 
 #[test]
 fn wrong_flags_are_one_line_and_exit_2() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir = format!("--dir={}", folder.path().display());
     for (arguments, part) in [
         (vec!["master"], "--id"),
         (vec!["master", "--id", "x", "--work-dir", "d"], "'x'"),
@@ -33,9 +35,13 @@ fn wrong_flags_are_one_line_and_exit_2() {
         (vec!["agent"], "agent: --"),
         (vec!["agent", "--master=a:1", "--work-dir=d", "--resources=cpus"], "resources"),
         (vec!["dev", "--masters=0"], "--masters"),
-        (vec!["dev", "--dir=/nonexistent/x", "--master-flag=nonsense=1"], "--nonsense"),
+        (vec!["dev", &dir, "--master-flag=nonsense=1"], "--nonsense"),
         (vec!["drill", "nonsense"], "drill list"),
         (vec!["nonsense"], "nonsense"),
+        (vec!["help", "service", "nonsense"], "see: holdfast help service"),
+        (vec!["help", "run", "true"], "'holdfast run' has no command 'true'"),
+        (vec!["status", "--mastr=a:1"], "'--master'"),
+        (vec!["status", "--secret=s"], "--principal"),
         (vec!["volume", "list", "-o", "xml"], "xml"),
     ] {
         assert_fails(&holdfast(&arguments), 2, part);
@@ -49,6 +55,34 @@ fn help_and_version_are_no_failures() {
         assert!(output.status.success(), "{}", stderr_of(&output));
         assert!(!output.stdout.is_empty());
     }
+}
+
+fn stdout_of(line: &str) -> String {
+    let output = holdfast(&line.split_whitespace().collect::<Vec<_>>());
+    assert!(output.status.success(), "{line}: {}", stderr_of(&output));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn help_command_prints_the_same_as_the_flag() {
+    for name in ["", "service", "service logs", "master", "agent list", "dev stop", "drill", "help"]
+    {
+        assert_eq!(stdout_of(&format!("help {name}")), stdout_of(&format!("{name} --help")));
+    }
+    assert_eq!(stdout_of("--context nowhere help bench"), stdout_of("bench --help"));
+    assert!(stdout_of("help").contains("<COMMAND>\n\nRun services:\n  service "));
+    for verb in ["apply", "restore", "recover"] {
+        assert!(stdout_of(&format!("help {verb}")).contains(&format!("help service {verb}")));
+    }
+}
+
+#[test]
+fn connection_flags_have_their_own_help() {
+    let help = stdout_of("secret rekey --help");
+    assert!(help.contains("holdfast help connection") && !help.contains("--tls-ca"), "{help}");
+    assert!(help.lines().count() < 15, "{help}");
+    assert!(stdout_of("help connection").contains("--tls-ca <FILE>"));
+    assert!(stdout_of("__complete holdfast secret rekey --").contains("--tls-ca"));
 }
 
 fn master(port: u16, dir: &Path, id: &str) -> Output {

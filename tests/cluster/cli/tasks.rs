@@ -131,7 +131,7 @@ fn run_streams_output_and_returns_the_exit_code() {
     assert_eq!(ran.stdout, b"hello you\xff");
     assert_eq!((ran.status.code(), stderr_of(&ran).as_str()), (Some(7), "oh\n"));
     assert_fails(&output(&dev, "run", Some("kill -SEGV $$")), 139, "Segmentation fault");
-    assert_fails(&output(&dev, "run -- no-such-program", None), 1, "TASK_FAILED");
+    assert_fails(&output(&dev, "run -- no-such-program", None), 1, "ended (failed)");
     let pending = output(&dev, "run --cpus 999 --pending-timeout 1s", Some("true"));
     assert_fails(&pending, 1, "the task needs cpus 999; agent S0 offers cpus");
 
@@ -192,7 +192,7 @@ async fn a_task_is_inspected_followed_and_killed_by_name() {
     assert_eq!(printed(&dev, "task kill --wait db-0", None), "task new has ended\n");
     framework.wait_for_state("new", "TASK_KILLED").await;
     assert_eq!(follower.exit_code(), Some(0));
-    assert_fails(&output(&dev, "task kill db-0", None), 5, "task new is already KILLED");
+    assert_fails(&output(&dev, "task kill db-0", None), 5, "task new is already killed");
     let is_audited = async || {
         let audit = data(&dev, "audit list");
         let is_kill = |entry: &Value| entry["call"] == "KILL" && entry["outcome"] == "accepted";

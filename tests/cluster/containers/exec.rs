@@ -29,7 +29,7 @@ fn start_task(dev: &DevCluster, flags: &str) -> (Background, String) {
     let run = Background::start(cli(dev, &format!("run -e COLOUR=red {flags}"), Some(script)));
     let id = run.line();
     // The output can arrive before the masters have recorded the state.
-    let is_running = || printed(dev, &format!("task inspect {id}"), None).contains("RUNNING");
+    let is_running = || printed(dev, &format!("task inspect {id}"), None).contains(" running\n");
     assert!((0..1000).any(|_| is_running()));
     (run, id)
 }
@@ -105,6 +105,7 @@ fn exec_passes_streams_and_the_exit_code() {
 }
 
 #[test]
+#[ignore = "system: needs script"]
 fn exec_on_a_terminal_follows_its_size_and_passes_ctrl_c() {
     let dev = DevCluster::start(1, 1);
     let (_run, id) = start_task(&dev, "");
@@ -115,9 +116,7 @@ fn exec_on_a_terminal_follows_its_size_and_passes_ctrl_c() {
         "tty; stty rows 30 cols 100; {program} --master {master} task exec -it {id} -- \
          sh -c \"$INNER\"; echo code $?=$(stty -a | grep -o -- '-*icanon')"
     );
-    if Command::new("script").arg("--version").output().is_err() {
-        return test_support::skip("needs script");
-    }
+    test_support::require::programs(&["script"]);
     let mut script = Command::new("script");
     without_holdfast_env(&mut script).args(["-qfec", &line, "/dev/null"]);
     script.env("INNER", inner).env("SHELL", "/bin/sh");
@@ -157,7 +156,7 @@ async fn a_session_ends_with_its_connection_its_agent_and_its_task() {
     assert_eq!(exec.exit_code(), Some(137));
     assert!(exec.error_line().contains("the task has ended"));
     wait_until_gone(&pids).await;
-    assert_fails(&output(&dev, &format!("task exec {id}"), Some("true")), 5, "not RUNNING");
+    assert_fails(&output(&dev, &format!("task exec {id}"), Some("true")), 5, "not running");
 }
 
 #[tokio::test]
@@ -325,12 +324,11 @@ async fn acls_govern_clients_and_a_token_opens_only_its_executor() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root and a registry"]
 async fn exec_enters_the_cgroup_and_the_image_of_a_task() {
-    let Some(registry) = Registry::start() else { return };
+    let registry = Registry::start();
     let image = registry.push_busybox("box:1", &[]);
-    let Some(isolated) = Isolated::start(&["--isolation=auto", &registry.flag()]).await else {
-        return;
-    };
+    let isolated = Isolated::start(&["--isolation=auto", &registry.flag()]).await;
     let dev = &isolated.dev;
     printed(dev, &format!("framework teardown --yes {}", isolated.framework.id), None);
     for flags in [String::new(), format!("--image {image}")] {

@@ -22,7 +22,7 @@ health: {command: 'true', interval: 200ms}
 ";
 
 /// Starts an operator command with `input` as its standard input.
-fn spawn(dev: &DevCluster, arguments: &[&str], input: &str) -> Child {
+pub(super) fn spawn(dev: &DevCluster, arguments: &[&str], input: &str) -> Child {
     let mut command = command(&["--master", &dev.cluster.masters().join(",")]);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
@@ -107,7 +107,7 @@ fn every_subcommand_changes_what_it_says() {
     service("delete idle --wait");
     assert_eq!(volume_ids(&dev), volumes);
     failure(&run(&dev, &["service", "inspect", "idle"]), 1);
-    service("delete idle --delete-volumes --wait");
+    service("delete idle --delete-volumes --yes --wait");
     assert_eq!((volumes.len(), volume_ids(&dev).len()), (2, 0));
     dev.assert_no_errors();
 }

@@ -1,7 +1,7 @@
 //! End-to-end tests of services.
 //!
 //! - `lifecycle.rs`: placement, restarts, rolling updates and deletion
-//! - `cli.rs`: `holdfast service`
+//! - `cli.rs`, `logs.rs`: `holdfast service`
 //! - `access.rs`: the view of a team, and values that must stay private
 //! - `activity.rs`: usage, events and targets for Prometheus
 //! - `secrets.rs`: the delivery, confidentiality and keys of secrets
@@ -25,6 +25,7 @@ mod definitions;
 mod examples;
 mod hosts;
 mod lifecycle;
+mod logs;
 mod names;
 mod quorum;
 mod readme;

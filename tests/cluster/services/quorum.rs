@@ -51,6 +51,7 @@ async fn a_crashed_instance_restarts_in_place_and_the_masters_keep_it() {
     let reads = [
         ("service list", "(stale)"),
         ("task logs db-0", "bootstrap"),
+        ("service logs db", "bootstrap"),
         ("task exec db-0 cat reason", "restart"),
     ];
     thread::scope(|scope| {

@@ -108,7 +108,7 @@ fn a_bad_archive_gives_a_clear_error_and_leaves_the_volume_empty() {
     for (archive, expected) in [
         (tar(source, &["small"])[..4_000].to_vec(), "the archive is truncated"),
         (tar(source, &["-P", "--transform=s,^,../,", "small"]), "contains '..'"),
-        (tar(source, &["small", "large"]), "but the volume has 2 MB"),
+        (tar(source, &["small", "large"]), "but the volume has 2 MiB"),
         (tar(source, &["-z", "small"])[..60].to_vec(), "the gzip stream is truncated"),
         (tar(source, &["small", "external"]), "can point outside the volume"),
     ] {
@@ -166,8 +166,9 @@ async fn an_import_excludes_others_and_is_undone_when_either_side_dies() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn freeze_pauses_the_task_and_always_resumes_it() {
-    let Some(mut isolated) = Isolated::start(&["--isolation=auto"]).await else { return };
+    let mut isolated = Isolated::start(&["--isolation=auto"]).await;
     let (volume, root) = (isolated.volume("v1", 64.0).await, isolated.volume_path("v1"));
     // This file comes first in the archive, and keeps the export waiting for its client.
     fs::write(root.join("large"), vec![1; LARGE_BYTES]).unwrap();

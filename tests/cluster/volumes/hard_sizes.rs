@@ -53,7 +53,7 @@ pub(super) async fn fill_and_grow(dev: &DevCluster, enforcement: &str) {
 
     // A hard limit cannot be forced below the data.
     cli.fails("volume shrink v1 --by 32", "add --force");
-    cli.fails("volume shrink v1 --by 32 --force --wait --timeout 60s", "do not fit into 32 MB");
+    cli.fails("volume shrink v1 --by 32 --force --wait --timeout 60s", "do not fit into 32 MiB");
     let findings = || String::from_utf8(cli.run("doctor").stdout).unwrap();
     assert!(findings().contains("the resize of volume S0/ads/v1 failed"), "{}", findings());
     cli.text("volume grow v1 --by 64 --wait --timeout 60s");
@@ -62,10 +62,10 @@ pub(super) async fn fill_and_grow(dev: &DevCluster, enforcement: &str) {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root and loop devices"]
 async fn a_full_image_volume_gives_enospc_until_it_grows() {
-    if !rustix::process::geteuid().is_root() || !Path::new("/dev/loop-control").exists() {
-        return test_support::skip("needs root and loop devices");
-    }
+    test_support::require::root();
+    assert!(Path::new("/dev/loop-control").exists(), "this test needs loop devices");
     let mut dev = DevCluster::start_with(1, 1, &["--agent-flag=volume-enforcement=image"]);
     fill_and_grow(&dev, "image").await;
     let cli = Cli::new(&dev);

@@ -213,7 +213,7 @@ async fn a_move_that_cannot_succeed_says_why_and_leaves_the_source_intact() {
     cli.text("quota set ads --limit disk:100");
     cli.fails(
         "volume move v1 --to S1",
-        "would have disk 128 MB, and its quota limit is disk 100 MB",
+        "would have disk 128 MiB, and its quota limit is disk 100 MiB",
     );
     cli.text("quota set ads --limit disk:128");
 
@@ -243,13 +243,12 @@ impl Drop for SmallDisk {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn a_target_whose_disk_fills_up_fails_the_move() {
     let folder = tempfile::tempdir().unwrap();
     let mut mount = Command::new("mount");
     mount.args(["-t", "tmpfs", "-o", "size=4m", "holdfast-test"]).arg(folder.path());
-    if !mount.output().is_ok_and(|output| output.status.success()) {
-        return test_support::skip("needs the right to mount a tmpfs");
-    }
+    assert!(mount.status().unwrap().success(), "this test needs the right to mount a tmpfs");
     let _disk = SmallDisk(folder.path().to_owned());
     // Both agents declare the PATH disk. The volume goes there once S1's ROOT disk is taken.
     let disk = json!({"name": "disk", "type": "SCALAR", "scalar": {"value": 64}});

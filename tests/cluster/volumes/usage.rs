@@ -54,7 +54,7 @@ async fn usage_is_shown_without_log_entries_and_survives_a_failover() {
     // The usage does not change, so only a new session makes the agent send it again.
     dev.cluster.signal(Member::Master(dev.leader().await), Signal::KILL).unwrap();
     listed(&cli, "v1", |volume| volume["used_percent"] == 300).await;
-    cli.fails("volume shrink v1 --by 1", "and would have 3 MB");
+    cli.fails("volume shrink v1 --by 1", "and would have 3 MiB");
     cli.text("volume shrink v1 --by 1 --force --wait");
     assert_eq!(cli.json("volume inspect v1")["used_percent"], 400);
 }

@@ -196,7 +196,7 @@ async fn wait_until_drained(
         let Agent { tasks, pending, presence, .. } = agent.value;
         // Earlier masters keep no record of a drain.
         let reason = match client.find(routes::get_drain(id)).await {
-            Ok(Some(job)) if job.blocked => cell(&job.reason),
+            Ok(Some(job)) if job.blocked => human::list(&job.reason),
             _ => format!("{tasks} tasks and {pending} operations are left, and it is {presence}"),
         };
         report(&progress, id, &reason, deadline)?;

@@ -16,7 +16,7 @@ use crate::exit::Failure;
 /// Flags of every command about an agent.
 #[derive(Debug, Args)]
 pub(crate) struct Change {
-    /// Agent id, id suffix (such as S0) or hostname
+    /// Agent (id, id suffix or hostname)
     pub(super) agent: String,
     #[command(flatten)]
     pub(super) mutation: Mutation,

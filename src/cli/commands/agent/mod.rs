@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use crate::cli::client::Client;
 use crate::cli::client::call::{agent_id, mesos_call};
 use crate::cli::listing::{ListFlags, Listing};
-use crate::cli::output::{Output, Screen, cell, print, print_data, row, table, time};
+use crate::cli::output::{Output, Screen, cell, human, print, print_data, row, table, time};
 use crate::cli::resolve::agent::{address, all, entry, find};
 use crate::cli::resource;
 use crate::cli::selection::{Fields, Labels};
@@ -48,7 +48,7 @@ pub(crate) enum Command {
     /// Show one agent with its resources
     #[command(after_help = "Example: holdfast agent inspect S0")]
     Inspect {
-        /// Agent id, id suffix (such as S0) or hostname
+        /// Agent (id, id suffix or hostname)
         agent: String,
     },
     /// Deactivate an agent and kill its tasks; its reservations and volumes remain
@@ -196,7 +196,7 @@ async fn inspect(client: &mut Client, name: &str, output: Output) -> Result<(), 
         fields.into_iter().filter_map(|(name, value)| Some([name.to_owned(), value?])).collect();
     for held in resource::reserved(agent)? {
         let name = format!("reserved for {}", cell(&held.reservation_role()));
-        fields.push([name, held.to_unreserved().human().to_string()]);
+        fields.push([name, human::describe(&held.to_unreserved())]);
     }
     for volume in entry.unavailable.iter().map(resource::describe) {
         let text = format!("{volume}; see the agent's own /state for why");

@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Resolve differences between an agent's disk and the masters' state; never deletes data
 #[derive(Debug, Args)]
 pub(crate) struct Reconcile {
-    /// Agent id, id suffix (such as S0) or hostname
+    /// Agent (id, id suffix or hostname)
     pub(super) agent: String,
     /// Keep the volumes of both sides: adopt what only the agent has, recreate what it is missing
     #[arg(long, conflicts_with = "accept")]
@@ -87,7 +87,7 @@ impl Reconcile {
         {
             let settled = tokio::time::timeout(timeout, wait_for_orders(client, id)).await;
             let late =
-                format!("committed, but agent {id} has not applied all changes after {timeout:?}");
+                format!("accepted, but agent {id} has not applied all changes after {timeout:?}");
             settled.map_err(|_| Failure::Unknown(late))??;
         }
         let stops = if response.is_truncated { &[][..] } else { &stops };

@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use client::Request;
-use edge::input::size;
 use schema::mesos::Raw;
 use schema::{BackupJob, BackupJobState, StartBackupJob, routes};
 use serde::Deserialize;
@@ -15,7 +14,7 @@ use crate::cli::commands::volume::backup::bar;
 use crate::cli::commands::volume::moves::wait_until_healthy;
 use crate::cli::listing::Listing;
 use crate::cli::mutation;
-use crate::cli::output::{Output, cell, print, print_line, print_warnings, row, time};
+use crate::cli::output::{Output, cell, human, print, print_line, print_warnings, row, time};
 use crate::cli::resolve::agent;
 use crate::exit::Failure;
 use crate::progress::Progress;
@@ -152,7 +151,7 @@ pub(super) fn check(job: &BackupJob, wanted: BackupJobState) -> Result<(), Failu
         state if state == wanted => Ok(()),
         BackupJobState::Cancelled => Err(Failure::Refused(format!("{name} was cancelled"))),
         BackupJobState::Failed => {
-            Err(Failure::Refused(format!("{name} failed: {}", cell(&job.reason))))
+            Err(Failure::Refused(format!("{name} failed: {}", human::list(&job.reason))))
         }
         _ => Err(Failure::Unknown(format!(
             "{name} is still {}; see: holdfast backup jobs",
@@ -167,9 +166,10 @@ fn subject(job: &BackupJob) -> &str {
 
 pub(super) fn cells(job: &BackupJob) -> Vec<String> {
     let BackupJob { job_id, kind, state, role, .. } = job;
-    let [agent, note, principal] = [&job.agent_id, &job.reason, &job.principal].map(cell);
+    let [agent, principal] = [&job.agent_id, &job.principal].map(cell);
+    let note = human::list(&job.reason);
     let (backup, done) =
-        (cell(&job.backup_id), cell(&(job.bytes > 0).then(|| size::format(job.bytes))));
+        (cell(&job.backup_id), cell(&(job.bytes > 0).then(|| human::size(job.bytes))));
     let (started, ended) = (time::date(job.started_at), time::date(job.ended_at));
     row![
         job_id,

@@ -11,7 +11,6 @@ pub(super) mod restore;
 mod upload;
 
 use clap::Subcommand;
-use edge::input::size;
 use schema::routes::{self, Endpoint};
 use schema::{Backup, BackupJobState, StartBackupJob};
 
@@ -20,7 +19,7 @@ use super::service::{name, service_of};
 use crate::cli::client::Client;
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::Mutation;
-use crate::cli::output::{Output, row, time};
+use crate::cli::output::{Output, human, row, time};
 use crate::exit::Failure;
 
 const COLUMNS: &str = "ID, INSTANCE, CAPTURED, AGE, SIZE, METHOD, PAUSE, VERIFIED \
@@ -173,10 +172,10 @@ async fn only<T>(
 fn cells(backup: &Backup) -> Vec<String> {
     let Backup { backup_id: id, instance, method, role, repository, snapshot, .. } = backup;
     let (date, age) = (time::date(backup.captured_at), time::age(backup.captured_at));
-    let [size, added] = [backup.bytes, backup.added_bytes].map(size::format);
+    let [size, added] = [backup.bytes, backup.added_bytes].map(human::size);
     let pause = format!("{} ms", backup.pause_ms);
     let verified = match &backup.verify_error {
-        Some(_) => "FAILED".to_owned(),
+        Some(_) => "failed".to_owned(),
         None => time::date(backup.verified_at),
     };
     let age = if backup.abandoned { format!("{age} (abandoned)") } else { age };

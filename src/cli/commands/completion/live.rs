@@ -14,7 +14,7 @@ use schema::routes;
 use crate::cli::client::target::Target;
 use crate::cli::client::{Client, context};
 use crate::cli::output::abbreviate::shorten;
-use crate::cli::output::{cell, escape, row};
+use crate::cli::output::{cell, escape, human, row};
 use crate::cli::parse_invocation;
 use crate::exit::Failure;
 
@@ -155,7 +155,7 @@ async fn fetch(noun: Noun, client: &mut Client) -> Result<Vec<Entry>, Failure> {
             each(&all.frameworks, |it| (row![shorten(&it.id), it.name, it.id], it.name.clone()))
         }
         Noun::Operation => each(&client.get(routes::list_operations().query(QUERY)).await?, |it| {
-            (row![it.operation_id], format!("{} {}", it.kind, it.state))
+            (row![it.operation_id], format!("{} {}", it.kind, human::state(it.state.as_str())))
         }),
         Noun::Reservation => {
             each(&client.get(routes::list_reservations().query(QUERY)).await?, |it| {

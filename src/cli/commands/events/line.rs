@@ -39,7 +39,8 @@ fn describe(event: Event) -> Option<(String, String)> {
         }
         Type::TaskUpdated => {
             let it = event.task_updated?;
-            let (state, message) = (it.state().as_str_name(), human::list(&it.status.message));
+            let (state, message) =
+                (human::state(it.state().as_str_name()), human::list(&it.status.message));
             (it.status.task_id.value, format!("{state} {message}"))
         }
         Type::AgentAdded | Type::AgentUpdated => {
@@ -64,7 +65,7 @@ fn describe(event: Event) -> Option<(String, String)> {
         }
         Type::OperationUpdated => {
             let it = event.operation_updated?.operation;
-            let state = it.latest_status.state().as_str_name().trim_start_matches("OPERATION_");
+            let state = human::state(it.latest_status.state().as_str_name());
             let (kind, agent) = (it.info.r#type().as_str_name(), it.agent_id.unwrap_or_default());
             let id = it.latest_status.operation_id.unwrap_or_default();
             (id.value, format!("{kind} {state} on {}", agent.value))
@@ -96,7 +97,7 @@ fn describe(event: Event) -> Option<(String, String)> {
 
 fn signed(sign: &str, resources: Vec<Resource>) -> Option<Vec<String>> {
     let resources = resources.into_iter().map(proto::convert::resource::from_wire);
-    resources.map(|it| Some(format!("{sign}{}", it.ok()?.human()))).collect()
+    resources.map(|it| Some(format!("{sign}{}", human::describe(&it.ok()?)))).collect()
 }
 
 #[cfg(test)]
@@ -121,7 +122,7 @@ mod tests {
             (
                 json!({"type": "TASK_UPDATED", "place": "57-3", "time": time,
                     "task_updated": updated}),
-                "57-3       00:01:01 TASK_UPDATED         t  TASK_RUNNING",
+                "57-3       00:01:01 TASK_UPDATED         t  running",
             ),
             (
                 json!({"type": "RESERVATION_UPDATED", "place": "8-2",

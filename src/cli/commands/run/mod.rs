@@ -64,7 +64,7 @@ pub(crate) struct Run {
     /// Number of CPUs
     #[arg(long, default_value = "0.1", value_parser = cpus)]
     cpus: f64,
-    /// Memory, in MB or with a unit
+    /// Memory, in MiB or with a unit
     #[arg(long, value_name = "SIZE", default_value = "128", value_parser = megabytes)]
     mem: f64,
     /// Run as this user [default: the local user's name]
@@ -447,7 +447,8 @@ fn exit_code(message: &str) -> Option<u8> {
 /// Turns the task's final status into the command's result.
 fn outcome(status: &TaskStatus) -> Result<(), Failure> {
     let (state, message) = (status.state(), status.message());
-    let report = format!("task {} is {}: {message}", status.task_id.value, state.as_str_name());
+    let (id, name) = (&status.task_id.value, human::state(state.as_str_name()));
+    let report = format!("task {id} ended ({name}): {}", human::translate(message));
     match (state, exit_code(message)) {
         (TaskState::TaskFinished, _) => Ok(()),
         (TaskState::TaskFailed, Some(code @ 1..=128)) => Err(Failure::Exit(code)),

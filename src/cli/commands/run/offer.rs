@@ -8,7 +8,7 @@ use crate::cli::output::{abbreviate, human};
 #[derive(Debug)]
 pub(super) struct Needs {
     pub(super) cpus: f64,
-    /// In MB.
+    /// In MiB.
     pub(super) mem: f64,
     pub(super) agent_id: Option<String>,
     /// The id and role of a volume on that agent.

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::cli::client::Client;
 use crate::cli::listing::Listing;
 use crate::cli::output::abbreviate::shorten;
-use crate::cli::output::{Output, cell, join, row, time};
+use crate::cli::output::{Output, cell, human, join, row, time};
 use crate::exit::Failure;
 
 /// Lists the events of a service, or those that concern one instance.
@@ -26,7 +26,8 @@ pub(super) async fn events(
         events.reverse();
     }
     let rows = events.iter().map(|it| {
-        let mut message = join(it.message.split(' ').map(|word| shorten(word).to_owned()), " ");
+        let message = human::translate(&it.message);
+        let mut message = join(message.split(' ').map(|word| shorten(word).to_owned()), " ");
         message.extend(it.principal.as_ref().map(|principal| format!(" (by {principal})")));
         row![time::date(it.at), cell(&it.instance), it.kind, message, cell(&it.task_id)]
     });
@@ -49,7 +50,7 @@ pub(crate) fn usage_table(instances: &[InstanceUsage]) -> Option<Listing> {
             time::date(it.last_backup_at)
         ]
     });
-    let columns = "INSTANCE, CPUS, MEM-MB, DISK-MB, RESTARTS, LAST-BACKUP";
+    let columns = "INSTANCE, CPUS, MEM-MiB, DISK-MiB, RESTARTS, LAST-BACKUP";
     (!instances.is_empty()).then(|| Listing::new(columns, rows, Value::Null))
 }
 

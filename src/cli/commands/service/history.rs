@@ -13,9 +13,9 @@ pub(super) async fn list(client: &mut Client, service: &str) -> Result<Listing, 
     let history = client.get(routes::get_service_history(service)).await?;
     let rows = history.versions.iter().map(|it| {
         let (applied, changes) = (time::date(it.applied_at), it.differences.join("; "));
-        row![it.version, applied, cell(&it.principal), changes, it.revision]
+        row![it.version, it.revision, applied, cell(&it.principal), changes]
     });
-    let columns = "VERSION, APPLIED, PRINCIPAL, CHANGES | REVISION";
+    let columns = "VERSION, REVISION, APPLIED, PRINCIPAL, CHANGES";
     Ok(Listing::new(columns, rows, history.json()["versions"].take()))
 }
 
@@ -25,7 +25,7 @@ pub(crate) struct Revert {
     /// Name of the service
     #[arg(value_parser = super::name)]
     service: String,
-    /// A version from `service history` [default: the one before the current]
+    /// A version from `service history`, not a revision [default: the one before the current]
     #[arg(value_name = "VERSION")]
     number: Option<u64>,
     /// Confirm a change that can lose data: a smaller or removed volume, or another role

@@ -4,6 +4,7 @@
 //! - `change.rs`: the flags of the mutating subcommands, their call and its result
 //! - `file.rs`: reads and checks a definition file
 //! - `history.rs`: earlier definitions
+//! - `logs.rs`: the output of instances
 //! - `show.rs`: the list, and the details of one service
 //! - `wait.rs`: `--wait`
 
@@ -11,6 +12,7 @@ pub(super) mod activity;
 mod change;
 mod file;
 mod history;
+mod logs;
 mod show;
 pub(super) mod wait;
 
@@ -44,6 +46,12 @@ The file, in YAML or JSON (docs/service-file.md describes all keys):
 
 Example: holdfast service apply -f cache.yaml --wait";
 
+const HISTORY_HELP: &str = "\
+A version is an applied definition; `service revert` takes its number. A revision is what the
+instances run; it increases with each change that restarts them, including a changed secret.
+
+Example: holdfast service history cache";
+
 /// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -74,6 +82,9 @@ pub(crate) enum Command {
         #[command(flatten)]
         watch: Watch,
     },
+    /// Print the output of one instance or of all, also after a crash
+    #[command(after_help = "Example: holdfast service logs cache -f")]
+    Logs(logs::Logs),
     /// List what happened to a service and why: starts, crashes, stops, moves and backups
     #[command(after_help = "Example: holdfast service events cache")]
     Events {
@@ -84,7 +95,7 @@ pub(crate) enum Command {
         watch: Watch,
     },
     /// List the last definitions of a service, and what each changed
-    #[command(after_help = "Example: holdfast service history cache")]
+    #[command(after_help = HISTORY_HELP)]
     History {
         /// Name of the service
         #[arg(value_parser = name)]
@@ -192,6 +203,7 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let (change, request) = match command {
         Command::List(view) => return view.show(client, output, show::list).await,
+        Command::Logs(command) => return command.run(client).await,
         Command::Restore(command) => return command.run(client, output).await,
         Command::Recover(command) => return command.run(client, output).await,
         Command::Clone(command) => return command.run(client, output).await,

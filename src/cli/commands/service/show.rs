@@ -120,7 +120,7 @@ pub(super) async fn inspect(
 fn restart_in_place(instance: &InstanceStatus) -> Option<String> {
     let exit =
         instance.last_exit.as_ref().filter(|it| Some(&it.task_id) == instance.task_id.as_ref())?;
-    let (name, message) = (&instance.name, escape::line(&exit.message));
+    let (name, message) = (&instance.name, escape::line(human::translate(&exit.message)));
     Some(format!("{name}: crashed while its agent had no leader, and was restarted: {message}"))
 }
 
@@ -210,8 +210,9 @@ pub(super) fn problems(service: &ServiceStatus, logs: &Logs) -> Vec<String> {
 /// Describes the end of a task. Its message is left out if `reason` already contains it.
 fn last_exit(exit: &InstanceExit, reason: &str, logs: &Logs) -> Vec<String> {
     let mut lines = Vec::new();
-    if exit.message.is_empty() || !reason.contains(&exit.message) {
-        lines.push(format!("last exit: {} {}", exit.state, exit.message));
+    let message = human::translate(&exit.message);
+    if message.is_empty() || !reason.contains(&message) {
+        lines.push(format!("last exit: {} {message}", human::state(&exit.state)));
     }
     match logs.get(&exit.task_id) {
         Some(Ok(log)) => lines.extend(log.iter().map(|line| format!("| {line}"))),
@@ -234,7 +235,7 @@ mod tests {
         let logs = Logs::from([("s-2.2".to_owned(), Ok(vec!["a\x1b[2J".to_owned()]))]);
         let expected = [
             "s-2: backoff",
-            "  last exit: TASK_FAILED status 3",
+            "  last exit: failed status 3",
             r"  | a\u001b[2J",
             "s-1: needs cpus 9",
         ];

@@ -18,14 +18,14 @@ use schema::routes;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
+use super::explain_old_agent;
 use super::find::{Locator, Selector};
 use super::logs::Stream;
-use super::{explain_old_agent, state};
 use crate::cli::client::Client;
 use crate::cli::client::agent::{AgentClient, streamed_body};
 use crate::cli::commands::service::{CRASH_LOOP_FAILURES, service_of};
 use crate::cli::mutation::duration;
-use crate::cli::output::{Pipe, Screen};
+use crate::cli::output::{Pipe, Screen, human};
 use crate::exit::{self, Failure};
 use crate::progress::Progress;
 use crate::signals::Interrupts;
@@ -103,9 +103,9 @@ async fn start(client: &mut Client, exec: &Exec) -> Result<Start, Failure> {
         (Err(unknown @ Failure::Refused(_)), false) => return Ok(Start::NoTask(unknown)),
         (found, false) => found?,
     };
-    let (id, state) = (&task.id, state(&task));
-    if !matches!(state, "RUNNING" | "KILLING") {
-        return Ok(Start::NoTask(Failure::Conflict(format!("task {id} is {state}, not RUNNING"))));
+    let (id, state) = (&task.id, human::state(&task.state));
+    if !matches!(task.state.as_str(), "TASK_RUNNING" | "TASK_KILLING") {
+        return Ok(Start::NoTask(Failure::Conflict(format!("task {id} is {state}, not running"))));
     }
     launch(agent, &task, exec).await
 }

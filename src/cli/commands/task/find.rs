@@ -127,7 +127,7 @@ pub(super) async fn all(
     fetch(client, &[&[("limit", "-1"), ("order", "asc")][..], owner.as_slice()].concat()).await
 }
 
-pub(super) async fn fetch(
+pub(crate) async fn fetch(
     client: &mut Client,
     query: &[(&str, &str)],
 ) -> Result<Vec<Raw<Task>>, Failure> {

@@ -28,6 +28,13 @@ const LAST_LINES_BYTES_MAX: usize = 16 << 10;
 pub(crate) struct Logs {
     #[command(flatten)]
     task: Locator,
+    #[command(flatten)]
+    flags: LogFlags,
+}
+
+/// The flags that `task logs` and `service logs` share.
+#[derive(Debug, Args)]
+pub(crate) struct LogFlags {
     /// Keep printing new output until the task ends
     #[arg(short, long)]
     follow: bool,
@@ -42,7 +49,14 @@ pub(crate) struct Logs {
     tail: Option<u64>,
     /// Use the latest task of this name that has ended
     #[arg(short, long)]
-    previous: bool,
+    pub(crate) previous: bool,
+}
+
+impl LogFlags {
+    pub(crate) fn query(&self) -> LogQuery<'_> {
+        let stream = if self.stderr { Stream::Stderr } else { Stream::Stdout };
+        LogQuery { sidecar: self.sidecar.as_deref(), stream, follow: self.follow, tail: self.tail }
+    }
 }
 
 /// One of a process's two output streams.
@@ -55,7 +69,7 @@ pub(crate) enum Stream {
 impl Stream {
     /// Writes a task's output, unchanged, to this stream of the command. A slow reader blocks
     /// another thread, so that signals and heartbeats are still handled.
-    pub(super) async fn write(self, bytes: Bytes) -> Result<Pipe, Failure> {
+    pub(crate) async fn write(self, bytes: Bytes) -> Result<Pipe, Failure> {
         let write = move || match self {
             Self::Stdout => io::stdout().write_all(&bytes).and_then(|()| io::stdout().flush()),
             Self::Stderr => io::stderr().write_all(&bytes),
@@ -106,6 +120,17 @@ impl LogQuery<'_> {
         task: &Task,
         to: Stream,
     ) -> Result<Pipe, Failure> {
+        self.print_with(agent, task, to, |chunk| chunk).await
+    }
+
+    /// Like [`Self::print`], and passes each chunk through `format`.
+    pub(crate) async fn print_with(
+        self,
+        agent: &AgentClient,
+        task: &Task,
+        to: Stream,
+        mut format: impl FnMut(Bytes) -> Bytes,
+    ) -> Result<Pipe, Failure> {
         let mut response = self.open(agent, task).await?;
         let (file, mut offset) = position(&response)
             .ok_or_else(|| Failure::Refused("the agent sends no log position".to_owned()))?;
@@ -115,7 +140,7 @@ impl LogQuery<'_> {
                 Ok(None) => return Ok(Pipe::Open),
                 Ok(Some(chunk)) => {
                     (offset, broke_at) = (offset + chunk.len() as u64, None);
-                    if to.write(chunk).await? == Pipe::Closed {
+                    if to.write(format(chunk)).await? == Pipe::Closed {
                         return Ok(Pipe::Closed);
                     }
                     continue;
@@ -155,13 +180,8 @@ fn position(response: &Response) -> Option<Position> {
 
 /// Runs `task logs`.
 pub(super) async fn run(client: &mut Client, logs: Logs) -> Result<(), Failure> {
-    let Logs { task, follow, stderr, sidecar, tail, previous } = logs;
-    let (task, agent) = task.locate(client, previous).await.0?;
-    let stream = if stderr { Stream::Stderr } else { Stream::Stdout };
-    LogQuery { sidecar: sidecar.as_deref(), stream, follow, tail }
-        .print(&agent, &task, Stream::Stdout)
-        .await
-        .map(drop)
+    let (task, agent) = logs.task.locate(client, logs.flags.previous).await.0?;
+    logs.flags.query().print(&agent, &task, Stream::Stdout).await.map(drop)
 }
 
 /// Returns the last lines of a task's output, unescaped.

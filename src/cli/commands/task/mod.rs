@@ -5,7 +5,7 @@
 //! - `exec.rs`: runs a command inside it
 
 mod exec;
-mod find;
+pub(super) mod find;
 pub(super) mod logs;
 
 use std::time::{Duration, Instant};
@@ -23,7 +23,9 @@ use crate::cli::client::Client;
 use crate::cli::client::call;
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{self, Mutation};
-use crate::cli::output::{Output, Screen, cell, print, print_data, print_result, row, table, time};
+use crate::cli::output::{
+    Output, Screen, cell, human, print, print_data, print_result, row, table, time,
+};
 use crate::cli::resource;
 use crate::exit::Failure;
 
@@ -105,7 +107,7 @@ pub(crate) async fn run(
     }
 }
 
-fn has_ended(task: &Task) -> bool {
+pub(super) fn has_ended(task: &Task) -> bool {
     TERMINAL_STATES.contains(&task.state.as_str())
 }
 
@@ -121,7 +123,10 @@ async fn kill(client: &mut Client, output: Output, flags: &Kill) -> Result<(), F
     let task = flags.task.find(client).await?;
     let Task { id, framework_id, .. } = &task.value;
     if has_ended(&task) {
-        return Err(Failure::Conflict(format!("task {id} is already {}", state(&task))));
+        return Err(Failure::Conflict(format!(
+            "task {id} is already {}",
+            human::state(&task.state)
+        )));
     }
     let grace = flags.grace.map(mutation::millis);
     let body = KillTask { framework_id: framework_id.clone(), task_id: id.clone(), grace };
@@ -187,7 +192,7 @@ async fn inspect(client: &mut Client, output: Output, task: &Selector) -> Result
     let mut more = vec![
         ("healthy", cell(&task.statuses.first().and_then(|it| it.healthy))),
         ("reason", cell(&reason)),
-        ("message", cell(&status.message)),
+        ("message", human::list(&status.message)),
         ("container", cell(&task.container_id().map(|it| &it.value))),
         ("image", cell(&image)),
         ("limits", resource::summary(&task.limits)),
@@ -200,17 +205,12 @@ async fn inspect(client: &mut Client, output: Output, task: &Selector) -> Result
     print(&table::render_fields(&fields, Screen::of_output()))
 }
 
-/// `TASK_RUNNING` as `RUNNING`.
-fn state(task: &Task) -> &str {
-    task.state.trim_start_matches("TASK_")
-}
-
 fn list(tasks: &[Raw<Task>]) -> Listing {
     let rows = tasks.iter().map(|it| {
         let Task { id, framework_id, slave_id, name, role, executor_id, user, .. } = &it.value;
         let resources = resource::summary(&it.resources);
         let since = time::date(it.statuses.first().map(|status| status.timestamp));
-        row![id, state(it), framework_id, slave_id, resources, name, role, executor_id, user, since]
+        row![id, it.state, framework_id, slave_id, resources, name, role, executor_id, user, since]
     });
     let columns = "ID, STATE, FRAMEWORK, AGENT, RESOURCES | NAME, ROLE, EXECUTOR, USER, SINCE";
     Listing::new(columns, rows, json!(tasks))
@@ -226,7 +226,7 @@ mod tests {
         let task = json!({"id": "t1", "state": "TASK_RUNNING", "framework_id": "c-0001",
             "slave_id": "c-S0", "resources": {"cpus": 1.0, "disk": 0.0}, "statuses": []});
         let listing = list(&[parsed(task)]);
-        assert_eq!(listing.rows[0][..5], ["t1", "RUNNING", "c-0001", "c-S0", "cpus 1"]);
+        assert_eq!(listing.rows[0][..5], ["t1", "running", "c-0001", "c-S0", "cpus 1"]);
         assert_eq!(listing.rows[0].len(), listing.headers.len());
         assert_eq!(listing.rows[0][9], "");
     }

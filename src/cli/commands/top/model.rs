@@ -121,7 +121,7 @@ fn volumes(overview: &Overview) -> Option<Listing> {
         let ([used, percent], inodes) = (volume::usage_cells(&it.usage), it.usage.used_inodes);
         row![it.id, it.role, shorten(&it.agent_id), it.size, used, percent, cell(&inodes)]
     });
-    let columns = "VOLUME, ROLE, AGENT, MB, USED, USE%, INODES";
+    let columns = "VOLUME, ROLE, AGENT, MiB, USED, USE%, INODES";
     (!overview.volumes.is_empty()).then(|| Listing::new(columns, rows, Value::Null))
 }
 
@@ -129,7 +129,11 @@ fn volumes(overview: &Overview) -> Option<Listing> {
 fn events(overview: &Overview) -> Listing {
     let rows = overview.events.iter().rev().map(|it| {
         let detail = human::translate(&it.detail);
-        let detail = join(detail.split(' ').map(|word| shorten(word).to_owned()), " ");
+        let reword = |word: &str| {
+            let is_state = human::STATE_PREFIXES.iter().any(|prefix| word.starts_with(prefix));
+            if is_state { human::state(word) } else { shorten(word).to_owned() }
+        };
+        let detail = join(detail.split(' ').map(reword), " ");
         row![time::clock(it.time), it.kind, it.about, detail]
     });
     Listing::new("TIME, EVENT, ABOUT, DETAIL", rows, Value::Null)
@@ -204,19 +208,19 @@ ID  ROLE   STATE      PEER           ADDRESS        LAG
 1   voter  leader     10.0.0.1:6050  10.0.0.1:5050  0
 2   voter  answering  10.0.0.2:6050  10.0.0.2:5050  3
 
-INSTANCE  CPUS      MEM-MB  DISK-MB  RESTARTS  LAST-BACKUP
-db-0      0.25/0.5  3       -/64     2         1970-01-01T00:01:00Z
+INSTANCE  CPUS      MEM-MiB  DISK-MiB  RESTARTS  LAST-BACKUP
+db-0      0.25/0.5  3        -/64      2         1970-01-01T00:01:00Z
 
 ROLE      RESERVED
-ads       cpus 1, disk 2048 MB
-web       mem 128 MB
+ads       cpus 1, disk 2048 MiB
+web       mem 128 MiB
 (1 more)  -
 
-VOLUME  ROLE  AGENT  MB  USED  USE%  INODES
-v1      ads   S0     64  192   299%  12
+VOLUME  ROLE  AGENT  MiB  USED  USE%  INODES
+v1      ads   S0     64   192   299%  12
 
 TIME      EVENT              ABOUT  DETAIL
-01:01:01  OPERATION_UPDATED  9-2    RESERVE OPERATION_FINISHED on S0
+01:01:01  OPERATION_UPDATED  9-2    RESERVE finished on S0
 01:00:00  AGENT_ADDED        S0     host1";
         assert_eq!(screen(&model, 22), expected.lines().collect::<Vec<_>>());
     }

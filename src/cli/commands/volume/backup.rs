@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use clap::Args;
 use client::query;
-use edge::input::size;
 use reqwest::{Method, RequestBuilder, Response};
 use schema::mesos::Raw;
 use schema::{ImportSummary, Volume, VolumeAccess, VolumeName, routes};
@@ -23,7 +22,7 @@ use tokio::sync::mpsc;
 use super::compression::Filter;
 use crate::cli::client::Client;
 use crate::cli::client::agent::{AgentClient, streamed_body};
-use crate::cli::output::{Output, print_data, print_line, print_result};
+use crate::cli::output::{Output, human, print_data, print_line, print_result};
 use crate::cli::resolve::volume::VolumeSelector;
 use crate::exit::Failure;
 use crate::progress::Progress;
@@ -89,7 +88,7 @@ impl Export {
         if is_standard_stream(&self.file) {
             return Ok(());
         }
-        let (size, file) = (size::format(bytes), self.file.to_string_lossy());
+        let (size, file) = (human::size(bytes), self.file.to_string_lossy());
         let line = format!("exported volume {} to {file} ({size})", volume.id);
         print_result(output, &json!({"id": volume.id, "file": file, "bytes": bytes}), &line)
     }
@@ -284,7 +283,7 @@ fn print_summary(
         return print_data(output, &summary.json);
     }
     let ImportSummary { entries, bytes, unowned, skipped_attributes: skipped } = summary.value;
-    let size = size::format(bytes);
+    let size = human::size(bytes);
     print_line(&format!("imported {entries} entries ({size}) into volume {}", volume.id))?;
     if skipped > 0 {
         print_line(&format!("left out {skipped} attributes of macOS or BSD that Linux lacks"))?;
@@ -383,13 +382,13 @@ impl Meter {
 
 pub(crate) fn bar(bytes: u64, total: Option<u64>, elapsed: Duration) -> String {
     let millis = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX).max(1);
-    let (done, rate) = (size::format(bytes), size::format(bytes.saturating_mul(1000) / millis));
+    let (done, rate) = (human::size(bytes), human::size(bytes.saturating_mul(1000) / millis));
     let Some(total) = total.map(|total| total.max(bytes).max(1)) else {
         return format!("{done}, {rate}/s");
     };
     let filled = bytes.saturating_mul(BAR_WIDTH) / total;
     let cells: String = (0..BAR_WIDTH).map(|cell| if cell < filled { '#' } else { '-' }).collect();
-    format!("[{cells}] {done} of {}, {rate}/s", size::format(total))
+    format!("[{cells}] {done} of {}, {rate}/s", human::size(total))
 }
 
 #[cfg(test)]
@@ -399,8 +398,8 @@ mod tests {
     #[test]
     fn the_bar_shows_the_share_and_never_overflows() {
         let bar = |total| bar(2 << 20, total, Duration::from_secs(2));
-        assert_eq!(bar(Some(8 << 20)), "[#####---------------] 2 MB of 8 MB, 1 MB/s");
-        assert_eq!(bar(Some(0)), "[####################] 2 MB of 2 MB, 1 MB/s");
-        assert_eq!(bar(None), "2 MB, 1 MB/s");
+        assert_eq!(bar(Some(8 << 20)), "[#####---------------] 2 MiB of 8 MiB, 1 MiB/s");
+        assert_eq!(bar(Some(0)), "[####################] 2 MiB of 2 MiB, 1 MiB/s");
+        assert_eq!(bar(None), "2 MiB, 1 MiB/s");
     }
 }

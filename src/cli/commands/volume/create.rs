@@ -19,7 +19,7 @@ use crate::cli::client::Client;
 use crate::cli::client::call::{agent_id, mesos_call};
 use crate::cli::commands::quota;
 use crate::cli::mutation::{IfVersion, Mutation};
-use crate::cli::output::{Output, abbreviate};
+use crate::cli::output::{Output, abbreviate, cell, human};
 use crate::cli::resolve::agent;
 use crate::cli::{resolve, resource};
 use crate::exit::Failure;
@@ -30,7 +30,7 @@ const NAMED_MAX: usize = 5;
 /// Flags of `volume create`.
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// Agent id, id suffix (such as S0) or hostname
+    /// Agent (id, id suffix or hostname)
     #[arg(long, required_unless_present = "reservation")]
     agent: Option<String>,
     #[command(flatten)]
@@ -53,8 +53,8 @@ pub(crate) struct VolumeSpec {
     /// Role that the disk is reserved for
     #[arg(long, value_parser = resource::role, required_unless_present = "reservation")]
     role: Option<Role>,
-    /// Size in MB, or with a unit such as 10G
-    #[arg(long, value_name = "MB")]
+    /// Size in MiB, or with a unit such as 10G
+    #[arg(long, value_name = "SIZE")]
     size: String,
     /// Path at which tasks see the volume: a single name in their sandbox
     #[arg(long, value_name = "NAME")]
@@ -109,15 +109,19 @@ impl Create {
             None => all.as_slice(),
         };
         let plan = self.wanted.plan(agents, principal)?;
+        let (id, agent) = (cell(&plan.volume.volume_id()), abbreviate::shorten(&plan.agent_id));
+        let done = format!("volume {id} created on agent {agent}");
         let version = self.version.if_version;
         let Some(role) = plan.reservation.as_ref().and_then(Resource::reservation_role) else {
             let (agent_id, volumes) =
                 (agent_id(&plan.agent_id), vec![resource::to_wire(&plan.volume)]);
             let call = mesos_call!(create_volumes, CreateVolumes { agent_id, volumes });
-            return self.mutation.send(client, output, call, version).await;
+            return self.mutation.send(client, output, call, version, &done).await;
         };
         let body = TransactionRequest::default().on(&plan.agent_id, plan.operations());
-        self.mutation.send(client, output, routes::apply_transaction(&body), version).await?;
+        self.mutation
+            .send(client, output, routes::apply_transaction(&body), version, &done)
+            .await?;
         if !self.mutation.is_dry_run() {
             quota::warn_above_limits(client, &[role.as_str()]).await;
         }
@@ -279,7 +283,7 @@ fn free_disks(agents: &[Raw<Slave>]) -> Result<Vec<FreeDisk>, Failure> {
 fn ambiguous(choices: &[&FreeDisk]) -> Failure {
     let describe = |free: &&FreeDisk| {
         let id = abbreviate::shorten(&free.reservation_id);
-        format!("{id} ({})", free.reserved.human())
+        format!("{id} ({})", human::describe(&free.reserved))
     };
     let names: Vec<String> = choices.iter().take(NAMED_MAX).map(describe).collect();
     let more = if choices.len() > NAMED_MAX { ", …" } else { "" };

@@ -24,7 +24,7 @@ use crate::cli::client::Client;
 use crate::cli::client::call::{agent_id, mesos_call};
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{IfVersion, Mutation, duration};
-use crate::cli::output::{Output, cell, row};
+use crate::cli::output::{Output, cell, human, row};
 use crate::cli::resolve::volume::VolumeSelector;
 use crate::cli::resource;
 use crate::cli::selection::{Fields, Labels};
@@ -38,7 +38,7 @@ use self::safeguard::SafeguardArgs;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// List the persistent volumes and how full they are
-    #[command(after_help = "Example: holdfast volume list --field agent_id=S0 --sort-by mb")]
+    #[command(after_help = "Example: holdfast volume list --field agent=S0 --sort-by mib")]
     List {
         #[command(flatten)]
         fields: Fields,
@@ -72,7 +72,7 @@ pub(crate) enum Command {
     /// Protect a volume from being destroyed
     #[command(after_help = "Example: holdfast volume protect v1")]
     Protect(SafeguardArgs),
-    /// Remove a volume's protection
+    /// Allow a protected volume to be destroyed again
     #[command(after_help = "Example: holdfast volume unprotect v1")]
     Unprotect(SafeguardArgs),
     /// Grow a volume with reserved disk; its data is kept
@@ -109,8 +109,8 @@ pub(crate) struct Destroy {
 pub(crate) struct Resize {
     #[command(flatten)]
     which: VolumeSelector,
-    /// Size change in MB, or with a unit such as 10G
-    #[arg(long, value_name = "MB")]
+    /// Size change in MiB, or with a unit such as 10G
+    #[arg(long, value_name = "SIZE")]
     by: String,
     #[command(flatten)]
     version: IfVersion,
@@ -157,13 +157,19 @@ pub(crate) async fn run(
                 safeguard::call(&volume, SafeguardChange::Trash, grace)
             } else {
                 let (agent, disk) = (&volume.agent_id, resource::read(&volume.resource)?);
-                let name = disk.to_unreserved().human().to_string();
+                let name = human::describe(&disk.to_unreserved());
                 mutation
                     .confirm(yes, &format!("Destroy {name} on agent {agent} with its data?"))?;
                 let volumes = vec![resource::to_wire(&disk)];
                 mesos_call!(destroy_volumes, DestroyVolumes { agent_id: agent_id(agent), volumes })
             };
-            mutation.send(client, output, call.flag("force", force), version.if_version).await
+            let done = match grace {
+                Some(_) => safeguard::confirmation(&volume, SafeguardChange::Trash),
+                None => format!("volume {} destroyed", volume.id),
+            };
+            mutation
+                .send(client, output, call.flag("force", force), version.if_version, &done)
+                .await
         }
         Command::Grow(Resize { which, by, version, mutation }) => {
             let entry = which.find(client).await?;
@@ -171,7 +177,8 @@ pub(crate) async fn run(
                 (Some(agent_id(&entry.agent_id)), resource::read(&entry.resource)?);
             let [volume, addition] = [&disk, &addition(&disk, &by)?].map(resource::to_wire);
             let call = mesos_call!(grow_volume, GrowVolume { agent_id, volume, addition });
-            let sent = mutation.send(client, output, call, version.if_version).await;
+            let done = format!("volume {} grown", entry.id);
+            let sent = mutation.send(client, output, call, version.if_version, &done).await;
             sent.map_err(|failure| name_service(failure, &entry))
         }
         Command::Shrink(Shrink { resize: Resize { which, by, version, mutation }, force }) => {
@@ -183,13 +190,14 @@ pub(crate) async fn run(
             let (agent_id, subtract) = (Some(agent_id(&entry.agent_id)), Scalar { value });
             let volume = resource::to_wire(&resource::read(&entry.resource)?);
             let call = mesos_call!(shrink_volume, ShrinkVolume { agent_id, volume, subtract });
-            let sent = mutation.send(client, output, call, version.if_version).await;
+            let done = format!("volume {} shrunk", entry.id);
+            let sent = mutation.send(client, output, call, version.if_version, &done).await;
             sent.map_err(|failure| name_service(failure, &entry))
         }
     }
 }
 
-/// Returns the plain disk that makes a volume larger by `by` MB.
+/// Returns the plain disk that makes a volume larger by `by` MiB.
 fn addition(volume: &Resource, by: &str) -> Result<Resource, Failure> {
     let mut addition = volume.clone();
     addition.value = megabytes("--by", by)?;
@@ -214,7 +222,7 @@ fn name_service(failure: Failure, volume: &Volume) -> Failure {
     }
 }
 
-/// A number of MB as the amount of a disk.
+/// A number of MiB as the amount of a disk.
 fn megabytes(flag: &str, text: &str) -> Result<Amount, Failure> {
     let parsed = resource::parse(flag, &format!("disk:{text}"))?;
     match parsed.as_slice() {
@@ -229,7 +237,7 @@ fn check_fits(volume: &Volume, subtract: f64) -> Result<(), Failure> {
     let left = volume.size - subtract;
     match volume.usage.used_mb {
         Some(used) if left > 0.0 && left < used => Err(Failure::Conflict(format!(
-            "volume '{}' of role '{}' holds {used} MB, and would have {} MB; delete some of its \
+            "volume '{}' of role '{}' holds {used} MiB, and would have {} MiB; delete some of its \
              data, shrink it by less, or add --force",
             volume.id,
             volume.role,
@@ -240,9 +248,9 @@ fn check_fits(volume: &Volume, subtract: f64) -> Result<(), Failure> {
 }
 
 const COLUMNS: &str =
-    "ID, ROLE, AGENT, MB, USED, USE%, PATH, STATE | INODES, ENFORCEMENT, CREATOR, DISK, LABELS";
+    "ID, ROLE, AGENT, MiB, USED, USE%, PATH, STATE | INODES, ENFORCEMENT, CREATOR, DISK, LABELS";
 
-/// Formats the used MB and the percentage of a listed volume. Both are empty if unknown, and a
+/// Formats the used MiB and the percentage of a listed volume. Both are empty if unknown, and a
 /// lower bound ends in `+`.
 pub(super) fn usage_cells(usage: &VolumeUsage) -> [String; 2] {
     let more = if usage.usage_partial == Some(true) { "+" } else { "" };

@@ -12,7 +12,7 @@ use crate::cli::commands::service::{CRASH_LOOP_FAILURES, service_of};
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{self, Mutation};
 use crate::cli::output::abbreviate::shorten;
-use crate::cli::output::{Output, cell, print_result, print_warnings, row, time};
+use crate::cli::output::{Output, cell, human, print_result, print_warnings, row, time};
 use crate::cli::resolve::agent;
 use crate::cli::resolve::volume::VolumeSelector;
 use crate::exit::Failure;
@@ -220,8 +220,8 @@ async fn follow(
         job = found.ok_or_else(|| Failure::Unknown(format!("move {number} is no longer known")))?;
         progress.set_text(|| {
             let (state, copied) =
-                (job.state.as_str().to_lowercase(), size::format(job.copied_bytes));
-            format!("move {number}: {state}, {copied} copied {}", cell(&job.reason))
+                (job.state.as_str().to_lowercase(), human::size(job.copied_bytes));
+            format!("move {number}: {state}, {copied} copied {}", human::list(&job.reason))
                 .trim()
                 .to_owned()
         });
@@ -230,7 +230,7 @@ async fn follow(
 }
 
 fn check_finished(job: &MoveStatus) -> Result<(), Failure> {
-    let (number, reason) = (job.move_id, cell(&job.reason));
+    let (number, reason) = (job.move_id, human::list(&job.reason));
     match job.state {
         MoveState::Finished => Ok(()),
         MoveState::Cancelled => Err(Failure::Refused(format!("move {number} was cancelled"))),
@@ -257,8 +257,9 @@ fn cells(job: &MoveStatus) -> Vec<String> {
         Some(name) => format!("instance {name}"),
         None => format!("volume {}", cell(&job.volumes.first())),
     };
-    let (copied, started) = (size::format(job.copied_bytes), time::date(job.started_at));
-    row![move_id, subject, from, to, state, copied, cell(reason), role, cell(principal), started]
+    let (copied, started) = (human::size(job.copied_bytes), time::date(job.started_at));
+    let note = human::list(reason);
+    row![move_id, subject, from, to, state, copied, note, role, cell(principal), started]
 }
 
 #[cfg(test)]

@@ -35,10 +35,19 @@ impl SafeguardArgs {
             SafeguardChange::Restore => self.which.find_trashed(client).await?,
             _ => self.which.find(client).await?,
         };
-        self.mutation
-            .send(client, output, call(&volume, change, None), self.version.if_version)
-            .await
+        let (call, done) = (call(&volume, change, None), confirmation(&volume, change));
+        self.mutation.send(client, output, call, self.version.if_version, &done).await
     }
+}
+
+pub(super) fn confirmation(volume: &Volume, change: SafeguardChange) -> String {
+    let result = match change {
+        SafeguardChange::Protect => "protected",
+        SafeguardChange::Unprotect => "unprotected",
+        SafeguardChange::Trash => "moved to the trash",
+        SafeguardChange::Restore => "restored from the trash",
+    };
+    format!("volume {} {result}", volume.id)
 }
 
 /// Builds the call. `grace` is the time for which a volume stays in the trash.

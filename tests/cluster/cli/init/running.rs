@@ -190,3 +190,12 @@ async fn cluster_runs_a_service_and_refuses_callers_without_credentials() {
     cluster.start("agent", NEW_HOST);
     cluster.wait_for("agent list", "\n", 2 + AGENTS.len()).await;
 }
+
+#[tokio::test]
+async fn a_refusal_of_plain_http_names_the_unused_context() {
+    let cluster = Secured::deploy(&[NEW_HOST]).await;
+    let master = format!("{}:{}", MASTERS[0], cluster.port);
+    let output = cluster.work.command("service list").env("HOLDFAST_MASTER", master).output();
+    let text = String::from_utf8(output.unwrap().stderr).unwrap();
+    assert!(text.contains("TLS") && text.contains("context 'out' is not in use"), "{text}");
+}
