@@ -301,7 +301,7 @@ test("a team reverts its service, restores a backup, and sees usage, events and 
   await seeOnReload('[data-key="Backup jobs"] tr', /backup.*finished/s, team);
   await act("Verify", {}, "Verification started", team);
   await seeOnReload('td[data-label="Verified"]', "ago", team);
-  await seeOnReload('[data-key="Usage"] td[data-label="Memory"]', /B of 64\sMB/, team);
+  await seeOnReload('[data-key="Usage"] td[data-label="Memory"]', /B of 64\sMiB/, team);
   await click("cart-0", team);
   await see("#log", "open", team);
   await team.goto("/ui/services/cart/backups");

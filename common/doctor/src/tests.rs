@@ -209,7 +209,7 @@ fn disks_and_volumes() {
     check(disk(None), Warning, Kind::Unchecked, "S0 /w");
     for (percent, severity) in [(90, Warning), (94, Warning), (95, Problem), (100, Problem)] {
         check(disk(Some(percent)), severity, Kind::AgentDiskFull, &format!("S0 /w ({percent}%)"));
-        let text = format!("S0/ads/v ({percent}% of 64 MB)");
+        let text = format!("S0/ads/v ({percent}% of 64 MiB)");
         check(volume(&json!({"used_percent": percent})), severity, Kind::VolumeFull, &text);
     }
     let of_service = volume(&json!({"used_percent": 300, "labels": ["holdfast.service=db"]}));

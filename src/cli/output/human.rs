@@ -106,7 +106,7 @@ pub(crate) fn describe(resource: &Resource) -> String {
 
 /// Formats a size in the largest unit that fits, such as `1.5 GiB`.
 pub(crate) fn size(bytes: u64) -> String {
-    translate(&edge::input::size::format(bytes))
+    edge::input::size::format(bytes)
 }
 
 /// Formats a state of the API: `TASK_RUNNING` and `RUNNING` are `running`. Other text is kept.

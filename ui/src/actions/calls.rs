@@ -303,7 +303,7 @@ async fn resize(cx: &Context, form: &Params) -> Result<Value, Error> {
     }
     if growth < 0.0 {
         if let Some(used) = entry.usage.used_mb.filter(|used| size > 0.0 && size < *used) {
-            let text = format!("The volume holds {used} MB. Delete some of its data first.");
+            let text = format!("The volume holds {used} MiB. Delete some of its data first.");
             return Err(Error::invalid(text).at("size"));
         }
         let fields = ShrinkVolume { volume, subtract: Scalar { value: -growth } };

@@ -57,7 +57,7 @@ const fn text(name: &'static str, label: &'static str, help: &'static str) -> Fi
 
 const AGENT: Field = text("agent", "Agent", "A host name, an id, or its end such as S0.");
 const ROLE: Field = text("role", "Role", "An existing role or a new one.");
-const SIZE: Field = text("size", "Size", "In MB.");
+const SIZE: Field = text("size", "Size", "In MiB.");
 const TASK_GRACE: Field =
     text("grace", "Longest grace period", "Such as 30s. Leave empty for each task's own.");
 const SOURCE: Field = Field {
@@ -90,8 +90,8 @@ static SPECS: &[Spec] = &[
             AGENT,
             ROLE,
             text("cpus", "CPUs", ""),
-            text("mem", "Memory", "In MB."),
-            text("disk", "Disk", "In MB."),
+            text("mem", "Memory", "In MiB."),
+            text("disk", "Disk", "In MiB."),
             text("resources", "Other resources", "Such as gpus:1;ports:[31000-31009]"),
             text("labels", "Labels", "Such as env=prod, team=ads"),
         ],
@@ -299,7 +299,7 @@ static SPECS: &[Spec] = &[
         done: "Drain started",
         acl: "drain_agents",
         fields: &[
-            text("rate", "Rate limit", "In MB per second. Leave empty for none."),
+            text("rate", "Rate limit", "In MiB per second. Leave empty for none."),
             TASK_GRACE,
         ],
     },

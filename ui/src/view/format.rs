@@ -121,7 +121,7 @@ mod tests {
     fn amounts_and_times() {
         let numbers = [0.0, 0.25, 100.0, 1_000.0, 1_234_567.5].map(number);
         assert_eq!(numbers, ["0", "0.25", "100", "1,000", "1,234,567.5"]);
-        assert_eq!(amount("mem", 1_536.0), "1.5\u{a0}GB");
+        assert_eq!(amount("mem", 1_536.0), "1.5\u{a0}GiB");
         assert_eq!([0.042, 2.0, 86_400.0].map(duration), ["42 ms", "2 s", "24 h"]);
         assert_eq!(utc(86_461.5), "1970-01-02 00:01:01 UTC");
         assert_eq!(shorten("äöü", 2), "äö…");

@@ -30,7 +30,7 @@ fn full(volumes: &[VolumeRow]) -> Vec<Finding> {
         let percent = volume.used_percent.unwrap_or_default();
         let Some(severity) = fullness(percent) else { continue };
         let service = volume.labels.iter().find_map(|it| it.strip_prefix("holdfast.service="));
-        let text = format!("{} ({percent}% of {} MB)", name(volume), volume.size);
+        let text = format!("{} ({percent}% of {} MiB)", name(volume), volume.size);
         groups.entry((severity, service)).or_default().push(text);
     }
     let findings = groups.into_iter().filter_map(|((severity, service), names)| {

@@ -43,7 +43,7 @@ pub fn megabytes(text: &str) -> Option<f64> {
 pub fn format(bytes: u64) -> String {
     let power = bytes.max(1).ilog(1024).min(5);
     let tenths = (bytes as f64 * 10.0 / 1024_u64.pow(power) as f64).round();
-    format!("{} {}", tenths / 10.0, ["B", "KB", "MB", "GB", "TB", "PB"][power as usize])
+    format!("{} {}", tenths / 10.0, ["B", "KiB", "MiB", "GiB", "TiB", "PiB"][power as usize])
 }
 
 #[cfg(test)]
@@ -51,6 +51,6 @@ mod tests {
     #[test]
     fn sizes_for_people() {
         let sizes = [0, 1023, 1024, 1_600_000, 3 << 30, u64::MAX].map(super::format);
-        assert_eq!(sizes, ["0 B", "1023 B", "1 KB", "1.5 MB", "3 GB", "16384 PB"]);
+        assert_eq!(sizes, ["0 B", "1023 B", "1 KiB", "1.5 MiB", "3 GiB", "16384 PiB"]);
     }
 }
