@@ -272,7 +272,7 @@ impl Follower {
     fn apply_entry(&mut self, entry: &[u8]) {
         self.index += 1;
         let start = Instant::now();
-        let batch: Batch<Command> = rmp_serde::from_slice(entry).unwrap();
+        let batch: Batch<Command> = msgpack::decode(entry).unwrap();
         let decoded = Instant::now();
         let outcomes = self.replica.apply(LogIndex(self.index), &batch);
         let responses: Vec<Response> = outcomes.into_iter().map(|(response, _)| response).collect();
@@ -281,7 +281,7 @@ impl Follower {
         let mut hash = Sha256::new();
         hash.update(self.digest);
         hash.update(entry);
-        hash.update(rmp_serde::to_vec_named(&responses).unwrap());
+        hash.update(msgpack::encode(&responses));
         self.digest = hash.finalize().into();
         self.timings.decoding += decoded - start;
         self.timings.applying += applied - decoded;
@@ -306,7 +306,7 @@ fn encoded_entry(entry: u64, batch_size: u64) -> Vec<u8> {
     let confirm = (first > 0).then(|| rig::confirm(rig::agent_id(), first));
     let commands = operations.chain(confirm).map(rig::command).collect();
     let at = Timestamp::from_nanos(first);
-    rmp_serde::to_vec_named(&Batch { at, wall: at, commands }).unwrap()
+    msgpack::encode(&Batch { at, wall: at, commands })
 }
 
 criterion_group!(benches, ratios, follower, reserve_and_confirm, with_readers, freeze);

@@ -227,7 +227,7 @@ impl<M: Machine> Node<M> {
 
     /// Modifies this replica's state outside the log, as a memory fault would. For tests of
     /// divergence detection.
-    #[cfg(feature = "fault-injection")]
+    #[doc(hidden)]
     pub fn corrupt_state(&self, fault: impl FnOnce(&mut M)) {
         self.inner.state.corrupt(fault);
     }

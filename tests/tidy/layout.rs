@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::process::Command;
 
 use super::{assert_none, root, sources};
 
@@ -13,6 +14,7 @@ const LIST_FOLDERS: [&str; 2] = ["/commands", "/drills"];
 /// The folder of each library crate, and the workspace crates that it may depend on.
 pub(crate) const CRATES: &[(&str, &[&str])] = &[
     ("common/forms", &[]),
+    ("common/msgpack", &[]),
     ("common/resources", &["forms"]),
     ("proto", &["forms", "resources"]),
     ("common/tls", &[]),
@@ -21,10 +23,23 @@ pub(crate) const CRATES: &[(&str, &[&str])] = &[
     ("common/edge", &["resources", "proto", "tls"]),
     ("common/doctor", &["schema"]),
     ("ui", &["resources", "tls", "edge", "schema", "doctor", "client"]),
-    ("raft", &["resources", "proto", "tls"]),
-    ("master/core", &["resources", "proto"]),
-    ("master", &["master-core", "resources", "proto", "tls", "edge", "raft", "schema", "client"]),
-    ("agent", &["resources", "proto", "tls", "edge", "client"]),
+    ("raft", &["msgpack", "resources", "proto", "tls"]),
+    ("master/core", &["msgpack", "resources", "proto"]),
+    (
+        "master",
+        &[
+            "msgpack",
+            "master-core",
+            "resources",
+            "proto",
+            "tls",
+            "edge",
+            "raft",
+            "schema",
+            "client",
+        ],
+    ),
+    ("agent", &["msgpack", "resources", "proto", "tls", "edge", "client"]),
     ("client/scheduler", &["client", "proto"]),
     ("chaos", &["client", "proto", "scheduler"]),
 ];
@@ -76,6 +91,27 @@ fn crates_depend_downwards_only() {
         found.push(format!("resources depends on {libraries:?}"));
     }
     assert_none("crates", &found);
+}
+
+/// Returns the libraries that a build compiles, each with its features.
+fn libraries(flags: &[&str]) -> BTreeSet<String> {
+    let mut command = Command::new(env!("CARGO"));
+    command.args(["tree", "--locked", "--prefix=none", "--format={p} {f}"]).args(flags);
+    let output = command.current_dir(root()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap().lines().map(|it| it.replace(" (*)", "")).collect()
+}
+
+/// Cargo compiles a library and all its dependents again if the tests add a feature to it.
+#[test]
+fn tests_reuse_the_libraries_of_the_binary() {
+    let binary = libraries(&["--edges=normal,no-proc-macro"]);
+    let tests = libraries(&["--edges=normal,dev,no-proc-macro", "--workspace"]);
+    assert!(binary.len() > 100, "{binary:?}");
+    let changed = binary.difference(&tests).map(|it| it.split(' ').next().unwrap());
+    let changed: BTreeSet<&str> = changed.collect();
+    let found = tests.iter().filter(|it| changed.contains(it.split(' ').next().unwrap()));
+    assert_none("features to turn on in Cargo.toml", &found.cloned().collect::<Vec<_>>());
 }
 
 #[test]

@@ -28,7 +28,7 @@ const PURE: [(&str, &[&str]); 8] = [
             "resources",
             "serde",
             "thiserror",
-            "rmp_serde",
+            "msgpack",
             "sha2",
             "jiff::tz::Offset",
             "crate::state",

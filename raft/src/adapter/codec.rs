@@ -62,18 +62,13 @@ fn required<T>(field: Option<T>, name: &'static str) -> Result<T, DecodeError> {
     field.ok_or(DecodeError::Missing(name))
 }
 
-pub(crate) fn encode_batch<C: Serialize>(batch: &Batch<C>) -> Bytes {
+pub(crate) fn encode_batch(batch: &impl Serialize) -> Bytes {
     // The log caches these bytes and accounts for their length, so drop the spare capacity.
-    Bytes::copy_from_slice(&pack(batch))
+    Bytes::copy_from_slice(&msgpack::encode(batch))
 }
 
 pub(crate) fn decode_batch<C: DeserializeOwned>(bytes: &[u8]) -> Result<Batch<C>, DecodeError> {
-    rmp_serde::from_slice(bytes).map_err(|error| DecodeError::Encoding(error.to_string()))
-}
-
-/// Serializes a value as MessagePack with field names.
-pub(crate) fn pack<T: Serialize>(value: &T) -> Vec<u8> {
-    rmp_serde::to_vec_named(value).expect("serializing plain data to memory cannot fail")
+    msgpack::decode(bytes).map_err(|error| DecodeError::Encoding(error.to_string()))
 }
 
 pub(crate) fn log_id_to_wire(id: &LogId) -> wire::LogId {

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use resources::types::time::Timestamp;
 
-use crate::adapter::codec::pack;
+use crate::adapter::codec::encode_batch;
 use crate::error::ProposeError;
 use crate::machine::{Batch, Machine};
 
@@ -35,17 +35,17 @@ fn needs<M: Machine>(batch: &Batch<M::Command>) -> u32 {
 /// Encodes a batch, with its required level if that is above 1.
 pub(crate) fn encode<M: Machine>(batch: &Batch<M::Command>) -> Bytes {
     match needs::<M>(batch) {
-        1 => crate::adapter::codec::encode_batch(batch),
+        1 => encode_batch(batch),
         needs => {
             let Batch { at, wall, commands } = batch;
-            pack(&LeveledBatch { needs, at: *at, wall: *wall, commands }).into()
+            encode_batch(&LeveledBatch { needs, at: *at, wall: *wall, commands })
         }
     }
 }
 
 /// Returns the level that an encoded batch requires, or `u32::MAX` if the level is unreadable.
 pub(crate) fn encoded_level(bytes: &[u8]) -> u32 {
-    let level = bytes.strip_prefix(LEVEL_PREFIX).map(rmp_serde::from_read::<_, u32>);
+    let level = bytes.strip_prefix(LEVEL_PREFIX).map(msgpack::decode::<u32>);
     level.map_or(1, |level| level.unwrap_or(u32::MAX))
 }
 
@@ -77,7 +77,7 @@ mod tests {
     fn golden_bytes_of_a_leveled_batch() {
         let (at, wall) = (Timestamp::from_nanos(5), Timestamp::from_nanos(6));
         let golden = b"\x84\xa5needs\x03\xa2at\x05\xa4wall\x06\xa8commands\x91\x07";
-        let encoded = pack(&LeveledBatch { needs: 3, at, wall, commands: &[7_u64] });
+        let encoded = msgpack::encode(&LeveledBatch { needs: 3, at, wall, commands: &[7_u64] });
         assert_eq!(encoded, golden);
         assert_eq!(encoded_level(golden), 3);
         let batch = Batch { at, wall, commands: vec![7] };

@@ -9,7 +9,6 @@ use tonic::Status;
 
 use super::CALL_TIMEOUT;
 use super::client::Lane;
-use crate::adapter::codec;
 use crate::leadership::Leadership;
 use crate::machine::Machine;
 use crate::node::Node;
@@ -43,7 +42,8 @@ impl<M: Machine> Node<M> {
         };
         let connection = self.inner.dialer.member(leader.0, Lane::Bulk)?;
         let mut client = connection.client(Lane::Bulk).map_err(io::Error::other)?;
-        let request = connection.request(wire::Relayed { command: codec::pack(command).into() });
+        let request =
+            connection.request(wire::Relayed { command: msgpack::encode(command).into() });
         let response = tokio::time::timeout(CALL_TIMEOUT, client.relay(request)).await?;
         connection.check_response(response).map(drop).map_err(io::Error::other)
     }
@@ -52,6 +52,6 @@ impl<M: Machine> Node<M> {
     #[must_use]
     pub fn take_relayed(&self) -> Vec<M::Command> {
         let waiting = std::mem::take(&mut *self.inner.mailbox.0.lock());
-        waiting.iter().filter_map(|it| rmp_serde::from_slice(&it.command).ok()).collect()
+        waiting.iter().filter_map(|it| msgpack::decode(&it.command).ok()).collect()
     }
 }

@@ -449,7 +449,8 @@ fn write_claim(run_dir: &Path, text: &str) -> io::Result<bool> {
 
 /// Serializes a value with a length prefix.
 pub(crate) fn encode_frame<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
-    let body = rmp_serde::to_vec_named(value).map_err(io::Error::other)?;
+    let mut body = Vec::new();
+    msgpack::try_append(&mut body, value).map_err(io::Error::other)?;
     let length = u32::try_from(body.len()).map_err(io::Error::other)?;
     let mut frame = length.to_be_bytes().to_vec();
     frame.extend_from_slice(&body);
@@ -473,7 +474,7 @@ pub(crate) fn read_frame<T: DeserializeOwned>(stream: &mut impl Read) -> io::Res
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
         read => read?,
     }
-    rmp_serde::from_slice(&body).map(Some).map_err(io::Error::other)
+    msgpack::decode(&body).map(Some).map_err(io::Error::other)
 }
 
 /// Replaces a file in a run directory with one value. It is not synced, because it describes

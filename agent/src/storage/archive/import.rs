@@ -64,7 +64,7 @@ impl ImportMarker {
     /// Returns the volume to its state before the import.
     pub(crate) fn roll_back(&self, root: &OwnedFd) -> io::Result<()> {
         let attributes: Attributes =
-            rmp_serde::from_slice(&fs::read(&self.0)?).map_err(io::Error::other)?;
+            msgpack::decode(&fs::read(&self.0)?).map_err(io::Error::other)?;
         let inode = Inode::Open(root.as_fd());
         empty(root)?;
         inode.set_attributes(&attributes, &Kind::Directory)?;
@@ -80,7 +80,9 @@ impl ImportMarker {
             sync_parent(directory)?;
         }
         let draft = Draft::create(&self.0)?;
-        (&draft.file).write_all(&rmp_serde::to_vec(&attributes).map_err(io::Error::other)?)?;
+        let mut bytes = Vec::new();
+        msgpack::try_append_compact(&mut bytes, &attributes).map_err(io::Error::other)?;
+        (&draft.file).write_all(&bytes)?;
         draft.commit()
     }
 

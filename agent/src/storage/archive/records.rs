@@ -78,7 +78,7 @@ impl<W: Write> RecordWriter<W> {
 
     pub(super) fn write(&mut self, record: &Record) -> io::Result<()> {
         self.encoded.clear();
-        rmp_serde::encode::write(&mut self.encoded, record).map_err(io::Error::other)?;
+        msgpack::try_append_compact(&mut self.encoded, record).map_err(io::Error::other)?;
         self.checksum = XxHash64::oneshot(self.checksum, &self.encoded);
         self.out.write_all(&u32::try_from(self.encoded.len()).map_err(invalid)?.to_be_bytes())?;
         self.out.write_all(&self.encoded)?;
@@ -120,7 +120,7 @@ impl<R: Read> RecordReader<R> {
         if u64::from_be_bytes(read_array(&mut self.input)?) != self.checksum {
             return Err(invalid("the stream is damaged: a record has a wrong checksum"));
         }
-        rmp_serde::from_slice(&self.buffer[..length as usize]).map_err(invalid)
+        msgpack::decode(&self.buffer[..length as usize]).map_err(invalid)
     }
 
     /// Reads and verifies the bytes that follow a `Data` record.

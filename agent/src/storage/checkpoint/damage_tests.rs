@@ -1,5 +1,6 @@
 //! Checks that decoding corrupted checkpoint rows never panics.
 
+use msgpack::encode;
 use proptest::prelude::*;
 use resources::cluster::message::{Fence, Order, OrderResult, Outcome};
 use resources::format::parse;
@@ -9,7 +10,7 @@ use resources::types::role::Role;
 use test_support::damage::{PeakAlloc, bounded, config, damaged};
 
 use super::load::decode;
-use super::row::{SettledRow, VolumeRow, encode};
+use super::row::{SettledRow, VolumeRow};
 use crate::core::event::{CompletedOrder, Marker, VolumeRecord};
 
 #[global_allocator]

@@ -179,7 +179,7 @@ fn with_journal(
 }
 
 pub(super) fn decode<T: DeserializeOwned>(context: &str, bytes: &[u8]) -> Result<T, LoadError> {
-    rmp_serde::from_slice(bytes).map_err(|error| LoadError::Corrupt(format!("{context}: {error}")))
+    msgpack::decode(bytes).map_err(|error| LoadError::Corrupt(format!("{context}: {error}")))
 }
 
 fn optional<T: DeserializeOwned>(

@@ -45,6 +45,7 @@ use std::io::ErrorKind;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use msgpack::encode;
 /// A custom storage backend for the checkpoint, used by simulations.
 pub use redb::StorageBackend as Storage;
 use redb::{
@@ -60,7 +61,7 @@ use self::load::LoadError;
 pub(crate) use self::origin::{MesosOrigin, is_new};
 use self::overlay::Overlay;
 use self::preallocated::Preallocated;
-use self::row::{encode, write};
+use self::row::write;
 use crate::core::event::{DurableState, Write};
 use crate::storage::failpoint;
 

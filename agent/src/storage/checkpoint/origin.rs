@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use msgpack::encode;
 use serde::{Deserialize, Serialize};
 
 use resources::cluster::message::Attribute;
@@ -9,7 +10,7 @@ use resources::resource::Resource;
 use resources::set::Resources;
 use resources::types::id::CheckpointId;
 
-use super::row::{encode, write};
+use super::row::write;
 use super::{
     Checkpoint, ID_FILE, META, OpenError, create, diff_totals, initialize, is_absent, path_of,
 };

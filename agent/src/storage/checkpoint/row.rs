@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use msgpack::encode;
 use redb::{Table, WriteTransaction};
 use serde::{Deserialize, Serialize};
 
@@ -191,8 +192,4 @@ fn write_task(transaction: &WriteTransaction, row: &TaskWrite) -> Result<(), Sto
         }
     }
     Ok(())
-}
-
-pub(super) fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
-    rmp_serde::to_vec_named(value).expect("our own types have no unserializable part")
 }

@@ -184,12 +184,12 @@ fn volume_rows_are_compatible_with_the_previous_version() {
         inode: u64,
     }
     let previous = Previous { create_seq: 2, device: 3, inode: 9 };
-    let row: row::VolumeRow = rmp_serde::from_slice(&encode(&previous)).unwrap();
+    let row: row::VolumeRow = msgpack::decode(&encode(&previous)).unwrap();
     let mut record = VolumeRecord::from(row);
     assert_eq!(record, VolumeRecord { create_seq: Seq(2), marker: Marker::new(3, 9) });
     record.marker.birth = Some(7);
     let row = encode(&row::VolumeRow::from(&record));
-    assert_eq!(rmp_serde::from_slice::<Previous>(&row).unwrap(), previous);
+    assert_eq!(msgpack::decode::<Previous>(&row).unwrap(), previous);
 }
 
 /// Only entries that differ are written at a start, and none is forgotten.

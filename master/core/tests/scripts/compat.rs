@@ -90,10 +90,10 @@ fn check_commands<'a>(series: &str, commands: impl Iterator<Item = &'a &'a str>)
     for (index, text) in commands.enumerate() {
         let command = command(text);
         let name = format!("{series}-{index}.msgpack");
-        let bytes = golden(&name, || rmp_serde::to_vec_named(&command).unwrap());
-        let decoded: Command = rmp_serde::from_slice(&bytes).unwrap();
+        let bytes = golden(&name, || msgpack::encode(&command));
+        let decoded: Command = msgpack::decode(&bytes).unwrap();
         assert_eq!(decoded, command, "{name}");
-        assert_eq!(rmp_serde::to_vec_named(&command).unwrap(), bytes, "{name}");
+        assert_eq!(msgpack::encode(&command), bytes, "{name}");
     }
 }
 

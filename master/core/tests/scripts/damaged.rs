@@ -36,7 +36,7 @@ proptest! {
     #[test]
     fn commands(bytes in damaged(golden("command-"))) {
         bounded(|| {
-            let Ok(command) = rmp_serde::from_slice::<Command>(&bytes) else { return };
+            let Ok(command) = msgpack::decode::<Command>(&bytes) else { return };
             let mut state = state();
             let at = Timestamp::from_nanos(90_000_000_000);
             state.apply(Moment { index: LogIndex(90), clock: at, wall: at }, &command);

@@ -202,8 +202,8 @@ impl Runner {
         };
         let (response, effects) = self.state.apply(now, command);
         if let Some(allowed) = &mut self.allowed_words {
-            allowed.extend(word_pairs(&rmp_serde::to_vec(command).unwrap()));
-            let mut hashed = rmp_serde::to_vec(&response).unwrap();
+            allowed.extend(word_pairs(&compact(command)));
+            let mut hashed = compact(&response);
             hashed.extend(codec::chunks(&self.state.snapshot()).flatten());
             let found = word_pairs(&hashed).find(|it| !allowed.contains(it));
             assert_eq!(found, None, "`{}` replicates a sentence; use a `Code`", command.kind);
@@ -441,4 +441,10 @@ fn early_check_request(command: &Command) -> Option<OperationRequest<'_>> {
     };
     let principal = command.principal.as_ref();
     Some(OperationRequest { principal, if_versions: command.if_versions.clone(), operations, kind })
+}
+
+fn compact(value: &impl serde::Serialize) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    msgpack::try_append_compact(&mut bytes, value).unwrap();
+    bytes
 }

@@ -77,7 +77,7 @@ impl EncodedAuditEntry {
         Ok(AuditEntry {
             index: self.index,
             batch: codec::decode_batch(&self.batch).map_err(|error| corrupt(error.to_string()))?,
-            responses: rmp_serde::from_slice(&self.responses)
+            responses: msgpack::decode(&self.responses)
                 .map_err(|error| corrupt(error.to_string()))?,
         })
     }

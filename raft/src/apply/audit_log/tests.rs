@@ -26,7 +26,7 @@ impl Fixture {
     fn add(&mut self, number: u64) {
         let at = Timestamp::default();
         let batch = codec::encode_batch(&Batch { at, wall: at, commands: vec![number] });
-        let responses = codec::pack(&[number]);
+        let responses = msgpack::encode(&[number]);
         self.index += 2;
         let digest = chain_digest(&self.digest, &batch, &responses);
         self.audit_log.append(self.index, self.digest, &batch, responses);

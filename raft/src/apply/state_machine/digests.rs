@@ -106,7 +106,6 @@ impl<M: Machine> StateMachine<M> {
     }
 
     /// Modifies the machine outside the log, for fault injection.
-    #[cfg(feature = "fault-injection")]
     pub(crate) fn corrupt(&self, fault: impl FnOnce(&mut M)) {
         fault(&mut self.shared.state.lock().machine);
     }

@@ -16,7 +16,6 @@ use tokio::sync::{mpsc, watch};
 
 use resources::types::id::LogIndex;
 
-use crate::adapter::codec;
 use crate::adapter::env::{Environment, Executor, FatalHook};
 use crate::adapter::types::{
     CommittedLeaderId, Entry, LogId, Peer, SnapshotMeta, StoredMembership, Types,
@@ -135,7 +134,7 @@ impl<M: Machine> AppliedState<M> {
                         responses
                     }
                 };
-                self.encoded_responses = codec::pack(&responses);
+                self.encoded_responses = msgpack::encode(&responses);
                 self.position.digest = audit_log::chain_digest(
                     &self.position.digest,
                     proposal.bytes(),

@@ -11,8 +11,6 @@ use resources::operation::conversion::{Fold, fold};
 use resources::resource::Resource;
 use resources::set::Resources;
 use resources::types::id::{AgentId, CheckpointId, OperationId, Seq};
-use rmp_serde::Deserializer;
-use rmp_serde::decode::Error::InvalidMarkerRead;
 use serde::Deserialize as _;
 
 use super::frameworks::FrameworkReader;
@@ -34,7 +32,7 @@ use crate::state::{LEVEL, State};
 pub fn from_chunks(chunks: impl Iterator<Item = Vec<u8>>) -> Result<State, SnapshotError> {
     let mut reader = Reader::default();
     for chunk in chunks {
-        reader.read_chunk(chunk)?;
+        reader.read_chunk(&chunk)?;
     }
     match reader.expected_rows {
         Some(expected) if expected + 1 == reader.rows => Ok(reader.state),
@@ -63,25 +61,16 @@ struct PartialAgent {
 }
 
 impl Reader {
-    /// Reads all rows of a chunk. It reuses the deserializer type of log entries, because one that
-    /// reports its position would add megabytes of generated code. An appended nil marks the end
-    /// instead.
-    fn read_chunk(&mut self, mut chunk: Vec<u8>) -> Result<(), SnapshotError> {
-        const NIL: u8 = 0xc0;
-        chunk.push(NIL);
-        let mut decoder = Deserializer::from_read_ref(chunk.as_slice());
-        let mut next = |row| {
-            let decoded = Option::<Row>::deserialize(&mut decoder);
-            decoded.map_err(|error| SnapshotError::Undecodable { row, reason: error.to_string() })
-        };
-        while let Some(row) = next(self.rows)? {
+    fn read_chunk(&mut self, chunk: &[u8]) -> Result<(), SnapshotError> {
+        let mut rows = msgpack::Reader::new(chunk);
+        while !rows.is_empty() {
+            let row = Row::deserialize(&mut rows).map_err(|error| SnapshotError::Undecodable {
+                row: self.rows,
+                reason: error.to_string(),
+            })?;
             self.read_row(row)?;
         }
-        // The nil just read must be the appended one, so any further read must hit the end.
-        match <()>::deserialize(&mut decoder) {
-            Err(InvalidMarkerRead(_)) => Ok(()),
-            Ok(()) | Err(_) => Err(SnapshotError::OutOfPlace { row: self.rows }),
-        }
+        Ok(())
     }
 
     #[expect(clippy::too_many_lines, reason = "an arm for each kind of row")]

@@ -79,7 +79,6 @@ use super::{Alarm, LEVEL, LeaderRecord, State, StateSnapshot};
 pub use self::decode::from_chunks;
 use self::frameworks::FrameworkRow;
 use self::ownership::OwnershipRow;
-use crate::state::values::encode_into;
 pub use crate::state::values::encoded_bytes;
 
 /// Maximum size of a chunk. Every row fits, because command sizes are limited.
@@ -285,8 +284,9 @@ pub fn serializable_rows(snapshot: &StateSnapshot) -> impl Iterator<Item = impl 
 }
 
 /// Encodes a snapshot lazily, one chunk at a time.
-pub fn chunks(snapshot: &StateSnapshot) -> impl Iterator<Item = Vec<u8>> + '_ {
-    Chunks { rows: rows(snapshot), count: 0, overflow: Vec::new(), is_ended: false }
+pub fn chunks(snapshot: &StateSnapshot) -> Box<dyn Iterator<Item = Vec<u8>> + '_> {
+    // Without the box, the encoders of all rows would be compiled in each caller's crate.
+    Box::new(Chunks { rows: rows(snapshot), count: 0, overflow: Vec::new(), is_ended: false })
 }
 
 struct Chunks<I: Iterator<Item = Row>> {
@@ -320,7 +320,7 @@ impl<I: Iterator<Item = Row>> Iterator for Chunks<I> {
         let mut chunk = std::mem::take(&mut self.overflow);
         while let Some(row) = self.next_row() {
             let start = chunk.len();
-            encode_into(&mut chunk, &row);
+            msgpack::append(&mut chunk, &row);
             if start > 0 && chunk.len() > CHUNK_BYTES_MAX {
                 self.overflow = chunk.split_off(start);
                 break;

@@ -97,7 +97,9 @@ impl Rollout {
 
 /// Checks the limits that a parsed definition can still exceed, by scaling or by its encoding.
 pub(super) fn check(definition: &Definition) -> Result<(), ServiceRefusal> {
-    let bytes = rmp_serde::to_vec(definition).map_or(usize::MAX, |encoded| encoded.len());
+    let mut encoded = Vec::new();
+    let bytes = msgpack::try_append_compact(&mut encoded, definition)
+        .map_or(usize::MAX, |()| encoded.len());
     let code = match definition.instances {
         count if count > INSTANCES_MAX => Code::TooManyInstances(count, INSTANCES_MAX),
         count if count > PEERS_MAX && definition.wait_for_peers => {

@@ -232,7 +232,7 @@ impl State {
             (_, Some(_) | None) => return Err(ServiceRefusal::Unknown),
         };
         revised.differences.extend(self.unlabeled_warning(&revised.service, &command.action));
-        let bytes = rmp_serde::to_vec_named(&revised.service).map_or(usize::MAX, |it| it.len());
+        let bytes = msgpack::encode(&revised.service).len();
         if bytes > RECORD_BYTES_MAX {
             return Err(ServiceRefusal::Busy(Code::RecordTooLarge(bytes, RECORD_BYTES_MAX).into()));
         }

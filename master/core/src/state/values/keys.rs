@@ -1,7 +1,6 @@
 //! Idempotency keys and their limits, and the digest and size of an encoded value.
 
 use std::fmt;
-use std::io;
 use std::str::FromStr;
 
 use resources::types::id::Principal;
@@ -132,29 +131,10 @@ pub struct KeyLimits {
 
 /// Returns the SHA-256 of a value's encoding.
 pub(crate) fn digest(value: &impl Serialize) -> [u8; 32] {
-    let mut hash = Sha256::new();
-    encode_into(&mut hash, value);
-    hash.finalize().into()
+    Sha256::digest(msgpack::encode(value)).into()
 }
 
-/// Returns the size of a value's encoding without allocating it.
+/// Returns the size of a value's encoding.
 pub fn encoded_bytes(value: &impl Serialize) -> u64 {
-    struct Count(u64);
-    impl io::Write for Count {
-        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0 += bytes.len() as u64;
-            Ok(bytes.len())
-        }
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-    }
-    let mut count = Count(0);
-    encode_into(&mut count, value);
-    count.0
-}
-
-pub(crate) fn encode_into(writer: &mut impl io::Write, value: &impl Serialize) {
-    rmp_serde::encode::write_named(writer, value)
-        .expect("all values are serializable and the writers cannot fail");
+    msgpack::encode(value).len() as u64
 }

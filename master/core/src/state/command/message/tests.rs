@@ -58,7 +58,7 @@ fn replicated_bytes(level: u32, is_reworded: bool) -> Vec<Vec<u8>> {
         if line.starts_with('>') {
             check(format!("{response} {effects:?}"));
         }
-        bytes.push(rmp_serde::to_vec_named(&response).unwrap());
+        bytes.push(msgpack::encode(&response));
         bytes.extend(codec::chunks(&state.snapshot()));
     }
     let state = codec::from_chunks(codec::chunks(&state.snapshot())).unwrap();
@@ -96,8 +96,8 @@ fn frozen_sentences_are_unchanged() {
         let json = values.iter().fold(sample.to_owned(), |it, (name, to)| it.replace(name, to));
         let message = Message::from(serde_json::from_str::<Code>(&json).expect(sample));
         assert!(!message.to_string().is_empty(), "{sample} has no sentence");
-        let stored = rmp_serde::to_vec_named(&message).unwrap();
-        assert_eq!(rmp_serde::from_slice::<Message>(&stored).expect(sample), message);
+        let stored = msgpack::encode(&message);
+        assert_eq!(msgpack::decode::<Message>(&stored).expect(sample), message);
         let found = match message.code() {
             Some(Code::Redefined(old, new)) => frozen::differences(old, new).join("; "),
             Some(_) | None => message.frozen().unwrap_or_default(),
