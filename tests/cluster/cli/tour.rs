@@ -1,5 +1,5 @@
-//! Replays the commands of `docs/getting-started.md` in a shell against a fresh cluster. Their
-//! output must match the page, apart from ids and counts.
+//! Replays the commands of the tutorial and of the guide to reservations in a shell against a fresh
+//! cluster. Their output must match the page, apart from ids and counts.
 
 use std::env;
 use std::fs;
@@ -61,7 +61,7 @@ pub(crate) fn normalize(text: &str) -> String {
 }
 
 /// Replaces the page's public and peer ports with those of a cluster at `port`.
-fn localize(text: &str, port: u16) -> String {
+pub(crate) fn localize(text: &str, port: u16) -> String {
     let parts: Vec<_> =
         text.split("6050").map(|it| it.replace("5050", &port.to_string())).collect();
     parts.join(&(port + 1000).to_string())
@@ -122,19 +122,21 @@ impl Drop for Shell {
     }
 }
 
-/// Replays one section of the page, with `port` as the first port. Skips the test if a required
-/// tool is missing.
-fn replay(heading: &str, folder: &Path, port: u16) {
-    for tool in ["bash", "curl", "jq"] {
-        if let Err(error) = Command::new(tool).arg("--version").output() {
-            test_support::skip(format!("needs {tool}: {error}"));
-            return;
-        }
-    }
+/// Returns a section of the tutorial.
+fn tutorial(heading: &str) -> &'static str {
     let page = include_str!("../../../docs/getting-started.md");
-    let steps = steps(page.split("\n## ").find(|part| part.starts_with(heading)).unwrap());
+    page.split("\n## ").find(|part| part.starts_with(heading)).unwrap()
+}
+
+fn cluster() -> DevCluster {
+    DevCluster::start_with(3, 2, &[&format!("--master-flag=election-timeout={ELECTION_TIMEOUT}")])
+}
+
+/// Replays the commands of a text, with `port` as the first port.
+fn replay(text: &str, port: u16) {
+    let (steps, folder) = (steps(text), tempfile::tempdir().unwrap());
     assert!(steps.len() > 5, "too few commands in this section: {steps:#?}");
-    let mut shell = Shell::start(folder, port);
+    let mut shell = Shell::start(folder.path(), port);
     for Step { command, expected } in &steps {
         let actual = shell.run(&localize(command, port));
         assert_eq!(normalize(&actual), normalize(&localize(expected, port)), "$ {command}");
@@ -143,17 +145,21 @@ fn replay(heading: &str, folder: &Path, port: u16) {
 
 #[tokio::test]
 async fn tour_of_a_first_service_matches_the_page() {
-    let dev = DevCluster::start_with(
-        3,
-        2,
-        &[&format!("--master-flag=election-timeout={ELECTION_TIMEOUT}")],
-    );
-    replay("A first service", tempfile::tempdir().unwrap().path(), dev.port);
+    let dev = cluster();
+    replay(tutorial("A first service"), dev.port);
 }
 
 #[test]
 fn tour_of_a_secured_cluster_matches_the_page() {
-    replay("A secured cluster", tempfile::tempdir().unwrap().path(), free_port());
+    replay(tutorial("A secured cluster"), free_port());
+}
+
+#[tokio::test]
+#[ignore = "system: needs jq"]
+async fn guide_to_reservations_matches_the_page() {
+    test_support::require::programs(&["curl", "jq"]);
+    let dev = cluster();
+    replay(include_str!("../../../docs/reservations.md"), dev.port);
 }
 
 #[test]

@@ -1,9 +1,10 @@
-//! Replays the README's example in a shell: a service's data survives `kill -9` of the leader, the
-//! agents and the task.
+//! Replays the README's blocks in a shell: a reservation and a volume survive a failover drill, and
+//! a service's data survives `kill -9` of the leader, the agents and the task.
 
+use regex::Regex;
 use tempfile::TempDir;
 
-use crate::cli::tour::{Shell, normalize};
+use crate::cli::tour::{Shell, localize, normalize};
 use crate::support::harness::{free_port, holdfast};
 
 /// The directory that stands for the clone. Dropping it stops a cluster that a failure has left.
@@ -15,15 +16,39 @@ impl Drop for Checkout {
     }
 }
 
+/// Returns the pattern of an output on the page. `…` stands for any text. Ids, the widths of
+/// columns and the drill's measurements vary.
+fn pattern(shown: &str) -> Regex {
+    let volatile = [
+        (r"\d→\d( +\d+)+", r"\d→\d(\s+\d+)+"),
+        (r"rsv\\-\w+", r"rsv-\w+"),
+        ("AGENT", r"\S*AGENT"),
+        (" +", " +"),
+        ("…", "(?s:.*)"),
+    ];
+    let text = volatile.iter().fold(regex::escape(&normalize(shown)), |text, (from, to)| {
+        Regex::new(from).unwrap().replace_all(&text, *to).into_owned()
+    });
+    Regex::new(&format!("^{text}$")).unwrap()
+}
+
 #[test]
-fn example_survives_the_loss_of_leader_agent_and_task() {
+fn blocks_print_what_the_page_shows() {
     let page = include_str!("../../../README.md");
-    let (_, section) = page.split_once("\n## Run a service\n").unwrap();
-    let block = |fence| section.split(fence).nth(1).unwrap().split("```").next().unwrap();
-    let (commands, expected) = (block("```sh\n"), block("```text\n"));
-    assert!(commands.contains("\nkill -9"), "{commands}");
+    // The first block builds and tests. `.ci/run` runs that one.
+    let blocks: Vec<&str> = page.split("```").skip(3).step_by(2).collect();
+    assert_eq!(blocks.len(), 6, "expected three blocks, each with its output");
     let (checkout, port) = (Checkout(tempfile::tempdir().unwrap()), free_port());
     let mut shell = Shell::start(checkout.0.path(), port);
-    let commands = commands.replace("dev --detach", &format!("dev --detach --port {port}"));
-    assert_eq!(normalize(&shell.run(commands.trim_end())), normalize(expected));
+    let started = shell.run(&format!("holdfast dev --detach --port {port}"));
+    assert!(started.contains(" leader "), "{started}");
+    for pair in blocks.chunks(2) {
+        let commands = localize(pair[0].strip_prefix("sh\n").unwrap().trim_end(), port);
+        let actual = normalize(&shell.run(&commands));
+        let expected = pattern(pair[1].strip_prefix("text\n").unwrap());
+        assert!(
+            expected.is_match(&actual),
+            "{commands}\nprinted:\n{actual}\nexpected:\n{expected}"
+        );
+    }
 }
