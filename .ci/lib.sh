@@ -1,16 +1,37 @@
 # shellcheck shell=bash
 # Shared by .ci/run, .ci/full and tests/run, which source it from the root of the repository.
 
-holdfast=$PWD/target/debug/holdfast
+# shellcheck source=.ci/tools.sh
+. .ci/tools.sh
+
+target=${CARGO_TARGET_DIR:-$PWD/target}
+holdfast=$target/debug/holdfast
 scratch=$(mktemp -d)
+export PYTHONDONTWRITEBYTECODE=1
+
+fail() {
+  echo "${0#"$PWD"/}: $*" >&2
+  exit 2
+}
+
+# return_files DIRECTORY REFERENCE: gives root's files in the directory to the owner of the
+# reference, whose next build could not replace them otherwise.
+return_files() {
+  if [ "$EUID" = 0 ] && [ -d "$1" ] && [ ! -O "$2" ]; then
+    chown -R --no-dereference --from=root --reference="$2" "$1"
+  fi
+}
 
 cleanup() {
-  local cluster
+  local cluster cargo_home=${CARGO_HOME:-$HOME/.cargo}
   # A background job may still be using a cluster.
   wait
   for cluster in "$scratch"/*/cluster.json; do
     [ ! -e "$cluster" ] || "$holdfast" dev stop --dir "${cluster%/*}" >/dev/null 2>&1 || true
   done
+  return_files target .
+  return_files "$target" "$target"
+  return_files "$cargo_home" "$cargo_home"
   rm -rf "$scratch"
 }
 trap cleanup EXIT
@@ -41,63 +62,6 @@ within() {
   timeout --kill-after=10 "${minutes}m" "$@" || code=$?
   [ "$code" != 124 ] || echo "timed out after $minutes minutes: $*"
   return "$code"
-}
-
-# install_packages PACKAGE...: installs the Debian packages that are missing.
-install_packages() {
-  local package missing=()
-  for package in "$@"; do
-    dpkg-query -W -f '${Status}' "$package" 2>/dev/null | grep -q ' installed$' ||
-      missing+=("$package")
-  done
-  [ ${#missing[@]} != 0 ] || return 0
-  apt-get update -qq
-  DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends "${missing[@]}"
-}
-
-# Installs restic and an S3 server from conda-forge, because those of Debian 12 are too old.
-install_backup_tools() {
-  local prefix=$PWD/target/ci-conda manager
-  export PATH=$prefix/bin:$PATH
-  if restic version 2>/dev/null | grep -qE '^restic (0\.(1[89]|[2-9][0-9])|[1-9])' &&
-    [[ $(rclone serve s3 --help 2>&1) == *--auth-key* ]]; then
-    return
-  fi
-  for manager in micromamba mamba conda; do
-    command -v "$manager" >/dev/null || continue
-    "$manager" create -q -y -p "$prefix" --override-channels -c conda-forge 'restic>=0.18' rclone
-    return
-  done
-  echo "the backup tests need restic 0.18 and rclone 1.65, or micromamba to install them"
-}
-
-# Installs everything that the Rust tests use besides cargo. Python packages go into a virtual
-# environment.
-install_test_tools() {
-  install_packages bsdutils curl e2fsprogs gcc iproute2 jq libc6-dev libnss-wrapper nftables \
-    openssl prometheus python3-venv unzip xz-utils
-  # Archives that volumes and the fetcher must read.
-  install_packages libarchive-tools zstd
-  # Containers, and the databases that the examples run.
-  install_packages attr busybox-static catatonit docker-registry runc skopeo umoci \
-    etcd-client etcd-server mariadb-server postgresql redis-server
-  install_packages btrfs-progs xfsprogs
-  install_backup_tools
-  [ -x target/ci-venv/bin/pip ] || python3 -m venv target/ci-venv
-  export PATH=$PWD/target/ci-venv/bin:$PATH
-  pip install --quiet --disable-pip-version-check pyyaml==6.0.3
-}
-
-# Also installs the linters and the browser.
-install_tools() {
-  install_test_tools
-  cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
-  cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
-  install_packages chromium shellcheck
-  command -v npm >/dev/null || install_packages npm
-  pip install --quiet --disable-pip-version-check ruff==0.17.8 mypy==2.5.0
-  # From here on, a test that lacks a tool or a right fails instead of being skipped.
-  export REQUIRE_ALL_TESTS=1
 }
 
 # start_cluster NAME FLAGS...: starts a local cluster on the first free block of ports.

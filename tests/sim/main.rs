@@ -83,6 +83,7 @@ fn storms() {
 /// Checks that every seed that once failed still passes, and that each kind of routine operation
 /// takes effect.
 #[test]
+#[ignore = "system: a long run that loads the machine"]
 fn corpus() {
     let lines = include_str!("corpus.txt").lines().filter(|line| !line.starts_with('#'));
     let seeds = lines.map(|line| line.split_whitespace().next().unwrap().parse().unwrap());

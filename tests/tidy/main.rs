@@ -147,16 +147,14 @@ fn no_stubs_or_ignored_tests() {
         concat!("#[", "ignore"),
         concat!("FIX", "ME"),
     ];
-    // `.ci/full` runs these: the first needs another kernel, and the second takes minutes.
-    let full_only = ["tests/cluster/volumes/project_quotas.rs", "tests/cluster/services/hosts.rs"]
-        .map(|path| (path, banned[3]));
+    // `tests/run --system` runs the first kind, and `.ci/full` the second.
+    let reasons = ["= \"system: ", "= \"needs a kernel with XFS quotas"];
     let mut found = Vec::new();
     for source in sources() {
-        let banned: Vec<&str> = banned
-            .into_iter()
-            .filter(|word| !full_only.contains(&(source.path.as_str(), *word)))
-            .collect();
         for (number, line) in source.text.lines().enumerate() {
+            if reasons.iter().any(|reason| line.contains(reason)) {
+                continue;
+            }
             for word in banned.iter().filter(|word| line.contains(**word)) {
                 found.push(format!("{}:{}: {word}", source.path, number + 1));
             }

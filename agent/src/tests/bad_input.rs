@@ -65,8 +65,9 @@ fn master_of_another_cluster_is_ignored() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn read_only_disk_gives_one_line_error() {
-    let Some(mounted) = Mounted::try_new("size=16m") else { return };
+    let mounted = Mounted::tmpfs("size=16m");
     let mut fixture = Fixture::new(DiskKind::Root);
     fixture.temp_dir = tempfile::tempdir_in(mounted.path()).unwrap();
     fixture.start();
@@ -78,8 +79,9 @@ fn read_only_disk_gives_one_line_error() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn full_disk_at_the_first_start() {
-    let Some(mounted) = Mounted::try_new("size=16k") else { return };
+    let mounted = Mounted::tmpfs("size=16k");
     let mut fixture = Fixture::new(DiskKind::Root);
     fixture.temp_dir = tempfile::tempdir_in(mounted.path()).unwrap();
     let text = fixture.start_error(&[]);
@@ -89,8 +91,9 @@ fn full_disk_at_the_first_start() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn full_disk_while_running() {
-    let Some(mounted) = Mounted::try_new("size=16m") else { return };
+    let mounted = Mounted::tmpfs("size=16m");
     let mut fixture = Fixture::new(DiskKind::Root);
     fixture.temp_dir = tempfile::tempdir_in(mounted.path()).unwrap();
     let batch = vec![fixture.reserve(100), fixture.create(&[("v1", 64)])];
@@ -117,8 +120,9 @@ fn full_disk_while_running() {
 
 /// With no inodes left on a PATH disk, the whole CREATE fails and is rolled back.
 #[test]
+#[ignore = "system: needs root"]
 fn full_disk_fails_the_create() {
-    let Some(mounted) = Mounted::try_new("size=64k,nr_inodes=12") else { return };
+    let mounted = Mounted::tmpfs("size=64k,nr_inodes=12");
     let mut fixture = Fixture::new(DiskKind::Path(mounted.path().join("disk")));
     let volumes: Vec<String> = (0..9).map(|n| format!("v{n}")).collect();
     let volumes: Vec<(&str, i64)> = volumes.iter().map(|id| (id.as_str(), 1)).collect();
@@ -178,12 +182,11 @@ fn volume_replaced_by_a_link() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn volume_replaced_by_a_mount() {
     let mut fixture = with_two_volumes();
     let directory = fixture.directory("v1");
-    if !mount_at(&directory, "size=64k") {
-        return;
-    }
+    mount_at(&directory, "size=64k");
     fs::write(directory.join("precious"), "x").unwrap();
     assert_left_alone(&mut fixture, "another file system is mounted there");
     assert!(directory.join("precious").exists());
@@ -192,13 +195,12 @@ fn volume_replaced_by_a_mount() {
 
 /// Emptying the trash must not descend into a file system mounted inside a volume.
 #[test]
+#[ignore = "system: needs root"]
 fn mount_inside_a_destroyed_volume_is_not_emptied() {
     let mut fixture = with_two_volumes();
     let inside = fixture.directory("v1").join("inside");
     fs::create_dir(&inside).unwrap();
-    if !mount_at(&inside, "size=64k") {
-        return;
-    }
+    mount_at(&inside, "size=64k");
     fs::write(inside.join("precious"), "x").unwrap();
     let mut agent = fixture.start();
     let batch = vec![fixture.destroy(&[("v1", 64)])];
@@ -215,8 +217,9 @@ fn mount_inside_a_destroyed_volume_is_not_emptied() {
 
 /// A DESTROY that cannot empty a mount fails, and succeeds once the obstacle is gone.
 #[test]
+#[ignore = "system: needs root"]
 fn mount_inside_a_mount_disk_stops_its_destroy() {
-    let Some(mounted) = Mounted::try_new("size=1m") else { return };
+    let mounted = Mounted::tmpfs("size=1m");
     let mut fixture = Fixture::new(DiskKind::Mount(mounted.path().to_owned()));
     let before = vec![fixture.reserve(64), fixture.create(&[("v1", 64)])];
     let destroy = fixture.destroy(&[("v1", 64)]);
@@ -224,7 +227,7 @@ fn mount_inside_a_mount_disk_stops_its_destroy() {
     agent.serve(&[before]);
     let inside = mounted.path().join("inside");
     fs::create_dir(&inside).unwrap();
-    assert!(mount_at(&inside, "size=64k"));
+    mount_at(&inside, "size=64k");
     fs::write(inside.join("precious"), "x").unwrap();
     let record = fixture.volume("v1", 64);
     drop(agent);

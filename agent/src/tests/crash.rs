@@ -149,8 +149,9 @@ fn killed_anywhere_on_a_path_disk() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn killed_anywhere_on_a_mount_disk() {
-    let Some(mounted) = Mounted::try_new("size=1m") else { return };
+    let mounted = Mounted::tmpfs("size=1m");
     let build_scenario = || {
         for entry in fs::read_dir(mounted.path()).unwrap().flatten() {
             let path = entry.path();
@@ -204,8 +205,9 @@ fn killed_anywhere_in_each_operation() {
 
 /// A MOUNT disk is indivisible, so its volume cannot be resized.
 #[test]
+#[ignore = "system: needs root"]
 fn killed_anywhere_in_each_operation_on_a_mount_disk() {
-    let Some(mounted) = Mounted::try_new("size=1m") else { return };
+    let mounted = Mounted::tmpfs("size=1m");
     for name in ["reserve", "create", "destroy", "unreserve"] {
         let build_scenario = || {
             for entry in fs::read_dir(mounted.path()).unwrap().flatten() {

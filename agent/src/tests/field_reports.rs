@@ -201,8 +201,9 @@ fn a08_changed_flags_are_taken_or_explained() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a09_detected_disk_is_its_capacity_and_stays() {
-    let Some(mounted) = Mounted::try_new("size=40m") else { return };
+    let mounted = Mounted::tmpfs("size=40m");
     let work_dir = mounted.path().join("w");
     let flags = ["--resources", "cpus:4;mem:64"];
     let total = |flags: &[&str]| {

@@ -9,7 +9,7 @@
 //! - `clean_stops.rs`: signals and grace periods
 //! - `field_reports.rs`, `volume_reports.rs`: failures known from other clusters
 //!
-//! Some tests need root or permission to mount, and report a skip without it.
+//! Those that need root run with `tests/run --system`.
 
 mod bad_input;
 mod clean_stops;

@@ -30,17 +30,16 @@ fn with_volume(fixture: &mut Fixture) -> Vec<Order> {
     vec![fixture.reserve(64), fixture.create(V1)]
 }
 
-fn has_stamps() -> bool {
+fn require_stamps() {
     let written = setxattr(temp_dir().path(), stamp::attribute_name(), b"", XattrFlags::empty());
-    written
-        .inspect_err(|_| test_support::skip("needs a file system with extended attributes"))
-        .is_ok()
+    written.expect("this test needs a file system with extended attributes");
 }
 
-fn mount() -> Option<(Mounted, Fixture)> {
-    let mounted = Mounted::try_new("size=1m").filter(|_| has_stamps())?;
+fn mount() -> (Mounted, Fixture) {
+    require_stamps();
+    let mounted = Mounted::tmpfs("size=1m");
     let fixture = Fixture::new(DiskKind::Mount(mounted.path().to_owned()));
-    Some((mounted, fixture))
+    (mounted, fixture)
 }
 
 /// Returns a copy of the checkpoint with `orders` as unexecuted intents.
@@ -54,9 +53,7 @@ fn checkpoint_with_intents(fixture: &Fixture, orders: &[Order]) -> Vec<u8> {
 
 /// Checks that newer data survives, for a copy taken at each step of each scenario.
 fn assert_later_data_survives(kind: impl Fn() -> DiskKind) {
-    if !has_stamps() {
-        return;
-    }
+    require_stamps();
     for (number, scenario) in SCENARIOS.iter().enumerate() {
         for kill_at in 1.. {
             let mut fixture = Fixture::new(kind());
@@ -81,11 +78,13 @@ fn assert_later_data_survives(kind: impl Fn() -> DiskKind) {
 }
 
 #[test]
+#[ignore = "system: needs extended attributes"]
 fn on_the_root_disk() {
     assert_later_data_survives(|| DiskKind::Root);
 }
 
 #[test]
+#[ignore = "system: needs extended attributes"]
 fn on_a_path_disk() {
     let disks = temp_dir();
     let own = || tempfile::tempdir_in(disks.path()).unwrap().keep();
@@ -93,15 +92,17 @@ fn on_a_path_disk() {
 }
 
 #[test]
+#[ignore = "system: needs root and extended attributes"]
 fn on_a_mount_disk() {
-    let Some(mounted) = Mounted::try_new("size=1m") else { return };
+    let mounted = Mounted::tmpfs("size=1m");
     assert_later_data_survives(|| DiskKind::Mount(mounted.path().to_owned()));
 }
 
 /// Skipping the replay also keeps that batch's tasks off the later volume.
 #[test]
+#[ignore = "system: needs root and extended attributes"]
 fn replay_is_skipped_if_a_later_volume_exists() {
-    let Some((_mounted, mut fixture)) = mount() else { return };
+    let (_mounted, mut fixture) = mount();
     let batches =
         [with_volume(&mut fixture), vec![fixture.destroy(V1), fixture.create(&[("v2", 64)])]];
     fixture.start().serve(&[]);
@@ -113,8 +114,9 @@ fn replay_is_skipped_if_a_later_volume_exists() {
 
 /// The masters resend the DESTROY if they were restored too.
 #[test]
+#[ignore = "system: needs root and extended attributes"]
 fn destroy_that_is_ordered_again_spares_the_later_volume() {
-    let Some((mounted, mut fixture)) = mount() else { return };
+    let (mounted, mut fixture) = mount();
     let batches =
         [with_volume(&mut fixture), vec![fixture.destroy(V1)], vec![fixture.create(&[("v2", 64)])]];
     fixture.start().serve(&batches[..1]);
@@ -131,8 +133,9 @@ fn destroy_that_is_ordered_again_spares_the_later_volume() {
 }
 
 #[test]
+#[ignore = "system: needs root and extended attributes"]
 fn former_work_directory_spares_the_volume_of_its_successor() {
-    let Some((mounted, mut former)) = mount() else { return };
+    let (mounted, mut former) = mount();
     let batches = [with_volume(&mut former), vec![former.destroy(V1)]];
     former.start().serve(&batches[..1]);
     let copy = checkpoint_with_intents(&former, &batches[1]);
@@ -148,10 +151,9 @@ fn former_work_directory_spares_the_volume_of_its_successor() {
 
 /// `cp -a later/. earlier/` copies the stamp along with the files.
 #[test]
+#[ignore = "system: needs extended attributes"]
 fn copied_stamp_is_ignored() {
-    if !has_stamps() {
-        return;
-    }
+    require_stamps();
     let mut fixture = Fixture::new(DiskKind::Root);
     let batch = vec![fixture.reserve(128), fixture.create(V1), fixture.create(&[("v2", 64)])];
     fixture.start().serve(&[batch]);
@@ -175,13 +177,10 @@ fn copied_stamp_is_ignored() {
 /// Otherwise a task could protect its data from a DESTROY. This needs root: without it, tasks run
 /// as the agent's user.
 #[test]
+#[ignore = "system: needs root and extended attributes"]
 fn stamp_writable_by_a_task_is_ignored() {
-    if !rustix::process::geteuid().is_root() {
-        return test_support::skip("needs root");
-    }
-    if !has_stamps() {
-        return;
-    }
+    test_support::require::root();
+    require_stamps();
     let mut fixture = Fixture::new(DiskKind::Root);
     let batch = with_volume(&mut fixture);
     fixture.start().serve(&[batch]);

@@ -85,12 +85,13 @@ async fn volumes_appear_at_their_container_path() {
     live.wait_until(|live| live.states("t2").last().is_some_and(|s| s.is_terminal())).await;
     let out = fs::read_to_string(sandbox(&fixture, "t2").join("stdout")).unwrap();
     assert_eq!(out, "here\n");
-    if live.states("t2").last() == Some(&TaskState::Failed) {
-        test_support::skip("needs the right to mount");
+    // Only root can make a read-only mount.
+    if rustix::process::geteuid().is_root() {
+        assert_eq!(live.states("t2").last(), Some(&TaskState::Finished));
+        assert!(!fixture.directory("v1").join("new").exists());
+    } else {
         let text = fs::read_to_string(sandbox(&fixture, "t2").join("stderr")).unwrap();
         assert!(text.contains("nothing keeps this task from writing to data"), "{text}");
-    } else {
-        assert!(!fixture.directory("v1").join("new").exists());
     }
     live.stop().await;
 }

@@ -14,14 +14,6 @@ use resources::task::TaskState;
 use super::harness::{DiskKind, Fixture};
 use super::live_agent::{LiveAgent, Task, default_executor, launch, sandbox, wait_for};
 
-fn is_root() -> bool {
-    let is_root = rustix::process::geteuid().is_root();
-    if !is_root {
-        test_support::skip("needs root to run tasks as other users");
-    }
-    is_root
-}
-
 fn uid(user: &str) -> u32 {
     uzers::get_user_by_name(user).unwrap().uid()
 }
@@ -82,10 +74,9 @@ async fn with_volume(fixture: &mut Fixture, shared: bool) -> (LiveAgent, Resourc
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn a_task_of_an_unknown_or_empty_user_never_runs() {
-    if !is_root() {
-        return;
-    }
+    test_support::require::root();
     let fixture = Fixture::new(DiskKind::Root);
     let mut agent = LiveAgent::start(&fixture, &[]).await;
     let cases =
@@ -115,10 +106,9 @@ async fn a_task_inherits_only_the_listed_variables() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn files_are_fetched_with_the_rights_of_the_task() {
-    if !is_root() {
-        return;
-    }
+    test_support::require::root();
     let fixture = Fixture::new(DiskKind::Root);
     let mut agent = LiveAgent::start(&fixture, &[]).await;
     let secret = fixture.work_dir().join("secret");
@@ -181,10 +171,9 @@ async fn the_volume_of_a_default_executor_is_placed() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn sandboxes_and_volumes_are_closed_to_other_users() {
-    if !is_root() {
-        return;
-    }
+    test_support::require::root();
     let mut fixture = Fixture::new(DiskKind::Root);
     let (mut agent, volume) = with_volume(&mut fixture, false).await;
     let task = Task::shell("t1", "echo x > $MESOS_SANDBOX/data/file").run_as("nobody");
@@ -228,10 +217,9 @@ async fn a_script_gets_its_interpreter_and_all_its_variables() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn a_shared_volume_is_open_to_its_tasks_only() {
-    if !is_root() {
-        return;
-    }
+    test_support::require::root();
     let mut fixture = Fixture::new(DiskKind::Root);
     let (mut agent, volume) = with_volume(&mut fixture, true).await;
     let line = "echo x > data/first; until test -e data/go; do sleep 0.01; done";
@@ -248,10 +236,9 @@ async fn a_shared_volume_is_open_to_its_tasks_only() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn a_volume_that_was_read_only_goes_to_the_next_task_of_the_executor() {
-    if !is_root() {
-        return;
-    }
+    test_support::require::root();
     let mut fixture = Fixture::new(DiskKind::Root);
     let (mut agent, volume) = with_volume(&mut fixture, false).await;
     let read_only = super::supervised::with_mode(&volume, VolumeMode::Ro);

@@ -33,14 +33,15 @@ fn populate(directory: &Path, outside: &Path) {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn v01_destroy_removes_all_data_and_nothing_else() {
     let outside = temp_dir();
     fs::write(outside.path().join("precious"), "x").unwrap();
     let disks = temp_dir();
-    let mounted = Mounted::try_new("size=16m,nr_inodes=8k");
-    let mount = mounted.as_ref().map(|mounted| DiskKind::Mount(mounted.path().to_owned()));
+    let mounted = Mounted::tmpfs("size=16m,nr_inodes=8k");
+    let mount = DiskKind::Mount(mounted.path().to_owned());
     let kinds = [DiskKind::Root, DiskKind::Path(disks.path().to_owned())];
-    for kind in kinds.into_iter().chain(mount) {
+    for kind in kinds.into_iter().chain([mount]) {
         let mut fixture = with_volume(kind.clone());
         populate(&fixture.directory("v1"), outside.path());
         let destroy = fixture.destroy(&[("v1", 64)]);
@@ -90,12 +91,13 @@ fn v08_agent_that_is_gone_ends_and_touches_nothing() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn v10_new_volume_never_holds_files_of_a_former_one() {
     let disks = temp_dir();
-    let mounted = Mounted::try_new("size=1m");
-    let mount = mounted.as_ref().map(|mounted| DiskKind::Mount(mounted.path().to_owned()));
+    let mounted = Mounted::tmpfs("size=1m");
+    let mount = DiskKind::Mount(mounted.path().to_owned());
     let kinds = [DiskKind::Root, DiskKind::Path(disks.path().to_owned())];
-    for kind in kinds.into_iter().chain(mount) {
+    for kind in kinds.into_iter().chain([mount]) {
         for id in ["v1", "v2"] {
             let mut fixture = with_volume(kind.clone());
             let mb = if matches!(kind, DiskKind::Mount(_)) { 64 } else { 200 };
@@ -200,8 +202,9 @@ fn v17_volume_that_goes_and_comes_back_is_seen_without_a_restart() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn v17_missing_mount_is_unavailable_until_it_is_back() {
-    let Some(mounted) = Mounted::try_new("size=1m") else { return };
+    let mounted = Mounted::tmpfs("size=1m");
     let mut fixture = with_volume(DiskKind::Mount(mounted.path().to_owned()));
     mounted.unmount();
     let mut agent = fixture.start();
@@ -216,7 +219,7 @@ fn v17_missing_mount_is_unavailable_until_it_is_back() {
     let failures = agent.failures();
     assert!(failures.len() == 1 && failures[0].contains("not the file system"), "{failures:?}");
     drop(agent);
-    assert!(mounted.mount("size=1m"));
+    mounted.mount("size=1m");
     let mut agent = fixture.start();
     let create = vec![fixture.create(&[("v3", 64)])];
     agent.serve(&[create]);

@@ -178,12 +178,11 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "system: needs root"]
     fn a_small_disk_is_full_inside_only() {
         let folder = tempfile::tempdir().unwrap();
-        let namespace = match Namespace::with_small_disk(folder.path(), 256) {
-            Ok(namespace) => namespace,
-            Err(error) => return test_support::skip(format!("needs a mount namespace: {error:#}")),
-        };
+        let namespace = Namespace::with_small_disk(folder.path(), 256)
+            .expect("this test needs a mount namespace");
         let ballast = namespace.path(folder.path()).join("ballast");
         fill(&ballast, Space::Inodes).unwrap();
         assert!(fs::write(namespace.path(folder.path()).join("more"), "").is_err());

@@ -119,6 +119,7 @@ fn links_that_become_slow_keep_their_leader() {
 }
 
 #[test]
+#[ignore = "system: a long run that loads the machine"]
 fn leaders_are_elected_over_slow_links() {
     for seed in 830..834 {
         let mut world = World::new(seed);

@@ -54,12 +54,11 @@ async fn sandbox_file(
 
 /// `nss_wrapper` serves the C library's user lookups from other files, like a directory service.
 #[tokio::test]
+#[ignore = "system: needs root and libnss-wrapper"]
 async fn a_user_that_only_nss_knows_gets_its_ids_and_groups() {
     let library = format!("/usr/lib/{}-linux-gnu/libnss_wrapper.so", std::env::consts::ARCH);
-    if !rustix::process::geteuid().is_root() || !Path::new(&library).exists() {
-        test_support::skip("needs root and the package libnss-wrapper");
-        return;
-    }
+    test_support::require::root();
+    test_support::require::programs(&[&library]);
     let folder = tempfile::tempdir().unwrap();
     let [passwd, group] = ["passwd", "group"].map(|name| folder.path().join(name));
     fs::write(&passwd, "remote:x:41001:41002::/:/bin/sh\n").unwrap();
@@ -183,7 +182,9 @@ fn write_packaged_files(dir: &Path) {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn the_packaged_settings_close_every_port() {
+    test_support::require::root();
     let folder = tempfile::tempdir().unwrap();
     write_packaged_files(folder.path());
     let flags = ["master", "agent"].map(|process| {
@@ -242,11 +243,10 @@ fn open_endpoint_warnings(process: &str, host: &str, extra_flags: &[String]) -> 
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn process_on_a_public_address_warns_about_open_endpoints() {
-    if !Command::new("unshare").args(["--net", "true"]).status().is_ok_and(|it| it.success()) {
-        test_support::skip("needs unshare and the right to make a network namespace");
-        return;
-    }
+    test_support::require::root();
+    test_support::require::programs(&["unshare"]);
     let folder = tempfile::tempdir().unwrap();
     write_packaged_files(folder.path());
     let common = ["--authenticate-http-readonly", "--authenticate-http-readwrite", "--tls-cert"];

@@ -71,13 +71,12 @@ async fn very_deep_volume_is_destroyed() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn agent_with_a_full_disk_rejects_create_but_allows_destroy() {
     let (mut dev, directory) = cluster_with_volume().await;
     let work_dir = dev.work_dir(0).to_owned();
-    let namespace = match Namespace::with_small_disk(&work_dir, 16 << 10) {
-        Ok(namespace) => namespace,
-        Err(error) => return test_support::skip(format!("needs a mount namespace: {error:#}")),
-    };
+    let namespace =
+        Namespace::with_small_disk(&work_dir, 16 << 10).expect("this test needs a mount namespace");
     dev.cluster.stop_members(&[AGENT]).await.unwrap();
     disk::copy(&work_dir, &namespace.path(&work_dir)).unwrap();
     dev.cluster.start_under(AGENT, &namespace.wrapper()).unwrap();

@@ -43,6 +43,7 @@ async fn framework_failover_finds_nothing() {
 
 /// Grows three masters to five, shrinks to three new ones, and checks that those can be restarted.
 #[tokio::test]
+#[ignore = "system: a long run that loads the machine"]
 async fn replace_members_finds_nothing() {
     let mut dev = DevCluster::start(3, 1);
     let dir = dev.dir();
@@ -61,6 +62,7 @@ async fn replace_members_finds_nothing() {
 /// Runs a few seconds of CPU and disk load. Only a long run can show whether load causes elections;
 /// this test checks that the drill reports the count.
 #[tokio::test]
+#[ignore = "system: a long run that loads the machine"]
 async fn quiet_leader_counts_elections() {
     let dev = DevCluster::start(3, 1);
     let dir = dev.dir();
@@ -74,6 +76,7 @@ async fn quiet_leader_counts_elections() {
 
 /// Runs two rounds of each agent drill in sequence on one cluster.
 #[tokio::test]
+#[ignore = "system: a long run that loads the machine"]
 async fn drills_on_agents_find_nothing() {
     let flags =
         ["allocation-interval=100ms", "agent-ping-timeout=1secs", "max-agent-ping-timeouts=2"];
@@ -98,6 +101,7 @@ async fn drills_on_agents_find_nothing() {
 
 /// Runs the storm drill for a few seconds and checks its report.
 #[tokio::test]
+#[ignore = "system: a long run that loads the machine"]
 async fn storm_finds_nothing() {
     let dev = DevCluster::start_with(3, 3, &["--master-flag", "allocation-interval=100ms"]);
     let report = dev.dir().join("report.html");
@@ -111,6 +115,7 @@ async fn storm_finds_nothing() {
 
 /// Ctrl-C stops a run, which must heal its faults and remove its reservations.
 #[tokio::test]
+#[ignore = "system: a long run that loads the machine"]
 async fn interrupted_run_cleans_up() {
     let dev = DevCluster::start(3, 1);
     let dir = dev.dir();
@@ -134,6 +139,7 @@ async fn interrupted_run_cleans_up() {
 /// Unreserves some of the drill's disk, as if a master had lost an acknowledged write. The drill
 /// must report it.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "system: a long run that loads the machine"]
 async fn planted_loss_is_reported() {
     let dev = DevCluster::start_with(3, 2, &["--master-flag", "allocation-interval=100ms"]);
     let report = dev.dir().join("report.html");
@@ -185,6 +191,7 @@ async fn unreserve_drill_disk(dev: &DevCluster) {
 
 /// Each benchmark completes operations without errors and cleans up after itself.
 #[tokio::test]
+#[ignore = "system: a long run that loads the machine"]
 async fn benchmarks_succeed_and_clean_up() {
     let dev = DevCluster::start(3, 2);
     let dir = dev.dir();

@@ -87,6 +87,7 @@ async fn reservation_expires_after_its_ttl() {
 /// processes are killed, and releases them in a purge. `--bench apply` measures the cost per
 /// operation at this size.
 #[tokio::test]
+#[ignore = "system: a long run that loads the machine"]
 async fn s01_one_agent_holds_thousands_of_reservations_and_volumes() {
     let mut dev = DevCluster::start_with(1, 1, &["--agent-resources=cpus:1;disk:5000"]);
     let labelled = |mut disk: Value, number: usize| {

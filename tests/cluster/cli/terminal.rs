@@ -30,22 +30,16 @@ struct Terminal {
 }
 
 impl Terminal {
-    /// Runs `line` under `script`. Reports a skipped test and returns `None` if that is not
-    /// installed.
-    fn open(line: &str) -> Option<Self> {
+    /// Runs `line` under `script`.
+    fn open(line: &str) -> Self {
         let mut command = Command::new("script");
         // Limit the wait for output that never appears.
         let line = format!("timeout --foreground 120 {line}");
         without_holdfast_env(&mut command).args(["-qec", &line, "/dev/null"]);
         command.env("TERM", "xterm").env_remove("NO_COLOR");
         command.env("PATH", path());
-        match command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn() {
-            Ok(child) => Some(Self { child, output: String::new() }),
-            Err(error) => {
-                test_support::skip(format!("needs script: {error}"));
-                None
-            }
-        }
+        let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        Self { child: child.expect("this test needs script"), output: String::new() }
     }
 
     fn press(&mut self, keys: &str) {
@@ -76,6 +70,7 @@ impl Drop for Terminal {
 }
 
 #[tokio::test]
+#[ignore = "system: needs script"]
 async fn colours_are_for_terminals() {
     let dev = DevCluster::start(1, 1);
     let masters = dev.cluster.masters().join(",");
@@ -90,14 +85,15 @@ async fn colours_are_for_terminals() {
     assert!(!piped("NO_COLOR").contains('\x1b') && !piped("UNRELATED").contains('\x1b'));
     assert!(piped("CLICOLOR_FORCE").contains('\x1b'));
     let line = format!("holdfast {}", list.join(" "));
-    let Some(mut terminal) = Terminal::open(&line) else { return };
+    let mut terminal = Terminal::open(&line);
     assert!(terminal.wait_for("active\x1b"), "{}", terminal.output);
-    let Some(mut terminal) = Terminal::open(&format!("env NO_COLOR=1 {line}")) else { return };
+    let mut terminal = Terminal::open(&format!("env NO_COLOR=1 {line}"));
     assert!(!terminal.wait_for("active\x1b"), "{}", terminal.output);
     assert!(terminal.output.contains("active"), "{}", terminal.output);
 }
 
 #[tokio::test]
+#[ignore = "system: needs script"]
 async fn tables_fit_80_columns() {
     let dev = DevCluster::start_with(1, 1, &["--master-flag=audit-trail-mb=1"]);
     let (operator, long) = (Operator::new(&dev), "long".repeat(25));
@@ -118,7 +114,7 @@ async fn tables_fit_80_columns() {
     for line in nouns.split(' ').map(|noun| format!("{noun} list")).chain(others) {
         let master = &dev.cluster.masters()[0];
         let script = format!("stty cols 80 && NO_COLOR=1 holdfast --master {master} {line}");
-        let Some(mut terminal) = Terminal::open(&format!("{script} && echo DONE")) else { return };
+        let mut terminal = Terminal::open(&format!("{script} && echo DONE"));
         assert!(terminal.wait_for("DONE"), "{line}: {}", terminal.output);
         let widest = terminal.output.lines().map(|row| row.chars().count()).max();
         assert!(widest <= Some(80), "{line}:\n{}", terminal.output);
@@ -126,6 +122,7 @@ async fn tables_fit_80_columns() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs script"]
 async fn slow_commands_show_progress_on_a_terminal() {
     let dev = DevCluster::start(1, 1);
     let agent = dev.agent_id(0).await;
@@ -136,9 +133,9 @@ async fn slow_commands_show_progress_on_a_terminal() {
     let id = operator.json(&line)["operation_id"].as_str().unwrap().to_owned();
     let masters = dev.cluster.masters().join(",");
     let wait = ["--master", &masters, "operation", "wait", &id, "--timeout"];
-    let terminal = Terminal::open(&format!("holdfast {} 10mins", wait.join(" ")));
-    let has_progress =
-        terminal.is_none_or(|mut terminal| terminal.wait_for(&format!("{id} is pending (")));
+    let mut terminal = Terminal::open(&format!("holdfast {} 10mins", wait.join(" ")));
+    let has_progress = terminal.wait_for(&format!("{id} is pending ("));
+    drop(terminal);
     let piped = holdfast(&[&wait[..], &["1s"]].concat());
     dev.cluster.signal(Member::Agent(0), Signal::CONT).unwrap();
     assert!(has_progress);
@@ -147,6 +144,7 @@ async fn slow_commands_show_progress_on_a_terminal() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs script"]
 async fn shell_completes_ids_from_the_cluster() {
     let dev = DevCluster::start(1, 1);
     let operator = Operator::new(&dev);
@@ -181,9 +179,7 @@ async fn shell_completes_ids_from_the_cluster() {
     assert!(output.status.success() && output.stdout.is_empty() && output.stderr.is_empty());
 
     // Repeat with the Tab key in a real bash, which splits the address at its colon.
-    let Some(mut shell) = Terminal::open("env 'PS1=ready> ' bash --norc --noprofile -i") else {
-        return;
-    };
+    let mut shell = Terminal::open("env 'PS1=ready> ' bash --norc --noprofile -i");
     assert!(shell.wait_for("ready> "));
     shell.press("source <(holdfast completion bash)\n");
     assert!(shell.wait_for("ready> "));

@@ -126,8 +126,9 @@ fn fetching(id: &str, line: &str, uris: &[Value]) -> Value {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn files_are_downloaded_as_the_user_and_cached_for_each_user() {
-    let Some(mut agent) = Isolated::start(&[]).await else { return };
+    let mut agent = Isolated::start(&[]).await;
     let server = WebServer::start();
     let uris = [
         json!({"value": server.url("/hello?v=1"), "output_file": "bin/greet", "executable": true}),
@@ -155,26 +156,28 @@ async fn files_are_downloaded_as_the_user_and_cached_for_each_user() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn after_redirects_each_password_goes_only_to_its_server() {
     let proxy = format!("http://agent:one@{}", WebServer::start().address);
     let environment =
         [("http_proxy", proxy.as_str()), ("HTTP_PROXY", proxy.as_str()), ("NO_PROXY", "127.0.0.1")];
-    let Some(mut agent) = Isolated::start_with_env(&environment, &[]).await else { return };
+    let mut agent = Isolated::start_with_env(&environment, &[]).await;
     let uris = [json!({"value": "http://task:two@a.invalid/file"})];
     assert_eq!(agent.output_of(fetching("t", "cat file", &uris)).await, "private");
 }
 
 #[tokio::test]
+#[ignore = "system: needs root and a registry"]
 async fn https_is_verified_with_the_roots_of_the_host() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new(folder.path(), "ca");
     let server = |authority: &Authority, name: &str| {
         Registry::start_with_tls(&authority.issue(folder.path(), name, Validity::Valid))
     };
-    let Some(trusted) = server(&authority, "trusted") else { return };
-    let Some(unknown) = server(&Authority::new(folder.path(), "other"), "unknown") else { return };
+    let trusted = server(&authority, "trusted");
+    let unknown = server(&Authority::new(folder.path(), "other"), "unknown");
     let environment = [("SSL_CERT_FILE", authority.ca.to_str().unwrap())];
-    let Some(mut agent) = Isolated::start_with_env(&environment, &[]).await else { return };
+    let mut agent = Isolated::start_with_env(&environment, &[]).await;
     let catalog = |id: &str, registry: &Registry| {
         let url = format!("https://{}/v2/_catalog", registry.address());
         fetching(id, "cat _catalog", &[json!({"value": url})])
@@ -184,9 +187,10 @@ async fn https_is_verified_with_the_roots_of_the_host() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn a_bad_download_fails_the_task_and_leaves_its_volume_alone() {
     let flags = ["--isolation=cgroups/mem,filesystem/linux", "--fetcher-max-size=1MB"];
-    let Some(mut agent) = Isolated::start(&flags).await else { return };
+    let mut agent = Isolated::start(&flags).await;
     let (server, volume) = (WebServer::start(), agent.volume("v", 16.0).await);
     let write = fetching("write", "echo intact > data/precious", &[]);
     agent.output_of(with_resource(write, &volume)).await;
@@ -218,8 +222,9 @@ async fn a_bad_download_fails_the_task_and_leaves_its_volume_alone() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn a_server_that_stalls_fails_the_task() {
-    let Some(mut agent) = Isolated::start(&["--fetcher-stall-timeout=300ms"]).await else { return };
+    let mut agent = Isolated::start(&["--fetcher-stall-timeout=300ms"]).await;
     let server = WebServer::start();
     for (id, path) in [("t1", "/hang"), ("t2", "/stall")] {
         let task = fetching(id, "true", &[json!({"value": server.url(path), "cache": true})]);
@@ -229,8 +234,9 @@ async fn a_server_that_stalls_fails_the_task() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn a_download_outlives_the_agent_and_ends_with_its_task() {
-    let Some(mut agent) = Isolated::start(&["--fetcher-stall-timeout=1hrs"]).await else { return };
+    let mut agent = Isolated::start(&["--fetcher-stall-timeout=1hrs"]).await;
     let server = WebServer::start();
     agent.run(fetching("t", "true", &[json!({"value": server.url("/stall")})])).await;
     server.wait_for("/stall", 1).await;

@@ -21,7 +21,7 @@ use crate::support::request::send_once;
 /// Starts an agent whose default registry is this one.
 async fn start(registry: &Registry, flags: &[&str]) -> Isolated {
     let own = ["--isolation=auto", &registry.flag()];
-    Isolated::start(&[&own, flags].concat()).await.unwrap()
+    Isolated::start(&[&own, flags].concat()).await
 }
 
 fn in_image(id: &str, image: &str, line: &str) -> Value {
@@ -67,8 +67,9 @@ fn redis_pid(parent: u64, port: u16) -> Pid {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root and a registry"]
 async fn redis_from_an_image_keeps_its_data_over_kill_9_of_the_agent_and_of_redis() {
-    let Some(registry) = Registry::start() else { return };
+    let registry = Registry::start();
     registry.push_redis("redis:7");
     let mut agent = start(&registry, &[]).await;
     let (volume, port) = (agent.volume("v", 64.0).await, free_port());
@@ -101,8 +102,9 @@ async fn redis_from_an_image_keeps_its_data_over_kill_9_of_the_agent_and_of_redi
 }
 
 #[tokio::test]
+#[ignore = "system: needs root and a registry"]
 async fn an_image_is_pulled_once_for_each_digest() {
-    let Some(registry) = Registry::start() else { return };
+    let registry = Registry::start();
     let config = ["--config.user=app", "--config.env=V=1", "--config.workingdir=/etc"];
     registry.push_busybox("app:stable", &config);
     let mut agent = start(&registry, &[]).await;
@@ -138,8 +140,9 @@ async fn an_image_is_pulled_once_for_each_digest() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root and a registry"]
 async fn credentials_come_from_the_task_or_from_the_agent() {
-    let Some(registry) = Registry::start_private() else { return };
+    let registry = Registry::start_private();
     let (team, other) = (registry.push_busybox("team/app", &[]), registry.push_busybox("b", &[]));
     let config = |key: &str, login: &str| {
         json!({"auths": {key: {"auth": BASE64_STANDARD.encode(login)}}}).to_string()
@@ -162,8 +165,9 @@ async fn credentials_come_from_the_task_or_from_the_agent() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root and a registry"]
 async fn a_missing_image_fails_the_task_and_a_kill_cancels_a_pull() {
-    let Some(registry) = Registry::start() else { return };
+    let registry = Registry::start();
     registry.push_busybox("nouser", &["--config.user=ghost"]);
     let mut agent = start(&registry, &[]).await;
     let volume = agent.volume("v", 16.0).await;
@@ -192,19 +196,21 @@ async fn a_missing_image_fails_the_task_and_a_kill_cancels_a_pull() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn a_registry_that_hangs_fails_the_task() {
     let hanging = WebServer::start();
     let registry = format!("--docker-registry={}", hanging.url(""));
     let flags = ["--isolation=auto", &registry, "--image-pull-timeout=1secs"];
-    let Some(mut agent) = Isolated::start(&flags).await else { return };
+    let mut agent = Isolated::start(&flags).await;
     let text = "timed out after 1s (--image-pull-timeout)";
     agent.assert_launch_fails(in_image("t", "app", "true"), text).await;
     agent.assert_nothing_is_left();
 }
 
 #[tokio::test]
+#[ignore = "system: needs root and a registry"]
 async fn unused_images_are_collected_and_one_in_use_survives_a_restart() {
-    let Some(registry) = Registry::start() else { return };
+    let registry = Registry::start();
     let [used, unused] = ["used", "unused"]
         .map(|name| registry.push_busybox(name, &["--config.label", &format!("name={name}")]));
     let mut agent = start(&registry, &["--image-gc-delay=200ms"]).await;
@@ -219,8 +225,9 @@ async fn unused_images_are_collected_and_one_in_use_survives_a_restart() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root and a registry"]
 async fn prune_images_spares_used_and_excluded_images() {
-    let Some(registry) = Registry::start() else { return };
+    let registry = Registry::start();
     let mut agent = start(&registry, &[]).await;
     for name in ["used", "excluded", "unused"] {
         registry.push_busybox(name, &["--config.label", &format!("name={name}")]);

@@ -124,8 +124,9 @@ async fn a_failed_init_step_is_named_and_a_stop_interrupts_a_slow_one() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root and a registry"]
 async fn an_instance_with_an_image_gets_its_files_limits_and_capabilities() {
-    let Some(registry) = Registry::start() else { return };
+    let registry = Registry::start();
     let cgroups = CgroupRoot::new();
     let flags = ["--isolation=auto".to_owned(), registry.flag(), cgroups.flag()];
     let flags = flags.map(|flag| flag.replacen("--", "--agent-flag=", 1));

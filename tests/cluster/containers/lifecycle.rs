@@ -59,8 +59,9 @@ fn unreliable(registry: &Registry) -> String {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root and a registry"]
 async fn a_container_starts_and_stops_as_its_image_says() {
-    let Some(registry) = Registry::start() else { return };
+    let registry = Registry::start();
     let config = "--config.stopsignal SIGINT --config.user 0:4400 --config.workingdir / \
                   --config.volume /db";
     registry.push("db:1", &config.split(' ').collect::<Vec<_>>(), &[], |root| {
@@ -71,7 +72,7 @@ async fn a_container_starts_and_stops_as_its_image_says() {
         fs::write(root.join("etc/server"), server).unwrap();
     });
     let image = format!("{}/db:1", unreliable(&registry));
-    let Some(mut agent) = Isolated::start(&["--isolation=auto"]).await else { return };
+    let mut agent = Isolated::start(&["--isolation=auto"]).await;
     let volume = agent.volume("v", 8.0).await;
     let line = "echo $(id -g) $PWD $(stat -c '%u %a' /db) $(ulimit -n)";
     let first = with_resource(with_image(task("first", line, 32.0), &image), &volume);
@@ -101,8 +102,9 @@ async fn a_container_starts_and_stops_as_its_image_says() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn a_stop_thaws_the_task_and_fails_the_export() {
-    let Some(mut agent) = Isolated::start(&["--isolation=auto"]).await else { return };
+    let mut agent = Isolated::start(&["--isolation=auto"]).await;
     let volume = agent.volume("v", 64.0).await;
     // More than the sockets hold, so that the export waits for its reader.
     fs::write(agent.volume_path("v").join("large"), vec![1; 48 << 20]).unwrap();
@@ -117,6 +119,7 @@ async fn a_stop_thaws_the_task_and_fails_the_export() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn mounts_give_a_task_no_rights_that_its_user_lacks() {
     let host = tempfile::tempdir().unwrap();
     let path = |name: &str| host.path().join(name);
@@ -124,7 +127,7 @@ async fn mounts_give_a_task_no_rights_that_its_user_lacks() {
     fs::set_permissions(path("open/closed"), Permissions::from_mode(0o700)).unwrap();
     symlink(host.path(), path("open/link")).unwrap();
     let allowed = format!("--allowed-host-paths={}", path("open").display());
-    let Some(mut agent) = Isolated::start(&["--isolation=auto", &allowed]).await else { return };
+    let mut agent = Isolated::start(&["--isolation=auto", &allowed]).await;
     let from_host = |name| json!({"container_path": "h", "host_path": path(name), "mode": "RW"});
     let as_nobody = |id, volumes: &[Value]| {
         let mut task = with_volumes(task(id, "grep NoNewPrivs /proc/self/status", 32.0), volumes);
@@ -146,8 +149,9 @@ async fn mounts_give_a_task_no_rights_that_its_user_lacks() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn modes_do_not_depend_on_the_umask_of_the_agent() {
-    let Some(mut agent) = Isolated::start(&[]).await else { return };
+    let mut agent = Isolated::start(&[]).await;
     // This gives the thread a umask of its own.
     #[expect(deprecated, reason = "it is unsafe for file descriptors only, which stay shared")]
     let unshared = rustix::thread::unshare(rustix::thread::UnshareFlags::FS);
@@ -162,8 +166,9 @@ async fn modes_do_not_depend_on_the_umask_of_the_agent() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn stop_tasks_removes_the_cgroup_of_a_killed_supervisor() {
-    let Some(mut agent) = Isolated::start(&["--isolation=auto"]).await else { return };
+    let mut agent = Isolated::start(&["--isolation=auto"]).await;
     start(&mut agent, "t", task("t", IDLE, 32.0)).await;
     agent.kill_agent().await;
     let work_dir = agent.dev.work_dir(0).canonicalize().unwrap();

@@ -20,8 +20,9 @@ fn disk_hog(file: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn hogs_die_with_the_reason_while_a_neighbour_runs_on() {
-    let Some(mut agent) = Isolated::start(&FLAGS).await else { return };
+    let mut agent = Isolated::start(&FLAGS).await;
     let (own, small) = (agent.volume("own", 64.0).await, agent.volume("small", 8.0).await);
     let line = format!("echo kept > data/file; {}; cat data/file", until_exists("go"));
     agent.run(with_resource(task("neighbour", &line, 32.0), &own)).await;
@@ -47,8 +48,9 @@ async fn hogs_die_with_the_reason_while_a_neighbour_runs_on() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn limits_replace_the_request_and_usage_is_reported() {
-    let Some(mut agent) = Isolated::start(&FLAGS).await else { return };
+    let mut agent = Isolated::start(&FLAGS).await;
     for (id, limit) in [("higher", json!(256)), ("infinite", json!("Infinity"))] {
         let mut burst = task(id, MEMORY_HOG, 32.0);
         burst["limits"] = json!({"mem": {"value": limit}});
@@ -75,9 +77,10 @@ async fn limits_replace_the_request_and_usage_is_reported() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn cfs_caps_every_task_at_its_request() {
     let flags = ["--isolation=cgroups/cpu", "--cgroups-enable-cfs"];
-    let Some(mut agent) = Isolated::start(&flags).await else { return };
+    let mut agent = Isolated::start(&flags).await;
     agent.run(task("t", "while :; do :; done", 32.0)).await;
     let found = agent.statistics("t", |it| it["cpus_nr_throttled"].as_u64() > Some(0)).await;
     assert_eq!(found["cpus_limit"], 0.1, "{found}");
@@ -87,8 +90,9 @@ async fn cfs_caps_every_task_at_its_request() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn a_group_shares_its_memory_unless_a_task_has_its_own_cgroup() {
-    let Some(mut agent) = Isolated::start(&FLAGS).await else { return };
+    let mut agent = Isolated::start(&FLAGS).await;
     agent.run_group(default_executor("e"), vec![task("large", "sleep 1000", 256.0)]).await;
     agent.running("large").await;
     agent.run_group(default_executor("e"), vec![task("shares", MEMORY_HOG, 32.0)]).await;
@@ -108,8 +112,9 @@ async fn a_group_shares_its_memory_unless_a_task_has_its_own_cgroup() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn a_custom_executor_gets_the_limits_and_volumes_of_its_tasks() {
-    let Some(mut agent) = Isolated::start(&FLAGS).await else { return };
+    let mut agent = Isolated::start(&FLAGS).await;
     let volume = agent.volume("v", 8.0).await;
     fs::write(agent.volume_path("v").join("file"), "").unwrap();
     let (seen, gone) = (until_exists("data/file"), "while [ -e data/file ]; do sleep 0.05; done");
@@ -143,8 +148,9 @@ async fn a_custom_executor_gets_the_limits_and_volumes_of_its_tasks() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn no_process_outlives_its_task_even_if_the_supervisor_is_killed() {
-    let Some(mut agent) = Isolated::start(&FLAGS).await else { return };
+    let mut agent = Isolated::start(&FLAGS).await;
     // Neither its session, nor its environment, nor its parent ties this daemon to the task.
     let daemon = "(env -i setsid sh -c 'echo $$ > daemon; exec sleep 1000' &)";
     for (id, end) in [("exits", "true"), ("orphaned", "kill -9 $PPID; sleep 1000")] {
@@ -159,8 +165,9 @@ async fn no_process_outlives_its_task_even_if_the_supervisor_is_killed() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn the_default_enforces_nothing_and_names_the_isolator_that_a_task_needs() {
-    let Some(mut agent) = Isolated::start(&[]).await else { return };
+    let mut agent = Isolated::start(&[]).await;
     agent.output_of(task("hog", MEMORY_HOG, 32.0)).await;
     let mut limited = task("limited", "true", 32.0);
     limited["limits"] = json!({"cpus": {"value": 1}});

@@ -14,9 +14,10 @@ fn files(sandbox: &Path, stream: &str) -> Vec<String> {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn logs_rotate_while_the_agent_is_down_and_keep_the_last_output() {
     let flags = ["--container-log-max-size=4KB", "--container-log-max-files=3"];
-    let Some(mut agent) = Isolated::start(&flags).await else { return };
+    let mut agent = Isolated::start(&flags).await;
     // More than a pipe holds, so the task would block if nothing read it.
     let line = format!(
         "{}; seq 50000; echo > written; {}; seq 50001 70000; echo last > /dev/stderr",
@@ -51,8 +52,9 @@ async fn logs_rotate_while_the_agent_is_down_and_keep_the_last_output() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn logs_are_bounded_by_default() {
-    let Some(mut agent) = Isolated::start(&[]).await else { return };
+    let mut agent = Isolated::start(&[]).await;
     agent.output_of(task("t", "head -c 65M /dev/zero", 32.0)).await;
     let sizes = files(&agent.sandbox("t"), "stdout").into_iter().map(|file| file.len() >> 20);
     assert_eq!(sizes.collect::<Vec<_>>(), [10, 10, 10, 10, 5]);

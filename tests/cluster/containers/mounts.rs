@@ -17,8 +17,9 @@ fn host_volume(container_path: &str, path: &std::path::Path, mode: &str) -> Valu
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn a_task_sees_its_own_volume_and_nothing_else_of_the_agent() {
-    let Some(mut agent) = Isolated::start(&FLAGS).await else { return };
+    let mut agent = Isolated::start(&FLAGS).await;
     let (mut own, _other) = (agent.volume("own", 8.0).await, agent.volume("other", 8.0).await);
     let (work_dir, above) = (agent.dev.work_dir(0).to_owned(), agent.dev.dir());
     let through_host = work_dir.strip_prefix(&above).unwrap().display();
@@ -46,8 +47,9 @@ async fn a_task_sees_its_own_volume_and_nothing_else_of_the_agent() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn a_mounted_volume_can_be_browsed_through_the_sandbox() {
-    let Some(mut agent) = Isolated::start(&FLAGS).await else { return };
+    let mut agent = Isolated::start(&FLAGS).await;
     let volume = agent.volume("v", 8.0).await;
     agent.run(with_resource(task("t", "echo here > data/file; sleep 1000", 32.0), &volume)).await;
     read_when_written(&agent.volume_path("v").join("file")).await;
@@ -57,8 +59,9 @@ async fn a_mounted_volume_can_be_browsed_through_the_sandbox() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn host_paths_sandbox_paths_secrets_and_rlimits() {
-    let Some(mut agent) = Isolated::start(&FLAGS).await else { return };
+    let mut agent = Isolated::start(&FLAGS).await;
     let host = tempfile::tempdir().unwrap();
     let file = host.path().join("file");
     fs::write(&file, "host\n").unwrap();
@@ -109,9 +112,10 @@ async fn host_paths_sandbox_paths_secrets_and_rlimits() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn a_group_reaches_its_executors_volume_through_parent_paths() {
     for flags in [&FLAGS[..], &[]] {
-        let Some(mut agent) = Isolated::start(flags).await else { return };
+        let mut agent = Isolated::start(flags).await;
         let volume = agent.volume("v", 8.0).await;
         let volumes =
             [sandbox_volume("db", "PARENT", "data/db"), sandbox_volume("box", "PARENT", "b")];

@@ -18,8 +18,9 @@ const NOBODY: u32 = 65_534;
 
 /// MESOS-7366, MESOS-8830, MESOS-9352, Kubernetes 72257.
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn cleanup_deletes_nothing_through_a_mount() {
-    let Some(mut agent) = Isolated::start(&[AUTO, "--gc-delay=0secs"]).await else { return };
+    let mut agent = Isolated::start(&[AUTO, "--gc-delay=0secs"]).await;
     let volume = agent.volume("v", 8.0).await;
     let host = tempfile::tempdir().unwrap();
     let volumes = [json!({"container_path": "host", "host_path": host.path(), "mode": "RW"})];
@@ -39,8 +40,9 @@ async fn cleanup_deletes_nothing_through_a_mount() {
 
 /// MESOS-7208, MESOS-8356, Kubernetes 69699.
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn only_the_top_directory_of_a_volume_goes_to_the_tasks_user() {
-    let Some(mut agent) = Isolated::start(&[AUTO]).await else { return };
+    let mut agent = Isolated::start(&[AUTO]).await;
     let (volume, path) = (agent.volume("v", 8.0).await, agent.volume_path("v"));
     let line = "mkdir data/old; touch data/old/file";
     agent.output_of(with_resource(task("root", line, 32.0), &volume)).await;
@@ -60,8 +62,9 @@ async fn only_the_top_directory_of_a_volume_goes_to_the_tasks_user() {
 
 /// MESOS-671.
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn a_breach_is_noticed_while_the_agent_is_down_and_after_its_restart() {
-    let Some(mut agent) = Isolated::start(&[AUTO]).await else { return };
+    let mut agent = Isolated::start(&[AUTO]).await;
     let line = format!("{}; {MEMORY_HOG}; sleep 1000", until_exists("go"));
     for id in ["during", "after"] {
         agent.run(task(id, &line, 32.0)).await;
@@ -80,8 +83,9 @@ async fn a_breach_is_noticed_while_the_agent_is_down_and_after_its_restart() {
 
 /// MESOS-1758.
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn a_frozen_task_can_be_killed() {
-    let Some(mut agent) = Isolated::start(&[AUTO]).await else { return };
+    let mut agent = Isolated::start(&[AUTO]).await;
     let mut forks = task("t", "sleep 1000 & echo $! > child; while :; do /bin/true; done", 32.0);
     forks["kill_policy"] = json!({"grace_period": {"nanoseconds": 1_000_000}});
     agent.run(forks).await;
@@ -103,8 +107,9 @@ async fn a_frozen_task_can_be_killed() {
 
 /// CVE-2021-25741.
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn a_link_in_the_path_of_a_mount_does_not_lead_to_the_host() {
-    let Some(mut agent) = Isolated::start(&[AUTO]).await else { return };
+    let mut agent = Isolated::start(&[AUTO]).await;
     let volume = agent.volume("v", 8.0).await;
     let folder = tempfile::tempdir().unwrap();
     let outside = folder.path().join("outside");

@@ -11,12 +11,11 @@ use super::support::{
 };
 
 #[tokio::test]
+#[ignore = "system: needs root and a registry"]
 async fn a_pod_with_a_shared_parent_volume_a_tmp_volume_and_an_http_uri_runs() {
-    let Some(registry) = Registry::start() else { return };
+    let registry = Registry::start();
     let image = registry.push_busybox("sidecar:1", &[]);
-    let Some(mut agent) = Isolated::start(&["--isolation=auto", &registry.flag()]).await else {
-        return;
-    };
+    let mut agent = Isolated::start(&["--isolation=auto", &registry.flag()]).await;
     let server = WebServer::start();
     let scratch = format!("/tmp/holdfast-pod-{}", std::process::id());
     let volumes = |shared: &str| {

@@ -32,14 +32,13 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
-    /// Starts a registry with plain HTTP. Returns `None`, and reports the test as skipped, if a
-    /// program is missing.
-    pub(crate) fn start() -> Option<Self> {
+    /// Starts a registry with plain HTTP.
+    pub(crate) fn start() -> Self {
         Self::start_with(|_, _| {})
     }
 
     /// Starts a registry that requires [`LOGIN`].
-    pub(crate) fn start_private() -> Option<Self> {
+    pub(crate) fn start_private() -> Self {
         Self::start_with(|config, folder| {
             let path = folder.join("htpasswd");
             fs::write(&path, HTPASSWD).unwrap();
@@ -48,19 +47,16 @@ impl Registry {
     }
 
     /// Starts a registry with HTTPS.
-    pub(crate) fn start_with_tls(pair: &CertPair) -> Option<Self> {
+    pub(crate) fn start_with_tls(pair: &CertPair) -> Self {
         Self::start_with(|config, _| {
             config["http"]["tls"] = json!({"certificate": pair.cert, "key": pair.key});
         })
     }
 
-    fn start_with(change: impl FnOnce(&mut Value, &Path)) -> Option<Self> {
+    fn start_with(change: impl FnOnce(&mut Value, &Path)) -> Self {
         let programs = ["docker-registry", "skopeo", "umoci", BUSYBOX, REDIS_SERVER];
-        let is_installed = |name: &&str| Command::new(name).arg("--help").output().is_ok();
-        if !rustix::process::geteuid().is_root() || !programs.iter().all(is_installed) {
-            test_support::skip(format!("needs root and {}", programs.join(", ")));
-            return None;
-        }
+        test_support::require::root();
+        test_support::require::programs(&programs);
         let folder = tempfile::tempdir().unwrap();
         let address = format!("127.0.0.1:{}", free_port());
         let mut config = json!({"version": "0.1", "http": {"addr": address},
@@ -79,7 +75,7 @@ impl Registry {
             assert!(started.elapsed() < DEADLINE, "{}", registry.log());
             std::thread::sleep(PAUSE);
         }
-        Some(registry)
+        registry
     }
 
     /// Returns `127.0.0.1:PORT`.

@@ -31,11 +31,12 @@ async fn assert_becomes_healthy(agent: &mut Isolated, id: &str) {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root and a registry"]
 async fn a_container_has_its_image_its_volumes_and_its_limits() {
-    let Some(registry) = Registry::start() else { return };
+    let registry = Registry::start();
     let image =
         registry.push_busybox("box:1", &["--config.env", "A=image", "--config.env", "B=image"]);
-    let Some(mut agent) = Isolated::start(&FLAGS).await else { return };
+    let mut agent = Isolated::start(&FLAGS).await;
     let mut volume = agent.volume("v", 8.0).await;
     let line = format!(
         "echo $A $B $MESOS_SANDBOX $PWD $PPID; echo row > /var/db/table; touch /written; \
@@ -72,12 +73,13 @@ async fn a_container_has_its_image_its_volumes_and_its_limits() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root and a registry"]
 async fn the_command_and_the_user_combine_with_those_of_the_image() {
-    let Some(registry) = Registry::start() else { return };
+    let registry = Registry::start();
     let config = "--config.entrypoint echo --config.cmd default --config.user app \
                   --config.workingdir /etc";
     let image = registry.push_busybox("app:1", &config.split_whitespace().collect::<Vec<_>>());
-    let Some(mut agent) = Isolated::start(&FLAGS).await else { return };
+    let mut agent = Isolated::start(&FLAGS).await;
     let docker = json!({"type": "DOCKER", "docker": {"image": image, "network": "HOST"}});
     let mesos = with_image(json!({}), &image)["container"].clone();
     let exec = json!({"shell": false, "value": "basename", "arguments": ["name", "/a/b"]});
@@ -99,10 +101,11 @@ async fn the_command_and_the_user_combine_with_those_of_the_image() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root and a registry"]
 async fn a_container_survives_a_new_agent_with_other_flags() {
-    let Some(registry) = Registry::start() else { return };
+    let registry = Registry::start();
     let image = registry.push_busybox("box:1", &[]);
-    let Some(mut agent) = Isolated::start(&FLAGS).await else { return };
+    let mut agent = Isolated::start(&FLAGS).await;
     let line = "trap 'echo stopped; exit' TERM; touch /up; echo > up; while :; do sleep 0.05; done";
     let mut container = with_image(task("t", line, 32.0), &image);
     // The check sees the container's files and processes, and has no more privileges.
@@ -133,9 +136,10 @@ async fn a_container_survives_a_new_agent_with_other_flags() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root and a registry"]
 async fn a_kill_ends_a_pull_that_hangs() {
-    let Some(registry) = Registry::start() else { return };
-    let Some(mut agent) = Isolated::start(&FLAGS).await else { return };
+    let registry = Registry::start();
+    let mut agent = Isolated::start(&FLAGS).await;
     let silent = TcpListener::bind(("127.0.0.1", free_port())).unwrap();
     silent.set_nonblocking(true).unwrap();
     let image = format!("{}/box:1", silent.local_addr().unwrap());
@@ -158,13 +162,14 @@ async fn a_kill_ends_a_pull_that_hangs() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root and a registry"]
 async fn health_checks_work_by_https_and_without_a_timeout() {
     let folder = tempfile::tempdir().unwrap();
     let pair = Authority::new(folder.path(), "ca").issue(folder.path(), "host", Validity::Valid);
     // Any server will do whose certificate the agent does not trust.
-    let Some(server) = Registry::start_with_tls(&pair) else { return };
+    let server = Registry::start_with_tls(&pair);
     let port: u16 = server.address().rsplit(':').next().unwrap().parse().unwrap();
-    let Some(mut agent) = Isolated::start(&[]).await else { return };
+    let mut agent = Isolated::start(&[]).await;
     let https =
         |path| json!({"type": "HTTP", "http": {"port": port, "scheme": "https", "path": path}});
     let unlimited = |mut check: Value| {

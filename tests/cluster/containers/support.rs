@@ -75,21 +75,14 @@ pub(crate) struct Isolated {
 }
 
 impl Isolated {
-    /// Starts the cluster with these agent flags. Returns `None`, and reports the test as skipped,
-    /// without root.
-    pub(crate) async fn start(agent_flags: &[&str]) -> Option<Self> {
+    /// Starts the cluster with these agent flags.
+    pub(crate) async fn start(agent_flags: &[&str]) -> Self {
         Self::start_with_env(&[], agent_flags).await
     }
 
     /// Like `start`, with extra environment variables for the master and the agent.
-    pub(crate) async fn start_with_env(
-        environment: &[(&str, &str)],
-        agent_flags: &[&str],
-    ) -> Option<Self> {
-        if !rustix::process::geteuid().is_root() {
-            test_support::skip("needs root");
-            return None;
-        }
+    pub(crate) async fn start_with_env(environment: &[(&str, &str)], agent_flags: &[&str]) -> Self {
+        test_support::require::root();
         let cgroups = CgroupRoot::new();
         let own = cgroups.flag();
         let flags = agent_flags.iter().copied().chain([own.as_str()]);
@@ -99,7 +92,7 @@ impl Isolated {
         flags.push("--master-flag=allocation-interval=20ms");
         let dev = DevCluster::start_with_env(environment, 1, 1, &flags);
         let (framework, agent_id) = (Framework::subscribe(&dev, ROLE).await, dev.agent_id(0).await);
-        Some(Self { dev, framework, cgroups, agent_id, offers: Vec::new(), statuses: Vec::new() })
+        Self { dev, framework, cgroups, agent_id, offers: Vec::new(), statuses: Vec::new() }
     }
 
     /// Reads one event. Keeps offers and statuses, and acknowledges the latter.

@@ -259,6 +259,7 @@ async fn make_events(dev: &DevCluster, leader: &str) {
 
 /// H05: subscribers that do not read are disconnected, use no memory and block no calls.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "system: a long run that loads the machine"]
 async fn h05_stalled_subscribers_are_dropped_and_use_no_memory() {
     // Transparent huge pages would add tens of megabytes at unpredictable times.
     let small_pages = [("MIMALLOC_ALLOW_THP", "0")];

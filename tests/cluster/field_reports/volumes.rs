@@ -216,11 +216,11 @@ fn with_source(mut resource: Value, kind: &str, root: &Path) -> Value {
 
 /// V15: a MOUNT disk cannot be split.
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn v15_mount_disk_is_indivisible() {
     let folder = tempfile::tempdir().unwrap();
-    let Some(_mounted) = TmpfsMount::new(folder.path()) else {
-        return test_support::skip("needs the right to mount a tmpfs");
-    };
+    let _mounted =
+        TmpfsMount::new(folder.path()).expect("this test needs the right to mount a tmpfs");
     let dev =
         DevCluster::start_with(1, 1, &["--agent-resources", &with_disk("MOUNT", folder.path())]);
     let on_disk = |resource: Value| with_source(resource, "MOUNT", folder.path());

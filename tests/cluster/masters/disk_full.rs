@@ -14,18 +14,12 @@ use crate::support::harness::{DEADLINE, DevCluster, operator_call, reserved};
 
 const DISK_KILOBYTES: u64 = 24 << 10;
 
-/// Moves a master's work directory to a small file system. Returns `None` if mount namespaces are
-/// unavailable.
-async fn on_small_disk(dev: &mut DevCluster, master: usize) -> Option<Namespace> {
+/// Moves a master's work directory to a small file system.
+async fn on_small_disk(dev: &mut DevCluster, master: usize) -> Namespace {
     let dir = dev.cluster.layout().masters[master].work_dir.clone();
     let dir = Path::new(&dir);
-    let namespace = match Namespace::with_small_disk(dir, DISK_KILOBYTES) {
-        Ok(namespace) => namespace,
-        Err(error) => {
-            test_support::skip(format!("needs a mount namespace: {error:#}"));
-            return None;
-        }
-    };
+    let namespace =
+        Namespace::with_small_disk(dir, DISK_KILOBYTES).expect("this test needs a mount namespace");
     dev.cluster.stop_members(&[Member::Master(master)]).await.unwrap();
     for entry in fs::read_dir(dir).unwrap() {
         let entry = entry.unwrap();
@@ -33,7 +27,7 @@ async fn on_small_disk(dev: &mut DevCluster, master: usize) -> Option<Namespace>
     }
     dev.cluster.start_under(Member::Master(master), &namespace.wrapper()).unwrap();
     dev.leader().await;
-    Some(namespace)
+    namespace
 }
 
 async fn wait_for_disk_full(dev: &DevCluster, master: usize, expected: bool) {
@@ -63,7 +57,7 @@ async fn check_full_disks(mut dev: DevCluster) {
     dev.operate(0, "RESERVE_RESOURCES", &[reserved("cpus", 0.5)]).await;
     let mut disks = Vec::new();
     for master in 0..dev.cluster.masters().len() {
-        let Some(namespace) = on_small_disk(&mut dev, master).await else { return };
+        let namespace = on_small_disk(&mut dev, master).await;
         let dir = namespace.path(Path::new(&dev.cluster.layout().masters[master].work_dir));
         wait::until("the disk reserve file", DEADLINE, async || {
             dir.join("headroom").exists().then_some(()).ok_or_else(|| "not yet".to_owned())
@@ -98,11 +92,13 @@ async fn check_full_disks(mut dev: DevCluster) {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn l14_full_disk_accepts_only_releasing_calls() {
     check_full_disks(DevCluster::start(1, 1)).await;
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn l14_three_full_disks_accept_only_releasing_calls() {
     check_full_disks(DevCluster::start(3, 1)).await;
 }

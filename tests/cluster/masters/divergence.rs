@@ -54,6 +54,7 @@ fn corrupt_hostname(chunks: &mut [Vec<u8>]) {
 }
 
 #[tokio::test]
+#[ignore = "system: a long run that loads the machine"]
 async fn l13_corrupted_follower_is_detected_and_rebuilt() {
     let mut dev = DevCluster::start(3, 1);
     dev.operate(0, "RESERVE_RESOURCES", &[reserved("disk", 16.0)]).await;

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use crate::support::harness::{DEADLINE, DevCluster, assert_success, holdfast, stderr_of};
 
 #[tokio::test]
+#[ignore = "system: needs the CPUs to itself"]
 async fn fails_over_twice_and_then_refuses_a_degraded_cluster() {
     let dev = DevCluster::start(3, 1);
     let (master, page) = (dev.leader_address().await, dev.dir().join("drill.html"));

@@ -14,10 +14,9 @@ use crate::support::harness::{DEADLINE, DevCluster, command, stderr_of};
 use crate::support::request::send_once;
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn the_rights_for_a_user_open_its_instances_and_no_others() {
-    if !rustix::process::geteuid().is_root() {
-        return test_support::skip("needs root");
-    }
+    test_support::require::root();
     let rules = [json!({"values": ["nobody"]}), json!({"type": "NONE"})]
         .map(|users| json!({"principals": {"type": "ANY"}, "users": users}));
     let acls = json!({"view_frameworks": rules, "view_tasks": rules, "view_executors": rules,

@@ -3,18 +3,11 @@
 //! clustered databases.
 
 use std::fs;
-use std::path::Path;
 
 use super::cli::{run, stdout};
 use crate::containers::registry::Registry;
 use crate::containers::support::CgroupRoot;
 use crate::support::harness::{DevCluster, free_port};
-
-/// Returns whether all of these paths exist, and skips the test if not.
-pub(super) fn is_installed(paths: &[&str]) -> bool {
-    let missing = paths.iter().find(|path| !Path::new(path).exists());
-    missing.inspect(|path| test_support::skip(format!("needs {path}"))).is_none()
-}
 
 /// Starts a cluster whose agents have ports of their own, outside the ephemeral range.
 fn cluster(agents: u16, flags: &[&str]) -> DevCluster {
@@ -43,30 +36,27 @@ fn check(dev: &DevCluster, name: &str, write: &str, (reader, read): (usize, &str
 }
 
 #[test]
+#[ignore = "system: needs PostgreSQL"]
 fn postgres_keeps_its_rows() {
-    if is_installed(&["/usr/lib/postgresql", "/usr/bin/psql"]) {
-        let write = "psql -c \"CREATE TABLE t AS SELECT 'kept' AS v\"";
-        let read = "psql -Atc 'SELECT v FROM t'";
-        check(&cluster(1, &[]), "postgres", write, (0, read));
-    }
+    test_support::require::programs(&["/usr/lib/postgresql", "/usr/bin/psql"]);
+    let write = "psql -c \"CREATE TABLE t AS SELECT 'kept' AS v\"";
+    let read = "psql -Atc 'SELECT v FROM t'";
+    check(&cluster(1, &[]), "postgres", write, (0, read));
 }
 
 #[test]
+#[ignore = "system: needs MariaDB"]
 fn mariadb_keeps_its_rows() {
-    if is_installed(&["/usr/sbin/mariadbd"]) {
-        let sql =
-            |sql: &str| format!("mariadb -h 127.0.0.1 -P $PORT_MAIN -u app app -Ne \"{sql}\"");
-        let write = sql("CREATE TABLE t AS SELECT 'kept' AS v");
-        check(&cluster(1, &[]), "mariadb", &write, (0, &sql("SELECT v FROM t")));
-    }
+    test_support::require::programs(&["/usr/sbin/mariadbd"]);
+    let sql = |sql: &str| format!("mariadb -h 127.0.0.1 -P $PORT_MAIN -u app app -Ne \"{sql}\"");
+    let write = sql("CREATE TABLE t AS SELECT 'kept' AS v");
+    check(&cluster(1, &[]), "mariadb", &write, (0, &sql("SELECT v FROM t")));
 }
 
 #[test]
+#[ignore = "system: needs root and a registry"]
 fn redis_from_an_image_keeps_its_keys() {
-    if !rustix::process::geteuid().is_root() {
-        return test_support::skip("needs root");
-    }
-    let Some(registry) = Registry::start() else { return };
+    let registry = Registry::start();
     registry.push_redis("redis:7");
     let cgroups = CgroupRoot::new();
     let flags = [registry.flag(), cgroups.flag(), "isolation=auto".to_owned()];
@@ -81,9 +71,9 @@ fn redis_from_an_image_keeps_its_keys() {
 }
 
 #[test]
+#[ignore = "system: needs etcd"]
 fn etcd_members_find_each_other_and_keep_their_keys() {
-    if is_installed(&["/usr/bin/etcd", "/usr/bin/etcdctl"]) {
-        let read = "etcdctl get k --print-value-only";
-        check(&cluster(2, &[]), "etcd", "etcdctl put k kept", (2, read));
-    }
+    test_support::require::programs(&["/usr/bin/etcd", "/usr/bin/etcdctl"]);
+    let read = "etcdctl get k --print-value-only";
+    check(&cluster(2, &[]), "etcd", "etcdctl put k kept", (2, read));
 }

@@ -73,8 +73,9 @@ async fn places_after_drains(hosts: &Hosts, drained: [&String; 2]) -> Vec<String
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn two_drains_stop_one_member_at_a_time_and_survive_terminal_and_leader() {
-    let Some(mut hosts) = Hosts::start(5).await else { return };
+    let mut hosts = Hosts::start(5).await;
     let definition = json!({
         "name": "db",
         "role": "db",

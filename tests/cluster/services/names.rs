@@ -8,7 +8,6 @@ use chaos::client::wait;
 use chaos::cluster::Member;
 use serde_json::json;
 
-use super::examples::is_installed;
 use crate::containers::support::read_when_written;
 use crate::support::harness::DEADLINE;
 use crate::support::hosts::{Hosts, OPERATOR};
@@ -50,14 +49,13 @@ fn from_outside(hosts: &Hosts, kind: &str, name: &str, agent: &str) -> Command {
 }
 
 #[tokio::test]
+#[ignore = "system: needs root"]
 async fn names_follow_a_move_and_resolve_without_masters_and_agents() {
-    if !is_installed(&["/bin/busybox"]) {
-        return;
-    }
+    test_support::require::programs(&["/bin/busybox"]);
     let upstream = format!("{OPERATOR}:5353");
     let flags =
         [("isolation", "filesystem/linux"), ("dns-listen", "0.0.0.0"), ("dns-upstream", &upstream)];
-    let Some(mut hosts) = Hosts::start_with(2, &flags).await else { return };
+    let mut hosts = Hosts::start_with(2, &flags).await;
     let upstream = hosts.udp_socket(5353);
     std::thread::spawn(move || serve_upstream(&upstream));
     for (name, port) in [("app", 31_080), ("db", 31_432)] {

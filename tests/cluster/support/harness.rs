@@ -1,6 +1,5 @@
 //! Runs a local cluster for one test. `holdfast dev` starts it, and dropping the handle stops it.
 
-use std::fs::File;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -12,6 +11,7 @@ use chaos::client::{Client, Outcome, observe, wait};
 use chaos::cluster::{Cluster, Member};
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use test_support::ports::PortLock;
 
 /// Timeout for every wait. It is generous so that tests pass on a busy machine.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
@@ -23,23 +23,23 @@ static NEXT_PORT_BLOCK: AtomicU32 = AtomicU32::new(0);
 /// The number of port blocks that stay reserved. There are fewer blocks than tests, so the oldest
 /// reservation, whose test has long ended, is released.
 const PORT_LOCKS_MAX: usize = 100;
-/// Lock files of the port blocks that this process has used most recently, oldest first.
-static PORT_LOCKS: Mutex<Vec<File>> = Mutex::new(Vec::new());
+/// Locks of the port blocks that this process has used most recently, oldest first.
+static PORT_LOCKS: Mutex<Vec<PortLock>> = Mutex::new(Vec::new());
 
 /// Reserves a free block of 40 ports and returns the first. The peer ports (+1,000) and `zk://`
 /// ports (+2,000) are free too. Blocks are disjoint and below the Raft tests' ports. A lock
-/// file keeps the block reserved while its cluster is down.
+/// keeps the block reserved while its cluster is down.
 pub(crate) fn free_port() -> u16 {
     for _ in 0..1000 {
         let block =
             (std::process::id() * 7 + NEXT_PORT_BLOCK.fetch_add(1, Ordering::Relaxed)) % 144;
         let port = u16::try_from(11_000 + block / 24 * 3_000 + block % 24 * 40).unwrap();
         let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-        let lock = std::env::temp_dir().join(format!("holdfast-test-ports-{port}"));
-        let lock = File::create(lock).unwrap();
         let mut ports =
             (port..port + 20).chain(port + 1000..port + 1009).chain(port + 2000..port + 2009);
-        if lock.try_lock().is_ok() && ports.all(is_free) {
+        if let Some(lock) = PortLock::acquire(port)
+            && ports.all(is_free)
+        {
             let mut locks = PORT_LOCKS.lock().unwrap();
             locks.push(lock);
             if locks.len() > PORT_LOCKS_MAX {

@@ -76,17 +76,14 @@ fn init(dir: &str, agents: usize) -> Layout {
 }
 
 impl Hosts {
-    /// Starts a cluster and waits for its agents. Skips the test if it cannot have namespaces.
-    pub(crate) async fn start(agents: usize) -> Option<Self> {
+    /// Starts a cluster and waits for its agents.
+    pub(crate) async fn start(agents: usize) -> Self {
         Self::start_with(agents, &[]).await
     }
 
     /// Like `start`, with these flags and values for the agents.
-    pub(crate) async fn start_with(agents: usize, flags: &[(&str, &str)]) -> Option<Self> {
-        if !rustix::process::geteuid().is_root() {
-            test_support::skip("needs root");
-            return None;
-        }
+    pub(crate) async fn start_with(agents: usize, flags: &[(&str, &str)]) -> Self {
+        test_support::require::root();
         // A bridge without a MAC address of its own changes it when a host joins.
         let bridge = format!(
             "ip link add br0 up address 02:00:00:00:00:01 type bridge; \
@@ -94,8 +91,7 @@ impl Hosts {
         );
         let operator = Namespace::with_own_network()
             .and_then(|it| it.run("sh", &["-ec", &bridge]).map(|()| it))
-            .inspect_err(|error| test_support::skip(format!("needs a bridge: {error:#}")))
-            .ok()?;
+            .expect("this test needs network namespaces and a bridge");
         let folder = tempfile::tempdir().unwrap();
         // Tasks may run as another user.
         fs::set_permissions(&folder, Permissions::from_mode(0o755)).unwrap();
@@ -109,7 +105,7 @@ impl Hosts {
             hosts.boot(member);
         }
         hosts.until("agent list", |all| all[agents - 1]["active"] == true).await;
-        Some(hosts)
+        hosts
     }
 
     fn boot(&mut self, member: Member) {

@@ -10,16 +10,16 @@ pub const PASSWORD: &str = "test-password";
 /// The SHA-256 of the key file, which is its name.
 const KEY_ID: &str = "2f440cf7d2c3f0e4db45a504b491896bf230eef855aa9f7a2efd75a97c55414e";
 
-/// Returns whether restic 0.18 or later is installed, and otherwise reports the test as skipped.
-#[must_use]
-pub fn is_installed() -> bool {
+/// Requires restic 0.18 or later.
+///
+/// # Panics
+/// If it is not installed.
+#[track_caller]
+pub fn require() {
     let help = Command::new("restic").args(["restore", "--help"]).output();
     let is_recent =
         help.is_ok_and(|it| String::from_utf8_lossy(&it.stdout).contains("--exclude-xattr"));
-    if !is_recent {
-        crate::skip("needs restic 0.18");
-    }
-    is_recent
+    assert!(is_recent, "this test needs restic 0.18, which `tests/run --system` installs");
 }
 
 /// Creates a repository.

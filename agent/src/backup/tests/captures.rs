@@ -16,16 +16,16 @@ use crate::tests::harness::{DiskKind, Mounted, supervisor_command, temp_dir};
 const WRITER: &str =
     "setsid sh -c 'while :; do echo >>wal/count; echo >>data/count; sleep 0.001; done' & wait";
 
-fn mount_new(file_system: &str) -> Option<Mounted> {
+fn mount_new(file_system: &str) -> Mounted {
     let disk = Mounted(temp_dir());
     let script = "cd $0; truncate -s 320M image; mkfs.$1 -q image; mount -o loop image $0";
     let output =
         Command::new("sh").args(["-ec", script]).arg(disk.path()).arg(file_system).output();
-    if !output.unwrap().status.success() {
-        test_support::skip(format!("needs root, loop devices and {file_system}"));
-        return None;
-    }
-    Some(disk)
+    assert!(
+        output.unwrap().status.success(),
+        "this test needs root, loop devices and {file_system}"
+    );
+    disk
 }
 
 fn count(rig: &Rig, volume: &str) -> u64 {
@@ -51,22 +51,25 @@ fn check_consistency(rig: &Rig, method: Method) {
 }
 
 #[test]
+#[ignore = "system: needs restic"]
 fn a_copy_has_all_volumes_from_one_moment() {
-    let Some(rig) = Rig::new(DiskKind::Root, &[]) else { return };
+    let rig = Rig::new(DiskKind::Root, &[]);
     check_consistency(&rig, Method::Copy);
 }
 
 #[test]
+#[ignore = "system: needs root, restic and loop devices"]
 fn xfs_is_captured_by_reflinks() {
-    let Some(disk) = mount_new("xfs") else { return };
-    let Some(rig) = Rig::new(DiskKind::Path(disk.path().into()), &[]) else { return };
+    let disk = mount_new("xfs");
+    let rig = Rig::new(DiskKind::Path(disk.path().into()), &[]);
     check_consistency(&rig, Method::Reflink);
 }
 
 #[test]
+#[ignore = "system: needs root, restic and loop devices"]
 fn btrfs_is_captured_by_snapshots_unless_they_would_omit_a_subvolume() {
-    let Some(disk) = mount_new("btrfs") else { return };
-    let Some(mut rig) = Rig::new(DiskKind::Path(disk.path().into()), &[]) else { return };
+    let disk = mount_new("btrfs");
+    let mut rig = Rig::new(DiskKind::Path(disk.path().into()), &[]);
     check_consistency(&rig, Method::Snapshot);
     rig.shell("touch -r wal/log $WORK/time; echo LOG >wal/log; touch -r $WORK/time wal/log");
     rig.shell("btrfs subvolume create data/inner; echo kept >data/inner/file");
@@ -83,16 +86,18 @@ fn btrfs_is_captured_by_snapshots_unless_they_would_omit_a_subvolume() {
 }
 
 #[test]
+#[ignore = "system: needs restic"]
 fn a_capture_that_exceeds_max_pause_fails_and_names_the_alternatives() {
-    let Some(rig) = Rig::new(DiskKind::Root, &[]) else { return };
+    let rig = Rig::new(DiskKind::Root, &[]);
     rig.launch(WRITER);
     rig.fails(rig.capture(0), "in 3 attempts; raise max_pause, use a btrfs disk");
     wait_for_a_write(&rig);
 }
 
 #[test]
+#[ignore = "system: needs restic"]
 fn a_task_is_thawed_while_the_agent_hangs() {
-    let Some(rig) = Rig::new(DiskKind::Root, &[]) else { return };
+    let rig = Rig::new(DiskKind::Root, &[]);
     let (entries, helper) = ([rig.launch(WRITER)], supervisor_command());
     let paused =
         while_paused(&helper, &entries, Duration::from_millis(300), || wait_for_a_write(&rig));
@@ -107,10 +112,11 @@ fn a_task_is_thawed_while_the_agent_hangs() {
 }
 
 #[test]
+#[ignore = "system: needs root and restic"]
 fn a_backup_leaves_the_space_that_volumes_can_grow_into() {
     // The volumes may take 16 MB, and the margin is 2 MB.
-    let Some(disk) = Mounted::try_new("size=20m") else { return };
-    let Some(rig) = Rig::new(DiskKind::Path(disk.path().into()), &[]) else { return };
+    let disk = Mounted::tmpfs("size=20m");
+    let rig = Rig::new(DiskKind::Path(disk.path().into()), &[]);
     rig.shell("head -c 3M /dev/zero >data/table");
     rig.fails(rig.capture(0), "must stay free for its volumes");
     rig.shell("head -c 1M /dev/zero >data/table");
@@ -121,8 +127,9 @@ fn a_backup_leaves_the_space_that_volumes_can_grow_into() {
 }
 
 #[test]
+#[ignore = "system: needs restic"]
 fn a_restarted_agent_removes_the_leftovers_of_its_backups() {
-    let Some(rig) = Rig::new(DiskKind::Root, &[]) else { return };
+    let rig = Rig::new(DiskKind::Root, &[]);
     let sandbox = rig.launch("exec sleep 600");
     let home = rig.agent.recovered.volumes.staging(rig.fixture.work_dir()).join("old");
     fs::create_dir_all(home.join("data")).unwrap();

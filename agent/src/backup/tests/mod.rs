@@ -18,7 +18,7 @@ use resources::cluster::backup::{
     WorkKind, WorkStatus,
 };
 use resources::types::role::Role;
-use test_support::restic::{PASSWORD, is_installed, seed};
+use test_support::restic::{PASSWORD, seed};
 use tokio::runtime::Runtime;
 
 use super::command::Sandbox;
@@ -45,10 +45,8 @@ struct Rig {
 }
 
 impl Rig {
-    fn new(kind: DiskKind, flags: &[&str]) -> Option<Self> {
-        if !is_installed() {
-            return None;
-        }
+    fn new(kind: DiskKind, flags: &[&str]) -> Self {
+        test_support::restic::require();
         let mut fixture = Fixture::new(kind);
         let work_dir = fixture.work_dir().display().to_string();
         let own = ["--backup-dirs=WORK/target", "--restic=WORK/restic"];
@@ -71,7 +69,7 @@ impl Rig {
         let rig = Self { task, backups, reports, last_job, repository, runtime, agent, fixture };
         rig.before_restic("");
         rig.shell("echo rows >data/table; echo log >wal/log");
-        Some(rig)
+        rig
     }
 
     fn path(&self, name: &str) -> PathBuf {

@@ -41,8 +41,9 @@ fn verify(snapshot: &Snapshot) -> WorkKind {
 }
 
 #[test]
+#[ignore = "system: needs restic"]
 fn a_restore_keeps_attributes_holes_and_preallocation() {
-    let Some(mut rig) = Rig::new(DiskKind::Root, &[]) else { return };
+    let mut rig = Rig::new(DiskKind::Root, &[]);
     rig.shell(
         "truncate -s 8M data/sparse; ln data/table data/hard; ln -s /etc data/soft; mkfifo data/fifo
          head -c 1M /dev/zero >wal/segment; [ $(id -u) != 0 ] || chown -hR 71:72 data
@@ -66,8 +67,9 @@ fn a_restore_keeps_attributes_holes_and_preallocation() {
 }
 
 #[test]
+#[ignore = "system: needs restic"]
 fn a_restore_refuses_volumes_that_are_too_small_unknown_or_in_use() {
-    let Some(rig) = Rig::new(DiskKind::Root, &[]) else { return };
+    let rig = Rig::new(DiskKind::Root, &[]);
     rig.shell("head -c 5M /dev/zero >wal/log");
     let snapshot = rig.back_up();
     rig.fails(restore(&snapshot), "'wal': it needs at least 5 MB, and the volume has 4 MB");
@@ -81,8 +83,9 @@ fn a_restore_refuses_volumes_that_are_too_small_unknown_or_in_use() {
 }
 
 #[test]
+#[ignore = "system: needs restic"]
 fn a_partial_snapshot_is_no_backup_even_if_it_stays() {
-    let Some(mut rig) = Rig::new(DiskKind::Root, &[]) else { return };
+    let mut rig = Rig::new(DiskKind::Root, &[]);
     let good = rig.back_up();
     let count = |rig: &Rig| rig.shell("ls $RESTIC_REPOSITORY/snapshots | wc -l");
     // This is how restic ends after an unreadable file, which root cannot be given.
@@ -102,8 +105,9 @@ fn a_partial_snapshot_is_no_backup_even_if_it_stays() {
 }
 
 #[test]
+#[ignore = "system: needs restic"]
 fn a_damaged_pack_fails_verification_and_restore() {
-    let Some(rig) = Rig::new(DiskKind::Root, &[]) else { return };
+    let rig = Rig::new(DiskKind::Root, &[]);
     rig.shell("head -c 200K /dev/urandom >data/table");
     let snapshot = rig.back_up();
     rig.shell(
@@ -115,8 +119,9 @@ fn a_damaged_pack_fails_verification_and_restore() {
 }
 
 #[test]
+#[ignore = "system: needs restic"]
 fn only_the_lock_of_a_dead_process_is_removed() {
-    let Some(mut rig) = Rig::new(DiskKind::Root, &[]) else { return };
+    let mut rig = Rig::new(DiskKind::Root, &[]);
     let (old, new) = (rig.back_up(), rig.back_up());
     let mut command = Command::new("restic");
     command.args(["backup", "-q", "--no-cache", "--stdin", "-r", &rig.repository.to_string()]);
@@ -132,15 +137,18 @@ fn only_the_lock_of_a_dead_process_is_removed() {
 }
 
 #[test]
+#[ignore = "system: needs restic and rclone"]
 fn s3_works_with_only_the_given_keys() {
-    let Some(mut rig) = Rig::new(DiskKind::Root, &[]) else { return };
+    let mut rig = Rig::new(DiskKind::Root, &[]);
     seed(&rig.path("s3/bucket/some prefix/db/db-0"));
     let mut command = Command::new("rclone");
     command.args(["serve", "s3", "--config=", "--addr=127.0.0.1:0", "--auth-key=test-id,test-key"]);
-    let Ok(mut server) = command.arg(rig.path("s3")).stderr(Stdio::piped()).spawn().map(Running)
-    else {
-        return test_support::skip("needs rclone");
-    };
+    let mut server = command
+        .arg(rig.path("s3"))
+        .stderr(Stdio::piped())
+        .spawn()
+        .map(Running)
+        .expect("this test needs rclone");
     let mut log = BufReader::new(server.0.stderr.take().unwrap()).lines().map(Result::unwrap);
     let address =
         log.find_map(|it| Some(it.split_once("http://")?.1.split_once('/')?.0.to_owned()));
@@ -169,9 +177,10 @@ fn s3_works_with_only_the_given_keys() {
 }
 
 #[test]
+#[ignore = "system: needs root and restic"]
 fn a_full_target_fails_the_backup() {
-    let Some(disk) = Mounted::try_new("size=256k") else { return };
-    let Some(rig) = Rig::new(DiskKind::Root, &[]) else { return };
+    let disk = Mounted::tmpfs("size=256k");
+    let rig = Rig::new(DiskKind::Root, &[]);
     let disk_path = disk.path().display();
     rig.shell(&format!("cd $WORK; mv target {disk_path}; ln -s {disk_path}/target ."));
     rig.shell("head -c 1M /dev/urandom >data/table");
@@ -179,9 +188,10 @@ fn a_full_target_fails_the_backup() {
 }
 
 #[test]
+#[ignore = "system: needs restic"]
 fn a_silent_or_failing_target_is_given_up() {
     // On a slow machine, an earlier deadline of the step may pass first.
-    let Some(rig) = Rig::new(DiskKind::Root, &["--backup-timeout=500ms"]) else { return };
+    let rig = Rig::new(DiskKind::Root, &["--backup-timeout=500ms"]);
     for line in ["", "Stat(<config/>) returned error, retrying after 1s: connection refused"] {
         rig.before_restic(&format!("echo '{line}' >&2; exec sleep 600"));
         let status = format!("{:?}", rig.run(rig.capture(0)));
@@ -193,8 +203,9 @@ fn a_silent_or_failing_target_is_given_up() {
 }
 
 #[test]
+#[ignore = "system: needs restic"]
 fn faults_of_the_setup_name_their_remedy() {
-    let Some(mut rig) = Rig::new(DiskKind::Root, &["--backup-memory=128MB"]) else { return };
+    let mut rig = Rig::new(DiskKind::Root, &["--backup-memory=128MB"]);
     rig.repository.password = "id".to_owned();
     rig.fails(rig.capture(0), "set the secret 'id' to the password");
     rig.before_restic("exec dd if=/dev/zero of=/dev/null bs=140M");
@@ -211,8 +222,9 @@ fn faults_of_the_setup_name_their_remedy() {
 }
 
 #[test]
+#[ignore = "system: needs restic"]
 fn restic_ends_with_its_volume_and_with_the_agent() {
-    let Some(rig) = Rig::new(DiskKind::Root, &[]) else { return };
+    let rig = Rig::new(DiskKind::Root, &[]);
     rig.before_restic("ln -s $$ $WORK/pid; exec sleep 600");
     rig.assign(rig.capture(0));
     wait_until(|| rig.path("pid").is_symlink());

@@ -163,10 +163,9 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "system: needs root"]
     fn a_task_gets_its_file_whatever_the_host_has() {
-        if !rustix::process::geteuid().is_root() {
-            return test_support::skip("needs root");
-        }
+        test_support::require::root();
         let (own, path) = (tempfile::tempdir().unwrap(), Path::new("/etc/resolv.conf"));
         fs::write(own.path().join(RESOLV_CONF), "own").unwrap();
         for kind in ["file", "link", "broken link", "absent"] {

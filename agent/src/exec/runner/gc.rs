@@ -324,6 +324,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "system: needs root"]
     fn v05_nothing_outside_is_removed() {
         let folder = tempfile::tempdir().unwrap();
         let work_dir = folder.path();
@@ -341,16 +342,12 @@ mod tests {
         fs::create_dir(&elsewhere).unwrap();
         let mount = |mount_point: &Path| rustix::mount::mount_bind(&volume, mount_point).is_ok();
         let is_mounted = mount(&runs.join("old/mounted")) && mount(&elsewhere);
-        if !is_mounted {
-            test_support::skip("needs the right to mount");
-        }
+        assert!(is_mounted, "this test needs the right to mount");
         let live = BTreeSet::from(["live".to_owned()]);
         let wait = sweep(work_dir, Duration::from_secs(60), &live);
         assert!(wait <= Duration::from_secs(60) && runs.join("old").exists());
         sweep(work_dir, Duration::ZERO, &live);
-        if is_mounted {
-            rustix::mount::unmount(&elsewhere, UnmountFlags::DETACH).unwrap();
-        }
+        rustix::mount::unmount(&elsewhere, UnmountFlags::DETACH).unwrap();
         assert!(!runs.join("old").exists());
         assert!(runs.join("live/data/precious").exists());
         sweep(work_dir, Duration::ZERO, &BTreeSet::new());

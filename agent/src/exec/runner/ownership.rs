@@ -153,10 +153,9 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "system: needs root"]
     fn a_volume_keeps_its_access_until_its_user_changes() {
-        if !rustix::process::geteuid().is_root() {
-            return test_support::skip("needs root");
-        }
+        test_support::require::root();
         let folder = tempfile::tempdir().unwrap();
         let [volume, run, outside] =
             ["volumes/roles/r/v", "runs/1", "outside"].map(|it| folder.path().join(it));

@@ -185,13 +185,13 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "system: needs python3"]
     fn a_process_is_alive_after_its_main_thread_has_ended() {
         let script = "import ctypes, signal, threading\n\
                       threading.Thread(target=signal.pause).start()\n\
                       ctypes.CDLL(None).pthread_exit(None)";
-        let Ok(mut child) = Command::new("python3").args(["-c", script]).spawn() else {
-            return test_support::skip("needs python3");
-        };
+        let mut child =
+            Command::new("python3").args(["-c", script]).spawn().expect("this test needs python3");
         let pid = child.id();
         while stat(pid).unwrap().state != 'Z' {
             thread::yield_now();

@@ -176,10 +176,9 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "system: needs root"]
     fn users_are_resolved_in_the_image_and_never_become_root() {
-        if !geteuid().is_root() {
-            return test_support::skip("needs root");
-        }
+        test_support::require::root();
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path();
         fs::create_dir(root.join("etc")).unwrap();

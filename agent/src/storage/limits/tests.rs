@@ -23,25 +23,22 @@ const ENFORCEMENT: &str = "--volume-enforcement=image";
 struct Images(Fixture);
 
 impl Images {
-    fn new() -> Option<Self> {
-        if let Err(reason) = image::probe() {
-            test_support::skip(reason);
-            return None;
-        }
+    fn new() -> Self {
+        image::probe().unwrap();
         let mut fixture = Fixture::new(DiskKind::Root);
         let reserve = fixture.reserve(1_000);
         fixture.start().serve(&[vec![reserve]]);
         fixture.flags.push(ENFORCEMENT.to_owned());
-        Some(Self(fixture))
+        Self(fixture)
     }
 
     /// Creates the volume `v1` with a file of `mb` MB.
-    fn with_volume(size: i64, mb: usize) -> Option<Self> {
-        let mut images = Self::new()?;
+    fn with_volume(size: i64, mb: usize) -> Self {
+        let mut images = Self::new();
         let create = images.0.create(&[("v1", size)]);
         let agent = images.serve(create);
         fs::write(data(&agent, "v1").unwrap().join("file"), contents(mb)).unwrap();
-        Some(images)
+        images
     }
 
     fn serve(&self, order: Order) -> Agent {
@@ -134,8 +131,9 @@ fn data(agent: &Agent, id: &str) -> Result<PathBuf, String> {
 }
 
 #[test]
+#[ignore = "system: needs root and loop devices"]
 fn killed_anywhere_in_create_and_destroy() {
-    let Some(mut images) = Images::new() else { return };
+    let mut images = Images::new();
     let mut passed = BTreeSet::new();
     for kill_at in 1.. {
         let create = images.0.create(&[("v1", 16)]);
@@ -162,8 +160,9 @@ fn killed_anywhere_in_create_and_destroy() {
 }
 
 #[test]
+#[ignore = "system: needs root and loop devices"]
 fn killed_anywhere_in_grow_and_shrink() {
-    let Some(mut images) = Images::with_volume(16, 2) else { return };
+    let mut images = Images::with_volume(16, 2);
     let mut passed = BTreeSet::new();
     for kill_at in 1.. {
         let mut was_killed = false;
@@ -185,8 +184,9 @@ fn killed_anywhere_in_grow_and_shrink() {
 }
 
 #[test]
+#[ignore = "system: needs root and loop devices"]
 fn a_shrink_that_does_not_fit_fails_with_the_orders_that_depend_on_it() {
-    let Some(mut images) = Images::with_volume(32, 14) else { return };
+    let mut images = Images::with_volume(32, 14);
     let orders = vec![
         images.0.shrink("v1", 32, 20),
         images.0.destroy(&[("v1", 12)]),
@@ -205,8 +205,9 @@ fn a_shrink_that_does_not_fit_fails_with_the_orders_that_depend_on_it() {
 }
 
 #[test]
+#[ignore = "system: needs root and loop devices"]
 fn a_shrink_to_a_fraction_replaces_the_journal_and_fails_while_a_file_is_open() {
-    let Some(mut images) = Images::with_volume(256, 2) else { return };
+    let mut images = Images::with_volume(256, 2);
     let open = File::open(data(&images.0.start(), "v1").unwrap().join("file")).unwrap();
     let shrink = images.0.shrink("v1", 256, 224);
     let failures = images.serve(shrink).failures();
@@ -217,8 +218,9 @@ fn a_shrink_to_a_fraction_replaces_the_journal_and_fails_while_a_file_is_open() 
 }
 
 #[test]
+#[ignore = "system: needs root and loop devices"]
 fn an_image_that_cannot_be_mounted_is_unavailable_until_it_can() {
-    let Some(images) = Images::with_volume(16, 1) else { return };
+    let images = Images::with_volume(16, 1);
     images.reboot();
     let path = images.0.directory("v1").join(IMAGE);
     let saved = images.0.work_dir().join("saved");
@@ -234,8 +236,9 @@ fn an_image_that_cannot_be_mounted_is_unavailable_until_it_can() {
 }
 
 #[test]
+#[ignore = "system: needs root and loop devices"]
 fn a_damaged_image_is_repaired_before_it_is_mounted() {
-    let Some(images) = Images::with_volume(16, 1) else { return };
+    let images = Images::with_volume(16, 1);
     images.damage("set_inode_field /data/file links_count 7");
     let agent = images.0.start();
     images.assert_intact(&agent, 16, 1);
@@ -243,8 +246,9 @@ fn a_damaged_image_is_repaired_before_it_is_mounted() {
 }
 
 #[test]
+#[ignore = "system: needs root and loop devices"]
 fn an_image_that_needs_an_operator_is_unavailable_and_left_alone() {
-    let Some(images) = Images::with_volume(16, 1) else { return };
+    let images = Images::with_volume(16, 1);
     fs::create_dir(data(&images.0.start(), "v1").unwrap().join("lost")).unwrap();
     images.damage("unlink /data/lost");
     let mut agent = images.0.start();
@@ -261,8 +265,9 @@ fn an_image_that_needs_an_operator_is_unavailable_and_left_alone() {
 }
 
 #[test]
+#[ignore = "system: needs root and loop devices"]
 fn an_error_in_a_mounted_image_stops_writes_until_it_is_unused_and_repaired() {
-    let Some(images) = Images::with_volume(16, 1) else { return };
+    let images = Images::with_volume(16, 1);
     fs::write(data(&images.0.start(), "v1").unwrap().join("lost"), "x").unwrap();
     images.damage("clri /data/lost");
     assert_eq!(images.run_tool("debugfs", &["-wR", "set_super_value state 1"]), Some(0));
@@ -287,8 +292,9 @@ fn an_error_in_a_mounted_image_stops_writes_until_it_is_unused_and_repaired() {
 }
 
 #[test]
+#[ignore = "system: needs root and loop devices"]
 fn a_volume_keeps_its_kind_when_the_flag_changes() {
-    let Some(mut images) = Images::with_volume(16, 1) else { return };
+    let mut images = Images::with_volume(16, 1);
     images.0.flags.retain(|flag| flag != ENFORCEMENT);
     images.reboot();
     let create = images.0.create(&[("plain", 16)]);
@@ -305,8 +311,9 @@ fn a_volume_keeps_its_kind_when_the_flag_changes() {
 }
 
 #[test]
+#[ignore = "system: needs root and loop devices"]
 fn a_failed_create_leaves_nothing_and_spares_the_files_of_an_operator() {
-    let Some(mut images) = Images::new() else { return };
+    let mut images = Images::new();
     let filled = images.0.directory("filled");
     fs::create_dir_all(&filled).unwrap();
     fs::write(filled.join("file"), "x").unwrap();

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use rustix::fs::{XattrFlags, removexattr, setxattr};
-use test_support::skip;
 
 use resources::cluster::message::Order;
 use resources::types::id::OperationId;
@@ -86,15 +85,14 @@ impl Drop for LoopDevice {
 }
 
 #[test]
+#[ignore = "system: needs root and loop devices"]
 fn disk_comes_back_with_another_device_number() {
     for kind in [DiskKind::Path, DiskKind::Mount] {
         let image = tempfile::NamedTempFile::new().unwrap();
         image.as_file().set_len(16 << 20).unwrap();
         let devices = run(Command::new("mkfs.ext4").arg("-q").arg(image.path()))
             .and_then(|_| LoopDevice::attach(image.path()).zip(LoopDevice::attach(image.path())));
-        let Some((first, second)) = devices else {
-            return skip("needs mkfs.ext4 and the right to attach loop devices");
-        };
+        let (first, second) = devices.expect("this test needs root, mkfs.ext4 and loop devices");
         let disk = Mounted(temp_dir());
         first.mount(disk.path());
         let mut fixture = with_secret(Fixture::new(kind(disk.path().to_owned())));
@@ -127,15 +125,16 @@ fn restored_work_directory_keeps_its_volumes() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn restored_mount_disk_keeps_its_volume_and_a_blank_one_does_not() {
-    let Some(disk) = Mounted::try_new("size=1m") else { return };
+    let disk = Mounted::tmpfs("size=1m");
     let mut fixture = with_secret(Fixture::new(DiskKind::Mount(disk.path().to_owned())));
     let backup = temp_dir();
     copy("-a", disk.path(), backup.path());
     disk.unmount();
     copy("-a", backup.path(), disk.path());
     assert_unavailable(&fixture, "another file system is mounted there, or none");
-    assert!(disk.mount("size=1m"));
+    disk.mount("size=1m");
     assert_unavailable(&fixture, "another file system is mounted there, or none");
     copy("-a", backup.path(), disk.path());
     assert_recognised(&mut fixture);
@@ -168,17 +167,14 @@ fn rewrite_record(fixture: &Fixture, change: impl Fn(Marker) -> Marker) -> Volum
 }
 
 /// Rewrites `v1` in the format of version 0.1.0, with the recorded device number off by `shift`.
-fn downgrade(fixture: &Fixture, shift: u64, has_attribute: bool) -> bool {
+fn downgrade(fixture: &Fixture, shift: u64, has_attribute: bool) {
     let record = rewrite_record(fixture, |marker| Marker::new(marker.device + shift, marker.inode));
     let Marker { device, inode, .. } = record.marker;
     let owner = fs::read_to_string(fixture.work_dir().join("meta/checkpoint_id")).unwrap();
     let value = format!("{device}:{inode}/{}/{}", owner.trim(), record.create_seq);
     let directory = fixture.directory("v1");
-    if setxattr(&directory, stamp::attribute_name(), value.as_bytes(), XattrFlags::empty()).is_err()
-    {
-        skip("needs a file system with extended attributes");
-        return false;
-    }
+    setxattr(&directory, stamp::attribute_name(), value.as_bytes(), XattrFlags::empty())
+        .expect("this test needs a file system with extended attributes");
     if !has_attribute {
         removexattr(&directory, stamp::attribute_name()).unwrap();
     }
@@ -187,17 +183,15 @@ fn downgrade(fixture: &Fixture, shift: u64, has_attribute: bool) -> bool {
         let mode = if path.is_dir() { 0o755 } else { 0o644 };
         fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
     }
-    true
 }
 
 #[test]
+#[ignore = "system: needs extended attributes"]
 fn volumes_of_the_previous_version_migrate() {
     // With a reboot at the time of the upgrade; without; without extended attributes.
     for (shift, has_attribute) in [(1, true), (0, true), (0, false)] {
         let mut fixture = with_secret(Fixture::new(DiskKind::Root));
-        if !downgrade(&fixture, shift, has_attribute) {
-            return;
-        }
+        downgrade(&fixture, shift, has_attribute);
         assert_eq!(fixture.start().unavailable(), NONE);
         assert_eq!(mode(&fixture.checkpoint()), 0o600);
         assert_eq!(mode(&fixture.work_dir().join("meta/checkpoint_id")), 0o600);
@@ -233,11 +227,12 @@ fn leftover(fixture: &Fixture) -> PathBuf {
 }
 
 #[test]
+#[ignore = "system: needs extended attributes"]
 fn data_of_a_forgotten_volume_is_moved_aside_and_kept() {
     let changes: [fn(&Fixture); 3] = [
         |_| (),
         |fixture| removexattr(fixture.directory("v1"), stamp::attribute_name()).unwrap_or_default(),
-        |fixture| assert!(downgrade(fixture, 1, true)),
+        |fixture| downgrade(fixture, 1, true),
     ];
     for change in changes {
         let (mut fixture, create) = with_forgotten_volume(DiskKind::Root, change);
@@ -276,8 +271,9 @@ fn killed_anywhere_while_leftovers_are_moved_aside() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn mount_disk_with_data_of_a_forgotten_volume_is_refused() {
-    let Some(disk) = Mounted::try_new("size=1m") else { return };
+    let disk = Mounted::tmpfs("size=1m");
     let (mut fixture, create) =
         with_forgotten_volume(DiskKind::Mount(disk.path().to_owned()), |_| ());
     let failures = start_and_serve(&fixture, &create).failures();
@@ -297,11 +293,11 @@ fn mount_disk_with_data_of_a_forgotten_volume_is_refused() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn mount_disk_that_takes_no_stamp_must_be_empty() {
     let disk = Mounted(temp_dir());
-    if run(Command::new("mount").args(["-t", "ramfs", "none"]).arg(disk.path())).is_none() {
-        return skip("needs the right to mount a ramfs");
-    }
+    run(Command::new("mount").args(["-t", "ramfs", "none"]).arg(disk.path()))
+        .expect("this test needs the right to mount a ramfs");
     let (fixture, create) = with_forgotten_volume(DiskKind::Mount(disk.path().to_owned()), |_| ());
     let failures = start_and_serve(&fixture, &create).failures();
     assert!(failures[0].contains("the data of an earlier volume"), "{failures:?}");
@@ -338,10 +334,11 @@ fn restored_volume_survives_a_crash_between_its_stamp_and_its_record() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn recreated_volume_gets_its_data_back() {
-    let disk = Mounted::try_new("size=1m");
-    let mount = disk.as_ref().map(|disk| DiskKind::Mount(disk.path().to_owned()));
-    for kind in [DiskKind::Root].into_iter().chain(mount) {
+    let disk = Mounted::tmpfs("size=1m");
+    let mount = DiskKind::Mount(disk.path().to_owned());
+    for kind in [DiskKind::Root].into_iter().chain([mount]) {
         let (mut fixture, _) = with_forgotten_volume(kind, |_| ());
         // As after a reconciliation, the CREATE has a later number than the lost one.
         let mut filler = Fixture::new(fixture.kind.clone());
@@ -381,9 +378,10 @@ fn fill(directory: &Path, takes_inodes: bool) {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn destroy_is_executed_on_a_full_disk() {
     for takes_inodes in [false, true] {
-        let Some(disk) = Mounted::try_new("size=16m,nr_inodes=256") else { return };
+        let disk = Mounted::tmpfs("size=16m,nr_inodes=256");
         let mut fixture = Fixture::new(DiskKind::Root);
         fixture.temp_dir = tempfile::tempdir_in(disk.path()).unwrap();
         let mut fixture = with_secret(fixture);
@@ -413,8 +411,9 @@ fn destroy_is_executed_on_a_full_disk() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn empty_volume_is_destroyed_when_no_inode_is_left_for_the_trash() {
-    let Some(disk) = Mounted::try_new("size=1m,nr_inodes=32") else { return };
+    let disk = Mounted::tmpfs("size=1m,nr_inodes=32");
     let mut fixture = Fixture::new(DiskKind::Path(disk.path().to_owned()));
     let batch = vec![fixture.reserve(64), fixture.create(V1)];
     fixture.start().serve(&[batch]);

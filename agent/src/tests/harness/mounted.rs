@@ -1,4 +1,4 @@
-//! Mounts temporary file systems for tests, if the process is allowed to.
+//! Mounts temporary file systems for tests.
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -12,31 +12,27 @@ use super::temp_dir;
 pub(crate) struct Mounted(pub(crate) TempDir);
 
 impl Mounted {
-    /// Mounts a tmpfs. Returns `None` if the process may not mount.
-    pub(crate) fn try_new(options: &str) -> Option<Self> {
+    pub(crate) fn tmpfs(options: &str) -> Self {
         let mounted = Self(temp_dir());
-        mounted.mount(options).then_some(mounted)
+        mounted.mount(options);
+        mounted
     }
     pub(crate) fn path(&self) -> &Path {
         self.0.path()
     }
-    pub(crate) fn mount(&self, options: &str) -> bool {
-        mount_at(self.path(), options)
+    pub(crate) fn mount(&self, options: &str) {
+        mount_at(self.path(), options);
     }
     pub(crate) fn unmount(&self) {
         unmount(self.path());
     }
 }
 
-/// Mounts a tmpfs at `path`. Returns false if the process may not mount.
-pub(crate) fn mount_at(path: &Path, options: &str) -> bool {
+/// Mounts a tmpfs at `path`.
+pub(crate) fn mount_at(path: &Path, options: &str) {
     let mount = ["-t", "tmpfs", "-o", options, "none"].map(OsStr::new);
-    let output = Command::new("mount").args(mount).arg(path).output();
-    let is_mounted = output.is_ok_and(|output| output.status.success());
-    if !is_mounted {
-        test_support::skip("needs the right to mount a tmpfs");
-    }
-    is_mounted
+    let output = Command::new("mount").args(mount).arg(path).output().unwrap();
+    assert!(output.status.success(), "this test needs the right to mount a tmpfs: {output:?}");
 }
 
 pub(crate) fn unmount(path: &Path) {

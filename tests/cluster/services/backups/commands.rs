@@ -8,8 +8,9 @@ use serde_json::json;
 use super::Operator;
 
 #[tokio::test]
+#[ignore = "system: needs restic"]
 async fn only_a_complete_and_permitted_restore_changes_an_instance() {
-    let Some(it) = Operator::start(1, 1) else { return };
+    let it = Operator::start(1, 1);
     it.run("secret set backup-key --role db --from-file backup-key.txt");
     it.run("service apply -f db.yaml --wait");
     it.fails("service restore db-0 --yes", "db-0 has no backup");

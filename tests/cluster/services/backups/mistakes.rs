@@ -6,8 +6,9 @@ use super::Operator;
 use crate::support::harness::stderr_of;
 
 #[test]
+#[ignore = "system: needs restic"]
 fn missing_data_is_reported() {
-    let Some(it) = Operator::start(1, 1) else { return };
+    let it = Operator::start(1, 1);
     it.run("secret set backup-key --role db --from-file backup-key.txt");
     it.run("service apply -f db.yaml --wait");
     it.run("backup create db-0 --wait");
@@ -28,8 +29,9 @@ fn missing_data_is_reported() {
 }
 
 #[test]
+#[ignore = "system: needs restic"]
 fn a_target_inside_a_volume_is_refused() {
-    let Some(it) = Operator::start(1, 1) else { return };
+    let it = Operator::start(1, 1);
     let volume =
         format!("{}/volumes/roles/db/db-0-data", it.dev.cluster.layout().agents[0].work_dir);
     fs::remove_dir_all(it.path("backups")).unwrap();

@@ -49,10 +49,8 @@ fn start_cluster(home: &TempDir, masters: u16, agents: u16) -> DevCluster {
 }
 
 impl Operator {
-    fn start(masters: u16, agents: u16) -> Option<Self> {
-        if !test_support::restic::is_installed() {
-            return None;
-        }
+    fn start(masters: u16, agents: u16) -> Self {
+        test_support::restic::require();
         let home = tempfile::tempdir().unwrap();
         let this = Self { dev: start_cluster(&home, masters, agents), home };
         let key = PAGE.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
@@ -62,7 +60,7 @@ impl Operator {
         fs::write(this.path("db.yaml"), file).unwrap();
         fs::write(this.path("backup-key.txt"), test_support::restic::PASSWORD).unwrap();
         test_support::restic::seed(&this.path("backups/db/db-0"));
-        Some(this)
+        this
     }
 
     fn path(&self, name: &str) -> PathBuf {

@@ -13,8 +13,9 @@ files:
 ";
 
 #[tokio::test]
+#[ignore = "system: needs restic"]
 async fn only_commands_that_succeed_make_or_restore_a_backup() {
-    let Some(it) = Operator::start(1, 1) else { return };
+    let it = Operator::start(1, 1);
     let file = fs::read_to_string(it.path("db.yaml")).unwrap();
     let file = file.replace("env: {", "env: {ROLE: {template: '{{ service.role }}'}, ");
     fs::write(it.path("db.yaml"), file + COMMANDS).unwrap();

@@ -63,8 +63,9 @@ impl Operator {
 }
 
 #[tokio::test]
+#[ignore = "system: needs restic"]
 async fn a_service_survives_the_loss_of_a_disk_an_agent_the_majority_and_the_cluster() {
-    let Some(mut it) = Operator::start(3, 2) else { return };
+    let mut it = Operator::start(3, 2);
     it.replay("Setting up").await;
     assert_eq!(it.starts(), ["db-0"]);
 

@@ -8,8 +8,9 @@ use serde_json::json;
 use super::Operator;
 
 #[tokio::test]
+#[ignore = "system: needs restic"]
 async fn no_instance_starts_on_a_volume_that_was_not_filled() {
-    let Some(mut it) = Operator::start(1, 1) else { return };
+    let mut it = Operator::start(1, 1);
     it.run("secret set backup-key --role db --from-file backup-key.txt");
     it.run("service apply -f db.yaml --wait");
     it.write("saved");
@@ -54,8 +55,9 @@ async fn no_instance_starts_on_a_volume_that_was_not_filled() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs restic"]
 async fn no_instance_restarts_on_a_directory_that_has_just_replaced_its_volume() {
-    let Some(it) = Operator::start(1, 1) else { return };
+    let it = Operator::start(1, 1);
     it.run("secret set backup-key --role db --from-file backup-key.txt");
     it.run("service apply -f db.yaml --wait");
     it.write("saved");

@@ -110,17 +110,10 @@ fn archives_of_gnu_tar_are_imported() {
     fixture.gnu_tar(&["--compare", "-f", "a.tar", "-C", "target"]);
 }
 
-fn has_tools() -> bool {
-    let is_missing = |tool: &&str| Command::new(tool).arg("--version").output().is_err();
-    let missing = ["bsdtar", "zstd"].into_iter().find(is_missing);
-    missing.inspect(|tool| test_support::skip(format!("{tool} is not installed"))).is_none()
-}
-
 #[test]
+#[ignore = "system: needs bsdtar and zstd"]
 fn every_format_and_compression_is_imported() {
-    if !has_tools() {
-        return;
-    }
+    test_support::require::programs(&["bsdtar", "zstd"]);
     let gnu = "-Hv7 -Hustar -SHoldgnu -Vlabel -Hposix,-Vlabel -gsnapshot -Hposix,-gsnapshot \
                -SHposix,--sparse-version=0.0 -SHposix,--sparse-version=0.1 \
                -Hposix,--pax-option=vendor.note=x -z -J --zstd -Ipzstd";
@@ -139,10 +132,9 @@ fn every_format_and_compression_is_imported() {
 }
 
 #[test]
+#[ignore = "system: needs bsdtar and zstd"]
 fn a_damaged_compressed_archive_is_refused() {
-    if !has_tools() {
-        return;
-    }
+    test_support::require::programs(&["bsdtar", "zstd"]);
     let fixture = Fixture::new();
     fs::write(fixture.source.join("file"), noise(300_000)).unwrap();
     for flag in ["-z", "-J", "--zstd"] {
@@ -182,10 +174,9 @@ fn with_acls_and_latin1() -> Fixture {
 }
 
 #[test]
+#[ignore = "system: needs bsdtar and zstd"]
 fn bsdtar_extracts_an_export() {
-    if !has_tools() {
-        return;
-    }
+    test_support::require::programs(&["bsdtar", "zstd"]);
     let fixture = with_acls_and_latin1();
     fs::write(fixture.folder.path().join("a.tar"), fixture.export()).unwrap();
     fixture.shell("bsdtar -xpf a.tar -C target; touch -r source target");
@@ -193,10 +184,9 @@ fn bsdtar_extracts_an_export() {
 }
 
 #[test]
+#[ignore = "system: needs bsdtar and zstd"]
 fn encoded_attributes_and_acls_in_text_are_imported() {
-    if !has_tools() {
-        return;
-    }
+    test_support::require::programs(&["bsdtar", "zstd"]);
     for header in ["ALL", "SCHILY", "LIBARCHIVE"] {
         let fixture = with_acls_and_latin1();
         set_xattr(&fixture.source, "user.é a=%41", b"\0\n");

@@ -29,6 +29,7 @@ fn a_mirror_follows_every_kind_of_change() {
 }
 
 #[test]
+#[ignore = "system: needs python3"]
 fn a_mirror_sees_a_second_write_to_a_mapped_page() {
     let fixture = Fixture::filled();
     let script = "import mmap, os\n\
@@ -36,9 +37,11 @@ fn a_mirror_sees_a_second_write_to_a_mapped_page() {
                   while byte := os.read(0, 1): memory[:1] = byte; os.write(1, byte)";
     let mut command = Command::new("python3");
     command.args(["-c", script]).current_dir(&fixture.source);
-    let Ok(mut child) = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn() else {
-        return test_support::skip("needs python3");
-    };
+    let mut child = command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("this test needs python3");
     let mut write = |byte: u8| {
         child.stdin.as_mut().unwrap().write_all(&[byte]).unwrap();
         child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();

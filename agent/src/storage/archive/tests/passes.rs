@@ -130,6 +130,7 @@ impl Drop for SmallDisk<'_> {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_pass_that_runs_out_of_space_makes_room_for_the_next() {
     let cases = [
         ("fill z", "mv z a"),
@@ -146,10 +147,8 @@ fn a_pass_that_runs_out_of_space_makes_room_for_the_next() {
     for (before, change) in cases {
         let fixture = Fixture::new();
         let (flags, options) = (rustix::mount::MountFlags::empty(), c"size=1200k,nr_inodes=50");
-        if let Err(errno) = rustix::mount::mount("tmpfs", &fixture.target, "tmpfs", flags, options)
-        {
-            return test_support::skip(format!("cannot mount a tmpfs: {errno}"));
-        }
+        rustix::mount::mount("tmpfs", &fixture.target, "tmpfs", flags, options)
+            .expect("this test needs the right to mount a tmpfs");
         let _disk = SmallDisk(&fixture.target);
         let run = |script| {
             fixture.shell(&format!(

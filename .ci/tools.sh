@@ -1,0 +1,100 @@
+# shellcheck shell=bash
+# Installs the tools of the system tests and of CI, as root on Debian. Each function names what it
+# installs, and asks first in a terminal. `.ci/lib.sh` sources this file.
+
+# The tools that do not come from Debian. They are outside the checkout, which may be another user's.
+tools=/opt/holdfast-test-tools
+
+# require_programs NAME...: fails with the names of those that are not on the PATH.
+require_programs() {
+  local program missing=()
+  for program in "$@"; do
+    command -v "$program" >/dev/null || missing+=("$program")
+  done
+  [ ${#missing[@]} = 0 ] || fail "not found on the PATH: ${missing[*]}"
+}
+
+announce() {
+  local answer
+  echo "To install $*"
+  if [ -t 0 ] && [ -z "${CI:-}" ]; then
+    read -rp 'Continue? [y/N] ' answer
+    [[ $answer == [yY]* ]] || fail "not installed"
+  fi
+}
+
+# install_packages PACKAGE...: installs the Debian packages that are missing.
+install_packages() {
+  local package missing=() policy=/usr/sbin/policy-rc.d
+  command -v apt-get >/dev/null || fail "apt-get is missing. The tests need Debian's $*"
+  for package in "$@"; do
+    dpkg-query -W -f '${Status}' "$package" 2>/dev/null | grep -q ' installed$' ||
+      missing+=("$package")
+  done
+  [ ${#missing[@]} != 0 ] || return 0
+  announce "from Debian: ${missing[*]}"
+  (
+    # The tests start their own servers. Without a policy, Debian would start one of each too.
+    if [ ! -e $policy ]; then
+      trap 'rm $policy' EXIT
+      printf '#!/bin/sh\nexit 101\n' | install /dev/stdin $policy
+    fi
+    apt-get update -qq
+    DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends "${missing[@]}"
+  )
+}
+
+# install_conda SPEC PROGRAM...: installs a package of conda-forge, and puts only these of its
+# programs on the PATH, so that its dependencies do not hide the system's.
+install_conda() {
+  local spec=$1 prefix=$tools/${1//[^a-z0-9.]/-} manager program
+  shift
+  if [ ! -x "$prefix/bin/$1" ]; then
+    manager=$(command -v micromamba || command -v mamba || command -v conda) ||
+      fail "the tests need $spec. Put it on the PATH, or micromamba to install it"
+    announce "from conda-forge into $tools: $spec"
+    HOME=$tools MAMBA_ROOT_PREFIX=$tools/mamba \
+      "$manager" create -q -y -p "$prefix" --override-channels -c conda-forge "$spec"
+  fi
+  mkdir -p "$prefix/exported"
+  for program in "$@"; do ln -sf "../bin/$program" "$prefix/exported/"; done
+  export PATH=$prefix/exported:$PATH
+}
+
+# install_python NAME==VERSION...: installs Python packages into a virtual environment.
+install_python() {
+  local missing
+  [ -x $tools/python/bin/pip ] || /usr/bin/python3 -m venv $tools/python
+  export PATH=$tools/python/bin:$PATH
+  mapfile -t missing < <(printf '%s\n' "$@" | grep -vixFf <(pip freeze))
+  [ ${#missing[@]} != 0 ] || return 0
+  announce "from PyPI into $tools: ${missing[*]}"
+  pip install --quiet --disable-pip-version-check --no-cache-dir "${missing[@]}"
+}
+
+# Installs everything that the system tests use besides cargo.
+install_test_tools() {
+  local base=(bsdutils curl gcc iproute2 jq libc6-dev libnss-wrapper nftables openssl python3-venv)
+  local storage=(attr btrfs-progs e2fsprogs libarchive-tools unzip xfsprogs xz-utils zstd)
+  local containers=(busybox-static catatonit docker-registry runc skopeo umoci)
+  local servers=(etcd-client etcd-server mariadb-server postgresql prometheus redis-server)
+  # The PATH that `sudo env` passes on is an ordinary user's.
+  export PATH=$PATH:/usr/sbin:/sbin
+  install_packages "${base[@]}" "${storage[@]}" "${containers[@]}" "${servers[@]}"
+  # Debian 12 has no nextest, and its restic and rclone are too old.
+  command -v cargo-nextest >/dev/null || install_conda cargo-nextest cargo-nextest
+  [[ $(restic restore --help 2>&1) == *--exclude-xattr* ]] || install_conda 'restic>=0.18' restic
+  [[ $(rclone serve s3 --help 2>&1) == *--auth-key* ]] || install_conda 'rclone>=1.65' rclone
+  install_python pyyaml==6.0.3
+}
+
+# Also installs the linters, the browser, and the oldest supported Rust where every user can run it.
+install_tools() {
+  install_test_tools
+  install_conda rust=1.95 cargo cargo-clippy cargo-fmt clippy-driver rustc rustdoc rustfmt
+  install_packages chromium git shellcheck
+  command -v npm >/dev/null || install_packages npm
+  install_python ruff==0.17.8 mypy==2.5.0
+  # A third-party client that cannot run then fails instead of being skipped.
+  export REQUIRE_ALL_TESTS=1
+}
