@@ -194,7 +194,7 @@ async fn a_bad_download_fails_the_task_and_leaves_its_volume_alone() {
     let (server, volume) = (WebServer::start(), agent.volume("v", 16.0).await);
     let write = fetching("write", "echo intact > data/precious", &[]);
     agent.output_of(with_resource(write, &volume)).await;
-    let too_large = "exceeds the limit of 1 MB (--fetcher-max-size)";
+    let too_large = "exceeds the limit of 1 MiB (--fetcher-max-size)";
     let cases = [
         (server.url("/missing"), "/missing: the server answered 404 Not Found"),
         (server.url("/loop"), "too many redirects"),
