@@ -24,7 +24,7 @@ pub enum Error {
     /// A master refused the call, or an agent failed an operation that the call waited for.
     #[error("{0}")]
     Refused(Box<Response>),
-    /// No leader took the call before the deadline. It was not executed.
+    /// No leader took the call before the deadline, or a read got no result. Nothing was changed.
     #[error("no leader is available: {0}")]
     Unavailable(Cause),
     /// The call was sent, and may or may not have been executed.

@@ -28,6 +28,8 @@ pub struct Client {
     transport: Transport,
     masters: Vec<String>,
     leader: Arc<Mutex<Option<Contact>>>,
+    /// The leader to which the last call was forwarded. It may be unreachable from here.
+    forwarded_to: Arc<Mutex<Option<String>>>,
     successors: Arc<Successors>,
     deadline: Duration,
     retry_delay: Duration,
@@ -88,6 +90,7 @@ impl Client {
             transport,
             masters: masters.iter().map(|master| address(master)).collect::<Result<_, _>>()?,
             leader: Arc::default(),
+            forwarded_to: Arc::default(),
             successors: Arc::default(),
             deadline: Duration::from_secs(30),
             retry_delay: Duration::from_millis(20),
@@ -111,7 +114,8 @@ impl Client {
     /// Returns a client whose reads any master answers from its local state, even without a quorum.
     #[must_use]
     pub fn stale(&self) -> Self {
-        Self { allows_stale: true, leader: Arc::default(), ..self.clone() }
+        let (leader, forwarded_to) = Default::default();
+        Self { allows_stale: true, leader, forwarded_to, ..self.clone() }
     }
 
     /// Returns the transport, for requests to one specific process.
@@ -130,6 +134,13 @@ impl Client {
     /// leader.
     #[must_use]
     pub fn leader(&self) -> Option<String> {
+        let forwarded_to = self.forwarded_to.lock().clone();
+        forwarded_to.or_else(|| self.last_address())
+    }
+
+    /// Returns the address of the last answer, which may be a load balancer or a follower.
+    #[must_use]
+    pub fn last_address(&self) -> Option<String> {
         self.leader.lock().as_ref().map(|it| it.address.clone())
     }
 
@@ -203,12 +214,16 @@ impl Client {
                 Attempt::Decided(mut response) => {
                     *self.leader.lock() =
                         Some(Contact { address, term: term_of(&response.headers) });
+                    *self.forwarded_to.lock() = response.header("holdfast-leader").map(Into::into);
                     response.follows_lost_attempt = lost.is_some();
                     return match (response.status.as_u16(), lost) {
                         (200..300, _) => Ok(response),
                         // These depend on the moment, so the lost attempt may have passed.
                         (429 | 507, Some(cause)) => Err(unknown(cause)),
                         (..=499 | 501 | 507, _) => Err(Error::Refused(Box::new(response))),
+                        _ if request.is_read => {
+                            Err(Error::Unavailable(Cause::Status(Box::new(response))))
+                        }
                         _ => Err(unknown(Cause::Status(Box::new(response)))),
                     };
                 }
@@ -226,6 +241,10 @@ impl Client {
                     }
                     let is_wait_over = matches!(cause, Cause::Status(_))
                         && request.wait.is_some_and(|wait| elapsed >= wait);
+                    // A read changes nothing. Only an operation that it awaits has an outcome.
+                    if request.is_read && !is_wait_over && elapsed >= deadline {
+                        return Err(Error::Unavailable(unavailable.unwrap_or(cause)));
+                    }
                     if !request.is_repeatable() || is_wait_over || elapsed >= deadline {
                         return Err(unknown(cause));
                     }
@@ -274,7 +293,7 @@ impl Client {
         let connection = |reason: &str| Cause::Connection(located(reason));
         // Any other request would use up the deadline there, or end with an unknown outcome. It is
         // sent only once the master has answered a read. So is the first write to a master.
-        let is_first_write = !request.is_read && self.leader().as_deref() != Some(address);
+        let is_first_write = !request.is_read && self.last_address().as_deref() != Some(address);
         if has_others
             && (!can_fail_over || is_first_write)
             && let Err(SendError::NotConnected(it) | SendError::NoResponse(it)) =
@@ -302,8 +321,10 @@ impl Client {
         }
     }
 
-    /// Starts a search at the master that answered last.
+    /// Starts a search at the master that answered last, and the lookups that it may need.
     fn new_search(&self) -> Search {
+        let remote = self.masters.iter().filter(|it| *it != Transport::IN_PROCESS);
+        remote.for_each(|master| tls::connect::prefetch(master));
         let last = self.leader.lock().clone();
         last.map(|it| Search { term: it.term, next: Some(it.address) }).unwrap_or_default()
     }
@@ -351,6 +372,7 @@ impl Client {
             }
             let found = client.successors.wait(&client.transport, &client.masters, &current).await;
             *client.leader.lock() = Some(found);
+            *client.forwarded_to.lock() = None;
         }
     }
 

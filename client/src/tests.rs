@@ -120,6 +120,35 @@ async fn the_error_at_the_deadline_remembers_a_lost_attempt() {
 }
 
 #[tokio::test]
+async fn a_read_has_no_unknown_outcome() {
+    for answer in [LOST, TRUNCATED, "500|", "502|", "504|"] {
+        let client = Master::start(&[answer]).await.client().with_deadline(Duration::ZERO);
+        let result = client.send(Request::get("/x")).await;
+        assert!(matches!(result, Err(Error::Unavailable(_))), "{answer}: {result:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_outdated_address_is_replaced_within_one_call() {
+    let master = Master::start(&["202|"]).await;
+    let address = master.address.replace("127.0.0.1", "localhost");
+    tls::connect::restore(&address, &["127.0.0.2".parse().unwrap()]);
+    let response = master.client().transport().send(&address, &write()).await.unwrap();
+    assert_eq!((response.status.as_u16(), master.keys().as_str()), (202, "-"));
+}
+
+#[tokio::test]
+async fn calls_stay_with_a_master_that_forwards() {
+    let follower = Master::start(&["200 \r\nholdfast-leader: 127.0.0.1:1|", "200|"]).await;
+    let client = follower.client();
+    for leader in ["127.0.0.1:1", follower.address.as_str()] {
+        client.send(write()).await.unwrap();
+        assert_eq!(client.leader().as_deref(), Some(leader));
+    }
+    assert_eq!(follower.keys(), "--");
+}
+
+#[tokio::test]
 async fn the_leader_is_found_and_remembered() {
     let leader = Master::start(&["200|"]).await;
     let follower = Master::start(&[&format!("307 \r\nlocation: //{}/x|", leader.address)]).await;

@@ -1,11 +1,14 @@
-//! Sends one request to one address, without redirects or retries.
+//! Sends one request to one address, without redirects. It is sent again only if that is safe and
+//! the host turns out to have moved.
 
 use std::fmt;
+use std::io::ErrorKind;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{Method, RequestBuilder};
 use tls::Tls;
 
@@ -59,6 +62,29 @@ pub type InProcess = Arc<
         + Sync,
 >;
 
+tokio::task_local! {
+    /// The `host:port` of the request being sent. reqwest gives its resolver only the host.
+    static TARGET: String;
+}
+
+/// Makes reqwest use the addresses of [`tls::connect`].
+struct Resolver;
+
+impl Resolve for Resolver {
+    fn resolve(&self, name: Name) -> Resolving {
+        let target = TARGET.try_with(String::clone).ok();
+        let target = target.filter(|it| tls::host(it).eq_ignore_ascii_case(name.as_str()));
+        Box::pin(async move {
+            let found = match target {
+                Some(address) => vec![tls::connect::choose(&address).await?],
+                // For a request from `Transport::builder`, reqwest tries the addresses itself.
+                None => tls::connect::resolve(&format!("{}:0", name.as_str())).await?,
+            };
+            Ok(Box::new(found.into_iter()) as Addrs)
+        })
+    }
+}
+
 /// Connections to masters or agents. Clones share them.
 #[derive(Clone)]
 pub struct Transport {
@@ -98,7 +124,7 @@ impl Transport {
         body_bytes_max: usize,
     ) -> reqwest::Result<Self> {
         let http = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none());
-        let http = http.no_proxy().connect_timeout(connect);
+        let http = http.no_proxy().connect_timeout(connect).dns_resolver(Arc::new(Resolver));
         let (http, scheme) = match tls {
             Some(tls) => (http.use_preconfigured_tls(tls.client_config()), "https"),
             None => (http, "http"),
@@ -194,7 +220,8 @@ impl Transport {
         (self.timeout / 10 * 3).saturating_add(wait)
     }
 
-    /// Sends a request and returns as soon as the head of the response has arrived.
+    /// Sends a request and returns as soon as the head of the response has arrived. The timeouts
+    /// start after the lookup of the host's name.
     pub(crate) async fn start(
         &self,
         address: &str,
@@ -206,6 +233,34 @@ impl Transport {
         if !request.path.starts_with('/') {
             return Err(SendError::Invalid(format!("'{}' is not an absolute path", request.path)));
         }
+        let send = || Box::pin(self.exchange(address, request, head_timeout, total_timeout));
+        if address == Self::IN_PROCESS {
+            return send().await;
+        }
+        let tried = match tls::connect::resolve(address).await {
+            Ok(found) => found,
+            // The URL has a default port, or reqwest will reject it.
+            Err(error) if error.kind() == ErrorKind::InvalidInput => return send().await,
+            Err(error) => return Err(SendError::NotConnected(error.to_string())),
+        };
+        let error = match send().await {
+            Ok(head) => return Ok(head),
+            Err(error) => error,
+        };
+        let may_resend = request.is_read || !matches!(error, SendError::NoResponse(_));
+        if may_resend && Box::pin(tls::connect::has_moved(address, &tried)).await {
+            return send().await;
+        }
+        Err(error)
+    }
+
+    async fn exchange(
+        &self,
+        address: &str,
+        request: &Request,
+        head_timeout: Duration,
+        total_timeout: Option<Duration>,
+    ) -> Result<reqwest::Response, SendError> {
         let mut builder = self.builder(request.method.clone(), &self.url(address, &request.path));
         builder = builder.header("holdfast-errors", "json");
         for (name, value) in &request.headers {
@@ -223,7 +278,7 @@ impl Transport {
         let sending = async {
             match self.in_process.as_ref().filter(|_| address == Self::IN_PROCESS) {
                 Some(handler) => Ok(handler(builder.build()?).await),
-                None => builder.send().await,
+                None => TARGET.scope(address.to_owned(), builder.send()).await,
             }
         };
         let Ok(sent) = tokio::time::timeout(head_timeout, sending).await else {

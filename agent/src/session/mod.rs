@@ -78,6 +78,7 @@ pub(crate) async fn run(
     let header = authorization(config);
     let mut detector = zk::Detector::new(config);
     let mut stream_count = 0;
+    pool.prefetch(&config.masters);
     loop {
         stream_count += 1;
         finder.update_masters(&driver.masters());
@@ -238,6 +239,11 @@ impl Attempt<'_> {
         if let (Some(names), MasterMessage::Orders(_)) = (&self.driver.names, &message) {
             names.invalidate();
         }
+        match &message {
+            MasterMessage::Masters(masters) => self.pool.prefetch(masters),
+            MasterMessage::Ping => self.pool.prefetch(&self.driver.masters()),
+            _ => {}
+        }
         self.driver.hints.set_term(fence.term);
         self.driver.received(self.id, fence, message).await;
     }
@@ -269,6 +275,7 @@ impl Attempt<'_> {
                         ping_timeout = Some(ping_interval.saturating_mul(MISSED_PINGS_MAX));
                         deadline = deadline_after(ping_timeout);
                         finder.registered(target, agent_id.as_str(), term);
+                        self.pool.prefetch(&self.driver.masters());
                         _principals = self.driver.follow_principals();
                         _names = self.follow_names(names_channel.clone(), agent_id.as_str());
                     }

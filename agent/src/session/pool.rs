@@ -15,7 +15,6 @@ use parking_lot::Mutex;
 use rustix::io::Errno;
 use tls::Tls;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout};
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -40,7 +39,8 @@ type Connecting = BoxFuture<'static, io::Result<Box<dyn Transport>>>;
 #[derive(Default)]
 pub struct ConnectionPool {
     open: Arc<Connections>,
-    /// A custom connector for TLS or a simulated network.
+    tls: Option<Tls>,
+    /// Replaces the operating system's network and name lookups.
     connector: Option<Arc<dyn Fn(String) -> Connecting + Send + Sync>>,
 }
 
@@ -66,20 +66,19 @@ fn remove(open: &Connections, connection: &Weak<Connection>) {
 impl ConnectionPool {
     /// Creates a pool that opens connections with `connect`, which receives `host:port`.
     pub fn with_connector(connect: impl Fn(String) -> Connecting + Send + Sync + 'static) -> Self {
-        Self { open: Arc::default(), connector: Some(Arc::new(connect)) }
+        Self { connector: Some(Arc::new(connect)), ..Self::default() }
     }
 
     /// Creates a pool that uses TLS.
     pub(crate) fn with_tls(tls: Tls) -> Self {
-        Self::with_connector(move |address| {
-            let tls = tls.clone();
-            Box::pin(async move {
-                let stream = TcpStream::connect(&address).await?;
-                stream.set_nodelay(true)?;
-                let stream = tls.connect(stream, tls::host(&address)).await?;
-                Ok(Box::new(stream) as Box<dyn Transport>)
-            })
-        })
+        Self { tls: Some(tls), ..Self::default() }
+    }
+
+    /// Looks up the names of masters in the background, so that a failover finds them cached.
+    pub(super) fn prefetch(&self, masters: &[impl ToString]) {
+        if self.connector.is_none() {
+            masters.iter().for_each(|master| tls::connect::prefetch(&master.to_string()));
+        }
     }
 
     /// Returns the open connection to a master, or opens one.
@@ -88,11 +87,18 @@ impl ConnectionPool {
         target: &Address,
         timeouts: Timeouts,
     ) -> Result<(Arc<Connection>, Channel), AttemptOutcome> {
+        if self.connector.is_none() {
+            // A slow lookup is no sign of congestion. It continues while other masters are tried.
+            let address = target.to_string();
+            let found = Box::pin(timeout(timeouts.connect, tls::connect::resolve(&address))).await;
+            let found = found.unwrap_or_else(|_| Err(io::Error::other("the DNS lookup is slow")));
+            found.map_err(|error| AttemptOutcome::Unreachable(error.to_string()))?;
+        }
         let connection = Arc::clone(self.open.lock().entry(target.clone()).or_default());
         let opening =
             connection.channel.get_or_try_init(|| Box::pin(self.connect(target, timeouts)));
         let timed_out = |_| AttemptOutcome::Congested("connection timed out".to_owned());
-        // Tonic's connect timeout does not cover the DNS lookup, so an outer one is needed.
+        // Tonic's connect timeout does not cover the wait for another user of the connection.
         let channel = timeout(timeouts.connect * 2, opening).await.map_err(timed_out)??.clone();
         Ok((connection, channel))
     }
@@ -127,22 +133,20 @@ impl ConnectionPool {
         let endpoint = endpoint.map_err(|error| AttemptOutcome::Lost(error.to_string()))?;
         let endpoint = endpoint
             .connect_timeout(timeouts.connect)
-            .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)
             .keep_alive_while_idle(true);
         let deadline = Instant::now() + timeouts.connect;
-        let connected = match self.connector.clone() {
-            None => endpoint.connect().await,
-            Some(connector) => {
-                let address = target.to_string();
-                let connect = service_fn(move |_: Uri| {
-                    let connecting = connector(address.clone());
-                    async move { connecting.await.map(TokioIo::new) }
-                });
-                endpoint.connect_with_connector(connect).await
-            }
-        };
+        let (connector, tls) = (self.connector.clone(), self.tls.clone());
+        let address = target.to_string();
+        let connect = service_fn(move |_: Uri| {
+            let connecting: Connecting = match &connector {
+                Some(connector) => connector(address.clone()),
+                None => Box::pin(open(address.clone(), tls.clone())),
+            };
+            async move { connecting.await.map(TokioIo::new) }
+        });
+        let connected = endpoint.connect_with_connector(connect).await;
         connected.map_err(|error| match tls::reason(&error) {
             Some(reason) => AttemptOutcome::Refused(reason),
             None if Instant::now() >= deadline || is_out_of_sockets(&error) => {
@@ -151,6 +155,12 @@ impl ConnectionPool {
             None => AttemptOutcome::Unreachable(client::root_cause(&error)),
         })
     }
+}
+
+async fn open(address: String, tls: Option<Tls>) -> io::Result<Box<dyn Transport>> {
+    let stream = tls::connect::tcp(&address).await?;
+    let Some(tls) = tls else { return Ok(Box::new(stream)) };
+    Ok(Box::new(tls.connect(stream, tls::host(&address)).await?))
 }
 
 fn is_out_of_sockets(error: &(dyn Error + 'static)) -> bool {

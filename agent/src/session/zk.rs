@@ -8,7 +8,6 @@ use proto::mesos::v1::MasterInfo;
 use proto::zk::{Body, Call, Connect, Connected, PASSWORD_BYTES, Reply, Request};
 use tls::Tls;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::warn;
 
@@ -60,7 +59,9 @@ impl<'a> Detector<'a> {
     }
 
     async fn ask(&self, server: &Address) -> io::Result<Address> {
-        let connect = || TcpStream::connect((server.host.as_str(), server.port));
+        let address = server.to_string();
+        tls::connect::resolve(&address).await?;
+        let connect = || tls::connect::tcp(&address);
         let attempts = async {
             // The URL does not say whether the masters have `--zk-tls`. An unprotected answer is
             // harmless, because the session verifies the certificate of the leader.

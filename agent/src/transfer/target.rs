@@ -10,7 +10,6 @@ use axum::http::{Request, StatusCode};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use tls::{Stream, Tls};
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{debug, info};
@@ -131,12 +130,13 @@ async fn connect(source: &Source, tls: Option<&Tls>) -> io::Result<Stream> {
             return Err(permanent("it uses TLS; start the target with --tls-ca".to_owned()));
         }
     };
-    let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
+    tls::connect::resolve(address).await.map_err(|it| disconnected(failed(it.to_string())))?;
+    let connected = timeout(CONNECT_TIMEOUT, tls::connect::tcp(address)).await;
     let connected = connected.unwrap_or_else(|elapsed| Err(elapsed.into()));
     let stream = connected.map_err(|error| disconnected(failed(error.to_string())))?;
     // A source that compares large files sends nothing for a long time, so only keepalive probes
     // can tell that its machine has died.
-    if let Err(error) = stream.set_nodelay(true).and_then(|()| edge::keepalive::enable(&stream)) {
+    if let Err(error) = edge::keepalive::enable(&stream) {
         debug!(%error, "cannot set the options of a transfer's connection");
     }
     let Some(tls) = tls else { return Ok(Stream::from(stream)) };

@@ -7,9 +7,11 @@
 //! - `stream.rs`: one stream type for plain and TLS connections
 //! - `silence.rs`: stalls all streams for a failover drill
 //! - `handshake_error.rs`: readable, rate-limited handshake errors
+//! - `connect/`: name lookups and TCP connections, with or without TLS
 //! - `join/`: join tokens, and the certificates that masters issue to agents
 
 mod configs;
+pub mod connect;
 mod files;
 mod handshake_error;
 pub mod join;

@@ -1,14 +1,13 @@
 //! Resolves a master's advertised host name, because some clients use only the IP address.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 use crate::config::Address;
 
-/// Timeout of a DNS lookup.
+/// The longest wait for a name's first lookup, which continues afterwards.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Resolves an address, preferring IPv4, which all clients support.
@@ -16,15 +15,9 @@ pub(crate) async fn ip(address: &Address) -> Option<IpAddr> {
     if let Some(ip) = address.ipv4() {
         return Some(ip.into());
     }
-    let found = timeout(LOOKUP_TIME_MAX, lookup_host((address.host(), address.port()))).await;
-    let found: Vec<IpAddr> = match found {
-        Ok(Ok(found)) => found.map(|socket_address| socket_address.ip()).collect(),
-        Ok(Err(_)) | Err(_) => {
-            tracing::warn!(%address, "cannot resolve a master's host name");
-            Vec::new()
-        }
-    };
-    found.iter().find(|ip| ip.is_ipv4()).or(found.first()).copied()
+    let address = address.to_string();
+    let found = timeout(LOOKUP_TIME_MAX, tls::connect::resolve(&address)).await.ok()?.ok()?;
+    found.iter().find(|it| it.is_ipv4()).or(found.first()).map(SocketAddr::ip)
 }
 
 #[cfg(test)]

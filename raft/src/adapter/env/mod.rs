@@ -41,6 +41,11 @@ pub trait Network: Send + Sync + 'static {
     /// # Errors
     /// `AddrInUse` when another socket has it.
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>>;
+    /// Waits for the first lookup of the name in `address`, so that a timeout around
+    /// [`Self::connect`] need not cover it. That call reports a failure.
+    fn resolve<'a>(&'a self, _address: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async {})
+    }
     /// Connects to `address` (`host:port`) with `TCP_NODELAY`.
     ///
     /// # Errors

@@ -26,10 +26,12 @@ impl Network for OsNetwork {
             Ok(Box::new(OsListener(listener)) as Box<dyn Listener>)
         })
     }
+    fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async move { drop(::tls::connect::resolve(address).await) })
+    }
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn Socket>>> {
         Box::pin(async move {
-            let stream = TcpStream::connect(address).await?;
-            stream.set_nodelay(true)?;
+            let stream = ::tls::connect::tcp(&address).await?;
             Ok(Box::new(Stream::from(stream)) as Box<dyn Socket>)
         })
     }

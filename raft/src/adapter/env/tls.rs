@@ -64,12 +64,15 @@ impl Network for TlsNetwork {
         })
     }
 
+    fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async move { drop(::tls::connect::resolve(address).await) })
+    }
+
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn Socket>>> {
         let Self { tls, threads, .. } = self.clone();
         Box::pin(async move {
             let connecting = async move {
-                let stream = TcpStream::connect(&address).await?;
-                stream.set_nodelay(true)?;
+                let stream = ::tls::connect::tcp(&address).await?;
                 tls.connect(stream, ::tls::host(&address)).await?.park()
             };
             let stream = run_on(&threads, connecting).await?.unpark()?;

@@ -170,7 +170,9 @@ pub(crate) async fn run(output: Output, flags: Join) -> Result<(), Failure> {
 /// compares the result with the token before it trusts it.
 async fn fetch_authorities(master: &Address) -> Result<(Authorities, SocketAddr), String> {
     let cause = |error: reqwest::Error| client::root_cause(&error);
+    let found = tls::connect::resolve(&master.to_string()).await.map_err(|it| it.to_string())?;
     let http = reqwest::Client::builder().danger_accept_invalid_certs(true).no_proxy();
+    let http = http.resolve_to_addrs(master.host(), &found);
     let http = http.redirect(reqwest::redirect::Policy::none()).timeout(TIMEOUT).build();
     let url = format!("https://{master}{}", routes::get_authorities().path);
     let response = http.map_err(cause)?.get(url).send().await.map_err(cause)?;

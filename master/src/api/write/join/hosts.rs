@@ -8,8 +8,7 @@ use axum::response::Response;
 use http::header::AUTHORIZATION;
 use resources::types::id::Principal;
 use schema::{CertificateChain, JoinRequest, JoinResponse, RenewCertificate};
-use tls::join::{Issued, Issuer, JoinToken, SigningRequest};
-use tokio::net::TcpStream;
+use tls::join::{Issued, JoinToken, SigningRequest};
 
 use super::issuer::{self, IssuerFiles};
 use super::{body, check_not_master, propose, refused, wall_time};
@@ -55,14 +54,15 @@ pub(crate) async fn join(app: &App, request: &mut ApiRequest) -> Result<Response
     if token.host.is_none() {
         check_source(address, &request.source.0).map_err(refuse)?;
     }
-    let principal = draft.token(&id).and_then(|it| it.principal.as_ref());
-    check_has_left(&view, principal, &host).await.map_err(refuse)?;
+    let used = draft.token(&id).ok_or_else(|| refuse(TokenRefusal::Unknown))?;
+    check_has_left(&view, used.principal.as_ref(), &host).await.map_err(refuse)?;
     let files = IssuerFiles::load(&app.config.identities).await.map_err(refuse)?;
+    issue(&files, used, &signing).map_err(refuse)?;
     propose(app, request, command).await?;
 
     let token = app.handle.token(&id).ok_or(ApiError::NoLeader)?;
     let response = JoinResponse {
-        certificate: issue(&files.issuer, &token, &signing)?,
+        certificate: issue(&files, &token, &signing).map_err(refuse)?,
         authorities: files.authorities.pem(),
         masters: app.handle.members().into_iter().filter_map(|it| it.advertise).collect(),
         credentials: files.credentials,
@@ -96,8 +96,8 @@ async fn check_has_left(
     let Some(agent) = agent.filter(|it| view.is_connected(&it.id) && !it.is_on(host)) else {
         return Ok(());
     };
-    let address = (agent.info.host.trim_matches(['[', ']']), agent.info.port);
-    match tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await {
+    let address = format!("{}:{}", agent.info.host, agent.info.port);
+    match tokio::time::timeout(PROBE_TIMEOUT, tls::connect::tcp(&address)).await {
         Ok(Ok(_)) => Err(TokenRefusal::StillRunning(agent.id.clone(), agent.info.host.clone())),
         Ok(Err(_)) | Err(_) => Ok(()),
     }
@@ -130,7 +130,8 @@ pub(crate) async fn renew(app: &App, request: &mut ApiRequest) -> Result<Respons
     }
     token.host.iter().try_for_each(|host| check_not_master(app, host)).map_err(refuse)?;
     let files = IssuerFiles::load(&app.config.identities).await.map_err(refuse)?;
-    respond::json(request, &CertificateChain { pem: issue(&files.issuer, &token, &signing)? })
+    let pem = issue(&files, &token, &signing).map_err(refuse)?;
+    respond::json(request, &CertificateChain { pem })
 }
 
 async fn identify(app: &App, request: &ApiRequest, issued: &Issued) -> Result<Token, ApiError> {
@@ -142,9 +143,16 @@ fn signing_request(pem: &str, token_id: &str) -> Result<SigningRequest, ApiError
     SigningRequest::verify(pem, token_id).map_err(|it| ApiError::invalid("signing_request", it))
 }
 
-fn issue(issuer: &Issuer, token: &Token, signing: &SigningRequest) -> Result<String, ApiError> {
-    let grant = issuer::grant(token).ok_or_else(|| "the token is unused".to_owned());
-    grant.and_then(|it| issuer.issue(&it, signing, SystemTime::now())).map_err(ApiError::Internal)
+/// Returns a certificate only if the host could connect with it.
+fn issue(
+    files: &IssuerFiles,
+    token: &Token,
+    signing: &SigningRequest,
+) -> Result<String, TokenRefusal> {
+    let (grant, now) = (issuer::grant(token).ok_or(TokenRefusal::Unknown)?, SystemTime::now());
+    let pem = files.issuer.issue(&grant, signing, now).map_err(TokenRefusal::NoIssuer)?;
+    files.authorities.verify(&pem, now).map_err(|it| TokenRefusal::UnfitIssuer(grant.host, it))?;
+    Ok(pem)
 }
 
 #[cfg(test)]
