@@ -309,18 +309,20 @@ fn parse_invocation(argv: &[String]) -> Result<Invocation, Failure> {
     let command = help::arrange(definition()).no_binary_name(true);
     let to_failure = |error: &clap::Error| flags::failure(error, "");
     let mut matches = command.clone().try_get_matches_from(argv).map_err(|e| to_failure(&e))?;
-    let mut origins = Origins::default();
+    let (mut origins, mut context) = (Origins::default(), None);
     if uses_context(&matches) {
-        let (mut args, from) = client::context::flags(&matches)?;
+        let (mut args, from, name) = client::context::flags(&matches)?;
         if !args.is_empty() {
             args.extend_from_slice(argv);
             matches = command
                 .try_get_matches_from(args)
                 .map_err(|e| with_origin(&from, to_failure(&e)))?;
         }
-        origins = from;
+        (origins, context) = (from, name);
     }
-    let cli = Cli::from_arg_matches(&matches).map_err(|e| with_origin(&origins, to_failure(&e)))?;
+    let cli = Cli::from_arg_matches(&matches);
+    let mut cli = cli.map_err(|e| with_origin(&origins, to_failure(&e)))?;
+    cli.target.active_context = context;
     Ok(Invocation { cli, matches, origins })
 }
 
@@ -342,6 +344,10 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
     }
     let result =
         dispatch(&mut client, cli.output, principal.as_deref(), cli.command, &matches).await;
+    if !matches!(result, Err(Failure::NoLeader(_) | Failure::Unknown(_))) {
+        client.save_members().await;
+    }
+    client.save_addresses();
     result.map_err(|failure| client.suggest_context(failure))
 }
 

@@ -6,11 +6,11 @@ use std::str::FromStr;
 use edge::address::{Address, InvalidAddress};
 use thiserror::Error;
 
-/// The address of a master in the cluster to join, with optional credentials.
+/// The addresses of masters in the cluster to join, with optional credentials.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Join {
-    /// Public address of any master of the cluster.
-    pub address: Address,
+    /// Public addresses of masters of the cluster. One that answers is enough.
+    pub addresses: Vec<Address>,
     /// Whether to use TLS, if the URL has a scheme. Otherwise this master's own setting applies.
     pub is_secure: Option<bool>,
     /// Principal and secret, if the cluster requires authentication.
@@ -26,6 +26,9 @@ pub enum InvalidJoin {
     /// The part before the `@` is not `principal:secret`.
     #[error("expected principal:secret before the '@'")]
     Credential,
+    /// A later address has a scheme or credentials of its own.
+    #[error("expected the scheme and principal:secret only once, before the first address")]
+    Repeated,
     /// The URL has an unsupported scheme or a path.
     #[error("expected http://host:port or https://host:port, without a path")]
     Url,
@@ -35,6 +38,11 @@ pub enum InvalidJoin {
 }
 
 impl Join {
+    /// Returns each address as `host:port`.
+    pub(crate) fn masters(&self) -> Vec<String> {
+        self.addresses.iter().map(ToString::to_string).collect()
+    }
+
     /// Resolves the scheme: from the URL if it has one, otherwise from this master's listener.
     pub(super) fn resolved(self, has_identity: bool) -> Result<Self, InvalidJoin> {
         match self.is_secure.unwrap_or(has_identity) {
@@ -48,6 +56,14 @@ impl FromStr for Join {
     type Err = InvalidJoin;
 
     fn from_str(text: &str) -> Result<Self, InvalidJoin> {
+        // A secret may contain ',' and '@', but not around an address.
+        let ends_address = |part: &str| {
+            part.split_once(',').is_some_and(|(head, _)| head.parse::<Address>().is_ok())
+        };
+        let inner = text.rsplit_once('@').map_or("", |(head, _)| head);
+        if text.matches("://").count() > 1 || inner.split('@').skip(1).any(ends_address) {
+            return Err(InvalidJoin::Repeated);
+        }
         let (is_secure, rest) = match text.split_once("://") {
             None => (None, text),
             Some(("http", rest)) => (Some(false), rest),
@@ -69,15 +85,16 @@ impl FromStr for Join {
                 (Some((principal.to_owned(), secret.to_owned())), address)
             }
         };
-        let address = address.parse().map_err(InvalidJoin::Address)?;
-        Ok(Self { address, is_secure, credential })
+        let addresses = address.split(',').map(|it| it.trim().parse());
+        let addresses = addresses.collect::<Result<_, _>>().map_err(InvalidJoin::Address)?;
+        Ok(Self { addresses, is_secure, credential })
     }
 }
 
 impl fmt::Display for Join {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.is_secure == Some(true) { "https" } else { "http" };
-        write!(f, "{scheme}://{}", self.address)
+        write!(f, "{scheme}://{}", self.masters().join(","))
     }
 }
 
@@ -102,9 +119,10 @@ mod tests {
             ("http://10.0.0.1:5050", "10.0.0.1:5050", None),
             ("m1.example:5050/", "m1.example:5050", None),
             ("http://ops:s3:c@m1:5050", "m1:5050", credential("ops", "s3:c")),
+            ("ops:a@b,c@m1:1, [::1]:2", "m1:1,[::1]:2", credential("ops", "a@b,c")),
         ] {
             let join: Join = text.parse().unwrap();
-            assert_eq!((join.address.to_string().as_str(), &join.credential), (address, &expected));
+            assert_eq!(join.credential, expected);
             assert_eq!(format!("{join:?}"), format!("http://{address}"));
         }
     }
@@ -123,6 +141,9 @@ mod tests {
         for (text, expected) in [
             ("", InvalidJoin::Address(InvalidAddress::NoPort)),
             ("m1", InvalidJoin::Address(InvalidAddress::NoPort)),
+            ("m1:1,", InvalidJoin::Address(InvalidAddress::NoPort)),
+            ("http://m1:1,http://m2:1", InvalidJoin::Repeated),
+            ("ops:x@m1:1,ops:x@m2:1", InvalidJoin::Repeated),
             ("ftp://m1:5050", InvalidJoin::Url),
             ("http://m1:5050/master", InvalidJoin::Url),
             ("ops@m1:5050", InvalidJoin::Credential),

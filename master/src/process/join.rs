@@ -14,6 +14,8 @@ use crate::machine::Replica;
 const DELAY_INITIAL: Duration = Duration::from_millis(200);
 /// Maximum delay between attempts.
 const DELAY_MAX: Duration = Duration::from_secs(5);
+/// The time that an attempt allows for getting past one silent master.
+const SEARCH_PER_MASTER: Duration = Duration::from_secs(4);
 
 /// Retries until this master is a member. Returns at once if it already is one.
 pub(crate) async fn join_cluster(node: Node<Replica>, join: Join, config: &Config) {
@@ -24,13 +26,13 @@ pub(crate) async fn join_cluster(node: Node<Replica>, join: Join, config: &Confi
     let mut delay = DELAY_INITIAL;
     let mut last_reason = None;
     loop {
-        // A new client starts at the address of `--join` again, and has the current certificates.
+        // A new client starts at the addresses of `--join` again, and has the current certificates.
         let attempt = async {
             let client = client(&join, config).map_err(|error| error.to_string())?;
             // The leader connects to this master while adding it, and peer TLS admits only known
             // masters.
             if config.identities.peer.is_some() {
-                node.allow_calls_from([join.address.to_string()]);
+                node.allow_calls_from(join.masters());
                 match client.server().await {
                     Ok(it) => node.allow_calls_from(it.members.into_iter().map(|it| it.peer)),
                     Err(error) => tracing::debug!(%error, "cannot list the cluster's members"),
@@ -80,5 +82,7 @@ async fn replace(client: &Client, change: ReplaceMember) -> Result<(), client::E
 fn client(join: &Join, config: &Config) -> Result<Client, ConfigError> {
     let tls = config.identities.public.as_ref().filter(|_| join.is_secure == Some(true));
     let login = join.credential.clone().map(|(principal, secret)| Credential { principal, secret });
-    Ok(Client::new([join.address.to_string()], login, tls)?.with_deadline(Duration::ZERO))
+    let deadline = join.addresses.iter().skip(1).map(|_| SEARCH_PER_MASTER).sum();
+    let client = Client::new(join.masters(), login, tls)?;
+    Ok(client.with_deadline(deadline).with_retry_delay(DELAY_INITIAL))
 }

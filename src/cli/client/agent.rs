@@ -30,6 +30,7 @@ pub(crate) struct AgentSettings {
 #[derive(Debug, Clone)]
 pub(crate) struct AgentClient {
     transport: Transport,
+    address: String,
     /// Scheme and address.
     base: String,
 }
@@ -52,7 +53,7 @@ impl Client {
         } else {
             transport.url(address, "")
         };
-        AgentClient { transport, base }
+        AgentClient { transport, address: address.to_owned(), base }
     }
 }
 
@@ -64,6 +65,8 @@ impl AgentClient {
 
     /// Sends a request and returns its response if the status is a success.
     pub(crate) async fn send(&self, request: RequestBuilder) -> Result<Response, Failure> {
+        // The connect timeout must not cover the lookup. If that fails, so does the request.
+        drop(tls::connect::resolve(&self.address).await);
         self.check(request.send().await.map_err(|error| self.failure(&error))?).await
     }
 

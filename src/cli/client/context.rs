@@ -106,20 +106,25 @@ impl File {
 }
 
 /// Returns the path of the config file, which may not exist.
-fn path() -> Result<PathBuf, Failure> {
-    // The XDG specification says to ignore a relative path.
-    let given = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from);
-    let folder = given.filter(|folder| folder.is_absolute());
-    let folder = folder.or_else(|| std::env::home_dir().map(|home| home.join(".config")));
-    let folder = folder.ok_or_else(|| {
+pub(super) fn path() -> Result<PathBuf, Failure> {
+    let folder = folder("XDG_CONFIG_HOME", ".config").ok_or_else(|| {
         Failure::Usage("contexts need a home directory: set HOME or XDG_CONFIG_HOME".to_owned())
     })?;
-    Ok(folder.join("holdfast").join("config.toml"))
+    Ok(folder.join("config.toml"))
+}
+
+/// Returns our folder in the XDG directory that `variable` names, or else in `~/{default}`.
+pub(super) fn folder(variable: &str, default: &str) -> Option<PathBuf> {
+    // The XDG specification says to ignore a relative path.
+    let given = std::env::var_os(variable).map(PathBuf::from).filter(|it| it.is_absolute());
+    Some(given.or_else(|| Some(std::env::home_dir()?.join(default)))?.join("holdfast"))
 }
 
 /// Returns the active context's flags as arguments, with their origins, omitting flags that are
-/// already on the command line.
-pub(crate) fn flags(matches: &ArgMatches) -> Result<(Vec<String>, Origins), Failure> {
+/// already on the command line. Also returns its name, if the masters are its own.
+pub(crate) fn flags(
+    matches: &ArgMatches,
+) -> Result<(Vec<String>, Origins, Option<String>), Failure> {
     let named = matches.get_one::<String>("context").filter(|name| !name.is_empty());
     let is_explicit = is_on_command_line(matches, "context");
     if matches.value_source("master") != Some(ValueSource::DefaultValue) && !is_explicit {
@@ -145,7 +150,8 @@ pub(crate) fn flags(matches: &ArgMatches) -> Result<(Vec<String>, Origins), Fail
         origins.add(flag, origin);
         args.extend(values.iter().map(|value| format!("--{flag}={value}")));
     }
-    Ok((args, origins))
+    let has_masters = args.iter().any(|it| it.starts_with("--master="));
+    Ok((args, origins, has_masters.then(|| name.to_owned())))
 }
 
 /// Says how to use the saved contexts, if neither a context nor `--master` has chosen the masters.

@@ -28,8 +28,7 @@ pub(crate) fn of_call(error: Error, masters: &[String]) -> Failure {
     match error {
         Error::Refused(response) => failure(response.status, &response.body),
         Error::Unavailable(Cause::Status(it))
-            if it.status == StatusCode::SERVICE_UNAVAILABLE
-                && !it.message().starts_with(NO_LEADER) =>
+            if matches!(it.status.as_u16(), 500 | 503) && !it.message().starts_with(NO_LEADER) =>
         {
             Failure::Refused(of_response(&it))
         }

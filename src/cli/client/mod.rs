@@ -3,6 +3,7 @@
 //! every key that a master of any version sends.
 //!
 //! - `target.rs`, `context.rs`: connection flags and saved contexts
+//! - `learned.rs`: members and addresses that are kept between commands
 //! - `call.rs`: calls of Mesos' operator API
 //! - `agent.rs`: logs, exec and volume data on an agent's port
 //! - `stale.rs`: reads without a leader
@@ -12,6 +13,7 @@ pub(super) mod agent;
 pub(super) mod call;
 pub(super) mod context;
 pub(super) mod error;
+pub(super) mod learned;
 mod stale;
 pub(super) mod target;
 
@@ -58,6 +60,9 @@ pub(crate) struct Client {
     is_interactive: bool,
     /// Names the saved contexts that are not in use.
     pub(super) context_hint: Option<String>,
+    /// The context that has named the masters.
+    context: Option<String>,
+    learned: learned::Masters,
 }
 
 impl Client {
@@ -69,9 +74,19 @@ impl Client {
     ) -> Result<Self, Failure> {
         let api = ::client::Client::new(masters, credential, tls);
         let api = api.map_err(error::of_config)?.with_deadline(LEADER_TIMEOUT);
-        let is_interactive = std::io::stderr().is_terminal();
-        let agents = agent::AgentSettings::default();
-        Ok(Self { api, agents, leader: None, is_interactive, context_hint: None })
+        Ok(Self { is_interactive: std::io::stderr().is_terminal(), ..Self::quiet(api) })
+    }
+
+    fn quiet(api: ::client::Client) -> Self {
+        Self {
+            learned: learned::Masters::load(None, api.masters()),
+            api,
+            agents: agent::AgentSettings::default(),
+            leader: None,
+            is_interactive: false,
+            context_hint: None,
+            context: None,
+        }
     }
 
     /// Returns the configured masters, followed by the discovered ones.
@@ -263,9 +278,16 @@ impl Client {
         if self.leader.as_ref().is_some_and(|(known, _)| *known == address) {
             return;
         }
-        let server = self.probe(&address, routes::get_server()).await;
-        let new = server.map_or_else(|_| address.clone(), |server| server.id.to_string());
-        if let Some((_, old)) = self.leader.replace((address, new.clone())) {
+        // Behind a load balancer, the leader's own address may be unreachable.
+        let asked = self.api.last_address().unwrap_or_default();
+        let id =
+            self.probe(&asked, routes::get_server()).await.ok().map(|server| {
+                server.leader.as_ref().map_or(server.id, |leader| leader.id).to_string()
+            });
+        let new = id.unwrap_or_else(|| address.clone());
+        if let Some((_, old)) = self.leader.replace((address, new.clone()))
+            && old != new
+        {
             let message =
                 format!("leader changed {old}→{new}, resumed after {} ms", elapsed.as_millis());
             // A closed terminal is not an error.

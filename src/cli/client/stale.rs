@@ -33,8 +33,7 @@ impl Client {
     }
 
     fn with_api(&self, api: ::client::Client) -> Self {
-        let (api, agents) = (api.with_deadline(LEADER_TIMEOUT), self.agents.clone());
-        Self { api, agents, leader: None, is_interactive: false, context_hint: None }
+        Self { agents: self.agents.clone(), ..Self::quiet(api.with_deadline(LEADER_TIMEOUT)) }
     }
 
     /// Returns the highest applied index of the masters that answer, and a client of that master.

@@ -6,6 +6,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
 use tls::{ClientAuth, FileKind, Files, Tls};
 
+use super::learned::Masters;
 use super::{Client, Credential};
 use crate::exit::Failure;
 
@@ -45,6 +46,9 @@ pub(crate) struct Target {
     /// Connect to agents without TLS although the masters use it
     #[arg(long, global = true, env = "HOLDFAST_AGENT_PLAINTEXT")]
     agent_plaintext: bool,
+    /// The context that `master` came from.
+    #[arg(skip)]
+    pub(crate) active_context: Option<String>,
 }
 
 impl Target {
@@ -53,7 +57,10 @@ impl Target {
         let credential = self.credential(matches)?;
         let known = credential.as_ref().map(|credential| credential.principal.clone());
         let principal = known.or_else(|| self.principal.clone());
-        let mut client = Client::new(self.master.clone(), credential, self.tls()?.as_ref())?;
+        let masters = Masters::load(self.active_context.as_deref(), &self.master);
+        let mut client = Client::new(masters.addresses(), credential, self.tls()?.as_ref())?;
+        (client.context, client.learned) = (self.active_context.clone(), masters);
+        client.restore_addresses();
         let credential =
             self.agent_credential.as_deref().map(::agent::config::read_credential).transpose();
         client.agents.credential = credential.map_err(|error| Failure::Usage(error.to_string()))?;

@@ -10,6 +10,7 @@ use serde_json::{Map, Value, json};
 use toml_edit::{Array, DocumentMut, Item, Table, value};
 
 use crate::cli::client::context::{CONTEXTS, CURRENT, FLAGS, File};
+use crate::cli::client::learned;
 use crate::cli::client::target::{id, is_on_command_line};
 use crate::cli::listing::Listing;
 use crate::cli::output::{Output, print, print_data, print_line, table, text};
@@ -91,6 +92,7 @@ pub(crate) fn run(output: Output, command: Command, matches: &ArgMatches) -> Res
                 document.remove(CURRENT);
             }
             write(&file.path, &document)?;
+            learned::forget(&name);
             for path in embedded_paths(&file, &name).iter().flatten().filter(|it| it.exists()) {
                 fs::remove_file(path)
                     .map_err(|error| Failure::Refused(format!("{}: {error}", path.display())))?;
@@ -112,6 +114,7 @@ fn save(file: &File, new: Vec<(String, Table)>) -> Result<(), Failure> {
     let mut names = Vec::new();
     for (name, context) in new {
         contexts[name.as_str()] = Item::Table(context);
+        learned::forget(&name);
         names.push(name);
     }
     write(&file.path, &document)?;

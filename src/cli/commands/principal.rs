@@ -101,7 +101,8 @@ pub(crate) async fn run(
         }
     };
     // Built first, because a failure after the change would lose the secret.
-    let mut context = json!({"master": client.masters(), "principal": principal, SECRET: secret});
+    let masters = client.lasting_masters().await;
+    let mut context = json!({"master": masters, "principal": principal, SECRET: secret});
     if let Some(certificates) = authority(matches)? {
         context[CA_DATA] = certificates.into();
     }

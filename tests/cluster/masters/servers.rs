@@ -283,3 +283,30 @@ async fn replacing_the_only_voter_fails_and_blocks_no_later_change() {
     }
     assert_success(&server(&dev, &["promote", "1"]));
 }
+
+#[tokio::test]
+async fn join_passes_a_dead_master_and_a_context_follows_the_members() {
+    let dev = DevCluster::start(1, 0);
+    let [[old, _], [new, _], [dead, _]] = [1, 2, 3].map(|id| addresses(&dev, id));
+    let run = |line: &str| {
+        let mut command = crate::support::harness::command(&line.split(' ').collect::<Vec<_>>());
+        let output = command.env("XDG_CONFIG_HOME", dev.dir()).output().unwrap();
+        assert_success(&output);
+        String::from_utf8(output.stdout).unwrap()
+    };
+    run(&format!("context set c --master {old}"));
+    let cluster = format!("{dead},{old}");
+    let _new = start(&dev, "m2", &["master", "--id=2", "--listen", &new, "--join", &cluster]);
+    retry_until_success(&dev, &["promote", "2"]).await;
+    // Learning has a time limit, which a busy machine may exceed.
+    wait::until("the saved members", DEADLINE, async || {
+        run("--context c service list");
+        let saved = std::fs::read_to_string(dev.dir().join("holdfast/members.json")).unwrap();
+        saved.contains(&new).then_some(()).ok_or(saved)
+    })
+    .await
+    .unwrap();
+    retry_until_success(&dev, &["remove", "1", "--yes"]).await;
+    dev.cluster.stop_members(&[Member::Master(0)]).await.unwrap();
+    assert!(run("--context c server list").contains(&new));
+}

@@ -1,0 +1,192 @@
+//! Keeps two things between commands: the members of each context's cluster, and the IP addresses
+//! of the masters. Commands work without either file, so errors are ignored.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use schema::routes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::{Client, context};
+
+/// The longest time that listing the members adds to a command.
+const LIST_TIMEOUT: Duration = Duration::from_millis(700);
+/// Maximum number of entries in a file. A full one starts afresh.
+const ENTRIES_MAX: usize = 256;
+
+/// The masters of one context.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Masters {
+    configured: Vec<String>,
+    members: Vec<String>,
+    /// Configured addresses of former members, which `status` and `doctor` would report as down.
+    retired: Vec<String>,
+}
+
+impl Masters {
+    /// Adds what a context has learned, unless its addresses have been edited since.
+    pub(super) fn load(context: Option<&str>, configured: &[String]) -> Self {
+        let saved = context.and_then(|name| read::<Self>(&members_path()?).remove(name));
+        let saved = saved.filter(|it| it.configured == configured);
+        saved.unwrap_or_else(|| Self { configured: configured.to_vec(), ..Self::default() })
+    }
+
+    /// Returns the addresses in the order in which to try them.
+    pub(super) fn addresses(&self) -> Vec<String> {
+        let is_new = |member: &&String| self.configured.iter().all(|it| bare(it) != *member);
+        let mut all = self.configured.clone();
+        all.extend(self.members.iter().filter(is_new).cloned());
+        all.retain(|it| !self.retired.contains(it));
+        all
+    }
+
+    /// Takes each member's address, if the leader knows it.
+    fn update(&mut self, listed: &[Option<String>]) {
+        let mut members: Vec<String> = listed.iter().flatten().cloned().collect();
+        let has = |list: &[String], address: &str| list.iter().any(|it| it == bare(address));
+        // The masters behind a load balancer or a shared name may be unreachable from here.
+        let is_shared = matches!(&self.configured[..], [only] if !has(&members, only));
+        let advertise_one = (1..members.len()).any(|at| members[..at].contains(&members[at]));
+        if members.is_empty() || advertise_one || is_shared && self.members.is_empty() {
+            return;
+        }
+        if listed.contains(&None) {
+            self.members.retain(|it| !members.contains(it));
+            members.append(&mut self.members);
+        }
+        let has_left = |it: &&String| {
+            (has(&self.members, it) || self.retired.contains(it)) && !has(&members, it)
+        };
+        self.retired = self.configured.iter().filter(has_left).cloned().collect();
+        self.members = members;
+    }
+}
+
+/// Returns the `host:port` of a value of `--master`.
+fn bare(master: &str) -> &str {
+    master.split_once("://").map_or(master, |(_, rest)| rest).trim().trim_end_matches('/')
+}
+
+impl Client {
+    /// Returns the masters for a new context of the same cluster.
+    pub(crate) async fn lasting_masters(&self) -> Vec<String> {
+        let mut masters = self.learned.clone();
+        masters.update(&self.members().await);
+        masters.addresses().iter().map(|it| bare(it).to_owned()).collect()
+    }
+
+    /// Saves the members for the context in use, if the command has called the cluster.
+    pub(crate) async fn save_members(&mut self) {
+        let context = self.context.clone().filter(|_| self.api.leader().is_some());
+        let Some((name, path)) = context.zip(members_path()) else { return };
+        let members = self.members().await;
+        self.learned.update(&members);
+        edit(&path, |all| drop(all.insert(name, self.learned.clone())));
+    }
+
+    async fn members(&self) -> Vec<Option<String>> {
+        let listing = Box::pin(self.api.call(routes::list_servers()).send());
+        let Ok(Ok(members)) = tokio::time::timeout(LIST_TIMEOUT, listing).await else {
+            return Vec::new();
+        };
+        // A malformed address would make every later command fail.
+        let is_valid = |it: &String| {
+            let transport = self.api.transport().clone();
+            ::client::Client::with_transport(std::slice::from_ref(it), transport).is_ok()
+        };
+        members.into_iter().map(|it| it.advertise.filter(is_valid)).collect()
+    }
+
+    /// Lets this command start without waiting for a silent name server.
+    pub(super) fn restore_addresses(&self) {
+        let Some(path) = self.addresses_path() else { return };
+        for (master, saved) in read::<Vec<IpAddr>>(&path) {
+            tls::connect::restore(&master, &saved);
+        }
+    }
+
+    /// Saves the addresses of the masters that have host names.
+    pub(crate) fn save_addresses(&self) {
+        let Some(path) = self.addresses_path() else { return };
+        let masters = self.masters().iter().cloned().chain(self.api.last_address());
+        let found = masters.map(|it| (it.clone(), tls::connect::cached(&it)));
+        edit(&path, |all| all.extend(found.filter(|(_, addresses)| !addresses.is_empty())));
+    }
+
+    /// Without TLS, an outdated address could lead a command to another cluster.
+    fn addresses_path(&self) -> Option<PathBuf> {
+        let is_secure = self.api.transport().url("", "").starts_with("https");
+        let folder = context::folder("XDG_CACHE_HOME", ".cache").filter(|_| is_secure)?;
+        Some(folder.join("addresses.json"))
+    }
+}
+
+/// Drops the members of a context that is replaced or removed.
+pub(crate) fn forget(context: &str) {
+    if let Some(path) = members_path() {
+        edit::<Masters>(&path, |all| drop(all.remove(context)));
+    }
+}
+
+fn members_path() -> Option<PathBuf> {
+    Some(context::path().ok()?.with_file_name("members.json"))
+}
+
+fn read<T: DeserializeOwned>(path: &Path) -> BTreeMap<String, T> {
+    serde_json::from_str(&edge::input::read_file(path).unwrap_or_default()).unwrap_or_default()
+}
+
+/// Replaces a file if it changes. The rename keeps concurrent commands from reading half of it.
+fn edit<T>(path: &Path, change: impl FnOnce(&mut BTreeMap<String, T>))
+where
+    T: Clone + PartialEq + Serialize + DeserializeOwned,
+{
+    let old = read::<T>(path);
+    let mut new = old.clone();
+    change(&mut new);
+    if new == old {
+        return;
+    }
+    if new.len() > ENTRIES_MAX {
+        new.retain(|key, _| !old.contains_key(key));
+    }
+    let temporary = path.with_extension(std::process::id().to_string());
+    let written = fs::create_dir_all(path.with_file_name(""))
+        .and_then(|()| fs::write(&temporary, serde_json::to_vec(&new)?))
+        .and_then(|()| fs::rename(&temporary, path));
+    if let Err(error) = written {
+        tracing::debug!(path = %path.display(), %error, "cannot save the masters' addresses");
+        drop(fs::remove_file(temporary));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_are_followed_and_other_addresses_kept() {
+        let list = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
+        for (configured, history, expected) in [
+            ("b", "a b c", "b a c"),
+            ("https://a/", "a b, ", "https://a/ b"),
+            ("a", "a b c, b c d, d e f", "d e f"),
+            ("a b", "a b, b c, a c", "a c"),
+            ("a b", "a b, ? b c", "a b c"),
+            ("shared", "shared shared, a b", "shared"),
+            ("balancer", "a b c, d e f", "balancer"),
+            ("balancer a", "a b, b c", "balancer b c"),
+        ] {
+            let mut masters = Masters::load(None, &list(configured));
+            for members in history.split(',') {
+                let listed = list(members).into_iter().map(|it| (it != "?").then_some(it));
+                masters.update(&listed.collect::<Vec<_>>());
+            }
+            assert_eq!(masters.addresses(), list(expected), "{configured}: {history}");
+        }
+    }
+}
