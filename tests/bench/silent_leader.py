@@ -1,6 +1,11 @@
 """Drops the leader's packets in a cluster on separate hosts, and measures how soon each part follows
-the next leader. Start it with `tests/workloads/run HOLDFAST silent-leader [ROUNDS]`. With
-`killed-leader`, the leader's process gets SIGKILL instead."""
+the next leader. Start it with `tests/workloads/run HOLDFAST silent-leader [ROUNDS]`. Its variants are:
+
+- `killed-leader`: the leader's process gets SIGKILL instead.
+- `dead-name-server`: hosts have names, and the first of two name servers goes silent after the setup.
+- `filtered-ipv6`: hosts have names, each with a preferred IPv6 address that never answers.
+- `young-leader`: the leader has taken over one second before it goes silent.
+"""
 
 import base64
 import json
@@ -24,6 +29,7 @@ import hosts
 INTERVAL_SECONDS = 2
 # They crash in turn, so that each has run for long enough to restart without backoff.
 INSTANCES = 6
+NAME_SERVERS = ["192.0.2.252", "192.0.2.253"]
 TITLES = ["Next write", "Call confirmed by an agent", "Crashed instance runs again", "Next event"]
 
 
@@ -32,6 +38,8 @@ class Master:
 
     def __init__(self, host: str) -> None:
         context = ssl.create_default_context(cafile=os.environ["HOLDFAST_TLS_CA"])
+        # The observer uses addresses, also if the certificates have names.
+        context.check_hostname = False
         self.login = json.loads(Path(os.environ["HOLDFAST_CREDENTIAL"]).read_text())
         self.connection = HTTPSConnection(host, 5050, context=context, timeout=hosts.DEADLINE)
         self.connection.connect()
@@ -72,6 +80,36 @@ def instances() -> set[int]:
             if Path("/proc", pid, "cmdline").read_bytes() == b"sleep\0infinity\0":
                 found.add(int(pid))
     return found
+
+
+def create_with_names(has_ipv6: bool) -> int:
+    """Starts two name servers and a cluster that uses them. Returns the first server's pid."""
+    numbers = {host: host.rpartition(".")[2] for host in hosts.MASTERS + hosts.AGENTS}
+    hosts.NAMES.update({host: f"host{number}.bench.test" for host, number in numbers.items()})
+    options = ["-C/dev/null", "-uroot", "--no-resolv", "--no-hosts", "--local=/#/", "--bind-interfaces"]
+    for host, number in numbers.items():
+        options.append(f"--host-record={hosts.name(host)},{host}" + f",2001:db8:1::{number}" * has_ipv6)
+    for server in NAME_SERVERS:
+        hosts.shell(f"ip link set lo up; ip addr add {server}/32 dev lo")
+        hosts.output("dnsmasq", *options, f"--listen-address={server}", f"--pid-file={Path.cwd()}/{server}.pid")
+
+    def filter_ipv6(ip: str, link: str, number: str) -> None:
+        """Routes the names' IPv6 addresses to a gateway that does not exist."""
+        hosts.shell(f"""
+            {ip} addr replace 2001:db8::{number}/64 dev {link} nodad
+            {ip} neigh replace 2001:db8::ffff lladdr 02:00:00:00:00:ff dev {link}
+            {ip} route replace 2001:db8:1::/64 via 2001:db8::ffff""")
+
+    def prepare(host: str) -> None:
+        if host == hosts.MASTERS[0]:
+            for file in "client.conf", "host.conf":
+                Path(file).write_text("".join(f"nameserver {server}\n" for server in NAME_SERVERS))
+        if has_ipv6:
+            filter_ipv6("ip", "br0", "254")
+            filter_ipv6(f"ip -n {host}", "eth0", numbers[host])
+
+    hosts.create(prepare)
+    return int(Path(f"{NAME_SERVERS[0]}.pid").read_text())
 
 
 def deploy() -> None:
@@ -123,16 +161,31 @@ def term() -> int:
 def main(folder: str, name: str, rounds: str = "20") -> None:
     os.chdir(folder)
     del hosts.AGENTS[2:]
-    hosts.create()
+    os.environ["XDG_CACHE_HOME"] = f"{folder}/cache"
+    if name in ("dead-name-server", "filtered-ipv6"):
+        name_server = create_with_names(name == "filtered-ipv6")
+    else:
+        hosts.create()
     deploy()
     agent, first_term = hosts.query("agent list")[0]["id"], term()
     with open("events", "w") as events:
         subprocess.Popen(["./holdfast", "events", "-o", "json"], stdout=events)
     time_of(lambda: Master(hosts.leader()).reserves(agent, "bench") and Path("events").read_text(), 0.1)
+    if name == "dead-name-server":
+        # The masters look up a new agent's name within about a second.
+        time.sleep(INTERVAL_SECONDS)
+        os.kill(name_server, signal.SIGSTOP)
     results, written_at = [], time.monotonic()
     # Round 0 only provides the failover that precedes round 1.
     for number in range(int(rounds) + 1):
-        begin, times = measure(agent, f"round{number}", written_at + INTERVAL_SECONDS, name == "killed-leader")
+        due = written_at + INTERVAL_SECONDS
+        if name == "young-leader":
+            time.sleep(max(0, due - time.monotonic()))
+            hosts.until(lambda: hosts.holdfast("server transfer-leader"))
+            written_at = time.monotonic()
+            # The transfer's term is not one of a failover.
+            due, first_term = written_at + 1, first_term + 1
+        begin, times = measure(agent, f"round{number}", due, name == "killed-leader")
         results.append([round((at - begin) * 1000) for at in times])
         print(f"round {number}, after {begin - written_at:.1f} s: {results[-1]} ms", file=sys.stderr)
         written_at = times[0]

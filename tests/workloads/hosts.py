@@ -10,6 +10,8 @@ from pathlib import Path
 
 MASTERS = [f"192.0.2.{number}" for number in (1, 2, 3)]
 AGENTS = [f"192.0.2.{number}" for number in range(11, 17)]
+# The hosts that the cluster knows by a name.
+NAMES = {}
 # Ends a run that hangs. No step should come near it.
 DEADLINE = int(os.environ.get("DEADLINE", "300"))
 
@@ -54,11 +56,16 @@ def shell(script):
     output("sh", "-ec", script)
 
 
-def create():
-    """Writes the configuration, and starts all hosts."""
-    holdfast(f"init --in-place --out cluster --masters {','.join(MASTERS)} --agents {','.join(AGENTS)}")
+def name(host):
+    return NAMES.get(host, host)
+
+
+def create(prepare=lambda host: None):
+    """Writes the configuration, and starts all hosts. `prepare` runs before each one boots."""
+    masters, agents = (",".join(map(name, group)) for group in (MASTERS, AGENTS))
+    holdfast(f"init --in-place --out cluster --masters {masters} --agents {agents}")
     os.environ.update(
-        HOLDFAST_MASTER=",".join(f"{host}:5050" for host in MASTERS),
+        HOLDFAST_MASTER=",".join(f"{name(host)}:5050" for host in MASTERS),
         HOLDFAST_CREDENTIAL="cluster/clients/operator.json",
         HOLDFAST_TLS_CA="cluster/clients/ca.pem",
     )
@@ -72,6 +79,7 @@ def create():
         ip addr add 192.0.2.254/24 dev br0""")
     for host in MASTERS + AGENTS:
         connect(host)
+        prepare(host)
         boot(host)
     until(lambda: require(len(query("agent list")) == len(AGENTS), "agents are missing"))
 
@@ -85,7 +93,7 @@ def connect(host):
 
 def boot(host):
     kind = "master" if host in MASTERS else "agent"
-    line = f"./holdfast {kind} --config cluster/hosts/{host}/{kind}.toml"
+    line = f"./holdfast {kind} --config cluster/hosts/{name(host)}/{kind}.toml"
     if kind == "agent":
         line += " --isolation auto"
         line += f" --dns-listen {host}:53 --cgroups-root workloads-{Path.cwd().suffix[1:]}"
