@@ -68,6 +68,12 @@ impl Stream {
         crate::join::Issued::from_der(self.certificate()?)
     }
 
+    /// Returns whether the peer's certificate names `host`.
+    #[must_use]
+    pub fn names_host(&self, host: &str) -> bool {
+        self.certificate().is_some_and(|certificate| crate::names_host(certificate, host))
+    }
+
     /// Returns the peer's verified certificate.
     pub(crate) fn certificate(&self) -> Option<&CertificateDer<'static>> {
         match &self.0 {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use http::header::AUTHORIZATION;
 use parking_lot::Mutex;
-use resources::types::id::{Principal, Term};
+use resources::types::id::{OperationId, Principal, Term};
 use tokio::sync::Notify;
 
 use super::render::feed::Feed;
@@ -17,11 +17,13 @@ use super::request::ApiRequest;
 use super::request::audit_buffer::AuditBuffer;
 use super::request::elections::Elections;
 use super::request::error::ApiError;
+use super::request::forward::{self, Forwarder};
 use super::request::redirect::{self, LeaderLocation, LeaderWatch};
 use super::request::tickets::Tickets;
 use crate::auth::{Realm, Revocation, Viewer};
 use crate::config::Config;
 use crate::diagnostics::SnapshotReport;
+use crate::fitness::Monitor;
 use crate::keyring::Keyring;
 use crate::leader::{Consistency, Handle, ReadFailure, View};
 use crate::metrics::Counters;
@@ -33,7 +35,11 @@ pub(crate) struct App {
     pub(super) handle: Handle,
     pub(super) config: Arc<Config>,
     pub(super) leader_watch: LeaderWatch,
+    pub(super) forwarder: Forwarder,
     pub(super) elections: Elections,
+    pub(super) fitness: Monitor,
+    /// The last term in which this master was ready for a drill's fault.
+    pub(super) settled_term: Mutex<Option<Term>>,
     pub(super) counters: Counters,
     pub(super) feed: Feed,
     pub(super) services: ServiceReports,
@@ -62,10 +68,16 @@ impl App {
     pub(crate) fn new(handle: Handle, config: Arc<Config>) -> Self {
         Self {
             leader_watch: LeaderWatch::new(handle.leadership_changes()),
+            forwarder: Forwarder::new(
+                handle.leadership_changes(),
+                config.identities.public.clone(),
+            ),
+            fitness: Monitor::new(handle.clone()),
             feed: Feed::new(handle.clone(), config.subscribers_max),
             handle,
             config,
             elections: Elections::default(),
+            settled_term: Mutex::default(),
             counters: Counters::default(),
             services: ServiceReports::default(),
             audit_buffer: Arc::default(),
@@ -126,6 +138,20 @@ impl App {
     /// Reads the keys for secrets.
     pub(super) async fn keyring(&self) -> Keyring {
         Keyring::load(self.config.secrets_key.as_ref()).await
+    }
+
+    /// Checks this master's keys against its own copy of the state.
+    pub(super) async fn secret_keys(&self) -> schema::SecretKeys {
+        let (keys, view) = (self.keyring().await, self.handle.view(Consistency::Stale).await);
+        let mut secrets = view.iter().flat_map(|view| view.state.secrets().versions()).peekable();
+        let needs_keys = self.config.secrets_key.is_some() || secrets.peek().is_some();
+        let error = keys.check(secrets).err().filter(|_| needs_keys);
+        schema::SecretKeys { key_ids: keys.ids().cloned().collect(), error }
+    }
+
+    /// Waits up to 8 s for recent evidence that every voter could lead.
+    pub(crate) async fn check_fitness(&self) -> Result<(), String> {
+        Box::pin(self.fitness.check()).await
     }
 
     /// Returns the caller's read permissions.
@@ -190,6 +216,16 @@ impl App {
     /// Locates the leader for a read, ignoring this master's own `failed_term`.
     pub(super) async fn locate_leader(&self, failed_term: Option<Term>) -> LeaderLocation {
         self.leader_watch.locate_for_read(failed_term, self.handle.handover_deadline()).await
+    }
+
+    /// Returns the error for a call that this master has started and its successor completes. A
+    /// master that forwards takes a redirect to mean that the call was not executed.
+    pub(super) fn handed_over_error(&self, request: &ApiRequest, id: OperationId) -> ApiError {
+        let forwards = self.config.forwards_to_leader || forward::is_forwarded(request.headers());
+        if forwards && !request.headers().contains_key("idempotency-key") {
+            return ApiError::OutcomeUnknown { operation_id: Some(id) };
+        }
+        self.not_leader_error(request)
     }
 
     /// Returns a redirect to the leader, or 503 if there is no other leader to redirect to.

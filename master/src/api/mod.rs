@@ -17,7 +17,7 @@
 //! Below the endpoints, lowest first. Each imports only those before it:
 //!
 //! - `dns.rs`: resolves advertised host names
-//! - `request/`: routing, options, redirects, errors and the audit of rejected requests
+//! - `request/`: routing, options, redirects, forwarding, errors and the audit of rejections
 //! - `render/`: response bodies
 //! - `app.rs`: the state that all handlers share
 //! - `write/`: admission and execution of mutating calls
@@ -41,6 +41,7 @@ mod write;
 pub(crate) mod zk;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use axum::response::Response;
 use http::HeaderName;
@@ -64,7 +65,7 @@ use self::render::v1_messages::rules;
 use self::request::error::{ApiError, ErrorFormat};
 use self::request::redirect::LeaderLocation;
 use self::request::route::{self, Entry, MemberCall, Mesos, Target};
-use self::request::{ApiRequest, staleness};
+use self::request::{ApiRequest, forward, staleness};
 use self::services::backups;
 use self::services::write::Change;
 use self::services::{drains, secrets};
@@ -83,7 +84,7 @@ type Outcome = Result<Response, ApiError>;
 async fn handle_request(app: &App, mut request: ApiRequest) -> Response {
     let error_format = ErrorFormat::of(request.headers());
     let revocation = app.revocation(request.headers());
-    let outcome = dispatch(app, &mut request).await;
+    let outcome = dispatch_or_forward(app, &mut request).await;
     app.audit_buffer.record(&request, outcome.as_ref().err());
     request.discard().await;
     auth::Revocation::limit(revocation, finish(app, error_format, outcome))
@@ -100,10 +101,35 @@ fn finish(app: &App, error_format: ErrorFormat, outcome: Outcome) -> Response {
         failure.into_response(error_format)
     });
     if let Some(term) = app.leader_watch.term() {
-        response.headers_mut().insert(const { HeaderName::from_static(TERM) }, term.0.into());
+        // A forwarded response keeps the term of the leader that made it.
+        let name = const { HeaderName::from_static(TERM) };
+        response.headers_mut().entry(name).or_insert_with(|| term.0.into());
     }
     app.counters.count(response.status());
     response
+}
+
+/// Dispatches a request. With `--forward-to-leader`, the leader's response replaces a redirect.
+async fn dispatch_or_forward(app: &App, request: &mut ApiRequest) -> Outcome {
+    let mut attempts = forward::Attempts::default();
+    loop {
+        let outcome = dispatch(app, request).await;
+        let forwards =
+            app.config.forwards_to_leader && matches!(outcome, Err(ApiError::Redirect { .. }));
+        let Some(target) = forwards.then(|| forward::target(request)).flatten() else {
+            return attempts.conclude(outcome);
+        };
+        if target == Target::Own(Route::OperatorCall) {
+            // The type tells reads and streams from writes. The leader refuses a malformed call.
+            request.call = operator::decode(request).await.ok();
+        }
+        let sent = Box::pin(app.forwarder.send(request, target, &mut attempts)).await;
+        if let Some(outcome) = sent.transpose() {
+            // The leader audits what it answers.
+            request.is_audited.fetch_or(outcome.is_ok(), Ordering::Relaxed);
+            return attempts.conclude(outcome);
+        }
+    }
 }
 
 async fn dispatch(app: &App, request: &mut ApiRequest) -> Outcome {
@@ -178,6 +204,7 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         }
         Route::GetDiagnostics => reader.state(&|it| overview::diagnostics(app, it, request)).await,
         Route::ListElections => respond::json(request, &app.elections.list()),
+        Route::GetFitness => servers::fitness(app, request).await,
         Route::ListServers => servers::list(app, request),
         Route::AddServer => servers::change(app, request, MemberCall::Add).await,
         Route::PromoteServer => servers::change(app, request, MemberCall::Promote).await,
@@ -256,7 +283,7 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::ListSecrets => reader.state(&|it| secrets::list(app, it.view, request)).await,
         Route::SetSecret => Box::pin(secrets::set(app, request)).await,
         Route::DeleteSecret => Box::pin(secrets::delete(app, request, id)).await,
-        Route::GetSecretKeys => respond::json(request, &secrets::keys(app).await),
+        Route::GetSecretKeys => respond::json(request, &app.secret_keys().await),
         Route::RekeySecrets => Box::pin(secrets::rekey(app, request)).await,
         Route::CheckPermission => reader.state(&|_| acls::check_permission(app, request)).await,
         Route::ListAuditRecords => audit::list(app, request).await,

@@ -38,8 +38,8 @@ pub struct Flags {
     /// Peer addresses of the initial members; one entry makes a one-master cluster
     #[arg(long, value_name = "1=HOST:PORT,…")]
     pub peers: Option<String>,
-    /// Join the cluster of this master as a learner, instead of using --peers
-    #[arg(long, value_name = "[PRINCIPAL:SECRET@]HOST:PORT")]
+    /// Join the cluster of these masters as a learner, instead of using --peers
+    #[arg(long, value_name = "[PRINCIPAL:SECRET@]HOST:PORT,…")]
     pub join: Option<String>,
     /// After --join, become a voter in place of the master with this id
     #[arg(long, value_name = "ID", requires = "join")]
@@ -101,6 +101,10 @@ pub struct Flags {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_value = "true", default_missing_value = "true", action = clap::ArgAction::Set)]
     pub web_ui: bool,
+    /// As a follower, forward operator calls to the leader instead of redirecting them
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_value = "false", default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub forward_to_leader: bool,
     /// Time between heartbeats of the leader
     #[arg(long, value_name = "DURATION", default_value = "100ms", value_parser = duration)]
     pub heartbeat_interval: Duration,

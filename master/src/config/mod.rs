@@ -100,6 +100,8 @@ pub struct Config {
     pub whitelist: Option<BTreeSet<Role>>,
     /// Initial role weights, used only if the cluster has none.
     pub weights: BTreeMap<Role, Weight>,
+    /// Whether a follower forwards operator calls instead of redirecting them.
+    pub forwards_to_leader: bool,
     /// Whether frameworks may run as root.
     pub allows_root: bool,
     /// Whether a v0 driver may advertise another address than the one it connects from.
@@ -311,6 +313,7 @@ impl Flags {
             audit_bytes: u64::from(self.audit_trail_mb) << 20,
             weights: self.role_weights(whitelist.as_ref())?,
             whitelist,
+            forwards_to_leader: self.forward_to_leader,
             allows_root: self.root_submissions,
             allows_driver_address_mismatch: self.allow_driver_address_mismatch,
             allocator: self.allocator(description.domain.as_ref())?,
@@ -432,6 +435,7 @@ impl Flags {
         put("allow_driver_address_mismatch", switch(self.allow_driver_address_mismatch));
         put("zk_tls", switch(self.tls.zk_tls));
         put("audit_trail_mb", self.audit_trail_mb.to_string());
+        put("forward_to_leader", switch(self.forward_to_leader));
         put("web_ui", switch(self.web_ui));
         put("root_submissions", switch(self.root_submissions));
         put("heartbeat_interval", flags::duration_text(self.heartbeat_interval));

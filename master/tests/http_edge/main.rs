@@ -3,6 +3,7 @@
 //!
 //! - `basics.rs`, `framing.rs`: routing, content negotiation and HTTP framing
 //! - `clients.rs`: requests as existing Mesos clients send them
+//! - `forwarding.rs`: requests that a follower sends on to the leader
 //! - `old_clients.rs`: requests as the client of release 0.2.0 sends them
 //! - `operator/`, `scheduler/`: the two APIs
 //! - `security/`: authorization, auditing and invalid input
@@ -11,6 +12,7 @@
 
 mod basics;
 mod clients;
+mod forwarding;
 mod framing;
 mod old_clients;
 mod operator;

@@ -13,7 +13,8 @@ use crate::routes::Route;
 
 const DESCRIPTION: &str = "The routes that Holdfast adds to the HTTP APIs of a Mesos master. Each \
     also works with the prefix `/master`, and each GET route accepts HEAD. A follower answers 307 \
-    with the leader's address; repeat the request there with the same body and credentials.";
+    with the leader's address; repeat the request there with the same body and credentials. With \
+    `--forward-to-leader` it returns the leader's response instead, except for `/api/v1/join`.";
 
 /// Returns the document.
 #[must_use]

@@ -7,6 +7,7 @@
 //! - `call_kind.rs`: categories of v1 operator calls
 //! - `audit_buffer/`: audits requests that never reach the log
 //! - `redirect.rs`: locates the leader
+//! - `forward/`: sends requests on to the leader
 //! - `elections.rs`: the history of leaders
 //! - `staleness.rs`: headers of stale reads
 //! - `tickets.rs`: one-time tickets for the data of volumes
@@ -16,6 +17,7 @@ pub(super) mod audit_buffer;
 pub(super) mod call_kind;
 pub(super) mod elections;
 pub(super) mod error;
+pub(super) mod forward;
 pub(super) mod negotiate;
 pub(super) mod options;
 pub(super) mod redirect;
@@ -84,6 +86,8 @@ enum BodyState {
     /// across an await.
     Unread(Mutex<Body>),
     Read(Bytes),
+    /// The rest of a body whose start was read and dropped. It must not pass for the whole.
+    Failed(Mutex<Body>, Box<ApiError>),
     /// Reading the body timed out or was cancelled.
     TimedOut,
 }
@@ -174,6 +178,10 @@ impl ApiRequest {
                 self.body = BodyState::Read(bytes.clone());
                 return Ok(bytes);
             }
+            BodyState::Failed(rest, failure) => {
+                self.body = BodyState::Failed(rest, failure.clone());
+                return Err(*failure);
+            }
             BodyState::TimedOut => return Err(ApiError::bad_request(BODY_TIMEOUT_MESSAGE)),
         };
         if self.content_length().is_some_and(|bytes| bytes > BODY_BYTES_MAX) {
@@ -187,7 +195,7 @@ impl ApiRequest {
                 Ok(bytes)
             }
             Ok(Err(failure)) => {
-                self.body = BodyState::Unread(Mutex::new(body));
+                self.body = BodyState::Failed(Mutex::new(body), Box::new(failure.clone()));
                 Err(failure)
             }
             Err(_) => Err(ApiError::bad_request(BODY_TIMEOUT_MESSAGE)),
@@ -204,7 +212,7 @@ impl ApiRequest {
     /// reset instead of the response. A client that waits for `100 Continue` sends nothing and is
     /// skipped.
     pub(crate) async fn discard(mut self) {
-        let BodyState::Unread(body) = &mut self.body else { return };
+        let (BodyState::Unread(body) | BodyState::Failed(body, _)) = &mut self.body else { return };
         let body = body.get_mut();
         if self.head.headers.contains_key(EXPECT) {
             return;
@@ -284,6 +292,7 @@ mod tests {
     async fn a_body_over_the_limit_is_refused() {
         let mut over = request_with_body(vec![vec![0; BODY_BYTES_MAX], vec![0; 1], vec![0; 100]]);
         assert_eq!(over.bytes().await, Err(too_large()));
+        assert_eq!(over.bytes().await, Err(too_large()), "a second time");
         over.discard().await;
     }
 }

@@ -134,7 +134,7 @@ impl LeaderWatch {
     }
 }
 
-const fn term_of(leadership: &Leadership) -> Option<Term> {
+pub(super) const fn term_of(leadership: &Leadership) -> Option<Term> {
     match leadership {
         Leadership::Leading { term } | Leadership::Following { term, .. } => Some(*term),
         Leadership::Unknown => None,

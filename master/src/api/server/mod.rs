@@ -38,6 +38,7 @@ use tokio_util::sync::CancellationToken;
 use self::chunk_writer::ChunkWriter;
 use self::service::Service;
 use super::request::ClientCertified;
+use super::request::forward::source::Peer;
 use crate::config::Address;
 use crate::state::command::SourceAddr;
 
@@ -263,6 +264,7 @@ impl Connection {
             Ok(stream) => stream,
             Err(error) => return tracing::debug!(%error, peer = %peer, "connection lost"),
         };
+        let kind = self.service.identify(&stream);
         let (should_move, writer) = (CancellationToken::new(), ChunkWriter::default());
         let io = TokioIo::new(writer.wrap(stream));
         let shared = Arc::new((self, should_move.clone(), writer));
@@ -270,7 +272,7 @@ impl Connection {
             let (version, shared) = (request.version(), Arc::clone(&shared));
             async move {
                 let (Self { service, runtimes, peer, signals, .. }, move_signal, writer) = &*shared;
-                let (source, general) = (peer.clone(), &runtimes.general);
+                let (source, general) = (kind.source(&request, peer), &runtimes.general);
                 let response =
                     service.handle_fast_path(request, source, general, move_signal).await?;
                 Ok::<_, Infallible>(signals.close_if_draining(writer.divert(response), version))
@@ -306,7 +308,8 @@ impl Connection {
     async fn serve_general(self, stream: Stream, is_driver: bool) {
         let issued = stream.issued().map(Arc::new);
         let certified = stream.has_peer_certificate().then_some(ClientCertified { issued });
-        let client = Client { address: self.address, certified, is_driver };
+        let kind = self.service.identify(&stream);
+        let client = Client { address: self.address, kind, certified, is_driver };
         serve(stream, self.service, client, self.signals).await;
     }
 }
@@ -317,13 +320,15 @@ pub(crate) async fn serve_stream(
     service: Service,
     peer: SocketAddr,
 ) {
-    let client = Client { address: peer, certified: None, is_driver: false };
+    let client =
+        Client { address: peer, kind: Peer::Unverified, certified: None, is_driver: false };
     serve(stream, service, client, ShutdownSignals::default()).await;
 }
 
 /// The other end of a connection.
 struct Client {
     address: SocketAddr,
+    kind: Peer,
     certified: Option<ClientCertified>,
     /// Whether its first request is a v0 message.
     is_driver: bool,
@@ -332,7 +337,7 @@ struct Client {
 async fn serve(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     service: Service,
-    Client { address, certified, is_driver }: Client,
+    Client { address, kind, certified, is_driver }: Client,
     signals: ShutdownSignals,
 ) {
     let (peer, drivers) = (source_of(address), Arc::clone(&service.drivers));
@@ -343,7 +348,8 @@ async fn serve(
         request_guard.record_request();
         let (version, request_guard, writer) =
             (request.version(), request_guard.clone(), writer.clone());
-        let (service, signals, source) = (service.clone(), service_signals.clone(), source.clone());
+        let (service, signals) = (service.clone(), service_signals.clone());
+        let source = kind.source(&request, &source);
         if let Some(certified) = &certified {
             request.extensions_mut().insert(certified.clone());
         }

@@ -27,7 +27,8 @@ use crate::api::grpc::principals::{self, PrincipalGrpcService};
 use crate::api::grpc::secrets::SecretGrpcService;
 use crate::api::request::ApiRequest;
 use crate::api::request::audit_buffer;
-use crate::api::request::error::ErrorFormat;
+use crate::api::request::error::{ApiError, ErrorFormat};
+use crate::api::request::forward::source::Peer;
 use crate::api::scheduler::v0::Drivers;
 use crate::api::{finish, handle_request};
 use crate::auth::Revocation;
@@ -71,6 +72,20 @@ impl Service {
         Self { ui, ..self }
     }
 
+    /// Returns the task that watches the failovers of live drills.
+    pub(crate) fn watch_drills(&self) -> impl Future<Output = ()> + Send + use<> {
+        let app = Arc::clone(&self.app);
+        async move {
+            let on_settled = |term| *app.settled_term.lock() = Some(term);
+            app.handle.watch_successions(on_settled).await;
+        }
+    }
+
+    /// Returns the task that tests whether this master could lead.
+    pub(crate) fn watch_fitness(&self) -> impl Future<Output = ()> + Send + use<> {
+        crate::api::extension::servers::watch_fitness(Arc::clone(&self.app))
+    }
+
     /// Returns the task that records elections.
     pub(crate) fn watch_elections(&self) -> impl Future<Output = ()> + Send + use<> {
         let app = Arc::clone(&self.app);
@@ -95,6 +110,23 @@ impl Service {
     /// Returns the report of scheduled backups that the status and the metrics read.
     pub(crate) fn snapshot_report(&self) -> Arc<parking_lot::Mutex<SnapshotReport>> {
         Arc::clone(&self.app.snapshots)
+    }
+
+    /// Tells other masters from clients by the certificate of a connection.
+    pub(super) fn identify(&self, stream: &tls::Stream) -> Peer {
+        if !self.app.config.identities.requires_agent_certs {
+            return Peer::Unverified;
+        }
+        if !stream.has_peer_certificate() || stream.issued().is_some() {
+            return Peer::Client;
+        }
+        let members = self.app.handle.members();
+        let mut addresses = members.iter().flat_map(|it| it.advertise.iter().chain([&it.address]));
+        if addresses.any(|it| stream.names_host(tls::host(it))) {
+            Peer::Master
+        } else {
+            Peer::Client
+        }
     }
 
     /// Handles a request from the client at `source`.
@@ -155,22 +187,21 @@ impl Service {
             return Box::pin(run_on(self.clone().handle(request, source), general)).await;
         }
         let mut api_request = ApiRequest::new(request.map(Body::new), source);
-        match fast_path::decode_mutating(&self.app, &mut api_request).await {
-            Some((kind, call)) => {
-                let error_format = ErrorFormat::of(api_request.headers());
-                let outcome = fast_path::execute(&self.app, &mut api_request, kind, call).await;
+        if let Some((kind, call)) = fast_path::decode_mutating(&self.app, &mut api_request).await {
+            let error_format = ErrorFormat::of(api_request.headers());
+            let outcome = fast_path::execute(&self.app, &mut api_request, kind, call).await;
+            // After a loss of leadership, the general path redirects or forwards the call.
+            if !matches!(outcome, Err(ApiError::Redirect { .. })) {
                 if outcome.is_err() {
                     self.app.audit_buffer.record(&api_request, outcome.as_ref().err());
                 }
-                Ok(finish(&self.app, error_format, outcome))
-            }
-            None => {
-                should_move.cancel();
-                let app = Arc::clone(&self.app);
-                let job = async move { Ok(handle_request(&app, api_request).await) };
-                Box::pin(run_on(job, general)).await
+                return Ok(finish(&self.app, error_format, outcome));
             }
         }
+        should_move.cancel();
+        let app = Arc::clone(&self.app);
+        let job = async move { Ok(handle_request(&app, api_request).await) };
+        Box::pin(run_on(job, general)).await
     }
 }
 

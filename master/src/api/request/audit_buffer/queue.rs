@@ -1,6 +1,7 @@
 //! The bounded queue of requests awaiting the audit log. A caller that sends many distinct requests
 //! has the excess only counted, so it cannot displace other callers.
 
+use crate::api::request::forward::source::verified;
 use crate::state::command::limits::EDGE_REQUESTS_MAX;
 use crate::state::command::{CommandKind, EdgeOutcome, EdgeRequest, level};
 
@@ -27,6 +28,7 @@ impl AuditQueue {
             self.requests.iter().filter(|other| is_same_caller(other, &request)).count();
         if caller_count >= PER_CALLER_MAX || self.requests.len() >= DETAILED_MAX {
             (request.call, request.subject) = ("OTHERS".into(), None);
+            request.source.0 = verified(&request.source).into();
             if let EdgeOutcome::Refused { reason, .. } = &mut request.outcome {
                 *reason = "too many distinct requests to list each".into();
             }
@@ -62,7 +64,7 @@ impl AuditQueue {
     /// Merges a request into an identical queued one. Returns whether there was one.
     fn merge(&mut self, request: &EdgeRequest) -> bool {
         let equal = self.requests.iter_mut().find(|other| {
-            is_same_caller(other, request)
+            (&other.principal, &other.source) == (&request.principal, &request.source)
                 && (&other.call, &other.outcome) == (&request.call, &request.outcome)
                 && other.subject == request.subject
         });
@@ -71,7 +73,7 @@ impl AuditQueue {
 }
 
 fn is_same_caller(one: &EdgeRequest, other: &EdgeRequest) -> bool {
-    one.principal == other.principal && one.source == other.source
+    one.principal == other.principal && verified(&one.source) == verified(&other.source)
 }
 
 #[cfg(test)]
@@ -92,6 +94,17 @@ mod tests {
             times: 1,
             subject: None,
         }
+    }
+
+    #[test]
+    fn claimed_addresses_share_the_limit_of_their_connection() {
+        let mut queue = AuditQueue::default();
+        for host in 0..200 {
+            let source = SourceAddr(format!("192.0.2.{host} via 10.0.0.1").into());
+            queue.add(EdgeRequest { source, ..refused(None, 0, 0) });
+        }
+        assert_eq!(queue.requests.len(), PER_CALLER_MAX + 1);
+        assert_eq!(queue.requests[PER_CALLER_MAX].source.to_string(), "10.0.0.1");
     }
 
     #[test]

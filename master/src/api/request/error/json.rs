@@ -78,6 +78,7 @@ impl ApiError {
             | Self::NotImplemented(_)
             | Self::Redirect { .. }
             | Self::NoLeader
+            | Self::NotForwarded(_)
             | Self::Quarantined
             | Self::DiskFull
             | Self::Overloaded { .. }

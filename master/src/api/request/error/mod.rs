@@ -64,6 +64,8 @@ pub(crate) enum ApiError {
         location: String,
     },
     NoLeader,
+    /// A follower got no response from the leader, and nothing was changed.
+    NotForwarded(String),
     /// This master's state differs from the majority's.
     Quarantined,
     /// The disks of the masters are full.
@@ -182,9 +184,10 @@ impl ApiError {
             Self::TooLarge { .. } | Self::OverLimit(_) => StatusCode::PAYLOAD_TOO_LARGE,
             Self::NotImplemented(_) => StatusCode::NOT_IMPLEMENTED,
             Self::Redirect { .. } => StatusCode::TEMPORARY_REDIRECT,
-            Self::NoLeader | Self::Quarantined | Self::Overloaded { .. } => {
-                StatusCode::SERVICE_UNAVAILABLE
-            }
+            Self::NoLeader
+            | Self::NotForwarded(_)
+            | Self::Quarantined
+            | Self::Overloaded { .. } => StatusCode::SERVICE_UNAVAILABLE,
             Self::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
             Self::OutcomeUnknown { .. } | Self::NotSettled { .. } => StatusCode::GATEWAY_TIMEOUT,
             Self::AgentFailed { .. } => StatusCode::CONFLICT,
@@ -216,6 +219,7 @@ impl ApiError {
             | Self::NotImplemented(_)
             | Self::Redirect { .. }
             | Self::NoLeader
+            | Self::NotForwarded(_)
             | Self::Quarantined
             | Self::DiskFull
             | Self::Overloaded { .. }
@@ -251,7 +255,7 @@ impl ApiError {
                 put(LOCATION, location);
                 put(CONTENT_LENGTH, "0");
             }
-            Self::NoLeader | Self::Quarantined | Self::DiskFull => {
+            Self::NoLeader | Self::NotForwarded(_) | Self::Quarantined | Self::DiskFull => {
                 put(RETRY_AFTER, &whole_seconds(RETRY_DEFAULT));
             }
             Self::Overloaded { retry_after, .. } => put(RETRY_AFTER, &whole_seconds(*retry_after)),

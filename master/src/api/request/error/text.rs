@@ -42,6 +42,9 @@ impl ApiError {
             }
             Self::Redirect { .. } => String::new(),
             Self::NoLeader => "No leader elected".to_owned(),
+            Self::NotForwarded(cause) => {
+                format!("Cannot forward the request to the leader {cause}")
+            }
             Self::DiskFull => {
                 "The masters' disks are full: only calls that free resources are accepted"
                     .to_owned()
@@ -96,6 +99,7 @@ impl ApiError {
             Self::NotImplemented(_) => "Use a version that serves it; nothing was done",
             Self::Redirect { .. } => "Send the request to the URL in the Location header",
             Self::NoLeader => "Try again; the masters are electing a leader",
+            Self::NotForwarded(_) => "Try again, or at another master; nothing was done",
             Self::Quarantined => "Send the request to another master",
             Self::DiskFull => {
                 "Free space on the masters' disks; until then resources can only be freed"
