@@ -57,16 +57,18 @@ impl Authority {
         Ok(Self { issuer, pem: dir.read(&file)? })
     }
 
-    /// Writes a new certificate for a host. An existing key is kept.
+    /// Writes a new certificate for a host and its aliases. An existing key is kept.
     pub(super) fn issue(
         &self,
         dir: &mut Directory,
         name: &str,
         host: &Host,
+        aliases: &[&Host],
         days: u16,
     ) -> Result<(), Failure> {
         let (key, file) = (ensure_key(dir, name)?, format!("{name}.pem"));
-        let certificate = CertificateParams::new([host.to_string()]).and_then(|mut params| {
+        let names: Vec<_> = [host].iter().chain(aliases).map(ToString::to_string).collect();
+        let certificate = CertificateParams::new(names).and_then(|mut params| {
             params.distinguished_name.push(DnType::CommonName, host.to_string());
             params.is_ca = IsCa::ExplicitNoCa;
             params.use_authority_key_identifier_extension = true;

@@ -27,8 +27,11 @@ pub(super) fn master(
     let mut config = DocumentMut::new();
     config["id"] = value(i64::from(inventory.masters[host]));
     if let Some(Credential { principal, secret }) = join {
-        let oldest = &inventory.master_addresses()[0];
-        config["join"] = value(format!("https://{principal}:{secret}@{oldest}"));
+        let mut masters = inventory.master_addresses();
+        if masters.len() > 1 {
+            masters.retain(|it| *it != host.address(inventory.port));
+        }
+        config["join"] = value(format!("https://{principal}:{secret}@{}", masters.join(",")));
     } else {
         let port = inventory.port + PEER_PORT_OFFSET;
         let peers = inventory.initial_masters.iter().zip(1..);
@@ -37,6 +40,9 @@ pub(super) fn master(
         config["peers"] = value(peers.join(","));
     }
     listen(&mut config, inventory, host, inventory.port);
+    if inventory.forward_to_leader {
+        config["forward-to-leader"] = value(true);
+    }
     let files = [
         ("peer-tls-cert", "peer.pem"),
         ("peer-tls-key", "peer-key.pem"),

@@ -65,8 +65,12 @@ impl Generator {
         write_secrets_key(dir, inventory)?;
         for (kind, host) in inventory.processes() {
             let folder = kind.folder(host);
-            let peer = (kind == Kind::Master).then_some((&self.peers, "peer-ca", "peer"));
-            for (authority, ca, name) in [(&self.clients, "ca", "host")].into_iter().chain(peer) {
+            let is_master = kind == Kind::Master;
+            let shared: Vec<_> =
+                inventory.api_names.iter().filter(|it| is_master && *it != host).collect();
+            let peer = is_master.then_some((&self.peers, "peer-ca", "peer", Vec::new()));
+            let public = (&self.clients, "ca", "host", shared);
+            for (authority, ca, name, aliases) in [public].into_iter().chain(peer) {
                 dir.write_once(&format!("{folder}/{ca}.pem"), |_| Ok(authority.pem.clone()))?;
                 let name = format!("{folder}/{name}");
                 let exists = dir.has(&format!("{name}.pem")) && dir.has(&format!("{name}-key.pem"));
@@ -75,7 +79,7 @@ impl Generator {
                     .read(&format!("{name}.pem"))
                     .is_ok_and(|it| Issued::from_pem(&it).is_some());
                 if !exists || (certificates == Certificates::Renew && !is_joined) {
-                    authority.issue(dir, &name, host, inventory.days)?;
+                    authority.issue(dir, &name, host, &aliases, inventory.days)?;
                 }
             }
             write_access(dir, inventory, kind, host, &agents)?;

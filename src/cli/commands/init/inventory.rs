@@ -117,6 +117,12 @@ pub(super) struct Inventory {
     pub(super) port: u16,
     pub(super) days: u16,
     pub(super) in_place: bool,
+    /// Whether new masters get `--forward-to-leader`. Absent in clusters of earlier releases.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) forward_to_leader: bool,
+    /// Further names in the public certificate of every master.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) api_names: BTreeSet<Host>,
     /// The masters that formed the cluster, with ids from 1. Later ones join it.
     pub(super) initial_masters: Vec<Host>,
     /// Counts removed masters too, because an id must never be reused.

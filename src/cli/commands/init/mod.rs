@@ -52,6 +52,9 @@ struct Create {
     /// Host names or IP addresses of the agents; a host can run both a master and an agent
     #[arg(long, value_name = "HOST,…", value_delimiter = ',')]
     agents: Vec<Host>,
+    /// Host name or IP address that clients use for all masters, such as that of a load balancer
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    api_name: Vec<Host>,
     /// New or empty output directory; the operator's context is named after it
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
@@ -98,6 +101,9 @@ enum Command {
         #[arg(long, value_name = "N")]
         #[arg(value_parser = value_parser!(u16).range(1..=i64::from(DAYS_MAX)))]
         days: Option<u16>,
+        /// Host name or IP address that clients use for all masters [default: as before]
+        #[arg(long, value_name = "NAME", value_delimiter = ',')]
+        api_name: Vec<Host>,
     },
 }
 
@@ -126,7 +132,7 @@ pub(crate) fn run(output: Output, init: Init, matches: &ArgMatches) -> Result<()
         (Some(Command::Add(hosts)), _) => add(&hosts),
         (Some(Command::Remove(hosts)), _) => remove(&hosts),
         (Some(Command::Replace { old, new, out }), _) => replace(&out, old, new),
-        (Some(Command::Renew { out, days }), _) => renew(&out, days),
+        (Some(Command::Renew { out, days, api_name }), _) => renew(&out, days, api_name),
         (None, Some(flags)) => create(&flags),
         (None, None) => Err(usage("--masters and --out are required")),
     }?;
@@ -153,13 +159,17 @@ fn create(flags: &Create) -> Result<Outcome, Failure> {
         port: flags.port,
         days: flags.days,
         in_place: flags.in_place,
+        forward_to_leader: true,
+        api_names: flags.api_name.iter().cloned().collect(),
         initial_masters: flags.masters.clone(),
         ..Inventory::default()
     };
     inventory.add(&flags.masters, &flags.agents).map_err(usage)?;
     let mut dir = Directory::create(&flags.out)?;
     if dir.has(INVENTORY) {
-        if read_inventory(&dir)? != inventory {
+        let existing = read_inventory(&dir)?;
+        inventory.forward_to_leader = existing.forward_to_leader;
+        if existing != inventory {
             let text = "has other hosts or settings; use `holdfast init add`, or another --out";
             return Err(dir.failure(INVENTORY, text));
         }
@@ -224,9 +234,12 @@ fn replace(out: &Path, old: Host, new: Host) -> Result<Outcome, Failure> {
     Ok((dir, steps))
 }
 
-fn renew(out: &Path, days: Option<u16>) -> Result<Outcome, Failure> {
+fn renew(out: &Path, days: Option<u16>, api_names: Vec<Host>) -> Result<Outcome, Failure> {
     let (mut dir, mut inventory, generator) = open(out)?;
     inventory.days = days.unwrap_or(inventory.days);
+    if !api_names.is_empty() {
+        inventory.api_names = api_names.into_iter().collect();
+    }
     save_inventory(&mut dir, &inventory)?;
     generator.write(&mut dir, &inventory, Certificates::Renew)?;
     let mut steps = copy_steps(&dir, &inventory);

@@ -38,6 +38,46 @@ fn edit(work: &Workspace, file: &str, from: &str, to: &str) {
     fs::write(work.path(file), work.read(file).replace(from, to)).unwrap();
 }
 
+fn names_host(work: &Workspace, certificate: &str, host: &str) -> bool {
+    let [cert, key] = ["", "-key"].map(|it| Some(work.path(&format!("{certificate}{it}.pem"))));
+    let loaded = tls::Tls::load(tls::Files { cert, key, ca: None }, tls::ClientAuth::Optional);
+    loaded.unwrap().names_host(host)
+}
+
+#[test]
+fn masters_keep_their_shared_name_and_forward() {
+    let work = Workspace::new();
+    work.assert_fails(&format!("{INIT} --api-name api.example:443"), "without a scheme or port");
+    work.run(&format!("{INIT} --api-name API.example"));
+    for (line, host) in
+        [("renew", "m1.example"), ("add --masters m2", "m2"), ("replace m2 m3", "m3")]
+    {
+        work.run(&format!("init {line} --out out"));
+        let master = format!("hosts/{host}/master");
+        assert!(names_host(&work, &format!("{master}/host"), "api.example"), "{line}");
+        assert!(!names_host(&work, &format!("{master}/peer"), "api.example"), "{line}");
+        assert!(work.read(&format!("{master}.toml")).contains("forward-to-leader = true"));
+    }
+    assert!(!names_host(&work, "hosts/fd00::1/agent/host", "api.example"));
+    work.run("init renew --api-name 192.0.2.9 --out out");
+    let names = |host| names_host(&work, &format!("{MASTER}/host"), host);
+    assert_eq!(["m1.example", "192.0.2.9", "api.example"].map(names), [true, true, false]);
+}
+
+#[test]
+fn a_cluster_of_an_earlier_release_keeps_redirecting() {
+    let work = Workspace::new();
+    work.run(INIT);
+    for file in ["cluster.toml", &format!("{MASTER}.toml")] {
+        edit(&work, file, "forward-to-leader = true\n", "");
+    }
+    work.run(INIT);
+    for line in ["renew", "add --masters m2", "replace m2 m3"] {
+        work.run(&format!("init {line} --out out"));
+    }
+    assert!(!contents(&work, "").values().any(|text| text.contains("forward-to-leader")));
+}
+
 #[test]
 fn later_commands_keep_keys_and_edits() {
     let work = Workspace::new();
@@ -154,4 +194,12 @@ fn bad_input_changes_nothing() {
     work.assert_fails("init renew --out out", key);
     fs::write(work.path(key), &before[key]).unwrap();
     assert_eq!(contents(&work, ""), before);
+}
+
+#[test]
+fn a_new_master_joins_through_all_others() {
+    let work = Workspace::new();
+    work.run("init --masters a,b,c --out out");
+    work.run("init replace a d --out out");
+    assert!(work.read("hosts/d/master.toml").contains("@b:5050,c:5050\""));
 }
