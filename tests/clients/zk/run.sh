@@ -86,7 +86,8 @@ fi
 behind_proxy() {
   local front=127.0.0.1:$1
   shift
-  sed -n '/^```haproxy$/,/^```$/{//!p}' ../../../docs/leader-discovery.md |
+  sed -e '1,/^## Proxy$/d' -e '/^```$/q' ../../../docs/leader-discovery.md |
+    sed -n '/^```haproxy$/,/^```$/{//!p}' |
     sed -e "s/\*:5050/$front/" -e "s/10.0.0.1:5050/127.0.0.1:$port/" \
       -e "s/10.0.0.2:5050/127.0.0.1:$((port + 1))/" \
       -e "s/10.0.0.3:5050/127.0.0.1:$((port + 2))/" "$@" >"$dir/haproxy.cfg"
