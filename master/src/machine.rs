@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use raft::{Batch, Chunk, CorruptSnapshot, Machine};
 use resources::cluster::account::Accounts;
-use resources::types::id::LogIndex;
+use resources::types::id::{LogIndex, Term};
 use resources::types::shared_str::SharedStr;
 use tokio::sync::watch;
 
 use crate::history::History;
 use crate::state::command::{Command, CommandKind, Effect, Response};
+use crate::state::values::{DrillCommand, DrillStep};
 use crate::state::{LEVEL, Moment, Rule, State, StateSnapshot, codec};
 
 /// This master's copy of the state.
@@ -23,6 +24,8 @@ pub struct Replica {
     accounts: watch::Sender<Arc<Accounts>>,
     /// Notified when a membership change is accepted or completes.
     member_updates: watch::Sender<()>,
+    /// Like the history, this is not part of the state.
+    drill_fault: Option<(u32, Term)>,
 }
 
 impl Replica {
@@ -36,6 +39,11 @@ impl Replica {
     #[must_use]
     pub const fn history(&self) -> &History {
         &self.history
+    }
+
+    /// Returns the drill and the term of the last fault that the log has admitted.
+    pub(crate) const fn drill_fault(&self) -> Option<(u32, Term)> {
+        self.drill_fault
     }
 
     /// Subscribes to the ACLs. The channel closes when a snapshot replaces this replica.
@@ -77,6 +85,12 @@ impl Machine for Replica {
         let outcomes = commands.map(|command| {
             let (response, effects) = self.state.apply(now, command);
             self.history.record(&self.state, now, &effects);
+            if let CommandKind::Drill(DrillCommand { id, step }) = command.kind
+                && let DrillStep::Transfer(term) | DrillStep::Isolate(term, _) = step
+                && matches!(response, Response::Done)
+            {
+                self.drill_fault = Some((id, term));
+            }
             (response, effects)
         });
         let outcomes = outcomes.collect();
@@ -127,6 +141,7 @@ impl Machine for Replica {
             history: History::from_snapshot(),
             acls,
             member_updates: watch::Sender::default(),
+            drill_fault: None,
         })
     }
 }

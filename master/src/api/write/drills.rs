@@ -21,10 +21,6 @@ use crate::state::values::{DrillCommand, DrillRefusal, DrillStep};
 use crate::state::{CommandKind, Rejection};
 
 const VOTERS_MIN: usize = 3;
-/// An isolation lasts this many election timeouts, within the two bounds.
-const ISOLATION_TIMEOUTS: u32 = 10;
-const ISOLATION_MIN: Duration = Duration::from_secs(5);
-const ISOLATION_MAX: Duration = Duration::from_secs(30);
 /// The time for the response to leave before the isolation begins.
 const ISOLATION_DELAY: Duration = Duration::from_millis(100);
 
@@ -38,7 +34,7 @@ pub(crate) fn show(app: &App, view: &View, request: &ApiRequest) -> Result<Respo
         expires_in: drill.until.since(view.now).as_secs_f64(),
     });
     let (leader, term) = view.leader().map_or((0, 0), |it| (it.master_id.0, it.term.0));
-    let isolation_seconds = isolation_time(app).as_secs_f64();
+    let isolation_seconds = app.handle.isolation_time().as_secs_f64();
     respond::json(request, &DrillStatus { running, leader, term, isolation_seconds })
 }
 
@@ -48,7 +44,7 @@ pub(crate) async fn step(app: &App, request: &mut ApiRequest) -> Result<Response
         return Err(ApiError::UnsupportedMediaType);
     }
     let options = Options::for_cluster(request)?;
-    let command = decode(&request.bytes().await?, isolation_time(app))?;
+    let command = decode(&request.bytes().await?, app.handle.isolation_time())?;
     let kind = CommandKind::Drill(command);
     request.set_command(&kind);
     authorize(app, request)?;
@@ -82,11 +78,6 @@ fn authorize(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
     Err(ApiError::Forbidden(text.to_owned()))
 }
 
-fn isolation_time(app: &App) -> Duration {
-    let timeout = app.handle.status().timing.election_timeout;
-    (timeout * ISOLATION_TIMEOUTS).clamp(ISOLATION_MIN, ISOLATION_MAX)
-}
-
 fn decode(body: &[u8], isolation: Duration) -> Result<DrillCommand, ApiError> {
     let DrillRequest { id, action, term } = negotiate::json_object(body).map_err(|error| {
         ApiError::bad_request(format!(r#"Expecting {{"id":7,"action":"start"}}: {error}"#))
@@ -115,6 +106,7 @@ async fn find_refusal(
         return Ok(refusal);
     }
     let voters = app.handle.members().iter().filter(|it| it.role == Role::Voter).count();
+    let is_settled = *app.settled_term.lock() == Some(view.term);
     let reason = match app.handle.check_voters().await {
         Err(MembershipError::NotLeader { .. } | MembershipError::Stopped) => {
             return Err(app.not_leader_error(request));
@@ -123,7 +115,10 @@ async fn find_refusal(
         Ok(()) if voters < VOTERS_MIN => {
             format!("a drill needs {VOTERS_MIN} voting masters, and it has {voters}")
         }
-        Ok(()) => return Ok(None),
+        Ok(()) if view.state.drill().is_some() && !is_settled => {
+            format!("master {} has only just taken over, or still awaits agents", view.identity.id)
+        }
+        Ok(()) => return Ok(app.check_fitness().await.err().map(DrillRefusal::Degraded)),
     };
     Ok(Some(DrillRefusal::Degraded(reason)))
 }
@@ -149,7 +144,7 @@ mod tests {
             (r#"{"id":1,"action":"end","term":2}"#, "'end' takes none"),
             (r#"{"id":1,"action":"isolate","term":2,"seconds":999}"#, "unknown field `seconds`"),
         ] {
-            let message = decode(body.as_bytes(), ISOLATION_MIN).unwrap_err().to_body().message;
+            let message = decode(body.as_bytes(), Duration::ZERO).unwrap_err().to_body().message;
             assert!(message.contains(expected), "{body}: {message}");
         }
     }

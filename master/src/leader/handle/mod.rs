@@ -8,12 +8,14 @@
 //! - `members.rs`: cluster membership, ACLs, the audit log and backups
 //! - `membership_worker.rs`: executes membership changes
 //! - `forwarding.rs`: forwards a follower's commands to the leader
+//! - `succession.rs`: gives the lead back if a drill's failover leaves agents behind
 
 pub(super) mod events;
 mod forwarding;
 mod members;
 mod membership_worker;
 mod reads;
+mod succession;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -61,7 +63,7 @@ impl Handle {
         Self { shared: Arc::new(Leader::start(node, config)) }
     }
 
-    pub(super) fn node(&self) -> &Node<Replica> {
+    pub(crate) fn node(&self) -> &Node<Replica> {
         &self.shared.node
     }
 
