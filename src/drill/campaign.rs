@@ -16,7 +16,7 @@ use chaos::report::Summary;
 use chaos::report::html::{DrillRun, Run};
 use chaos::report::record::{Record, Span};
 use clap::Command;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use crate::cli;
 use crate::dev;
@@ -209,6 +209,7 @@ async fn run_all(
         members,
         drills: drill_runs,
         recording: record.snapshot(),
+        headline: None,
     })
 }
 

@@ -145,9 +145,15 @@ pub async fn leader(
     wait::until("a leader", deadline, async || {
         let mut last = "no master".to_owned();
         for (index, master) in cluster.layout().masters.iter().enumerate() {
-            // Only the leader returns 200. Filter out all agents, since the list may be gigabytes.
-            match client.get(&master.http, "/slaves?slave_id=none").await {
-                Ok(_) => return Ok(index),
+            let status = async {
+                // This read needs a quorum. Filter out all agents, since the list may be gigabytes.
+                client.get(&master.http, "/slaves?slave_id=none").await?;
+                // A follower may have forwarded it.
+                client.get(&master.http, "/api/v1/server").await
+            };
+            match status.await {
+                Ok(status) if status["role"] == "leader" => return Ok(index),
+                Ok(_) => last = format!("{} does not lead", master.http),
                 Err(error) => last = error,
             }
         }

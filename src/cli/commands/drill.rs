@@ -1,19 +1,21 @@
 //! `holdfast drill live`: the one drill that takes the connection flags of operator commands.
 
-use std::io::{self, IsTerminal as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
-use chaos::drills::live::{self, Lease};
+use chaos::drills::live::{self, Lease, Options};
 use chaos::report::record::Record;
 use clap::Subcommand;
 use schema::routes;
 
 use crate::cli::client::Client;
-use crate::cli::mutation::confirm;
-use crate::cli::output::{Output, print, print_data};
+use crate::cli::mutation::{confirm, duration, millis};
+use crate::cli::output::{Output, escape, print, print_data};
 use crate::exit::{self, Failure};
-use crate::progress::Progress;
 use crate::signals::Interrupts;
+
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -25,6 +27,9 @@ pub(crate) enum Command {
         #[arg(long, value_name = "N", default_value = "1")]
         #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
         rounds: u16,
+        /// Fail if calls pause for longer than this, such as 500ms
+        #[arg(long, value_name = "DURATION", value_parser = duration)]
+        max_gap: Option<Duration>,
         /// Write an HTML report, or JSON if the name ends in .json
         #[arg(long, value_name = "FILE")]
         report: Option<PathBuf>,
@@ -38,7 +43,7 @@ pub(crate) async fn run(
     client: &mut Client,
     output: Output,
     principal: Option<&str>,
-    Command::Live { rounds, report: path, yes }: Command,
+    Command::Live { rounds, max_gap, report: path, yes }: Command,
 ) -> Result<(), Failure> {
     path.as_deref().map_or(Ok(()), check_writable)?;
     let lease = take_lease(client, rounds, yes).await?;
@@ -50,28 +55,29 @@ pub(crate) async fn run(
         eprintln!("stopping after this fault; press Ctrl-C again to let the masters clean up");
         interrupts.next().await;
     };
-    let progress = Progress::start("running the drill".to_owned());
+    let options = Options { principal, rounds: rounds.into(), max_gap, progress };
     let report = tokio::select! {
-        report = Box::pin(live::run(&lease, principal, rounds.into(), &record)) => report,
+        report = Box::pin(live::run(&lease, options, &record)) => report,
         () = interrupted => return exit::with_code(exit::INTERRUPTED),
     };
-    drop(progress);
     let report = report.map_err(refused)?;
-    let (summary, json) = (report.summary(), serde_json::json!(report));
-    if output.is_data() {
-        print_data(output, &json)?;
-    } else {
-        print(&format!("{summary}\n"))?;
+    // Unlike a `Value`, the report keeps the order of its keys.
+    let json = serde_json::to_string_pretty(&report).map_err(refused)? + "\n";
+    match output {
+        Output::Json => print(&json)?,
+        _ if output.is_data() => print_data(output, &serde_json::json!(report))?,
+        _ => print(&report.to_text())?,
     }
     if let Some(path) = path {
         let text = if path.extension().is_some_and(|it| it == "json") {
-            format!("{json:#}\n")
+            json
         } else {
-            report.to_html(format!("holdfast drill live --rounds {rounds}"), &record)
+            let limit = max_gap.map(|it| format!(" --max-gap {}", millis(it))).unwrap_or_default();
+            report.to_html(format!("holdfast drill live --rounds {rounds}{limit}"), &record)
         };
         std::fs::write(&path, text).map_err(|it| refused(format!("{}: {it}", path.display())))?;
     }
-    match summary.violations.len() {
+    match report.summary().violations.len() {
         0 if record.is_running() => Ok(()),
         0 => exit::with_code(exit::INTERRUPTED),
         count => Err(refused(format!("{count} violations"))),
@@ -95,14 +101,28 @@ async fn take_lease(client: &mut Client, rounds: u16, yes: bool) -> Result<Lease
             status.isolation_seconds
         ))?;
     }
-    let lease = Lease::new(client.api().clone());
+    let lease = Lease::new(client.api().clone(), &status);
     if let Some(previous) = &status.running {
         let (id, seconds) = (previous.id, previous.expires_in);
         eprintln!("waiting up to {seconds:.0} s to see whether drill {id} is still running");
         lease.wait_for_previous().await.map_err(refused)?;
     }
-    client.execute(routes::step_drill(&lease.start()).into()).await?;
-    Ok(lease)
+    progress("checking that every master could lead");
+    let begin = Instant::now();
+    // A refusal may be brief, as after the start of a master.
+    let may_pass =
+        || status.running.is_none() && begin.elapsed().as_secs_f64() < status.isolation_seconds;
+    loop {
+        match client.execute(lease.start()).await {
+            Err(Failure::Conflict(_)) if may_pass() => tokio::time::sleep(RETRY_DELAY).await,
+            result => return result.map(|_| lease),
+        }
+    }
+}
+
+fn progress(text: &str) {
+    // A closed pipe must not end the drill.
+    writeln!(io::stderr(), "{}", escape::line(text)).ok();
 }
 
 /// Finds a wrong path before the failovers, and leaves an earlier report as it is.

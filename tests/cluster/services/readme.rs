@@ -16,11 +16,14 @@ impl Drop for Checkout {
     }
 }
 
-/// Returns the pattern of an output on the page. `…` stands for any text. Ids, the widths of
-/// columns and the drill's measurements vary.
+/// Returns the pattern of an output on the page. `…` stands for any text. Ids, ports, the widths
+/// of columns and the drill's measurements vary.
 fn pattern(shown: &str) -> Regex {
     let volatile = [
-        (r"\d→\d( +\d+)+", r"\d→\d(\s+\d+)+"),
+        (r"\d→\d( +\d+)+", r"\d(→\d)+(\s+\d+)+"),
+        (r"\d+ ms", r"\d+ ms"),
+        (r"^cluster \S+", r"cluster \S+"),
+        (r"1:50\d\d", r"1:\d+"),
         (r"rsv\\-\w+", r"rsv-\w+"),
         ("AGENT", r"\S*AGENT"),
         (" +", " +"),

@@ -1,17 +1,22 @@
 //! Each call releases the smallest possible amount of a canary reservation, so its size shows a
 //! lost or repeated call. Releasing, unlike reserving, rescinds no offers of other frameworks.
 
-use anyhow::{Context as _, ensure};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use anyhow::Context as _;
 use client::schema::{
     AgentActivation, Label, Labels, Operation, Reservation, Resource, Scalar, TransactionRequest,
 };
 use client::{Client, Error, StatusCode};
 use rand::seq::SliceRandom as _;
+use tokio::time::timeout;
 
 use super::gap::Window;
-use super::{DEADLINE, Lease, ROLE, until};
+use super::{DEADLINE, Lease, POLL_INTERVAL, ROLE};
 use crate::outcome::Outcome;
 use crate::report::record::Record;
+use crate::wait;
 
 /// The masters purge reservations with this label when the drill ends or its lease expires.
 const LABEL: &str = "holdfast.drill";
@@ -26,18 +31,22 @@ const UNIT_MB: f64 = 0.001;
 
 /// A reservation, with a volume if it is of disk.
 pub(super) struct Canary {
-    agent_id: String,
+    pub(super) agent_id: String,
     name: String,
     resource: Resource,
-    waits_for_agent: bool,
+    pub(super) waits_for_agent: bool,
     /// The acknowledged calls since the last check.
     calls: u32,
 }
 
 /// Creates one canary for committed calls, followed by at least one for confirmed calls.
-pub(super) async fn create(lease: &Lease, principal: Option<&str>) -> anyhow::Result<Vec<Canary>> {
+pub(super) async fn create(
+    lease: &Lease,
+    principal: Option<&str>,
+    usable: &BTreeMap<String, String>,
+) -> anyhow::Result<Vec<Canary>> {
     let mut agents = lease.client.agents(&[("connected", "true")]).await?;
-    agents.retain(|agent| agent.activation == AgentActivation::Active);
+    agents.retain(|it| it.activation == AgentActivation::Active && usable.contains_key(&it.id));
     agents.shuffle(&mut rand::rng());
     let mut canaries = Vec::new();
     // Memory serves in a cluster whose disks are all reserved or mounted separately.
@@ -50,10 +59,12 @@ pub(super) async fn create(lease: &Lease, principal: Option<&str>) -> anyhow::Re
                 .map(|index| Canary::new(lease.id, index, &agent.id, resource.clone()))
                 .collect();
             let operations = new.iter().flat_map(Canary::creation).collect();
-            match new[0].apply(&lease.client, operations, true).await {
-                Ok(()) => canaries.extend(new),
-                Err(Error::Refused(it)) if it.status == StatusCode::CONFLICT => {}
-                Err(error) => return Err(error).context("cannot create the canaries"),
+            match timeout(lease.patience(), new[0].apply(&lease.client, operations, true)).await {
+                Ok(Ok(())) => canaries.extend(new),
+                Ok(Err(Error::Refused(it))) if it.status == StatusCode::CONFLICT => {}
+                Ok(Err(error)) => return Err(error).context("cannot create the canaries"),
+                // The agent has just died. The first failover names it.
+                Err(_) => {}
             }
             if canaries.len() > AGENTS_MAX {
                 break;
@@ -67,19 +78,28 @@ pub(super) async fn create(lease: &Lease, principal: Option<&str>) -> anyhow::Re
 }
 
 /// Waits until the masters have purged this drill's canaries and the agents have confirmed that.
-pub(super) async fn wait_for_removal(lease: &Lease) -> anyhow::Result<()> {
+/// Returns those of `agents` on which that has not happened in time.
+pub(super) async fn wait_for_removal(
+    lease: &Lease,
+    agents: &BTreeMap<String, String>,
+) -> anyhow::Result<BTreeSet<String>> {
     let (client, own) = (&lease.client, label(LABEL, &lease.id.to_string()));
     let is_own = |resource: &Resource| {
         resource.reservations.iter().flat_map(|it| &it.labels).any(|it| it.labels.contains(&own))
     };
-    until("the canaries are removed", async || {
-        let left = client.reservations(&[("role", ROLE)]).await?;
-        ensure!(!left.iter().any(|it| it.labels.contains(&own)), "see `holdfast purge list`");
-        let pending = client.operations(&[("state", "OPERATION_PENDING")]).await?;
-        ensure!(!pending.iter().flat_map(|it| &it.resources).any(is_own), "an agent is late");
-        Ok(())
-    })
-    .await
+    let begin = Instant::now();
+    loop {
+        let left = client.reservations(&[("role", ROLE)]).await?.into_iter();
+        let left = left.filter(|it| it.labels.contains(&own)).map(|it| it.agent_id);
+        let pending = client.operations(&[("state", "OPERATION_PENDING")]).await?.into_iter();
+        let pending = pending.filter(|it| it.resources.iter().any(is_own));
+        let mut late: BTreeSet<_> = left.chain(pending.filter_map(|it| it.agent_id)).collect();
+        late.retain(|id| agents.contains_key(id));
+        if late.is_empty() || begin.elapsed() > lease.patience() {
+            return Ok(late);
+        }
+        wait::sleep(POLL_INTERVAL).await;
+    }
 }
 
 fn label(key: &str, value: &str) -> Label {
@@ -88,7 +108,7 @@ fn label(key: &str, value: &str) -> Label {
 
 impl Canary {
     fn new(drill: u32, index: usize, agent_id: &str, mut resource: Resource) -> Self {
-        let name = format!("canary-{drill}-{index}");
+        let name = format!("canary-{drill}-{:08x}", rand::random::<u32>());
         let labels =
             [label(LABEL, &drill.to_string()), label("holdfast.ttl", TTL), label("name", &name)];
         resource.reservations[0].labels = Some(Labels { labels: labels.into() });

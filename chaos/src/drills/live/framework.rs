@@ -33,12 +33,13 @@ impl Framework {
         let is_transient = |error: &anyhow::Error| {
             matches!(error.downcast_ref(), Some(client::Error::Unavailable(_)))
         };
-        let opened =
-            until("the framework subscribes", async || match framework.open(client).await {
+        let opened = until("the framework subscribes", DEADLINE, async || {
+            match framework.open(client).await {
                 Err(error) if is_transient(&error) => Err(error),
                 result => Ok(result),
-            })
-            .await?;
+            }
+        })
+        .await?;
         framework.stream = Some(opened?);
         Ok(framework)
     }

@@ -19,6 +19,24 @@ impl Window {
         self.is_closed.set(true);
     }
 
+    /// Returns `None` if `work` has not ended within `grace` after the window has closed.
+    pub(super) async fn limit<T>(
+        &self,
+        grace: Duration,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        let expiry = async {
+            while !self.is_closed.get() {
+                wait::sleep(PAUSE).await;
+            }
+            wait::sleep(grace).await;
+        };
+        tokio::select! {
+            result = work => Some(result),
+            () = expiry => None,
+        }
+    }
+
     /// Repeats `call`, and returns the longest gap in milliseconds. The last call starts after the
     /// window has closed, so an outage that lasts longer is measured in full.
     pub(super) async fn longest_gap(

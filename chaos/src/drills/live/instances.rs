@@ -1,5 +1,7 @@
 //! Compares the instances of all services before and after a fault.
 
+use std::collections::BTreeSet;
+
 use client::schema::{
     FullInstanceStatus, FullServiceStatus, InstanceState, MoveStatus, ServiceState,
 };
@@ -8,14 +10,33 @@ use client::schema::{
 pub(super) struct Comparison {
     pub(super) checked: usize,
     pub(super) restarts: Vec<String>,
-    /// The instances whose restart an operator has caused.
+    /// The instances whose restart would not be due to the fault.
     pub(super) skipped: Vec<String>,
+}
+
+/// What may restart instances whether or not there is a failover.
+#[derive(Debug, Default)]
+pub(super) struct Excluded {
+    /// The instances that were crashing before the drill.
+    pub(super) crashing: BTreeSet<String>,
+    /// The agents that have stopped responding during it.
+    pub(super) agents: BTreeSet<String>,
+}
+
+impl Excluded {
+    fn reason(&self, instance: &FullInstanceStatus) -> Option<&'static str> {
+        if self.crashing.contains(&instance.name) {
+            return Some("it was crashing before the drill");
+        }
+        self.agents.contains(instance.agent_id.as_ref()?).then_some("its agent stopped responding")
+    }
 }
 
 pub(super) fn compare(
     before: &[FullServiceStatus],
     after: &[FullServiceStatus],
     moves: &[MoveStatus],
+    excluded: &Excluded,
 ) -> Comparison {
     let mut found = Comparison::default();
     for service in before {
@@ -25,8 +46,13 @@ pub(super) fn compare(
         let now = after.iter().find(|it| it.name == service.name);
         let is_updated = !is_steady(service)
             || now.is_none_or(|it| !is_steady(it) || it.revision != service.revision);
-        for old in service.instances.iter().filter(|it| it.state == InstanceState::Running) {
+        for old in &service.instances {
             let name = &old.name;
+            let reason = excluded.reason(old);
+            found.skipped.extend(reason.map(|reason| format!("{name}: {reason}")));
+            if reason.is_some() || old.state != InstanceState::Running {
+                continue;
+            }
             let new = now.filter(|it| old.index < it.desired);
             let new = new.and_then(|it| it.instances.iter().find(|it| it.name == *name));
             let is_moving =

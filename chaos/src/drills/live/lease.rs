@@ -2,26 +2,37 @@
 
 use std::time::Duration;
 
-use client::schema::{DrillAction, DrillRequest, DrillStatus, routes};
-use client::{Client, Error};
+use client::schema::{DrillAction, DrillRequest, DrillStatus, DryRun, routes};
+use client::{Client, Error, Request};
 
 use super::{DEADLINE, POLL_INTERVAL};
 use crate::wait;
 
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
+/// The time that the leader may take to learn whether every master could lead.
+const FITNESS_WAIT: Duration = Duration::from_secs(10);
 
 /// One drill's lease at the masters, which admit one drill at a time.
 #[derive(Debug)]
 pub struct Lease {
     pub(super) client: Client,
     pub(super) id: u32,
+    /// The length of an isolation.
+    pub(super) isolation: Duration,
 }
 
 impl Lease {
     /// Chooses an id. The lease is not taken yet.
     #[must_use]
-    pub fn new(client: Client) -> Self {
-        Self { client: client.with_deadline(DEADLINE), id: rand::random() }
+    pub fn new(client: Client, status: &DrillStatus) -> Self {
+        let isolation = Duration::try_from_secs_f64(status.isolation_seconds).unwrap_or(DEADLINE);
+        Self { client: client.with_deadline(DEADLINE), id: rand::random(), isolation }
+    }
+
+    /// Returns the time after which an agent's silence counts as lasting. It grows
+    /// with the cluster's election timeout.
+    pub(super) fn patience(&self) -> Duration {
+        self.isolation * 2
     }
 
     pub(super) async fn status(&self) -> Result<DrillStatus, Error> {
@@ -41,19 +52,25 @@ impl Lease {
 
     /// Returns the reason for which the masters would refuse this drill now, if any.
     pub(super) async fn check(&self) -> Result<Result<(), String>, Error> {
-        let verdict = self.client.call(routes::step_drill(&self.start())).dry_run().await?;
+        // Not sent as a read, whose response would be due before the leader's wait is over.
+        let verdict: DryRun = self.client.json(self.start().query([("dry_run", "true")])).await?;
         Ok(verdict.failing.into_iter().next().map_or(Ok(()), |it| Err(it.report.message)))
     }
 
     /// Returns the request that takes the lease.
-    #[must_use]
-    pub const fn start(&self) -> DrillRequest {
-        DrillRequest { id: self.id, action: DrillAction::Start, term: None }
+    pub fn start(&self) -> Request {
+        self.request(DrillAction::Start, None)
+    }
+
+    fn request(&self, action: DrillAction, term: Option<u64>) -> Request {
+        let body = DrillRequest { id: self.id, action, term };
+        let request = Request::from(routes::step_drill(&body));
+        let is_quick = matches!(action, DrillAction::Renew | DrillAction::End);
+        if is_quick { request } else { request.may_take(FITNESS_WAIT) }
     }
 
     pub(super) async fn step(&self, action: DrillAction, term: Option<u64>) -> Result<(), Error> {
-        let body = DrillRequest { id: self.id, action, term };
-        self.client.call(routes::step_drill(&body)).send().await.map(drop)
+        self.client.send(self.request(action, term)).await.map(drop)
     }
 
     /// Renews the lease until that fails.

@@ -2,6 +2,7 @@
 //! itself, and decides whether they are safe.
 //!
 //! - `lease.rs`: the steps of a drill at the masters
+//! - `fault.rs`: one fault, and the leaders and agents after it
 //! - `canary.rs`: reservations and volumes that count the acknowledged calls
 //! - `framework.rs`: a framework that takes no offers
 //! - `gap.rs`: measures the pauses between successful calls
@@ -9,52 +10,71 @@
 //! - `report.rs`: the result as text, JSON and HTML
 
 mod canary;
+mod fault;
 mod framework;
 mod gap;
 mod instances;
 mod lease;
 mod report;
 
-use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use client::Client;
-use client::schema::{DrillAction, DrillStatus, routes};
-use futures::future::try_join_all;
+use client::schema::{DrillAction, FullServiceStatus, routes};
+use futures::future::join_all;
+use tokio::time::timeout;
 
 use self::canary::Canary;
+use self::fault::{Fault, Succession};
 use self::framework::Framework;
 use self::gap::Window;
+use self::instances::Excluded;
 pub use self::lease::Lease;
-use self::report::Failover;
 pub use self::report::Report;
+use self::report::{Failover, Gaps};
 use crate::report::record::Record;
 use crate::report::record::invariant::Invariant;
 use crate::wait;
 
 /// The role of the canaries.
 const ROLE: &str = "holdfast-drill";
-/// The limit of each wait for the cluster.
+/// The limit of each call.
 const DEADLINE: Duration = Duration::from_secs(90);
-/// The pause between the reads of such a wait. Some of them list all agents.
+/// The pause between the reads of a wait. Some of them list all agents.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The settings of a live drill.
+pub struct Options<'a> {
+    /// The principal that owns the canaries.
+    pub principal: Option<&'a str>,
+    /// The number of rounds.
+    pub rounds: usize,
+    /// A longer gap is a violation.
+    pub max_gap: Option<Duration>,
+    /// Receives a line for each step.
+    pub progress: fn(&str),
+}
 
 /// Runs the rounds under a lease that was just taken, and gives it up.
 ///
 /// # Errors
 /// Fails if the canaries cannot be set up. Later failures are violations in the report.
-pub async fn run(
-    lease: &Lease,
-    principal: Option<&str>,
-    rounds: usize,
-    record: &Record,
-) -> anyhow::Result<Report> {
-    let report = Report::default();
-    let mut drill = Drill { lease, record, report, canaries: Vec::new(), framework: None };
+pub async fn run(lease: &Lease, options: Options<'_>, record: &Record) -> anyhow::Result<Report> {
+    let max_gap_ms = options.max_gap.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
+    let mut drill = Drill {
+        lease,
+        options,
+        record,
+        report: Report { max_gap_ms, ..Report::default() },
+        agents: BTreeMap::new(),
+        excluded: Excluded::default(),
+        canaries: Vec::new(),
+        framework: None,
+    };
     let work = Box::pin(async {
-        drill.set_up(principal).await?;
-        anyhow::Ok(drill.run_rounds(rounds).await)
+        drill.set_up().await?;
+        anyhow::Ok(drill.run_rounds().await)
     });
     let result = tokio::select! {
         result = work => result,
@@ -68,45 +88,77 @@ pub async fn run(
 
 struct Drill<'a> {
     lease: &'a Lease,
+    options: Options<'a>,
     record: &'a Record,
     report: Report,
+    /// The addresses, by id, of the agents that have responded since the start.
+    agents: BTreeMap<String, String>,
+    excluded: Excluded,
     canaries: Vec<Canary>,
     framework: Option<Framework>,
 }
 
+/// Each canary's result, or `None` if its agent has not responded in time.
+type Results<T> = Vec<Option<anyhow::Result<T>>>;
+
 impl Drill<'_> {
-    async fn set_up(&mut self, principal: Option<&str>) -> anyhow::Result<()> {
-        let client = &self.lease.client;
-        self.report.masters = client.servers().await?.iter().map(|it| it.id).collect();
-        self.canaries = canary::create(self.lease, principal).await?;
-        if !self.canaries.iter().any(Canary::has_volume) {
-            self.report.skipped.insert("volumes: no agent has unreserved root disk".to_owned());
-        }
-        match Framework::subscribe(client, principal).await {
+    async fn set_up(&mut self) -> anyhow::Result<()> {
+        let (client, cluster) = (&self.lease.client, &mut self.report.cluster);
+        let members = client.servers().await?.into_iter();
+        cluster.masters = members.map(|it| (it.id, it.advertise.unwrap_or(it.peer))).collect();
+        cluster.id = client.server().await?.cluster_id.unwrap_or_default();
+        let agents = client.agents(&[("connected", "true")]).await?;
+        cluster.agents = agents.len();
+        self.agents = agents.into_iter().map(|it| (it.id, it.address)).collect();
+        self.report.masters = cluster.masters.keys().copied().collect();
+        self.create_canaries().await?;
+        match Framework::subscribe(client, self.options.principal).await {
             Ok(framework) => self.framework = Some(framework),
             Err(error) => _ = self.report.skipped.insert(format!("frameworks: {error:#}")),
         }
-        let hidden = client.diagnostics().await?.services_hidden;
+        let diagnostics = client.diagnostics().await?;
+        self.excluded.crashing.extend(diagnostics.crashing_instances);
+        let hidden = diagnostics.services_hidden;
         if hidden > 0 {
             self.report.skipped.insert(format!("{hidden} services that you may not view"));
         }
         Ok(())
     }
 
-    async fn run_rounds(&mut self, rounds: usize) -> anyhow::Result<()> {
-        let client = &self.lease.client;
-        let list = || client.call(routes::list_services()).send();
-        let mut services = list().await?.services;
-        for round in 1..=rounds {
+    async fn create_canaries(&mut self) -> anyhow::Result<()> {
+        (self.options.progress)("creating the canaries");
+        self.canaries = canary::create(self.lease, self.options.principal, &self.agents).await?;
+        let hosts = self.canaries.iter().map(|it| self.agents[&it.agent_id].clone());
+        self.report.cluster.measured_agents.extend(hosts);
+        if !self.canaries.iter().any(Canary::has_volume) {
+            self.report.skipped.insert("volumes: no agent has unreserved root disk".to_owned());
+        }
+        Ok(())
+    }
+
+    async fn services(&self) -> anyhow::Result<Vec<FullServiceStatus>> {
+        Ok(self.lease.client.call(routes::list_services()).send().await?.services)
+    }
+
+    async fn run_rounds(&mut self) -> anyhow::Result<()> {
+        let mut services = self.services().await?;
+        let failing = services.iter().flat_map(|it| &it.instances).filter(|it| it.failures > 0);
+        self.excluded.crashing.extend(failing.map(|it| it.name.clone()));
+        for round in 1..=self.options.rounds {
             for fault in [DrillAction::Transfer, DrillAction::Isolate] {
                 if !self.record.is_running() || !self.report.violations.is_empty() {
                     return Ok(());
                 }
+                // The canary for committed calls may have been lost with its agent.
+                if self.canaries.iter().all(|it| it.waits_for_agent) {
+                    self.create_canaries().await?;
+                }
                 let failover = Box::pin(self.fail_over(round, fault)).await;
                 failover.with_context(|| format!("round {round}, {fault}"))?;
                 self.check_canaries().await?;
-                let before = std::mem::replace(&mut services, list().await?.services);
-                let found = instances::compare(&before, &services, &client.moves(&[]).await?);
+                let before = std::mem::replace(&mut services, self.services().await?);
+                let moves = self.lease.client.moves(&[]).await?;
+                let found = instances::compare(&before, &services, &moves, &self.excluded);
                 self.report.instances = self.report.instances.max(found.checked);
                 self.report.instances_restarted += found.restarts.len();
                 self.report.skipped.extend(found.skipped);
@@ -118,51 +170,117 @@ impl Drill<'_> {
     }
 
     /// Injects one fault while all canaries make calls.
-    async fn fail_over(&mut self, round: usize, fault: DrillAction) -> anyhow::Result<()> {
+    async fn fail_over(&mut self, round: usize, action: DrillAction) -> anyhow::Result<()> {
         let (lease, record, client) = (self.lease, self.record, &self.lease.client);
-        let agents = connected_agents(client).await?;
-        let window = Window::default();
+        let Options { rounds, progress, .. } = self.options;
+        let progress = |text: &str| progress(&format!("round {round} of {rounds}: {text}"));
+        let agents: BTreeSet<String> = self.agents.keys().cloned().collect();
+        let (fault, window) = (Fault { lease, record, action }, Window::default());
         let inject = async {
-            let leaders = inject(lease, record, fault).await;
+            let succession = fault.inject(agents.clone(), progress).await?;
             window.close();
-            leaders
+            progress(&format!("master {} leads", succession.leader));
+            anyhow::Ok((succession, fault.lost(agents).await?))
         };
-        let canaries = self.canaries.iter_mut().map(|it| it.load(client, record, &window));
+        let loads = self.canaries.iter_mut().map(|it| it.load(client, record, &window));
+        let loads = join_all(loads.map(|load| window.limit(lease.patience(), load)));
         let framework = async {
             let Some(framework) = &mut self.framework else { return Ok(None) };
             window.longest_gap(async || framework.ping(client).await).await.map(Some)
         };
         record.load_started();
-        let result = tokio::try_join!(try_join_all(canaries), framework, inject);
+        let result = tokio::try_join!(async { anyhow::Ok(loads.await) }, framework, inject);
         record.load_ended();
         self.report.acknowledged = record.snapshot().totals().accepted;
-        let (gaps, frameworks_gap_ms, (old, new)) = result?;
-        self.report.failovers.push(Failover {
+        let (results, frameworks, (succession, lost)) = result?;
+        let results = self.skip_lost(lost, results);
+        self.check_succession(&succession);
+
+        let mut gaps = Gaps { frameworks, ..Gaps::default() };
+        for (canary, gap) in self.canaries.iter().zip(results?) {
+            let longest = if canary.waits_for_agent { &mut gaps.agents } else { &mut gaps.writes };
+            *longest = Some(gap).max(*longest);
+        }
+        let Succession { old, new, leader, .. } = succession;
+        let mut ended_with_isolation = Vec::new();
+        if action == DrillAction::Isolate && self.report.violations.is_empty() {
+            ended_with_isolation =
+                gaps.spanning(Duration::try_from_secs_f64(old.isolation_seconds)?);
+        }
+        self.report.add(Failover {
             round,
-            fault,
+            fault: action,
             old_leader: old.leader,
             new_leader: new.leader,
-            // The first canary is the one that does not wait for its agent.
-            writes_gap_ms: gaps[0],
-            agents_gap_ms: gaps.into_iter().skip(1).max().unwrap_or_default(),
-            frameworks_gap_ms,
+            final_leader: leader,
+            gaps,
+            ended_with_isolation,
         });
-        let returned = until("all agents reconnect", async || {
-            let connected = connected_agents(client).await?;
-            let missing: Vec<_> = agents.difference(&connected).take(10).collect();
-            ensure!(missing.is_empty(), "missing {missing:?}");
-            Ok(())
-        });
-        let violation = returned.await.err().map(|error| error.to_string());
-        self.note(Invariant::Heals, 1, Vec::from_iter(violation));
+        ensure!(
+            !self.agents.is_empty(),
+            "no agent responds to master {}; if they are running, use `holdfast server \
+             transfer-leader`",
+            self.report.master(leader)
+        );
         Ok(())
     }
 
-    async fn check_canaries(&mut self) -> anyhow::Result<()> {
-        let mut violations = Vec::new();
-        for canary in &mut self.canaries {
-            violations.extend(canary.check(&self.lease.client).await?);
+    /// Blames the successor for the agents that have returned only after it lost the lead.
+    fn check_succession(&mut self, succession: &Succession) {
+        let returned = report::list(succession.stranded.iter().filter_map(|id| self.agent(id)));
+        let violation = if returned.is_empty() {
+            succession.refusal.as_ref().map(|it| format!("the masters have not recovered: {it}"))
+        } else {
+            Some(format!(
+                "master {} failed as the successor, and gave the lead to master {}: it was not \
+                 reached by {returned}",
+                self.report.master(succession.new.leader),
+                succession.leader
+            ))
+        };
+        self.note(Invariant::Heals, 1, Vec::from_iter(violation));
+    }
+
+    /// Describes an agent, unless it has been skipped.
+    fn agent(&self, id: &str) -> Option<String> {
+        self.agents.get(id).map(|address| format!("agent {id} ({address})"))
+    }
+
+    /// Skips the `lost` agents from now on, and those whose canaries have no result. Returns the
+    /// results of the remaining canaries.
+    fn skip_lost<T>(
+        &mut self,
+        mut lost: BTreeSet<String>,
+        results: Results<T>,
+    ) -> anyhow::Result<Vec<T>> {
+        let mut all: Vec<_> = std::mem::take(&mut self.canaries).into_iter().zip(results).collect();
+        let silent = all.iter().filter(|(_, result)| result.is_none());
+        lost.extend(silent.map(|(canary, _)| canary.agent_id.clone()));
+        all.retain(|(canary, _)| !lost.contains(&canary.agent_id));
+        let (canaries, results): (Vec<_>, Results<T>) = all.into_iter().unzip();
+        self.canaries = canaries;
+        self.skip(lost, "stopped responding during the drill");
+        results.into_iter().flatten().collect()
+    }
+
+    fn skip(&mut self, agents: BTreeSet<String>, reason: &str) {
+        if agents.is_empty() {
+            return;
         }
+        let names = report::list(agents.iter().filter_map(|id| self.agent(id)));
+        (self.options.progress)(&format!("skipping {names}: {reason}"));
+        self.report.skipped.insert(format!("{names}: {reason}"));
+        self.agents.retain(|id, _| !agents.contains(id));
+        self.excluded.agents.extend(agents);
+    }
+
+    async fn check_canaries(&mut self) -> anyhow::Result<()> {
+        let lease = self.lease;
+        let checks = self.canaries.iter_mut().map(|it| it.check(&lease.client));
+        let results = join_all(checks.map(|check| timeout(lease.patience(), check))).await;
+        let results = results.into_iter().map(Result::ok).collect();
+        let violations: Vec<String> =
+            self.skip_lost(BTreeSet::new(), results)?.into_iter().flatten().collect();
         self.report.canaries_damaged += violations.len();
         self.note(Invariant::NoLostWrites, self.canaries.len(), violations);
         Ok(())
@@ -173,58 +291,22 @@ impl Drill<'_> {
         self.report.violations.extend(violations);
     }
 
-    async fn clean_up(&self) -> anyhow::Result<()> {
+    async fn clean_up(&mut self) -> anyhow::Result<()> {
+        (self.options.progress)("removing the canaries");
         self.lease.step(DrillAction::End, None).await.context("cannot end the drill")?;
-        canary::wait_for_removal(self.lease).await
+        let late = canary::wait_for_removal(self.lease, &self.agents).await?;
+        self.skip(late, "canaries are not removed yet; see `holdfast purge list`");
+        Ok(())
     }
-}
-
-/// Has the leader inject a fault, and waits until the cluster can spare a master again. Returns
-/// the status before and after.
-async fn inject(
-    lease: &Lease,
-    record: &Record,
-    fault: DrillAction,
-) -> anyhow::Result<(DrillStatus, DrillStatus)> {
-    let observe = async || {
-        let status = lease.status().await?;
-        record.observe_leader(status.leader, status.term);
-        anyhow::Ok(status)
-    };
-    // The leader refuses while a master lags, which may be brief.
-    let old = until("the leader accepts the fault", async || {
-        let status = observe().await?;
-        lease.step(fault, Some(status.term)).await?;
-        Ok(status)
-    })
-    .await?;
-    let target = format!("master {}", old.leader);
-    let kind = if fault == DrillAction::Isolate { "isolated" } else { "handed over" };
-    record.fault_started(&target, kind);
-    let is_over_at = Instant::now() + Duration::try_from_secs_f64(2.0 * old.isolation_seconds)?;
-    let new = until("the masters recover", async || {
-        let status = observe().await?;
-        ensure!(status.term > old.term || Instant::now() > is_over_at, "the fault is still ahead");
-        lease.check().await?.map_err(anyhow::Error::msg)?;
-        Ok(status)
-    })
-    .await;
-    record.fault_ended(&target, kind);
-    let new = new?;
-    ensure!(new.term > old.term, "no new leader was elected");
-    Ok((old, new))
-}
-
-async fn connected_agents(client: &Client) -> anyhow::Result<BTreeSet<String>> {
-    Ok(client.agents(&[("connected", "true")]).await?.into_iter().map(|it| it.id).collect())
 }
 
 /// Polls until `probe` succeeds, slowly enough for a cluster in use.
 async fn until<T>(
     description: &str,
+    deadline: Duration,
     mut probe: impl AsyncFnMut() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
-    wait::until(description, DEADLINE, async || {
+    wait::until(description, deadline, async || {
         let result = Box::pin(probe()).await;
         if result.is_err() {
             wait::sleep(POLL_INTERVAL).await;

@@ -1,18 +1,26 @@
 //! The result of a live drill.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
 use client::schema::DrillAction;
 use serde::Serialize;
 
-use crate::report::html::{DrillRun, Run};
+use crate::report::html::{DrillRun, Headline, Run};
 use crate::report::record::{Record, Span};
 use crate::report::{Column, Summary, table, times};
+
+/// The number of agents that a sentence names.
+const NAMES_MAX: usize = 5;
 
 /// The result of a live drill. It serializes as the output of `-o json`.
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
+    pub(super) cluster: Cluster,
+    pub(super) worst: Gaps,
+    pub(super) max_gap_ms: Option<u64>,
+    pub(super) violations: Vec<String>,
+    pub(super) skipped: BTreeSet<String>,
     pub(super) rounds: usize,
     pub(super) masters: Vec<u64>,
     pub(super) failovers: Vec<Failover>,
@@ -20,8 +28,28 @@ pub struct Report {
     pub(super) canaries_damaged: usize,
     pub(super) instances: usize,
     pub(super) instances_restarted: usize,
-    pub(super) violations: Vec<String>,
-    pub(super) skipped: BTreeSet<String>,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Cluster {
+    pub(super) id: String,
+    /// Addresses by id.
+    pub(super) masters: BTreeMap<u64, String>,
+    /// The number of connected agents at the start.
+    pub(super) agents: usize,
+    /// The addresses of the agents with canaries.
+    pub(super) measured_agents: BTreeSet<String>,
+}
+
+/// Milliseconds, or `None` for what was not measured.
+#[derive(Debug, Default, Clone, Copy, Serialize)]
+pub(super) struct Gaps {
+    #[serde(rename = "writes_gap_ms")]
+    pub(super) writes: Option<u64>,
+    #[serde(rename = "agents_gap_ms")]
+    pub(super) agents: Option<u64>,
+    #[serde(rename = "frameworks_gap_ms")]
+    pub(super) frameworks: Option<u64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -30,38 +58,128 @@ pub(super) struct Failover {
     pub(super) fault: DrillAction,
     pub(super) old_leader: u64,
     pub(super) new_leader: u64,
-    pub(super) writes_gap_ms: u64,
-    pub(super) agents_gap_ms: u64,
-    pub(super) frameworks_gap_ms: Option<u64>,
+    /// Differs from `new_leader` if that has given the lead back, or lost it.
+    pub(super) final_leader: u64,
+    #[serde(flatten)]
+    pub(super) gaps: Gaps,
+    /// The gaps that are only lower bounds.
+    pub(super) ended_with_isolation: Vec<&'static str>,
 }
 
 const COLUMNS: &[Column<Failover>] = &[
     ("ROUND", |it| it.round.to_string()),
     ("FAULT", |it| it.fault.to_string()),
-    ("LEADER", |it| format!("{}→{}", it.old_leader, it.new_leader)),
-    ("WRITES MS", |it| it.writes_gap_ms.to_string()),
-    ("AGENTS MS", |it| it.agents_gap_ms.to_string()),
-    ("FRAMEWORKS MS", |it| it.frameworks_gap_ms.map_or("-".to_owned(), |gap| gap.to_string())),
+    ("LEADER", |it| {
+        let first = format!("{}→{}", it.old_leader, it.new_leader);
+        if it.final_leader == it.new_leader {
+            first
+        } else {
+            format!("{first}→{}", it.final_leader)
+        }
+    }),
+    ("WRITES MS", |it| cell(it.gaps.writes)),
+    ("AGENTS MS", |it| cell(it.gaps.agents)),
+    ("FRAMEWORKS MS", |it| cell(it.gaps.frameworks)),
 ];
 
+fn cell(gap: Option<u64>) -> String {
+    gap.map_or("-".to_owned(), |gap| gap.to_string())
+}
+
+/// Joins the first few names, and counts the others.
+pub(super) fn list(names: impl IntoIterator<Item = String>) -> String {
+    let mut names = names.into_iter();
+    let first = names.by_ref().take(NAMES_MAX).collect::<Vec<_>>().join(", ");
+    match names.count() {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    }
+}
+
+impl Gaps {
+    fn measured(self) -> impl Iterator<Item = (&'static str, u64)> {
+        [("writes", self.writes), ("agents", self.agents), ("frameworks", self.frameworks)]
+            .into_iter()
+            .filter_map(|(name, gap)| Some((name, gap?)))
+    }
+
+    /// Names the gaps that are as long as an isolation, with 5% allowed for late responses.
+    pub(super) fn spanning(self, isolation: Duration) -> Vec<&'static str> {
+        let spans = |gap| Duration::from_millis(gap) >= isolation * 19 / 20;
+        self.measured().filter(|(_, gap)| spans(*gap)).map(|(name, _)| name).collect()
+    }
+}
+
 impl Report {
-    /// Returns the text report.
+    /// Adds a failover, and a violation for each gap that is not shown to be within the limit.
+    pub(super) fn add(&mut self, failover: Failover) {
+        let Failover { round, fault, gaps, .. } = failover;
+        for (name, gap) in gaps.measured() {
+            let Some(limit) = self.max_gap_ms else { break };
+            let is_bound = failover.ended_with_isolation.contains(&name);
+            if is_bound || gap > limit {
+                let cause = if is_bound { " and ended only with the isolation" } else { "" };
+                self.violations.push(format!(
+                    "round {round}, {fault}: the gap for {name} was {gap} ms{cause}; --max-gap is \
+                     {limit} ms"
+                ));
+            }
+        }
+        self.worst = Gaps {
+            writes: self.worst.writes.max(gaps.writes),
+            agents: self.worst.agents.max(gaps.agents),
+            frameworks: self.worst.frameworks.max(gaps.frameworks),
+        };
+        self.failovers.push(failover);
+    }
+
+    /// Returns a master's id with its address.
+    pub(super) fn master(&self, id: u64) -> String {
+        self.cluster.masters.get(&id).map_or(id.to_string(), |address| format!("{id} ({address})"))
+    }
+
+    fn headline(&self) -> Headline {
+        let Cluster { id, masters, agents, measured_agents } = &self.cluster;
+        let masters: Vec<String> = masters.keys().map(|id| self.master(*id)).collect();
+        let subject = vec![
+            format!("cluster {id}"),
+            format!("masters: {}", masters.join(", ")),
+            format!("agents: {agents}, measured on {}", list(measured_agents.iter().cloned())),
+        ];
+        let mut headline = Headline { subject, gaps: Vec::new(), warnings: Vec::new() };
+        for (name, gap) in self.worst.measured() {
+            let is_bound = self.failovers.iter().any(|it| it.ended_with_isolation.contains(&name));
+            let bound = if is_bound { "at least " } else { "" };
+            headline.gaps.push((name, format!("{bound}{gap} ms")));
+            headline.warnings.extend(is_bound.then(|| {
+                format!(
+                    "a gap for {name} ended only with the isolation, so a real failure may cause a \
+                     longer one; see `holdfast doctor`"
+                )
+            }));
+        }
+        headline
+    }
+
+    /// Returns the table, the violations and the totals.
     #[must_use]
     pub fn summary(&self) -> Summary {
         let line = |name: &str, gap: fn(&Failover) -> Option<u64>| {
             let isolations = self.failovers.iter().filter(|it| it.fault == DrillAction::Isolate);
             let gaps: Vec<u64> = isolations.filter_map(gap).collect();
-            times(&format!("isolation, gap for {name}"), &gaps, |it| u128::from(*it))
+            let name = format!("isolation, gap for {name}");
+            if gaps.len() > 1 { times(&name, &gaps, |it| u128::from(*it)) } else { String::new() }
         };
         let Self { rounds, acknowledged, instances, .. } = self;
         let verdict = match self.violations.len() {
+            0 if *instances == 0 => "0 violations: no acknowledged call was lost".to_owned(),
             0 => "0 violations: no acknowledged call was lost and no instance restarted".to_owned(),
             count => format!("{count} violations"),
         };
         let totals = [
-            line("writes", |it| Some(it.writes_gap_ms)),
-            line("agents", |it| Some(it.agents_gap_ms)),
-            line("frameworks", |it| it.frameworks_gap_ms),
+            line("writes", |it| it.gaps.writes),
+            line("agents", |it| it.gaps.agents),
+            line("frameworks", |it| it.gaps.frameworks),
             format!("{rounds} rounds, {acknowledged} calls, {instances} instances, {verdict}"),
         ];
         Summary {
@@ -72,6 +190,18 @@ impl Report {
             table: table(COLUMNS, &self.failovers),
             totals: totals.concat(),
         }
+    }
+
+    /// Returns the text report.
+    #[must_use]
+    pub fn to_text(&self) -> String {
+        let Headline { subject: mut lines, gaps, warnings } = self.headline();
+        if !gaps.is_empty() {
+            let gaps = gaps.iter().map(|(name, gap)| format!("{name} {gap}"));
+            lines.push(format!("worst gaps: {}", list(gaps)));
+        }
+        lines.extend(warnings.iter().map(|it| format!("warning: {it}")));
+        format!("{}\n{}\n", lines.join("\n"), self.summary())
     }
 
     /// Renders the HTML report of a drill that has just ended.
@@ -92,7 +222,74 @@ impl Report {
             members: self.masters.iter().map(|id| format!("master {id}")).collect(),
             drills: vec![drill],
             recording: record.snapshot(),
+            headline: Some(self.headline()),
         };
         run.to_html()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the report of two isolations of 5 s, the first with this gap for agents.
+    fn report(agents: u64, max_gap_ms: Option<u64>) -> Report {
+        let cluster = Cluster {
+            id: "c1".to_owned(),
+            masters: [(1, "a:5050".to_owned()), (2, "b:5050".to_owned())].into(),
+            agents: 9,
+            measured_agents: ["<d>:5051".to_owned()].into(),
+        };
+        let mut report = Report { cluster, max_gap_ms, ..Report::default() };
+        for (round, writes, agents) in [(1, 300, agents), (2, 400, 410)] {
+            let gaps = Gaps { writes: Some(writes), agents: Some(agents), frameworks: None };
+            report.add(Failover {
+                round,
+                fault: DrillAction::Isolate,
+                old_leader: 1,
+                new_leader: 2,
+                final_leader: 2,
+                gaps,
+                ended_with_isolation: gaps.spanning(Duration::from_secs(5)),
+            });
+        }
+        report
+    }
+
+    #[test]
+    fn all_formats_lead_with_the_cluster_and_the_worst_gaps() {
+        let (report, record) = (report(950, None), Record::default());
+        let expected = "cluster c1\nmasters: 1 (a:5050), 2 (b:5050)\n\
+                        agents: 9, measured on <d>:5051\n\
+                        worst gaps: writes 400 ms, agents 950 ms\n ROUND";
+        assert!(report.to_text().starts_with(expected), "{}", report.to_text());
+        let json = serde_json::to_string(&report).unwrap();
+        assert!(json.starts_with(r#"{"cluster":{"id":"c1","masters":{"1":"a:5050""#), "{json}");
+        assert!(json.contains(r#""worst":{"writes_gap_ms":400,"agents_gap_ms":950"#), "{json}");
+
+        record.fault_started("master 1", "handed over");
+        let page = report.to_html(String::new(), &record);
+        let order = ["cluster c1", "&lt;d&gt;", "<b>950 ms", "ROUND", "leadership transferred"];
+        assert!(order.map(|it| page.find(it).unwrap()).is_sorted(), "{page}");
+        for absent in ["not exercised", "edian outage", "link cut", "<d>"] {
+            assert!(!page.contains(absent), "{absent}");
+        }
+    }
+
+    #[test]
+    fn a_gap_above_the_limit_is_a_violation() {
+        assert!(report(500, Some(500)).violations.is_empty());
+        assert_eq!(
+            report(501, Some(500)).violations,
+            ["round 1, isolate: the gap for agents was 501 ms; --max-gap is 500 ms"]
+        );
+    }
+
+    #[test]
+    fn a_gap_that_ends_with_the_isolation_is_a_lower_bound_and_meets_no_limit() {
+        let text = report(5_100, None).to_text();
+        let expected = "agents at least 5100 ms\nwarning: a gap for agents ended only with the";
+        assert!(text.contains(expected) && text.contains("0 violations"), "{text}");
+        assert_eq!(report(5_100, Some(10_000)).violations.len(), 1);
     }
 }

@@ -28,6 +28,18 @@ pub struct Run {
     pub drills: Vec<DrillRun>,
     /// The recorded responses, faults and checks.
     pub recording: Recording,
+    /// Set by a drill that measures gaps itself. It replaces the totals and the outages.
+    pub headline: Option<Headline>,
+}
+
+/// The beginning of a live drill's report.
+#[derive(Debug, Clone)]
+pub struct Headline {
+    /// Lines that identify the cluster and its hosts.
+    pub(crate) subject: Vec<String>,
+    /// The worst gap for each kind of caller.
+    pub(crate) gaps: Vec<(&'static str, String)>,
+    pub(crate) warnings: Vec<String>,
 }
 
 /// One drill of a run.
@@ -89,12 +101,16 @@ impl Run {
              <meta name=\"viewport\" content=\"width=device-width\">\n\
              <title>{verdict} · Holdfast drills</title>\n<style>\n{}</style>\n\
              <header class=\"{class}\"><p class=\"kind\">Holdfast drills</p><h1>{verdict}</h1>\
-             <p>{} operations were checked in {} with {} injected faults.</p></header>\n<main>\n",
+             <p>{} operations were checked in {} with {} injected faults.</p>",
             include_str!("style.css"),
             format_count(self.operations()),
             format_duration(self.duration),
             format_count(self.recording.faults.len()),
         )?;
+        for line in self.headline.iter().flat_map(|it| &it.subject) {
+            write!(page, "<p class=\"kind\">{}</p>", Escaped(line))?;
+        }
+        page.push_str("</header>\n<main>\n");
         if !violations.is_empty() {
             page.push_str("<section class=\"wrong\"><h2>Violations</h2><ol>\n");
             for violation in &violations {
@@ -102,11 +118,17 @@ impl Run {
             }
             page.push_str("</ol></section>\n");
         }
-        tables::totals(page, self)?;
-        timeline::draw(page, self)?;
-        tables::invariants(page, &self.recording)?;
-        tables::faults(page, &self.recording)?;
-        tables::drills(page, &self.drills)?;
+        if let Some(headline) = &self.headline {
+            tables::failovers(page, headline, &self.drills)?;
+            timeline::draw(page, self)?;
+            tables::invariants(page, self)?;
+        } else {
+            tables::totals(page, self)?;
+            timeline::draw(page, self)?;
+            tables::invariants(page, self)?;
+            tables::faults(page, &self.recording)?;
+            tables::drills(page, &self.drills)?;
+        }
         write!(
             page,
             "<footer><p><code>{}</code></p><p>Began {}.</p></footer>\n</main>\n</html>\n",

@@ -5,7 +5,7 @@ use std::fmt::{self, Write as _};
 use std::time::Duration;
 
 use super::timeline::class;
-use super::{DrillRun, Escaped, Run, format_count, format_duration};
+use super::{DrillRun, Escaped, Headline, Run, format_count, format_duration};
 use crate::report::record::invariant::Invariant;
 use crate::report::record::{Fault, Recording, Span};
 
@@ -33,15 +33,45 @@ pub(super) fn totals(page: &mut String, run: &Run) -> fmt::Result {
     Ok(())
 }
 
-pub(super) fn invariants(page: &mut String, recording: &Recording) -> fmt::Result {
+/// Writes the worst gaps of a live drill, what limits their meaning, and each failover.
+pub(super) fn failovers(
+    page: &mut String,
+    headline: &Headline,
+    drills: &[DrillRun],
+) -> fmt::Result {
+    page.push_str("<section class=\"figures\">");
+    for (name, gap) in &headline.gaps {
+        write!(page, "<div><b>{gap}</b><span>worst gap for {name}</span></div>")?;
+    }
+    page.push_str("</section>\n");
+    for warning in &headline.warnings {
+        writeln!(page, "<p><b>Warning:</b> {}</p>", Escaped(warning))?;
+    }
+    for DrillRun { description, summary, .. } in drills {
+        for skipped in &summary.skipped {
+            writeln!(page, "<p><b>Skipped:</b> {}</p>", Escaped(skipped))?;
+        }
+        writeln!(
+            page,
+            "<section><h2>Failovers</h2><p class=\"about\">{description}. A gap is the longest \
+             time between two successful calls.</p><pre class=\"picture\">{}\n{}</pre></section>",
+            Escaped(&summary.table),
+            Escaped(&summary.totals)
+        )?;
+    }
+    Ok(())
+}
+
+pub(super) fn invariants(page: &mut String, run: &Run) -> fmt::Result {
     page.push_str(
         "<section><h2>Invariants</h2><table>\n<tr><th>Invariant</th>\
          <th class=\"number\">Checked</th><th></th></tr>\n",
     );
     for invariant in Invariant::ALL {
-        let checks = recording.checks.get(&invariant).cloned().unwrap_or_default();
+        let checks = run.recording.checks.get(&invariant).cloned().unwrap_or_default();
         let count = format_count(usize::try_from(checks.count).unwrap_or(usize::MAX));
         let (class, verdict) = match (checks.count, checks.violated) {
+            (0, 0) if run.headline.is_some() => continue,
             (0, 0) => ("idle", "not exercised".to_owned()),
             (_, 0) => ("held", "held".to_owned()),
             (_, violated) => ("broken", format!("violated {violated} ×")),

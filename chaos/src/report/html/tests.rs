@@ -39,6 +39,7 @@ fn run(violations: &[&str]) -> Run {
         members: vec!["master 1".to_owned(), "master 2".to_owned(), "agent1".to_owned()],
         drills,
         recording: record.snapshot(),
+        headline: None,
     }
 }
 

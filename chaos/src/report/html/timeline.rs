@@ -40,7 +40,7 @@ struct Strip<'a> {
 }
 
 pub(super) fn draw(page: &mut String, run: &Run) -> fmt::Result {
-    let total = run.duration.as_secs().max(1);
+    let total = run.duration.as_secs() + 1;
     let strips = total.div_ceil(STRIP_SECONDS).min(STRIPS_MAX);
     let length = total.div_ceil(strips);
     let mut lanes = run.members.clone();
@@ -60,6 +60,9 @@ pub(super) fn draw(page: &mut String, run: &Run) -> fmt::Result {
         Strip { run, lanes: &lanes, peak, begin, length }.draw(page)?;
     }
     page.push_str("<ul class=\"legend\">");
+    let mut drawn: Vec<&str> = run.recording.faults.iter().map(|it| class(&it.kind)).collect();
+    drawn.extend(["served", "gap"]);
+    drawn.extend((run.recording.totals().unknown > 0).then_some("unknown"));
     for (class, name) in [
         ("served", "operations per second"),
         ("gap", "outage of 0.1 s or more"),
@@ -69,8 +72,12 @@ pub(super) fn draw(page: &mut String, run: &Run) -> fmt::Result {
         ("lines", "link cut, or one-way"),
         ("slow", "link slow"),
         ("dropped", "port dropped"),
+        ("transfer", "leadership transferred"),
+        ("isolated", "leader isolated"),
     ] {
-        write!(page, "<li><i class=\"{class}\"></i>{name}</li>")?;
+        if drawn.contains(&class) {
+            write!(page, "<li><i class=\"{class}\"></i>{name}</li>")?;
+        }
     }
     page.push_str("</ul></div></section>\n");
     Ok(())
@@ -227,8 +234,19 @@ impl Strip<'_> {
                 let until = if fault.is_active { self.run.duration } else { fault.span.until };
                 let span = Span { until, ..fault.span };
                 let Some(bar) = self.bar(span) else { continue };
+                let class = class(&fault.kind);
+                if class == "transfer" {
+                    writeln!(
+                        page,
+                        "<path class=\"transfer\" d=\"M{:.1} {top}l12 7l-12 7Z\">\
+                         <title>{} handed over</title></path>",
+                        bar.0,
+                        Escaped(name)
+                    )?;
+                    continue;
+                }
                 let title = format!("{name} {}, {}", fault.kind, format_duration(span.length()));
-                rect(page, class(&fault.kind), bar, top, &title)?;
+                rect(page, class, bar, top, &title)?;
             }
             top += LANE;
         }
@@ -243,6 +261,8 @@ pub(super) fn class(kind: &str) -> &'static str {
         "stopped" => "stopped",
         "slow" => "slow",
         "port dropped" => "dropped",
+        "handed over" => "transfer",
+        "isolated" => "isolated",
         _ => "lines",
     }
 }
