@@ -212,9 +212,7 @@ impl Client {
             });
             match self.attempt(&address, request, redirects > 0, &mut search, progress).await {
                 Attempt::Decided(mut response) => {
-                    *self.leader.lock() =
-                        Some(Contact { address, term: term_of(&response.headers) });
-                    *self.forwarded_to.lock() = response.header("holdfast-leader").map(Into::into);
+                    self.remember(address, &response);
                     response.follows_lost_attempt = lost.is_some();
                     return match (response.status.as_u16(), lost) {
                         (200..300, _) => Ok(response),
@@ -319,6 +317,11 @@ impl Client {
             (200..300, Some(it)) if request.is_repeatable() => Attempt::Lost(connection(it)),
             _ => Attempt::Decided(response),
         }
+    }
+
+    fn remember(&self, address: String, response: &Response) {
+        *self.leader.lock() = Some(Contact { address, term: term_of(&response.headers) });
+        *self.forwarded_to.lock() = response.header("holdfast-leader").map(Into::into);
     }
 
     /// Starts a search at the master that answered last, and the lookups that it may need.
