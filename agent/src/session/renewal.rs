@@ -1,5 +1,5 @@
 //! Renews the certificate of a joined agent. It needs no session, because an agent whose
-//! certificate has expired cannot open one.
+//! certificate has expired or is not valid yet cannot open one.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -17,7 +17,7 @@ use super::MasterClient;
 use crate::driver::Handle;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The longest pause after an attempt. It also limits an agent whose clock is far ahead.
+/// The longest pause after an attempt. It also limits an agent whose clock is far off.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Runs until the process exits. It does nothing while the certificate is not from a token.

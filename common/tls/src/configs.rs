@@ -114,7 +114,7 @@ impl Configs {
 
 /// Uses `ring`, which needs only a C compiler to build.
 #[expect(deprecated, reason = "the other provider needs cmake and more at each build")]
-fn provider() -> Arc<CryptoProvider> {
+pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 

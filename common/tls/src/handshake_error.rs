@@ -51,7 +51,7 @@ fn alert_in(text: &str) -> Option<AlertDescription> {
     CERTIFICATE_ALERTS.into_iter().find(is_mentioned)
 }
 
-fn describe(error: &TlsError) -> String {
+pub(crate) fn describe(error: &TlsError) -> String {
     match error {
         TlsError::NoCertificatesPresented => "it presented no certificate".to_owned(),
         TlsError::InvalidCertificate(error) => {
@@ -62,7 +62,7 @@ fn describe(error: &TlsError) -> String {
                 "the peer requires a client certificate".to_owned()
             }
             AlertDescription::CertificateExpired => {
-                "the peer rejected our certificate as expired".to_owned()
+                "the peer rejected our certificate as expired or not valid yet".to_owned()
             }
             AlertDescription::UnknownCA => {
                 "the peer does not trust the CA of our certificate".to_owned()
@@ -94,6 +94,10 @@ fn describe_certificate_error(error: &CertificateError) -> String {
             };
             let names: Vec<String> = presented.iter().map(bare).collect();
             format!("is for {}, not for {}", names.join(", "), expected.to_str())
+        }
+        // rustls has no variant for this error of its verifier.
+        CertificateError::Other(other) if other.to_string() == "NameConstraintViolation" => {
+            "is outside the name constraints of its CA".to_owned()
         }
         other => format!("is invalid: {other}"),
     }

@@ -4,13 +4,14 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rcgen::{
-    CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose,
-    PublicKeyData as _, SubjectPublicKeyInfo,
+    CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair,
+    KeyUsagePurpose, PublicKeyData as _, SigningKey as _, SubjectPublicKeyInfo,
 };
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
 use sha2::{Digest as _, Sha256};
 use x509_parser::certification_request::X509CertificationRequest;
+use x509_parser::extensions::ParsedExtension;
 use x509_parser::prelude::FromDer as _;
 
 use super::{certificates, digest, text, token};
@@ -20,6 +21,8 @@ use crate::configs::parse;
 const MARKER: &str = "Holdfast joined agent";
 /// Allows for hosts whose clocks are behind.
 const BACKDATING: Duration = Duration::from_secs(24 * 3600);
+/// The position of `issuer` in a `TBSCertificate` of version 3 (RFC 5280, section 4.1).
+const ISSUER_FIELD: usize = 3;
 
 /// The contents that all certificates from one token share.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,6 +44,7 @@ pub struct Issued {
     pub grant: Grant,
     /// The hash of the public key.
     pub key: String,
+    valid_from: SystemTime,
     expires_at: SystemTime,
     der: CertificateDer<'static>,
 }
@@ -65,15 +69,17 @@ impl Issued {
         Some(Self {
             grant: Grant { token_id, principal, host, lifetime },
             key: digest(certificate.public_key().raw),
+            valid_from: UNIX_EPOCH + start,
             expires_at: UNIX_EPOCH + end,
             der: der.clone(),
         })
     }
 
-    /// Returns whether a third of the lifetime has passed, after which the agent renews it.
+    /// Returns whether the agent should renew it: a third of its lifetime has passed, or it is not
+    /// valid yet because the clock of the master that issued it was ahead.
     #[must_use]
     pub fn is_due(&self, now: SystemTime) -> bool {
-        now + self.grant.lifetime * 2 / 3 >= self.expires_at
+        now < self.valid_from || now + self.grant.lifetime * 2 / 3 >= self.expires_at
     }
 
     /// Returns whether half of the lifetime has passed, which means that renewals fail.
@@ -117,6 +123,8 @@ impl SigningRequest {
 /// The intermediate authority of the masters.
 pub struct Issuer {
     signer: rcgen::Issuer<'static, KeyPair>,
+    /// Its subject, in DER.
+    subject: Vec<u8>,
     chain: Vec<CertificateDer<'static>>,
 }
 
@@ -129,8 +137,14 @@ impl Issuer {
         if own.public_key().raw != key.subject_public_key_info() {
             return Err(text("the key does not belong to the certificate"));
         }
-        let signer = rcgen::Issuer::from_ca_cert_der(&chain[0], key).map_err(text)?;
-        Ok(Self { signer, chain })
+        let mut params = CertificateParams::default();
+        for extension in own.iter_extensions() {
+            if let ParsedExtension::SubjectKeyIdentifier(id) = extension.parsed_extension() {
+                params.key_identifier_method = KeyIdMethod::PreSpecified(id.0.to_vec());
+            }
+        }
+        let subject = own.subject().as_raw().to_vec();
+        Ok(Self { signer: rcgen::Issuer::new(params, key), subject, chain })
     }
 
     /// Returns a new certificate, followed by the issuer's, in PEM form.
@@ -164,7 +178,21 @@ impl Issuer {
         let unique = Sha256::digest(format!("{} {now:?}", grant.token_id));
         params.serial_number = Some(unique[..16].to_vec().into());
         let certificate = params.signed_by(&request.0, &self.signer).map_err(text)?;
-        Ok(certificate.pem() + &token::pem(&self.chain))
+        Ok(token::pem(&[self.with_issuer_name(certificate.der())?]) + &token::pem(&self.chain))
+    }
+
+    /// Puts this authority's subject in a certificate, and signs it again. Verifiers compare names
+    /// byte by byte, and rcgen cannot write one that has two attributes of the same type.
+    fn with_issuer_name(&self, certificate: &[u8]) -> Result<CertificateDer<'static>, String> {
+        // The signed fields, the algorithm and the signature.
+        let mut parts = read_sequence(certificate)?;
+        let mut fields = read_sequence(&parts[0])?;
+        fields[ISSUER_FIELD].clone_from(&self.subject);
+        parts[0] = write_sequence(&fields);
+        let signature = self.signer.key().sign(&parts[0]).map_err(text)?;
+        parts[2] =
+            yasna::construct_der(|it| it.write_bitvec_bytes(&signature, signature.len() * 8));
+        Ok(write_sequence(&parts).into())
     }
 
     /// Returns the Unix time at which this authority expires.
@@ -182,9 +210,55 @@ impl Issuer {
     }
 }
 
+fn read_sequence(der: &[u8]) -> Result<Vec<Vec<u8>>, String> {
+    let mut items = Vec::new();
+    let read = yasna::parse_der(der, |all| {
+        all.read_sequence_of(|item| item.read_der().map(|it| items.push(it)))
+    });
+    read.map(|()| items).map_err(text)
+}
+
+fn write_sequence(items: &[Vec<u8>]) -> Vec<u8> {
+    yasna::construct_der(|all| {
+        all.write_sequence(|writer| items.iter().for_each(|it| writer.next().write_der(it)));
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::join::Authorities;
+
+    #[test]
+    fn an_issuer_may_repeat_an_attribute_and_constrain_names() {
+        let [root_key, key] = [(); 2].map(|()| KeyPair::generate().unwrap());
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        let root = Authorities::parse(&params.self_signed(&root_key).unwrap().pem()).unwrap();
+        let signer = rcgen::Issuer::new(params.clone(), root_key);
+        // Both are OU.
+        params.distinguished_name.push(DnType::OrganizationalUnitName, "a");
+        params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 11]), "b");
+        params.name_constraints = Some(rcgen::NameConstraints {
+            permitted_subtrees: vec![rcgen::GeneralSubtree::DnsName("example".to_owned())],
+            excluded_subtrees: Vec::new(),
+        });
+        let own = params.signed_by(&key, &signer).unwrap().pem();
+        let issuer = Issuer::parse(&own, &key.serialize_pem()).unwrap();
+
+        let request = SigningRequest::create(&KeyPair::generate().unwrap().serialize_pem(), "t");
+        let request = SigningRequest::verify(&request.unwrap(), "t").unwrap();
+        let verify = |issuer: &Issuer, host| {
+            let [token_id, principal, host] = ["t", "agent@t", host].map(str::to_owned);
+            let grant = Grant { token_id, principal, host, lifetime: Duration::from_secs(60) };
+            let now = SystemTime::now();
+            root.verify(&issuer.issue(&grant, &request, now).unwrap(), now)
+        };
+        assert_eq!(verify(&issuer, "a.example"), Ok(()));
+        let outside = "its certificate is outside the name constraints of its CA";
+        assert_eq!(verify(&issuer, "a.test").unwrap_err(), outside);
+        verify(&new_issuer(), "a.example").unwrap_err();
+    }
 
     fn new_issuer() -> Issuer {
         let (key, mut params) = (KeyPair::generate().unwrap(), CertificateParams::default());
@@ -210,6 +284,10 @@ mod tests {
         assert_eq!(named, [true, false]);
         assert!(issuer.has_signed(&issued) && !new_issuer().has_signed(&issued));
         assert_eq!([19, 20].map(|it| issued.is_due(at(it))), [false, true]);
+        assert_eq!(
+            [0, 1].map(|it| issued.is_due(at(0) - BACKDATING - Duration::from_secs(it))),
+            [false, true]
+        );
         assert_eq!([29, 30].map(|it| issued.is_overdue(at(it))), [false, true]);
     }
 }

@@ -3,12 +3,16 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use rustls::pki_types::CertificateDer;
+use rustls::RootCertStore;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
 
 use super::{certificates, digest, text};
-use crate::configs::parse;
+use crate::configs::{parse, provider};
+use crate::handshake_error::describe;
 use crate::{Files, Tls};
 
 const PREFIX: &str = "hf1";
@@ -61,6 +65,17 @@ impl Authorities {
     #[must_use]
     pub fn pem(&self) -> String {
         pem(&self.0)
+    }
+
+    /// Checks a host's certificate chain as a master does in a handshake.
+    pub fn verify(&self, chain_pem: &str, now: SystemTime) -> Result<(), String> {
+        let (chain, mut roots) = (certificates(chain_pem)?, RootCertStore::empty());
+        roots.add_parsable_certificates(self.0.iter().cloned());
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider());
+        let now = UnixTime::since_unix_epoch(now.duration_since(UNIX_EPOCH).map_err(text)?);
+        let result =
+            verifier.build().map_err(text)?.verify_client_cert(&chain[0], &chain[1..], now);
+        result.map(drop).map_err(|error| describe(&error))
     }
 
     /// Returns a client that trusts these authorities and presents no certificate.

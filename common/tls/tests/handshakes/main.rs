@@ -67,11 +67,11 @@ async fn handshakes_succeed_or_report_a_reason() {
     for (server, pair, expected) in [
         (&strict, Some(&valid), "known"),
         (&strict, None, "the peer requires a client certificate"),
-        (&strict, Some(&expired), "the peer rejected our certificate as expired"),
+        (&strict, Some(&expired), "the peer rejected our certificate as expired or not valid yet"),
         (&strict, Some(&untrusted), "the peer does not trust the CA of our certificate"),
         (&lenient, None, "welcome"),
         (&lenient, Some(&valid), "known"),
-        (&lenient, Some(&expired), "the peer rejected our certificate as expired"),
+        (&lenient, Some(&expired), "the peer rejected our certificate as expired or not valid yet"),
     ] {
         assert_eq!(outcome(server, &client(pair)).await, expected, "{pair:?}");
     }

@@ -64,6 +64,29 @@ impl Secured {
         service["instances"][0]["agent_id"].as_str().unwrap().to_owned()
     }
 
+    /// Gives the masters an issuer of another CA for one join.
+    fn check_unfit_issuer(&self) {
+        let token = self.work.run("token create --host 127.0.0.20");
+        let (key, mut params) =
+            (rcgen::KeyPair::generate().unwrap(), rcgen::CertificateParams::default());
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        let (certificate, key) = (params.self_signed(&key).unwrap().pem(), key.serialize_pem());
+        let mut originals = Vec::new();
+        for host in 1..=3 {
+            for (name, text) in [("issuer.pem", &certificate), ("issuer-key.pem", &key)] {
+                let path = self.work.path(&format!("hosts/127.0.0.{host}/master/issuer/{name}"));
+                originals.push((fs::read(&path).unwrap(), path.clone()));
+                fs::write(path, text).unwrap();
+            }
+        }
+        let line = self.join_line("127.0.0.1", &token, "retried");
+        self.work.assert_fails(&line, "would not accept 127.0.0.20");
+        for (text, path) in originals {
+            fs::write(path, text).unwrap();
+        }
+        self.work.run(&line);
+    }
+
     fn check_refusals(&self, used: &str, expired: &str) {
         let mut foreign: tls::join::JoinToken = used.parse().unwrap();
         foreign.pin = "0".repeat(64);
@@ -96,6 +119,7 @@ async fn hosts_and_teams_change_without_a_restart() {
     let id = expired.parse::<tls::join::JoinToken>().unwrap().id();
     cluster.wait_for("token list", &format!("{id}  expired"), 1).await;
     cluster.check_refusals(&used, &expired);
+    cluster.check_unfit_issuer();
 
     // A copy of the machine would send the same request.
     let line = cluster.join_line(

@@ -102,6 +102,8 @@ pub enum TokenRefusal {
     NoIssuer(String),
     #[error("this host would take the identity of agent {0}, which still runs on {1}")]
     StillRunning(AgentId, String),
+    #[error("the masters would not accept {0} with a certificate from their issuer: {1}")]
+    UnfitIssuer(String, String),
 }
 
 impl TokenRefusal {
@@ -124,6 +126,9 @@ impl TokenRefusal {
             Self::InUse(_) => "Remove the agent with `holdfast agent gone`, which revokes it",
             Self::StillRunning(..) => {
                 "Stop that agent first; on a copy of its machine, remove its key and work directory"
+            }
+            Self::UnfitIssuer(..) => {
+                "Give the masters an issuer.pem that leads to --tls-ca and may certify this host"
             }
             Self::TooMany(_) => "Use them, or wait until they expire",
             Self::NoIssuer(_) => "Run `holdfast init renew`, and copy the masters' files",
