@@ -95,7 +95,7 @@ use self::services::Service;
 use self::services::secrets::Secrets;
 
 /// The highest feature level that this build supports.
-pub const LEVEL: u32 = level::DISRUPTION_BUDGET;
+pub const LEVEL: u32 = level::BACKUP_TIMES;
 
 /// The log position and time at which a command is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -314,3 +314,26 @@ fn new_cluster_gets_the_service_from_its_newest_repository() {
     }
     assert!(matches!(world.listed()[..], [6, 9, _]), "{:?}", world.listed());
 }
+
+#[test]
+fn a_wrong_clock_changes_neither_the_order_nor_the_times_of_other_backups() {
+    for (level, hours, kept) in [
+        (level::BACKUP_TIMES, [10, 720, 11, 12, 13], &[11, 12, 13][..]),
+        (level::BACKUP_TIMES, [9, 10, 720, 10, 10], &[9, 720, 10]),
+        (level::BACKUP_TIMES, [10, 11, 12, 13, 1], &[12, 13, 1]),
+        (level::BACKUP_JOBS, [10, 720, 11, 12, 13], &[10, 720]),
+    ] {
+        let mut world = cluster();
+        world.apply(CommandKind::RaiseLevel { level });
+        world.deploy(&policy(&json!({"keep": {"hourly": 3}})));
+        for (hour, id) in hours.into_iter().zip(1..) {
+            world.wall = Some(Timestamp::default() + Duration::from_secs(3600 * hour));
+            world.back_up();
+            let catalog = world.state.catalogs().next().unwrap();
+            assert_eq!(catalog.newest_current().unwrap().id, MoveId(id));
+        }
+        let all = world.state.catalogs().flat_map(|it| it.backups());
+        let found: Vec<u64> = all.map(|it| it.snapshot.captured_at_ms / 3_600_000).collect();
+        assert_eq!(found, kept, "{hours:?} at level {level}");
+    }
+}

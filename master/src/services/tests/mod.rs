@@ -60,6 +60,8 @@ struct World {
     state: State,
     index: u64,
     now: Timestamp,
+    /// The leader's wall time, if it differs from `now`.
+    wall: Option<Timestamp>,
     principal: Option<Principal>,
     memory: Memory,
     holdings: Holdings,
@@ -110,6 +112,7 @@ impl World {
             disconnected,
             outdated,
             fails_over,
+            wall: None,
             has_offers: true,
             unready: Vec::new(),
             events: Vec::new(),
@@ -124,13 +127,15 @@ impl World {
 
     fn add_agent(&mut self, text: &str, declared: Vec<Resource>) {
         let mut registration = rig::registration(&format!("w{}", self.index), declared);
+        registration.info.port += u16::try_from(self.state.agents().count()).unwrap();
         registration.info.attributes = attributes(text).unwrap();
         self.apply(CommandKind::RegisterAgent(Box::new(registration)));
     }
 
     fn try_apply(&mut self, kind: CommandKind) -> Result<(), String> {
         self.index += 1;
-        let now = Moment { index: LogIndex(self.index), clock: self.now, wall: self.now };
+        let wall = self.wall.unwrap_or(self.now);
+        let now = Moment { index: LogIndex(self.index), clock: self.now, wall };
         let command = Command { principal: self.principal.clone(), ..rig::command(kind) };
         match self.state.apply(now, &command).0 {
             Response::Rejected(rejection) => Err(rejection.to_string()),

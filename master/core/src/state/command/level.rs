@@ -75,3 +75,5 @@ pub const RESTORE_HOLDS: u32 = DISRUPTION_BUDGET;
 pub const MESSAGE_CODES: u32 = DISRUPTION_BUDGET;
 /// Secrets, and the ACL actions that have a fallback.
 pub const SECRETS: u32 = DISRUPTION_BUDGET;
+/// A backup keeps its own time if an earlier one is dated later.
+pub const BACKUP_TIMES: u32 = 15;

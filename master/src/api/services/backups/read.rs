@@ -28,7 +28,7 @@ pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Respo
     });
     let mut all: Vec<_> = catalogs.flat_map(|it| it.backups()).collect();
     all.sort_by_key(|it| it.recency());
-    let key = |it: &Backup| [it.snapshot.captured_at_ms, it.id.0].map(|it| format!("{it:020}"));
+    let key = |it: &Backup| [it.recency().0, it.id.0].map(|it| format!("{it:020}"));
     selection.respond(request, all.into_iter().map(|it| (key(it), describe_backup(it))))
 }
 

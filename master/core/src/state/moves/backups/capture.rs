@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::target::named;
 use super::{Backup, Catalog, Job, JobKind, JobPhase, RUNNING_JOBS_MAX, Schedule};
 use crate::state::command::backup::JobError;
-use crate::state::command::{Code, Effect};
+use crate::state::command::{Code, Effect, level};
 use crate::state::services::Service;
 use crate::state::services::definition::Definition;
 use crate::state::services::holdings::{Site, split_serial};
@@ -225,11 +225,17 @@ impl State {
         snapshot: &Snapshot,
     ) {
         let service = self.service_of_job(&job).expect("due_step() found it").clone();
+        let keeps_own_time = self.level >= level::BACKUP_TIMES;
         let catalog = self.open_schedule(now, &service, job.index);
         // A wrong clock on an agent or an earlier leader must not change the order of backups.
         let [start, end] = [job.started_at, now.wall].map(|it| it.as_nanos() / 1_000_000);
-        let newest = catalog.newest().map_or(0, |it| it.snapshot.captured_at_ms);
-        let captured_at_ms = snapshot.captured_at_ms.min(end).max(start).max(newest);
+        let newest = catalog.newest().map_or(0, |it| it.recency().0);
+        let captured_at_ms = if keeps_own_time {
+            // The leader's clock may have been set back during the job.
+            snapshot.captured_at_ms.clamp(start.min(end), start.max(end))
+        } else {
+            snapshot.captured_at_ms.min(end).max(start).max(newest)
+        };
         let backup = Arc::new(Backup {
             id: job.id,
             role: job.role.clone(),
@@ -243,6 +249,7 @@ impl State {
             verify_error: None,
             is_expired: false,
             abandoned_by: None,
+            sorts_at_ms: (newest > captured_at_ms).then_some(newest),
         });
         catalog.entries.insert_mut(job.id, Arc::clone(&backup));
         catalog.definition = Arc::new(service.definition_of_data(job.index));

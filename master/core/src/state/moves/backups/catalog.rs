@@ -56,6 +56,10 @@ pub struct Backup {
     /// The job that switched the instance to data that does not descend from this backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub abandoned_by: Option<JobId>,
+    /// The Unix time that places it after the earlier backups of its instance, if its own does not.
+    /// A clock was wrong then, but the masters cannot tell at which backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sorts_at_ms: Option<u64>,
 }
 
 /// The backups and the schedule of one instance.
@@ -112,9 +116,15 @@ impl Backup {
         format!("{}-{}", self.service, self.index)
     }
 
-    /// Returns a key that is greater for newer backups. Ids alone are not, after a scan.
+    /// Returns a key that is greater for newer backups of one instance. Ids alone are not, after a
+    /// scan.
     #[must_use]
-    pub const fn recency(&self) -> (u64, JobId) {
+    pub fn recency(&self) -> (u64, JobId) {
+        (self.sorts_at_ms.unwrap_or(self.snapshot.captured_at_ms), self.id)
+    }
+
+    /// Returns its capture time and id, which order the backups of different instances.
+    pub(super) const fn date(&self) -> (u64, JobId) {
         (self.snapshot.captured_at_ms, self.id)
     }
 
@@ -160,7 +170,7 @@ impl Catalog {
         for backup in self.entries.clone().values() {
             let is_missing = backup.repository.target == target
                 && backup.repository.path == listing.path
-                && covered.contains(&backup.snapshot.captured_at_ms)
+                && covered.contains(&backup.recency().0)
                 && found.iter().all(|it| it.id != backup.snapshot.id);
             // A damaged one suspends `keep`, and later ones may still share its data.
             if is_missing && backup.verify_error.is_none() {
@@ -217,7 +227,7 @@ impl State {
     pub fn backed_up_definition(&self, role: &Role, service: &str) -> Option<&Arc<Definition>> {
         let is_own = |it: &&Catalog| it.definition.name == service && it.definition.role == *role;
         let dated = self.catalogs().filter(is_own).filter_map(|it| Some((it.newest()?, it)));
-        dated.max_by_key(|(newest, _)| newest.recency()).map(|(_, it)| &it.definition)
+        dated.max_by_key(|(newest, _)| newest.date()).map(|(_, it)| &it.definition)
     }
 
     /// Returns a backup's repository. The service's current secrets open it if they are for the
@@ -299,6 +309,7 @@ impl State {
                 verify_error: None,
                 is_expired: false,
                 abandoned_by: None,
+                sorts_at_ms: None,
             };
             if catalog.newest().is_none_or(|it| it.recency() < backup.recency()) {
                 catalog.definition = Arc::clone(definition);

@@ -31,8 +31,10 @@ fn select(keep: Keep, backups: &[(u64, JobId)]) -> BTreeSet<JobId> {
     let Keep { last, hourly, daily, weekly, monthly, yearly } = keep;
     let mut kept: BTreeSet<_> = backups.iter().take(last.max(1) as usize).map(|it| it.1).collect();
     for (rule, count) in [hourly, daily, weekly, monthly, yearly].into_iter().enumerate() {
-        let groups = backups.chunk_by(|a, b| periods(a.0)[rule] == periods(b.0)[rule]);
-        kept.extend(groups.take(count as usize).map(|group| group[0].1));
+        // After a wrong clock, the backups of one period may not be adjacent.
+        let mut seen = BTreeSet::new();
+        let newest = backups.iter().filter(|it| seen.insert(periods(it.0)[rule]));
+        kept.extend(newest.take(count as usize).map(|it| it.1));
     }
     kept
 }
@@ -63,11 +65,11 @@ impl State {
         }
         let mut all = self.prunable(job);
         all.retain(|backup| !backup.is_expired);
-        let mut kept = select(keep, &Vec::from_iter(all.iter().map(|it| it.recency())));
+        let mut kept = select(keep, &Vec::from_iter(all.iter().map(|it| it.date())));
         // One that failed its verification takes no good one's place. It is not removed early
         // either, because the cause may have been a target that was down.
         let good = all.iter().filter(|it| it.verify_error.is_none());
-        kept.extend(select(keep, &Vec::from_iter(good.map(|it| it.recency()))));
+        kept.extend(select(keep, &Vec::from_iter(good.map(|it| it.date()))));
         kept.extend(self.running_jobs().filter_map(|job| Some(job.backup.as_ref()?.id)));
         let Some(catalog) = self.catalog_of_job(job) else { return };
         for backup in all.into_iter().filter(|backup| !kept.contains(&backup.id)) {

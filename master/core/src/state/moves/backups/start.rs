@@ -334,7 +334,11 @@ impl<'a> Draft<'a> {
         for index in 0..new.instances {
             let all = self.before.catalog(role, original, index).into_iter();
             let all = all.flat_map(|catalog| catalog.backups());
-            let early = all.filter(|it| limit.is_none_or(|limit| it.recency() <= limit.recency()));
+            let early = all.filter(|it| match limit {
+                Some(limit) if limit.index == index => it.recency() <= limit.recency(),
+                Some(limit) => it.date() <= limit.date(),
+                None => true,
+            });
             let is_preferred = |it: &Backup| limit.is_some() || it.abandoned_by.is_none();
             let backup = match early.max_by_key(|it| (is_preferred(it), it.recency())) {
                 // After the loss of the original, one missing backup must not block the others.
