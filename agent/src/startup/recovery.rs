@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use edge::version::MESOS_VERSION;
-use rand::Rng as _;
+use rand::RngExt as _;
 use tracing::{error, info, warn};
 
 use resources::cluster::message::{AgentInfo, Fence, Order};
@@ -109,6 +109,13 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     progress.step();
 
     let Stored { checkpoint_id, mut durable, origin, .. } = stored;
+    if boot_counter == 1 && origin.is_none() {
+        info!(
+            work_dir = %work_dir.display(),
+            "the work directory is empty, so this is a new agent; if this host had one, stop this \
+             one and check that its data disk is mounted"
+        );
+    }
     if forgets_agent_id {
         durable.agent_id = None;
     }

@@ -151,7 +151,8 @@ pub fn status(context: &Context<'_>, memory: &Memory, findings: &[Finding]) -> S
     let described = instances.iter().map(|instance| {
         let is_stuck = instance.history.is_stuck() && instance.history.error.is_none();
         let failure = failed.get(&instance.tenant.index).filter(|_| is_stuck);
-        let reason = instance.reason.clone().or_else(|| context.old_size_reason(instance));
+        let reason = displacement(context, instance).or_else(|| instance.reason.clone());
+        let reason = reason.or_else(|| context.old_size_reason(instance));
         let reason = reason.or_else(|| failure.cloned()).or_else(|| {
             if instance.want == Want::Nothing || instance.history.error.is_some() {
                 return delay(context, instance);
@@ -189,6 +190,20 @@ pub fn status(context: &Context<'_>, memory: &Memory, findings: &[Finding]) -> S
         instances: described,
         kept_volumes: kept_volumes(context, &instances),
     }
+}
+
+/// Explains the wait for an agent whose host runs another work directory. Scans all agents, so it
+/// is not part of the scheduler's passes.
+fn displacement(context: &Context<'_>, instance: &Instance<'_>) -> Option<String> {
+    let waits = instance.phase == Phase::Waiting && !instance.is_locked && !instance.is_stopped();
+    let own = instance.agent.filter(|it| waits && !(context.is_connected)(&it.id))?;
+    let new =
+        context.state.agents().find(|it| it.displaces(own) && (context.is_connected)(&it.id))?;
+    Some(format!(
+        "its agent {} is disconnected, and that host started with an empty work directory as agent \
+         {}; check that its data disk is mounted",
+        own.id, new.id
+    ))
 }
 
 /// Describes the latest failed operation of each instance. Scans all retained operations.

@@ -1,5 +1,7 @@
 //! Checks agents, their disks and their drains.
 
+use std::collections::BTreeMap;
+
 use schema::{AgentRow, Diagnostics, DrainState, DrainStatus};
 
 use super::{NAMED_MAX, fullness, listed, short, volumes};
@@ -14,8 +16,13 @@ pub(super) fn all(survey: &Survey) -> Vec<Finding> {
 }
 
 fn states(survey: &Survey) -> Vec<Finding> {
+    let absent = survey.absent_agents.iter();
+    let displaced: BTreeMap<_, _> =
+        absent.filter_map(|it| Some((&it.id, it.displaced_by.as_ref()?))).collect();
+    let pairs = displaced.iter().map(|(old, new)| format!("{} (now {})", short(old), short(new)));
     let named = |matches: fn(&AgentRow) -> bool| {
-        let matching = survey.agents.iter().filter(|agent| matches(agent));
+        let matching =
+            survey.agents.iter().filter(|it| matches(it) && !displaced.contains_key(&it.id));
         let ids: Vec<&str> = matching.map(|agent| short(&agent.id)).collect();
         let names = listed(ids.iter().take(NAMED_MAX))?;
         let more = ids.len().saturating_sub(NAMED_MAX);
@@ -25,6 +32,14 @@ fn states(survey: &Survey) -> Vec<Finding> {
         Finding::new(Severity::Problem, kind, Subject::Agents, message, advice)
     };
     let found = [
+        listed(pairs).map(|names| {
+            let message =
+                format!("agents whose host started with an empty work directory: {names}");
+            let advice = "its data disk may not be mounted: stop the agent there, mount the disk \
+                          of its --work-dir, and start it again; if that disk is lost, see \"An \
+                          empty work directory\" in docs/agents.md";
+            problem(Kind::AgentAbsent, message, advice)
+        }),
         named(|it| !it.connected && it.state != "unregistered").map(|names| {
             let advice = "start them; to remove one permanently, which loses the data of all its \
                           volumes: holdfast agent gone";

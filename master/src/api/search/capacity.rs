@@ -47,19 +47,33 @@ impl Amounts {
     }
 }
 
-struct AgentRow<'a> {
-    context: &'a ReadContext<'a>,
+struct AgentRow<'a, 'v> {
+    context: &'v ReadContext<'v>,
     agent: &'a Agent,
+    /// The connected agents by location, shared by all rows.
+    located: &'a OnceCell<BTreeMap<(&'v str, u16, &'v str), &'v Agent>>,
     /// Total, reserved and used.
     amounts: OnceCell<[Amounts; 3]>,
 }
 
-impl AgentRow<'_> {
+impl AgentRow<'_, '_> {
     /// Only the leader has sessions. A stale read elsewhere shows what the log says.
     fn is_connected(&self) -> bool {
         let view = self.context.view;
         let is_leader = matches!(view.leadership, Leadership::Leading { .. });
         self.agent.presence.is_present() && (!is_leader || view.is_connected(&self.agent.id))
+    }
+
+    fn displaced_by(&self) -> Option<&Agent> {
+        if self.is_connected() {
+            return None;
+        }
+        let context = self.context;
+        let located = self.located.get_or_init(|| {
+            let all = context.view.state.agents().filter(|it| context.view.is_connected(&it.id));
+            all.map(|it| (it.location(), it)).collect()
+        });
+        located.get(&self.agent.location()).copied().filter(|it| it.displaces(self.agent))
     }
 
     fn state(&self) -> &'static str {
@@ -88,11 +102,11 @@ impl AgentRow<'_> {
     }
 }
 
-impl Row for AgentRow<'_> {
+impl Row for AgentRow<'_, '_> {
     const SEARCHED: &'static str = "id hostname state version";
     const OTHERS: &'static str = "connected healthy unavailable_volumes tasks cpus mem disk gpus \
         reserved_cpus reserved_mem reserved_disk reserved_gpus used_cpus used_mem used_disk \
-        used_gpus";
+        used_gpus displaced_by";
 
     fn get(&self, name: &str) -> Field<'_> {
         let (agent, viewer) = (self.agent, self.context.viewer);
@@ -107,6 +121,7 @@ impl Row for AgentRow<'_> {
                 !["unreachable", "inconsistent", "disconnected"].contains(&self.state())
                     && unavailable() == 0,
             ),
+            "displaced_by" => Field::optional(self.displaced_by().map(|it| it.id.as_str())),
             "unavailable_volumes" => Field::Count(unavailable() as u64),
             "tasks" => Field::Count(agent.tasks.len() as u64),
             _ => match name.split_once('_') {
@@ -119,8 +134,8 @@ impl Row for AgentRow<'_> {
 }
 
 pub(super) fn agents(context: &ReadContext<'_>, query: &Query) -> Result<SearchPage, ApiError> {
-    let agents = context.view.state.agents();
-    query.run(agents.map(|agent| AgentRow { context, agent, amounts: OnceCell::new() }))
+    let (agents, located) = (context.view.state.agents(), &OnceCell::new());
+    query.run(agents.map(|agent| AgentRow { context, agent, located, amounts: OnceCell::new() }))
 }
 
 /// The amounts of a role.

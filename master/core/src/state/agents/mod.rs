@@ -116,6 +116,19 @@ pub struct Agent {
 }
 
 impl Agent {
+    /// Returns its host, port and host name. Only one running agent can have them.
+    #[must_use]
+    pub fn location(&self) -> (&str, u16, &str) {
+        (&self.info.host, self.info.port, &self.info.hostname)
+    }
+
+    /// Returns whether it is a later work directory at the location of `other`, as when a host
+    /// starts without its data disk.
+    #[must_use]
+    pub fn displaces(&self, other: &Self) -> bool {
+        self.registered_at > other.registered_at && self.location() == other.location()
+    }
+
     /// Creates the record of a new agent, whose total is its declared resources.
     #[must_use]
     pub(super) fn from_registration(id: AgentId, registration: &Registration, now: Moment) -> Self {
