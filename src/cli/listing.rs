@@ -43,6 +43,20 @@ impl Listing {
         Self { headers, default_columns, rows, json }
     }
 
+    /// Marks the states and the JSON entries if they were read without a leader.
+    pub(super) fn stale_if(mut self, is_stale: bool) -> Self {
+        if is_stale {
+            let column = self.headers.iter().position(|header| *header == "STATE");
+            for cell in self.rows.iter_mut().filter_map(|row| row.get_mut(column?)) {
+                cell.push_str(" (stale)");
+            }
+            for entry in self.json.as_array_mut().into_iter().flatten() {
+                entry["stale"] = true.into();
+            }
+        }
+        self
+    }
+
     /// Returns the first row as pairs of column and value.
     pub(super) fn fields(&self) -> Vec<[String; 2]> {
         let names = self.headers.iter().map(|header| header.to_lowercase());
@@ -113,7 +127,7 @@ pub(super) struct ListFlags {
 }
 
 impl ListFlags {
-    /// Prints the entries of a paged list.
+    /// Prints the entries of a paged list, which are stale if there is no leader.
     pub(super) async fn show_list<T: DeserializeOwned + Clone>(
         &self,
         client: &mut Client,
@@ -123,8 +137,10 @@ impl ListFlags {
         cells: fn(&T) -> Vec<String>,
     ) -> Result<(), Failure> {
         let fetch = async |client: &mut Client| {
-            let entries = client.list(endpoint.clone()).await?;
-            Ok(Listing::new(columns, entries.iter().map(cells), entries.json()))
+            let read = async |client: &mut Client| client.list(endpoint.clone()).await;
+            let (entries, is_stale) = Box::pin(client.read_or_stale(read)).await;
+            let entries = entries?;
+            Ok(Listing::new(columns, entries.iter().map(cells), entries.json()).stale_if(is_stale))
         };
         self.show(client, output, fetch).await
     }

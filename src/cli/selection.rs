@@ -47,9 +47,11 @@ impl Fields {
         for (name, value) in &self.fields {
             let name = if name == "agent" { AGENT_ID } else { name };
             let value = match name {
-                AGENT_ID => agent::resolve(client, value).await?,
-                "id" if list.path == routes::list_agents().path => {
-                    agent::resolve(client, value).await?
+                _ if name == AGENT_ID
+                    || name == "id" && list.path == routes::list_agents().path =>
+                {
+                    let read = async |client: &mut Client| agent::resolve(client, value).await;
+                    Box::pin(client.read_or_stale(read)).await.0?
                 }
                 "state" if list.path == routes::list_operations().path => full_state(value),
                 _ => value.clone(),

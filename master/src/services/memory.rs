@@ -74,6 +74,8 @@ pub(super) struct History {
     pub(super) not_before: Timestamp,
     /// The task that is running and passes its check, and since when.
     passing: Option<(TaskId, Timestamp)>,
+    /// Whether a task without a check counts as healthy as soon as it runs.
+    skips_settling: bool,
     pub(super) last_exit: Option<Arc<Task>>,
     /// The error with which the master refused the last ACCEPT or launch.
     pub(super) error: Option<String>,
@@ -111,7 +113,9 @@ impl History {
             *id == task.task_id && now.since(*since) >= UNCHECKED_READY_AFTER
         };
         service.is_passing(task)
-            && (service.has_check(&task.task_id) || self.passing.as_ref().is_some_and(has_settled))
+            && (service.has_check(&task.task_id)
+                || self.skips_settling
+                || self.passing.as_ref().is_some_and(has_settled))
     }
 
     /// Returns whether its ACCEPTs keep being refused, or keep failing on the agent.
@@ -161,6 +165,16 @@ impl History {
 }
 
 impl Memory {
+    /// Returns the memory for a stale read on a follower, which has no timers.
+    #[must_use]
+    pub fn of_follower(service: &Service) -> Self {
+        let instances = (0..service.desired()).map(|index| {
+            let (revision, _) = service.target(index);
+            (index, History { revision, skips_settling: true, ..History::default() })
+        });
+        Self { instances: instances.collect(), ..Self::default() }
+    }
+
     /// Takes note of the tasks that have ended or become healthy since the last pass.
     pub fn observe(&mut self, service: &Service, framework: &Framework, now: Timestamp) {
         self.instances.split_off(&service.desired());

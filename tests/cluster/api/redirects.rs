@@ -65,6 +65,6 @@ async fn followers_redirect_and_a_lone_master_serves_nothing() {
     let call = json!({"type": "GET_AGENTS"});
     let outcome = dev.client.call(&masters[survivor], &call).await;
     assert_eq!(outcome, Outcome::NotExecuted { leader: None });
-    let error = stderr_of(&holdfast(&["--master", &masters.join(","), "agent", "list"]));
+    let error = stderr_of(&holdfast(&["--master", &masters.join(","), "quota", "list"]));
     assert!(error.contains("there is no quorum"), "{error}");
 }

@@ -50,6 +50,10 @@ async fn a_crashed_instance_restarts_in_place_and_the_masters_keep_it() {
 
     let reads = [
         ("service list", "(stale)"),
+        ("service inspect db", "ready (stale)"),
+        ("service events db", "db-0"),
+        ("agent list", "active (stale)"),
+        ("volume list --field agent=S0 -o json", r#""stale": true"#),
         ("task logs db-0", "bootstrap"),
         ("service logs db", "bootstrap"),
         ("task exec db-0 cat reason", "restart"),

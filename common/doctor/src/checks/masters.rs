@@ -27,7 +27,7 @@ fn note(message: String, advice: impl Into<String>) -> Finding {
 pub(super) fn all(cluster: &Survey) -> Vec<Finding> {
     let masters = cluster.masters.iter();
     let mut findings: Vec<Finding> =
-        masters.flat_map(|master| check_master(master, &cluster.members)).collect();
+        masters.flat_map(|master| check_master(master, cluster)).collect();
     findings.extend(leadership(cluster));
     findings.extend(cluster.members.iter().filter_map(check_member));
     findings.extend(slowest_link(cluster));
@@ -37,10 +37,10 @@ pub(super) fn all(cluster: &Survey) -> Vec<Finding> {
     findings
 }
 
-fn check_master(master: &Master, members: &[Member]) -> Vec<Finding> {
+fn check_master(master: &Master, cluster: &Survey) -> Vec<Finding> {
     let server = match &master.response {
         Ok(server) => server,
-        Err(_) if is_non_member(&master.address, members) => {
+        Err(_) if is_non_member(&master.address, &cluster.members) => {
             let message = format!("{} does not answer, and is not a member", master.address);
             let advice = "remove it from --master or HOLDFAST_MASTER";
             return vec![note(message, advice)];
@@ -49,6 +49,8 @@ fn check_master(master: &Master, members: &[Member]) -> Vec<Finding> {
             let message = format!("{} does not answer: {reason}", master.address);
             let advice = if reason.contains("certificate") {
                 "install a valid certificate that names this host: holdfast init renew"
+            } else if cluster.leader().is_none() {
+                "start it; a master cannot be replaced while there is no leader"
             } else {
                 "start it; if it is lost, replace it: holdfast server replace"
             };
@@ -61,24 +63,11 @@ fn check_master(master: &Master, members: &[Member]) -> Vec<Finding> {
         let advice = "make its --snapshot-dir writable, with free space; it retries every minute";
         findings.push(problem(format!("{name} {error}"), advice));
     }
-    if server.disk_full {
-        let message = format!("the disk of {name} is full");
-        findings.push(problem(message, "free space on the disk of its --work-dir"));
-    }
-    if let Some(seconds) = server.disk_stalled_seconds {
-        let message = format!("the disk of {name} has not answered for {seconds:.0} s");
-        findings.push(problem(message, "check the kernel log and the storage device"));
-    }
     if let Some(seconds) = server.fsync_p99_seconds.filter(|p99| *p99 > FSYNC_MAX) {
         let milliseconds = seconds * 1000.0;
         let message = format!("at p99, an fsync on {name} takes {milliseconds:.0} ms");
         let advice = "move its --work-dir to a faster or dedicated disk";
         findings.push(problem(message, advice));
-    }
-    if server.quarantine.is_some() {
-        let message =
-            format!("the state of {name} differs from the majority's and is being rebuilt");
-        findings.push(problem(message, "test the memory and the disk of its machine"));
     }
     findings
 }
@@ -92,7 +81,9 @@ fn is_non_member(address: &str, members: &[Member]) -> bool {
 fn leadership(cluster: &Survey) -> Option<Finding> {
     let Some(leader) = cluster.leader() else {
         let advice = "a majority of the masters has to run and to reach each other at their peer \
-                      addresses";
+                      addresses; only if a majority is permanently lost, stop all masters \
+                      and continue from the most current one, which may lose the latest changes: \
+                      holdfast recover --work-dir DIR --dry-run";
         return Some(Finding {
             kind: Kind::NoLeader,
             ..problem("there is no leader".to_owned(), advice)
@@ -244,14 +235,7 @@ mod tests {
         let problem = |message: &str, key: &str, value: Value| {
             check(Severity::Problem, message, |cluster| with(cluster, key, value));
         };
-        problem("disk of master 2 is full", "disk_full", json!(true));
-        problem("has not answered for 7 s", "disk_stalled_seconds", json!(7.2));
         problem("takes 200 ms", "fsync_p99_seconds", json!(0.2));
-        problem(
-            "master 2 differs",
-            "quarantine",
-            json!({"index": 7, "sha256": "a", "majority_sha256": "b"}),
-        );
         problem("master 2 does not follow master 1", "leader", Value::Null);
         check(Severity::Problem, "m2:5050 does not answer: refused", |cluster| {
             cluster.masters[1].response = Err("refused".to_owned());
@@ -271,6 +255,20 @@ mod tests {
         check(Severity::Note, "feature level 3", |cluster| with(cluster, "level_known", json!(4)));
         let empty = Survey::default();
         assert!(all(&empty)[0].message.contains("there is no leader"));
+    }
+
+    #[test]
+    fn advice_without_a_quorum_needs_none() {
+        let mut cluster = healthy();
+        cluster.masters[0].response = Err("refused".to_owned());
+        let advised = |cluster: &Survey| {
+            ["server replace", "holdfast recover"]
+                .map(|command| all(cluster).iter().any(|it| it.advice.contains(command)))
+        };
+        assert_eq!(advised(&cluster), [true, false]);
+        cluster.masters[2].response = Err("refused".to_owned());
+        with(&mut cluster, "leader", Value::Null);
+        assert_eq!(advised(&cluster), [false, true]);
     }
 
     #[test]

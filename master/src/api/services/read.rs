@@ -1,5 +1,7 @@
 //! `GET /api/v1/services` and `GET /api/v1/services/{name}`.
 
+use std::sync::Arc;
+
 use axum::response::Response;
 use resources::types::id::AgentId;
 use resources::types::truncate;
@@ -12,6 +14,7 @@ use crate::api::request::{ApiRequest, staleness};
 use crate::diagnostics::is_visible;
 use crate::leader::View;
 use crate::services::instance::Context;
+use crate::services::memory::Memory;
 use crate::services::status::{agents_to_explain, status};
 use crate::state::services::Service;
 use crate::state::services::holdings::Holdings;
@@ -46,9 +49,13 @@ pub(crate) async fn call(
 }
 
 async fn describe(app: &App, view: &View, holdings: &Holdings, service: &Service) -> ServiceStatus {
-    let memory = app.services.memories.lock().get(service.name()).cloned().unwrap_or_default();
     // Only the leader has sessions. A stale read on a follower shows what the log says.
     let is_leader = matches!(view.leadership, crate::leader::Leadership::Leading { .. });
+    let memory = if is_leader {
+        app.services.memories.lock().get(service.name()).cloned().unwrap_or_default()
+    } else {
+        Arc::new(Memory::of_follower(service))
+    };
     let is_connected = |id: &AgentId| {
         let is_present = || view.state.agent(id).is_some_and(|it| it.presence.is_present());
         if is_leader { view.is_connected(id) } else { is_present() }

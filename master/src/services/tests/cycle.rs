@@ -286,3 +286,12 @@ fn the_readiness_of_an_unreachable_instance_is_kept_for_its_return() {
     assert_eq!(task.state, TaskState::Unreachable);
     assert_eq!(task.status().unwrap().passes_check(), Some(true));
 }
+
+#[test]
+fn a_follower_shows_running_instances_without_a_check_as_ready() {
+    let mut world = World::new(&["", ""]);
+    world.deploy(&json!({}));
+    world.memory = Memory::of_follower(world.state.service("db").unwrap());
+    let status = world.status();
+    assert_eq!((&status["state"], &status["ready"]), (&json!("ready"), &json!(2)));
+}

@@ -154,7 +154,14 @@ fn state(entry: &Agent) -> String {
 }
 
 async fn list(client: &mut Client, agents: Endpoint<Vec<Agent>>) -> Result<Listing, Failure> {
-    let (entries, slaves) = with_resources(client, agents).await?;
+    let read = async |client: &mut Client| with_resources(client, agents.clone()).await;
+    let (found, is_stale) = Box::pin(client.read_or_stale(read)).await;
+    let (mut entries, mut slaves) = found?;
+    // Only a leader has sessions, so a stale state follows the recorded presence.
+    for (entry, slave) in entries.iter_mut().zip(&mut slaves).filter(|_| is_stale) {
+        entry.connected = true;
+        slave.json["state"] = json!(state(entry));
+    }
     let rows = entries.iter().zip(&slaves).map(|(entry, it)| {
         let volumes = resource::count_volumes(it.reserved_resources_full.values().flatten());
         let [total, unreserved] = [&it.resources, &it.unreserved_resources].map(resource::summary);
@@ -162,7 +169,7 @@ async fn list(client: &mut Client, agents: Endpoint<Vec<Agent>>) -> Result<Listi
         row![it.id, state(entry), address(it), total, volumes, unreserved, version, it.hostname]
     });
     let columns = "ID, STATE, ADDRESS, RESOURCES, VOLUMES | UNRESERVED, VERSION, HOST";
-    Ok(Listing::new(columns, rows, json!(slaves)))
+    Ok(Listing::new(columns, rows, json!(slaves)).stale_if(is_stale))
 }
 
 async fn inspect(client: &mut Client, name: &str, output: Output) -> Result<(), Failure> {

@@ -17,8 +17,13 @@ pub(super) async fn events(
     name: &str,
     is_newest_first: bool,
 ) -> Result<String, Failure> {
-    let service = super::show::find(client, name).await?.value.name;
-    let found = client.find(routes::get_service_events(&service)).await?;
+    let read = async |client: &mut Client| {
+        let service = super::show::find(client, name).await?.value.name;
+        let found = client.find(routes::get_service_events(&service)).await?;
+        Ok((service, found))
+    };
+    let (result, is_stale) = Box::pin(client.read_or_stale(read)).await;
+    let (service, found) = result?;
     let outdated = || Failure::Refused("the leader records no events; upgrade the masters".into());
     let mut events = found.ok_or_else(outdated)?.value.events;
     events.retain(|it| service == name || it.instance.as_ref().is_none_or(|it| it == name));
@@ -32,7 +37,9 @@ pub(super) async fn events(
         row![time::date(it.at), cell(&it.instance), it.kind, message, cell(&it.task_id)]
     });
     // Fitting the table to the screen would cut off the causes.
-    Listing::new("TIME, INSTANCE, EVENT, MESSAGE | TASK", rows, json!(events)).text(output, None)
+    Listing::new("TIME, INSTANCE, EVENT, MESSAGE | TASK", rows, json!(events))
+        .stale_if(is_stale)
+        .text(output, None)
 }
 
 /// Lists the used and the reserved amounts of instances, if there are any.

@@ -25,17 +25,13 @@ type Logs = BTreeMap<String, Result<Vec<String>, Failure>>;
 pub(super) async fn list(client: &mut Client) -> Result<Listing, Failure> {
     let read = async |client: &mut Client| client.get(routes::list_services()).await;
     let (all, is_stale) = client.read_or_stale(read).await;
-    let (all, mark) = (all?, if is_stale { " (stale)" } else { "" });
-    let mut json = all.json()["services"].take();
-    for service in json.as_array_mut().into_iter().flatten().filter(|_| is_stale) {
-        service["stale"] = json!(true);
-    }
+    let all = all?;
     let rows = all.services.iter().map(|it| {
         let (image, principal) = (cell(&it.definition.image), cell(&it.principal));
         let reason = human::list(&it.reason);
         row![
             it.name,
-            format!("{}{mark}", it.shown_state()),
+            it.shown_state(),
             ready_count(it),
             it.role,
             reason,
@@ -45,7 +41,7 @@ pub(super) async fn list(client: &mut Client) -> Result<Listing, Failure> {
         ]
     });
     let columns = "NAME, STATE, READY, ROLE, REASON | REVISION, IMAGE, PRINCIPAL";
-    Ok(Listing::new(columns, rows, json))
+    Ok(Listing::new(columns, rows, all.json()["services"].take()).stale_if(is_stale))
 }
 
 /// Returns `2/3` if two of three instances are ready.
@@ -71,15 +67,23 @@ pub(super) async fn inspect(
     output: Output,
     name: &str,
 ) -> Result<String, Failure> {
-    let service = find(client, name).await?;
-    let usage = client.api().service_usage(Some(&service.name)).await;
-    let usage = usage.map_err(|it| error::of_call(it, client.masters()))?;
-    let logs = logs(client, &service).await;
+    let read = async |client: &mut Client| {
+        let service = find(client, name).await?;
+        let usage = client.api().service_usage(Some(&service.name)).await;
+        let usage = usage.map_err(|it| error::of_call(it, client.masters()))?;
+        let logs = logs(client, &service).await;
+        Ok((service, usage, logs))
+    };
+    let (found, is_stale) = Box::pin(client.read_or_stale(read)).await;
+    let ((service, usage, logs), mark) = (found?, if is_stale { " (stale)" } else { "" });
     if output.is_data() {
         let mut json = with_logs(&service, service.json(), &logs);
         for (index, instance) in service.instances.iter().enumerate() {
             json["instances"][index]["usage"] =
                 json!(usage.iter().find(|it| it.name == instance.name));
+        }
+        if is_stale {
+            json["stale"] = json!(true);
         }
         return output.data(&json);
     }
@@ -91,7 +95,7 @@ pub(super) async fn inspect(
         service.kept_volumes.iter().map(|it| format!("{} on {}", it.id, shorten(&it.agent_id)));
     let fields = [
         ("name", service.name.clone()),
-        ("state", format!("{}, {} ready", service.shown_state(), ready_count(&service))),
+        ("state", format!("{}, {} ready{mark}", service.shown_state(), ready_count(&service))),
         ("reason", human::list(&service.reason)),
         ("role", service.role.clone()),
         ("dns names", dns_names(&service)),
