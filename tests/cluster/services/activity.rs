@@ -49,6 +49,7 @@ async fn usage_events_and_targets_show_only_the_visible_roles() {
     let targets = dev.read("/api/v1/service-targets?port=main").await;
     let address = format!("{}:{}", instance["host"].as_str().unwrap(), instance["ports"]["main"]);
     assert_eq!((&targets[0]["targets"], &targets[1]), (&json!([address]), &json!(null)));
+    assert_eq!(targets[0]["labels"]["service_address"], address);
     let series = r#"restarts_total{role="db",service="busy",service_instance="busy-0"} 1"#;
     for (path, status, part) in [
         ("/metrics", 200, series),

@@ -75,7 +75,7 @@ pub struct ServiceEvent {
 pub struct TargetGroup {
     /// One `HOST:PORT`.
     pub targets: Vec<String>,
-    /// `instance`, `role`, `service`, `service_instance`, and `__meta_holdfast_*`.
+    /// `instance`, `role`, `service`, `service_address`, `service_instance`, `__meta_holdfast_*`.
     pub labels: BTreeMap<String, String>,
 }
 

@@ -82,18 +82,22 @@ fn target(
 ) -> TargetGroup {
     let (name, host) = (service.definition.instance_name(index), &endpoint.host);
     let host = if host.parse::<Ipv6Addr>().is_ok() { format!("[{host}]") } else { host.clone() };
+    let address = format!("{host}:{number}");
     let labels = [
-        // The default is the address, which would start new series after a move.
+        // The default is the address, which changes with a move.
         ("instance", format!("{name}:{port}")),
         ("role", service.definition.role.to_string()),
         ("service", service.name().to_owned()),
+        // Prometheus keeps the last targets of a master that is down. Without this label, it would
+        // write the scrapes of a moved instance's old and new address to the same series.
+        ("service_address", address.clone()),
         ("service_instance", name),
         ("__meta_holdfast_agent", endpoint.agent_id.to_string()),
         ("__meta_holdfast_port", port.clone()),
         ("__meta_holdfast_ready", endpoint.is_ready.to_string()),
     ];
     let labels = labels.map(|(key, value)| (key.to_owned(), value)).into();
-    TargetGroup { targets: vec![format!("{host}:{number}")], labels }
+    TargetGroup { targets: vec![address], labels }
 }
 
 /// Returns a test for the services that the query names and whose role the caller may view.
