@@ -72,7 +72,7 @@ pub use crate::startup::disks::Conflict;
 use crate::startup::progress::Progress;
 pub use crate::startup::reconfiguration::Difference;
 use crate::startup::reconfiguration::describe_mismatch;
-pub use crate::storage::checkpoint::Storage;
+pub use crate::storage::checkpoint::{BackendError, Storage};
 
 /// The signal that requests a graceful shutdown.
 const SIGUSR1: &str = "SIGUSR1";
@@ -244,6 +244,7 @@ async fn run_agent(config: Config) -> Result<(), RunError> {
         flags: config.flags.clone(),
         access: config.access.clone(),
         masters: session::MasterClient::new(&config),
+        probes: Default::default(),
         progress: Arc::clone(&progress),
         started_at: SystemTime::now(),
         work_dir: config.work_dir.clone(),

@@ -14,11 +14,13 @@
 //! - [`keyring`]: the key file, and the encryption of secrets
 //! - [`offline`]: backup, recovery and dumps of a stopped master
 //! - `diagnostics`: the faults that only the leader can see
+//! - `fitness`: tests whether each master could lead
 //! - `metrics`: metric names and values
 //! - `process`: threads, startup wiring and `--join`
 
 pub mod config;
 mod diagnostics;
+mod fitness;
 pub mod history;
 pub mod keyring;
 pub mod leader;
@@ -153,10 +155,13 @@ async fn serve(mut config: Config, ui: Option<api::WebUi>) -> Result<(), RunErro
     background.spawn(acl_sync::watch_principals(handle.clone(), principals));
     background.spawn(acl_sync::watch_acls(handle.clone(), config.authorizer.clone()));
     background.spawn(handle.clone().run_membership_worker());
+    background.spawn(process::lookups::run(node.clone()));
     background.spawn(process::hints::run(handle.clone(), config.identities.public.clone()));
     let service = service(&handle, &config).with_ui(ui);
     background.spawn(service.watch_keys());
+    background.spawn(service.watch_fitness());
     background.spawn(service.watch_elections());
+    background.spawn(service.watch_drills());
     background.spawn(service.schedule_services());
     let report = service.snapshot_report();
     background.spawn(process::snapshots::run(handle.clone(), Arc::clone(&config), report));

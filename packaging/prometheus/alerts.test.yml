@@ -34,6 +34,19 @@ tests:
       - {eval_time: 290m, alertname: HoldfastMasterDown}
   - interval: 1m
     input_series:
+      - series: 'master_fitness{instance="m1:5050",state="unfit"}'
+        values: 0+0x119 1+0x59 0+0x119
+    alert_rule_test:
+      - {eval_time: 110m, alertname: HoldfastMasterUnfit}
+      - eval_time: 170m
+        alertname: HoldfastMasterUnfit
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: "m1:5050", state: unfit}
+            exp_annotations:
+              summary: Master m1:5050 could not lead, so a failover may fail.
+      - {eval_time: 290m, alertname: HoldfastMasterUnfit}
+  - interval: 1m
+    input_series:
       - series: 'master_raft_applied_index{instance="m1:5050",job="holdfast-master"}'
         values: 30000+0x119 5000+0x59 30000+0x119
       - series: 'master_raft_committed_index{instance="m2:5050",job="holdfast-master"}'

@@ -16,6 +16,13 @@ groups:
         annotations:
           summary: Master {{ $labels.instance }} is unreachable.
 
+      - alert: HoldfastMasterUnfit
+        expr: master_fitness{state="unfit"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Master {{ $labels.instance }} could not lead, so a failover may fail.
+
       - alert: HoldfastMasterBehind
         expr: scalar(max(master_raft_committed_index)) - master_raft_applied_index > 10000
         for: 5m

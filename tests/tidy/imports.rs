@@ -14,7 +14,8 @@ const LAYERS: [(&str, &str); 12] = [
     ("master/core/src/leader", "constraints types core"),
     (
         "master/src",
-        "keyring history machine leader services config diagnostics metrics api process offline",
+        "keyring history machine leader services config diagnostics fitness metrics api process \
+         offline",
     ),
     (
         "master/src/api",

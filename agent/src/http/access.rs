@@ -6,7 +6,7 @@ use axum::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use edge::auth::{Action, Realm, Viewer, is_service};
-use proto::convert::agent::LEADER_HINT_PATH;
+use proto::convert::agent::{LEADER_HINT_PATH, PROBE_PATH};
 use proto::mesos::v1;
 use resources::task::ExecutorName;
 use resources::types::id::{FrameworkId, Principal};
@@ -19,7 +19,7 @@ use crate::driver::{ExecutorView, TaskView, View};
 /// Returns the realm of an endpoint, or `None` if it needs no credentials. Executors use tokens.
 fn realm(path: &str) -> Option<Realm> {
     match path {
-        "/health" | "/version" | "/api/v1/executor" | LEADER_HINT_PATH => None,
+        "/health" | "/version" | "/api/v1/executor" | LEADER_HINT_PATH | PROBE_PATH => None,
         _ if path == "/logging/toggle" || path.starts_with("/api/v1") => Some(Realm::Readwrite),
         _ => Some(Realm::Readonly),
     }

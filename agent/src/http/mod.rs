@@ -6,6 +6,7 @@
 //! - `access.rs`: authentication and ACL filtering
 //! - `api.rs`, `render.rs`, `process.rs`: the v1 agent API
 //! - `nested/`: its calls for nested containers
+//! - `probe.rs`: connects back to a master that tests its paths
 //! - `executor.rs`: the executor API
 //! - `v0/`: the adapter for libmesos' executor driver
 //! - `state.rs`, `frameworks.rs`: `/state`
@@ -23,6 +24,7 @@ mod files;
 mod frameworks;
 mod listener;
 mod nested;
+mod probe;
 mod process;
 mod render;
 mod state;
@@ -42,7 +44,7 @@ use edge::encoding::{self, InvalidEncoding};
 use edge::files::Endpoint;
 use edge::timeouts::{BODY_TIME_MAX, BODY_TIMEOUT_MESSAGE};
 use edge::verbosity::Verbosity;
-use proto::convert::agent::LEADER_HINT_PATH;
+use proto::convert::agent::{LEADER_HINT_PATH, PROBE_PATH};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::{Duration, timeout};
@@ -78,6 +80,7 @@ pub(crate) struct Server {
     pub(crate) access: Access,
     /// Reaches the leader, which checks the tickets for volumes.
     pub(crate) masters: crate::session::MasterClient,
+    pub(crate) probes: probe::Probes,
     /// The progress of recovery.
     pub(crate) progress: Arc<Progress>,
     /// The start time of the process.
@@ -164,6 +167,7 @@ async fn respond(server: &Server, request: Request) -> Response {
             None => recovering(),
         },
         LEADER_HINT_PATH => leader_hint(server, &parts.method, parts.uri.query()),
+        PROBE_PATH => Box::pin(probe::serve(server, &parts.method, parts.uri.query())).await,
         "/logging/toggle" => process::toggle(server, parts.uri.query(), &viewer),
         "/files/browse" => files::serve_files(server, Endpoint::Browse, &parts.uri, &viewer).await,
         "/files/debug" => files::serve_files(server, Endpoint::Debug, &parts.uri, &viewer).await,
@@ -286,6 +290,7 @@ fn route(path: &str) -> &'static str {
         "/flags",
         "/health",
         LEADER_HINT_PATH,
+        PROBE_PATH,
         "/logging/toggle",
         "/metrics",
         "/metrics/snapshot",
@@ -361,6 +366,7 @@ pub(crate) mod testing {
             flags,
             access: Access::default(),
             masters: crate::session::MasterClient::default(),
+            probes: Default::default(),
             progress: Arc::default(),
             started_at: SystemTime::now(),
             work_dir: PathBuf::new(),

@@ -26,6 +26,10 @@ impl MasterClient {
         Self { configured: config.masters.clone(), tls }
     }
 
+    pub(crate) const fn tls(&self) -> Option<&Tls> {
+        self.tls.as_ref()
+    }
+
     pub(super) fn with_tls(self, tls: Tls) -> Self {
         Self { tls: Some(tls), ..self }
     }

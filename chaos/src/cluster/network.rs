@@ -64,6 +64,18 @@ impl Network {
         Ok(network)
     }
 
+    /// Lets the masters connect to an agent, whose port is otherwise closed to them.
+    ///
+    /// # Errors
+    /// Fails if it is open already.
+    pub async fn open_port(&mut self, cluster: &Cluster, agent: Member) -> anyhow::Result<()> {
+        for master in cluster.members().filter(|it| matches!(it, Member::Master(_))) {
+            self.add_link(Endpoint::Process(master), agent, &cluster.listen_addresses(agent))
+                .await?;
+        }
+        Ok(())
+    }
+
     async fn add_link(
         &mut self,
         from: Endpoint,

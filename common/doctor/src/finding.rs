@@ -21,6 +21,8 @@ pub enum Severity {
 pub enum Kind {
     /// A master is unreachable, slow or faulty, or the set of masters needs a change.
     Master,
+    /// A connection that a failover needs cannot be opened.
+    FailoverPath,
     /// No master knows a leader.
     NoLeader,
     /// A certificate has expired or soon will.

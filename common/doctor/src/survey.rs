@@ -1,13 +1,14 @@
 //! The input of the checks, and the reads that gather it from masters of any release.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
 use schema::mesos::Raw;
 use schema::routes::{self, Endpoint};
 use schema::{
-    AgentPresence, AgentRow, BackupHealth, BackupJob, Certificate, Diagnostics, DrainStatus, Found,
-    Leader, Member, MoveStatus, Row, SecretKeys, Server, ServiceStatus, VolumeRow,
+    AgentPresence, AgentRow, BackupHealth, BackupJob, Certificate, Diagnostics, DrainStatus,
+    Fitness, Found, Leader, Member, MoveStatus, Row, SecretKeys, Server, ServiceStatus, VolumeRow,
 };
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -61,6 +62,17 @@ pub struct Master {
     pub clock_ahead: Option<f64>,
 }
 
+/// An absent agent, and the later one that runs at its address.
+#[derive(Debug, serde::Deserialize)]
+pub(crate) struct AbsentAgent {
+    pub(crate) id: String,
+    pub(crate) displaced_by: Option<String>,
+}
+
+impl Row for AbsentAgent {
+    const KIND: schema::SearchKind = schema::SearchKind::Agents;
+}
+
 /// The data gathered from a cluster.
 #[derive(Debug, Default)]
 pub struct Survey {
@@ -72,6 +84,7 @@ pub struct Survey {
     pub agent_count: usize,
     /// The unhealthy agents.
     pub(crate) agents: Vec<AgentRow>,
+    pub(crate) absent_agents: Vec<AbsentAgent>,
     /// The number of further unhealthy agents.
     pub(crate) agents_omitted: usize,
     /// The fullest volumes, fullest first.
@@ -81,6 +94,8 @@ pub struct Survey {
     pub(crate) certificates: Vec<(String, Certificate)>,
     /// The masters' keys for secrets, in the same form.
     pub(crate) secret_keys: Vec<(String, SecretKeys)>,
+    /// Each master's view of the fitness of all, by its id.
+    pub(crate) fitness: BTreeMap<u64, Fitness>,
     pub(crate) diagnostics: Diagnostics,
     /// `None` if they could not be read.
     pub(crate) services: Option<Vec<ServiceStatus>>,
@@ -138,6 +153,14 @@ impl Survey {
             let found = self.take(Subject::Masters, &format!("the keys of {address}"), answer);
             self.secret_keys.extend(found.map(|it| (address.clone(), it)));
         }
+        let ids: Vec<u64> = self.servers().map(|server| server.id).collect();
+        let reads: Vec<_> =
+            addresses.iter().map(|it| get(source, Some(it), routes::get_fitness())).collect();
+        for (answer, id) in join_all(reads).await.into_iter().zip(ids) {
+            let what = format!("whether master {id} could lead");
+            let found = self.take(Subject::Masters, &what, answer);
+            self.fitness.extend(found.map(|it| (id, it)));
+        }
     }
 
     async fn read_cluster(&mut self, source: &impl Source) {
@@ -162,6 +185,11 @@ impl Survey {
         self.moves = self.take(Subject::Volumes, "the moves", or_none(moves)).unwrap_or_default();
         let drains = or_none(drains.map(|list| list.drains));
         self.drains = self.take(Subject::Agents, "the drains", drains).unwrap_or_default();
+        if self.agents.iter().any(|agent| !agent.connected) {
+            // Without this answer, they are still reported as not connected.
+            let query = [("healthy", "false"), ("connected", "false"), ("limit", "1000")];
+            self.absent_agents = search(source, &query).await.map_or(Vec::new(), |it| it.items);
+        }
         if self.agents.iter().any(|agent| agent.unavailable_volumes > 0) {
             // This only adds names to the agents' finding, so a failure hides nothing.
             let found = search(source, &[("state", "unavailable")]).await;

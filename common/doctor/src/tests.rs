@@ -74,6 +74,7 @@ fn findings(changes: &[Change]) -> Vec<Finding> {
         service(&none, &none),
         ("secret-keys", json!({"key_ids": ["a"]})),
         ("certificates", json!([{"name": "peer", "expires_at": NOW + 14 * DAY}])),
+        ("fitness", json!(schema::Fitness::default())),
         ("moves", json!([])),
         ("backup-health", json!([])),
         ("backup-jobs", json!([])),
@@ -94,6 +95,32 @@ fn check(change: Change, severity: Severity, kind: Kind, text: &str) {
     let [found] = all.as_slice() else { panic!("{all:#?}") };
     assert_eq!((found.severity, found.kind), (severity, kind), "{found:#?}");
     assert!(found.message.contains(text) || found.advice.contains(text), "{found:#?}");
+}
+
+#[test]
+fn fitness() {
+    let faults = |cause: &str| json!([{"cause": cause, "message": "why"}]);
+    let master = |cause: &str| {
+        let result = json!({"id": 1, "state": "unfit", "faults": faults(cause)});
+        ("fitness", json!({"masters": [result], "agent_faults": []}))
+    };
+    check(master("peer_path"), Problem, Kind::FailoverPath, "master 1 is unfit to lead: why");
+    check(master("path_from_agent"), Problem, Kind::FailoverPath, "restart no master");
+    check(master("secrets_key"), Problem, Kind::SecretsKey, "from a master that is fit");
+    check(master("disk_full"), Problem, Kind::Master, "free space");
+    check(master("pending"), Severity::Note, Kind::Unchecked, "unknown whether master 1");
+    check(master("no_report"), Warning, Kind::Unchecked, "unknown whether master 1");
+    let closed = json!({"masters": [], "agent_faults": faults("path_to_agent")});
+    check(("fitness", closed), Warning, Kind::FailoverPath, "open its port");
+
+    let keys = ("secret-keys", json!({"key_ids": [], "error": "no file"}));
+    let earlier = findings(&[("fitness", json!(405)), keys]).into_iter().map(|it| it.kind);
+    assert_eq!(earlier.collect::<Vec<_>>(), [Kind::SecretsKey, Kind::Unchecked]);
+    let broken = json!({"disk_full": true, "disk_stalled_seconds": 7.2,
+        "quarantine": {"index": 7, "sha256": "a", "majority_sha256": "b"}});
+    let broken: schema::Server = serde_json::from_value(with(json!(server(1)), &broken)).unwrap();
+    let causes: Vec<_> = broken.storage_faults().iter().map(|it| it.cause.as_str()).collect();
+    assert_eq!(causes, ["disk_full", "disk_stalled", "diverged"]);
 }
 
 #[test]
@@ -182,6 +209,13 @@ fn advice_that_loses_data_says_so() {
     check(agents(1, &json!({"connected": false})), Problem, Kind::AgentAbsent, "loses the data");
     let inconsistent = agents(1, &json!({"state": "inconsistent"}));
     check(inconsistent, Problem, Kind::AgentInconsistent, "gives up its data");
+}
+
+#[test]
+fn an_empty_work_directory_is_explained() {
+    let displaced = agents(1, &json!({"connected": false, "displaced_by": "c-S1"}));
+    check(displaced.clone(), Problem, Kind::AgentAbsent, "empty work directory: S0 (now S1)");
+    check(displaced, Problem, Kind::AgentAbsent, "mount the disk");
 }
 
 #[test]

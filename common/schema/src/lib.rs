@@ -2,7 +2,7 @@
 //! the OpenAPI document is derived from them, with their doc comments as its descriptions.
 //!
 //! - `outcome.rs`: errors and dry runs, which many routes share
-//! - `servers.rs`, `agents/`, `inventory.rs`, `operations.rs`, `jobs/`, `services/`,
+//! - `servers/`, `agents/`, `inventory.rs`, `operations.rs`, `jobs/`, `services/`,
 //!   `security.rs`, `overview.rs`, `search.rs`, `diagnostics.rs`: one group of routes each
 //! - `mesos/`: the responses of Mesos' endpoints, as far as clients read them
 //! - `calls.rs`: Holdfast's calls on `POST /api/v1`

@@ -1,5 +1,5 @@
-//! Metrics of certificates, the agents' disks, crash loops and lost permissions. Only the agents
-//! that `/api/v1/diagnostics` lists get series, which bounds the size of a scrape.
+//! Metrics of fitness, certificates, the agents' disks, crash loops and lost permissions. Only the
+//! agents that `/api/v1/diagnostics` lists get series, which bounds the size of a scrape.
 
 use schema::Certificate;
 
@@ -20,6 +20,15 @@ pub(super) fn samples(inputs: &MetricInputs) -> Vec<Sample> {
             number(found.unauthorized_services.len()),
         ),
     ];
+    samples.extend(["fit", "unknown", "unfit"].map(|state| {
+        let value = flag(inputs.fitness.state(inputs.id).as_str() == state);
+        Sample::gauge("master_fitness", "Whether this master could lead.", value)
+            .label("state", state.to_owned())
+    }));
+    samples.extend(inputs.fitness.failures_tolerated.filter(|_| inputs.is_leader).map(|number| {
+        let help = "The number of masters that the cluster can lose now.";
+        Sample::gauge("master_failures_tolerated", help, f64::from(number))
+    }));
     if let Some(report) = &inputs.snapshots {
         samples.extend([
             Sample::gauge(

@@ -21,6 +21,7 @@ pub(super) const OPERATIONS: [&str; 6] =
 /// All inputs of the metrics.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct MetricInputs {
+    pub(crate) id: u64,
     pub(crate) uptime: Duration,
     pub(crate) is_leader: bool,
     /// Number of agents with a session. `agents_active` counts those that are not deactivated.
@@ -39,6 +40,7 @@ pub(crate) struct MetricInputs {
     pub(crate) snapshots: Option<SnapshotReport>,
     /// The state of the backups of instances. Empty on a follower.
     pub(crate) backups: Vec<schema::BackupHealth>,
+    pub(crate) fitness: schema::Fitness,
     /// This master's certificates.
     pub(crate) certificates: Vec<schema::Certificate>,
     /// The faults of agents and services. Empty on a follower.

@@ -9,7 +9,7 @@
 //! - `event_loop.rs`: the leader's messages, queues and allocation cycles
 //! - `usage.rs`: the usage of each volume and of each instance of a service
 //! - `services.rs`: services, their instances and their backups
-//! - `diagnostics.rs`: certificates, the agents' disks, crash loops and lost permissions
+//! - `diagnostics.rs`: fitness, certificates, the agents' disks, crash loops and lost permissions
 
 mod agents;
 mod amounts;

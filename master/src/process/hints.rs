@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use client::{Method, Request, SendError, Transport};
+use client::{Method, Request};
 use proto::convert::agent::LEADER_HINT_PATH;
 use resources::types::id::AgentId;
 use tls::Tls;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::config::Address;
+use crate::fitness::AgentClient;
 use crate::leader::{Consistency, Handle, Leadership};
 
 /// The pause before each pass over the agents. The first lets those register whose connections were
@@ -40,8 +40,7 @@ pub(crate) async fn run(handle: Handle, tls: Option<Tls>) {
 }
 
 async fn announce(handle: Handle, tls: Option<Tls>) -> Option<()> {
-    let transport = |tls| Some(Transport::bounded(tls, TIMEOUT, 0).ok()?.with_timeout(TIMEOUT));
-    let transports = [transport(tls.as_ref())?, transport(None)?];
+    let client = AgentClient::new(tls.as_ref(), TIMEOUT)?;
     let hint = Request::new(Method::POST, LEADER_HINT_PATH)
         .query([("leader", handle.identity().advertise.as_str())])
         .header("connection", "close");
@@ -57,7 +56,7 @@ async fn announce(handle: Handle, tls: Option<Tls>) -> Option<()> {
             let count = expected.saturating_sub(registered.len()).min(BATCH_SIZE);
             let batch = missing.by_ref().filter(|(id, _)| !registered.contains_key(id));
             for (_, address) in batch.take(count.min(IN_FLIGHT_MAX - sending.len())) {
-                sending.spawn(send(transports.clone(), address, hint.clone()));
+                sending.spawn(send(client.clone(), address, hint.clone()));
             }
             sleep(BATCH_INTERVAL).await;
         }
@@ -71,21 +70,11 @@ async fn missing_agents(handle: &Handle) -> Option<Vec<(AgentId, String)>> {
     let view = handle.view(Consistency::Stale).await.ok()?;
     let present = view.state.agents().filter(|agent| agent.presence.is_present());
     let missing = present.filter(|agent| !view.has_registered(&agent.id));
-    let addresses = missing.filter_map(|agent| {
-        let address = Address { host: agent.info.host.clone(), port: agent.info.port }.to_string();
-        // The agent has chosen its host, which must not add a path to the URL.
-        (!address.contains(['/', '\\', '?', '#', '@'])).then(|| (agent.id.clone(), address))
-    });
-    Some(addresses.collect())
+    Some(missing.filter_map(|it| Some((it.id.clone(), AgentClient::address(it)?))).collect())
 }
 
-async fn send([preferred, plain]: [Transport; 2], address: String, hint: Request) {
-    let mut result = preferred.send(&address, &hint).await;
-    // An agent without a certificate serves plain HTTP. A hint contains nothing secret.
-    if matches!(result, Err(SendError::Invalid(_))) {
-        result = plain.send(&address, &hint).await;
-    }
-    if let Err(error) = result {
+async fn send(client: AgentClient, address: String, hint: Request) {
+    if let Err(error) = client.send(&address, &hint).await {
         tracing::debug!(address, %error, "cannot send a leader hint");
     }
 }

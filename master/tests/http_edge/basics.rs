@@ -104,7 +104,7 @@ async fn reserve_create_destroy_unreserve() {
     let slave = &slaves["slaves"][0];
     assert_eq!(slaves["recovered_slaves"], json!([]));
     assert_eq!(slave["active"], true);
-    assert_eq!(slave["pid"], "slave(1)@127.0.0.1:5061");
+    assert_eq!(slave["pid"], format!("slave(1)@127.0.0.1:{}", crate::support::agent_port()));
     assert_eq!(slave["attributes"], json!({"rack": "r1", "level": 3.0}));
     assert_eq!(
         slave["reserved_resources"],

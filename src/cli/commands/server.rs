@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use client::Request;
-use schema::{AddMember, Member, MemberId, ReplaceMember, TransferLeader, routes};
-use serde_json::Value;
+use schema::{AddMember, Fitness, Member, MemberId, ReplaceMember, TransferLeader, routes};
+use serde_json::{Value, json};
 
 use super::status;
 use crate::cli::client::{Client, decode};
@@ -24,7 +24,7 @@ const ATTEMPTS_MAX: u32 = 3;
 /// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// List voters and learners with their replication lag
+    /// List voters and learners with their replication lag and fitness to lead
     #[command(after_help = "Example: holdfast server list --watch")]
     List(ListFlags),
     /// Show each master's own view of its role, term and digest
@@ -80,7 +80,7 @@ pub(crate) enum Command {
     /// Transfer leadership to another voter
     #[command(after_help = "Example: holdfast server transfer-leader 2")]
     TransferLeader {
-        /// Id of the new leader [default: the most up-to-date voter]
+        /// Id of the new leader [default: the most up-to-date fit voter]
         to: Option<u64>,
         #[command(flatten)]
         mutation: Mutation,
@@ -130,7 +130,8 @@ pub(crate) async fn run(
 
 async fn members(client: &mut Client, output: Output, view: &ListFlags) -> Result<(), Failure> {
     let fetch = async |client: &mut Client| {
-        client.get(routes::list_servers()).await.map(|all| list(&all, all.json()))
+        let all = client.get(routes::list_servers()).await?;
+        Ok(with_fitness(&all, all.json(), &status::fitness(client).await))
     };
     view.show(client, output, fetch).await
 }
@@ -152,6 +153,24 @@ pub(crate) fn list(members: &[Member], json: Value) -> Listing {
     Listing::new("ID, ROLE, STATE, PEER, ADDRESS, LAG | MATCHED", members.iter().map(cells), json)
 }
 
+fn with_fitness(members: &[Member], json: Value, fitness: &Fitness) -> Listing {
+    let mut listing = list(members, json);
+    let column = listing.default_columns;
+    listing.default_columns += 1;
+    listing.headers.insert(column, "FITNESS");
+    listing.headers.extend(["TESTED", "REASON"]);
+    for (index, (row, member)) in listing.rows.iter_mut().zip(members).enumerate() {
+        let result = fitness.master(member.id);
+        let age = result.and_then(|it| it.age_seconds).map(|age| format!("{age:.0}s ago"));
+        row.insert(column, fitness.state(member.id).to_string());
+        row.extend([cell(&age), cell(&result.map(|it| it.reasons()))]);
+        if let Some(Value::Object(entry)) = listing.json.get_mut(index) {
+            entry.insert("fitness".to_owned(), json!(result));
+        }
+    }
+    listing
+}
+
 fn cells(it: &Member) -> Vec<String> {
     let state = match (it.leader, it.answering) {
         (true, _) => "leader",
@@ -164,8 +183,6 @@ fn cells(it: &Member) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
     use crate::cli::tests::parsed;
 

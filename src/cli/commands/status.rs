@@ -1,9 +1,9 @@
-//! `holdfast status`: every master, whether they agree, and a summary of the agents.
+//! `holdfast status`: every master, how many the cluster can lose, and a summary of the agents.
 
 use std::collections::BTreeSet;
 
 use schema::mesos::{Raw, Slave};
-use schema::{Server, routes};
+use schema::{Fitness, FitnessState, Server, routes};
 use serde_json::json;
 
 use crate::cli::client::Client;
@@ -27,12 +27,29 @@ pub(crate) async fn run(client: &mut Client, output: Output, watch: &Watch) -> R
             agent::all(client).await
         };
         match agents {
-            Ok(agents) => text(output, &servers, Some(&agents)),
+            Ok(agents) => text(output, &servers, Some(&agents), &fitness(client).await),
             // Print the masters before the error, since their state explains it.
-            Err(failure) => print(&text(output, &servers, None)?).and(Err(failure)),
+            Err(failure) => {
+                print(&text(output, &servers, None, &Fitness::default())?).and(Err(failure))
+            }
         }
     };
     watch.show(client, fetch).await
+}
+
+/// Reads which masters could lead. All is unknown if that fails, as with an earlier release.
+pub(super) async fn fitness(client: &mut Client) -> Fitness {
+    client.get(routes::get_fitness()).await.map(|it| it.value).unwrap_or_default()
+}
+
+fn tolerance(fitness: &Fitness) -> String {
+    let text = match fitness.failures_tolerated {
+        None => "it is unknown how many masters the cluster can lose".to_owned(),
+        Some(1) => "the cluster can lose 1 master".to_owned(),
+        Some(count) => format!("the cluster can lose {count} masters"),
+    };
+    let are_all_fit = fitness.masters.iter().all(|it| it.state == FitnessState::Fit);
+    text + if are_all_fit { "\n" } else { " (see: holdfast doctor)\n" }
 }
 
 /// Whether some masters answer, and none of them knows a leader.
@@ -48,6 +65,7 @@ fn text(
     output: Output,
     servers: &[ServerStatus],
     agents: Option<&[Raw<Slave>]>,
+    fitness: &Fitness,
 ) -> Result<String, Failure> {
     let all = agents.unwrap_or_default();
     let (total, active) = (all.len(), all.iter().filter(|it| it.active).count());
@@ -57,13 +75,14 @@ fn text(
     if output.is_data() {
         let counts = json!({"total": total, "active": active, "roles": roles, "volumes": volumes});
         return output
-            .data(&json!({"servers": list(servers).json, "agents": agents.map(|_| counts)}));
+            .data(&json!({"servers": list(servers).json, "agents": agents.map(|_| counts),
+            "failures_tolerated": fitness.failures_tolerated}));
     }
     let masters = list(servers).text(output, Screen::of_output())?;
     let counts = format!(
         "\n{total} agents ({active} active), {roles} roles with reservations, {volumes} volumes\n"
     );
-    Ok(if agents.is_some() { masters + &counts } else { masters })
+    Ok(if agents.is_some() { masters + &counts + &tolerance(fitness) } else { masters })
 }
 
 /// The masters alone: `holdfast server status`.

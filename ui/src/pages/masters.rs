@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
-use schema::{Election, Member, Server, routes};
+use schema::{Election, MasterFitness, Member, Server, routes};
 
 use super::doctor::ask;
 use super::list::List;
@@ -15,17 +15,21 @@ use crate::view::{Body, Page};
 
 const ELECTIONS_MAX: usize = 50;
 
-/// Each member with its own status, if it answers.
-static MEMBERS: List<(Member, Option<Server>)> = List {
+/// Each member with its own status, if it answers, and its fitness.
+static MEMBERS: List<(Member, Option<Server>, Option<MasterFitness>)> = List {
     columns: &[
-        ("Master", "", |(it, _)| cell::text(format!("Master {}", it.id)).note(it.role)),
+        ("Master", "", |(it, ..)| cell::text(format!("Master {}", it.id)).note(it.role)),
         ("State", "", |it| cell::state(it.1.as_ref().map_or("unreachable", |it| it.role.as_str()))),
-        ("Address", "", |(it, _)| field(&it.advertise).class("mono")),
-        ("Term", "", |(_, own)| field(&own.as_ref().map(|it| it.term))),
-        ("Lag in entries", "", |(it, _)| field(&it.lag)),
-        ("Round trip", "", |(it, _)| cell::duration(it.round_trip_seconds)),
+        ("Fitness to lead", "", |(.., fitness)| match fitness {
+            Some(it) => cell::state(it.state.as_str()).note(it.reasons()),
+            None => cell::state("unknown"),
+        }),
+        ("Address", "", |(it, ..)| field(&it.advertise).class("mono")),
+        ("Term", "", |(_, own, _)| field(&own.as_ref().map(|it| it.term))),
+        ("Lag in entries", "", |(it, ..)| field(&it.lag)),
+        ("Round trip", "", |(it, ..)| cell::duration(it.round_trip_seconds)),
         ("Fsync p99", "", |it| cell::duration(it.1.as_ref().and_then(|it| it.fsync_p99_seconds))),
-        ("Version", "", |(_, own)| field(&own.as_ref().map(|it| it.version.as_str()))),
+        ("Version", "", |(_, own, _)| field(&own.as_ref().map(|it| it.version.as_str()))),
     ],
     empty: ("This master has not joined a cluster", "Check its --peers or --join."),
     ..List::BLANK
@@ -48,12 +52,17 @@ static ELECTIONS: List<(Election, f64)> = List {
 
 pub(super) async fn page(cx: &Context) -> Result<Page, Error> {
     let members = cx.api.get(routes::list_servers()).await?;
-    let (statuses, histories) = futures::join!(
+    let (fitness, statuses, histories) = futures::join!(
+        cx.api.get(routes::get_fitness()),
         join_all(members.iter().map(|member| ask(cx, member, routes::get_server()))),
         join_all(members.iter().map(|member| ask(cx, member, routes::list_elections()))),
     );
     let answering = statuses.iter().flatten().count();
-    let members: Vec<_> = members.into_iter().zip(statuses.into_iter().map(Result::ok)).collect();
+    let fitness = fitness.unwrap_or_default();
+    let rows = members.iter().zip(statuses);
+    let members: Vec<_> =
+        rows.map(|(it, own)| (it.clone(), own.ok(), fitness.master(it.id).cloned())).collect();
+    let tolerated = fitness.failures_tolerated.map_or("Unknown".to_owned(), |it| it.to_string());
     let elections = timeline(histories.into_iter().flatten().flatten().collect());
     let server = cx.server.as_ref();
     let leader = server.and_then(|it| it.leader.as_ref());
@@ -62,6 +71,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page, Error> {
         ("Leader", leader.unwrap_or_else(|| cell::text("None"))),
         ("Term", field(&server.map(|it| it.term))),
         ("Answering", cell::text(format!("{answering} of {}", members.len()))),
+        ("Failures tolerated", cell::text(tolerated)),
         ("Committed entries", field(&server.map(|it| format::number(it.committed as f64)))),
     ];
     Ok(Page::new("Masters")

@@ -92,11 +92,10 @@ pub(crate) fn labels(labels: &[Label]) -> Cell {
 pub(crate) fn state(name: &str) -> Cell {
     let name = format::words(name);
     let class = match name.as_str() {
-        "active" | "ready" | "running" | "finished" | "connected" | "accepted" | "leader" => {
-            "badge good"
-        }
+        "active" | "ready" | "running" | "finished" | "connected" | "accepted" | "leader"
+        | "fit" => "badge good",
         "failed" | "error" | "lost" | "dropped" | "unreachable" | "unavailable" | "refused"
-        | "inconsistent" | "halted" | "degraded" | "backoff" => "badge bad",
+        | "inconsistent" | "halted" | "degraded" | "backoff" | "unfit" => "badge bad",
         "pending" | "disconnected" | "draining" | "trash" | "waiting" | "candidate" | "killing"
         | "deleting" | "superseded" => "badge warn",
         "protected" | "moving" | "incoming" | "deploying" | "updating" | "staging" | "starting"

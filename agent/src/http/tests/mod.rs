@@ -43,6 +43,7 @@ pub(super) fn server(driver: Option<Handle>) -> Server {
         flags: [("k".to_owned(), "v".to_owned())].into(),
         access: Access::default(),
         masters: crate::session::MasterClient::default(),
+        probes: Default::default(),
         progress: Arc::default(),
         started_at: SystemTime::now(),
         work_dir: PathBuf::new(),

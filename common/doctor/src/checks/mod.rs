@@ -1,6 +1,7 @@
 //! The checks: pure functions from a survey to findings.
 //!
 //! - `masters.rs`: consensus, and the masters' disks, clocks and versions
+//! - `fitness.rs`: whether each master could lead
 //! - `certificates.rs`: the certificates of masters and agents
 //! - `secrets.rs`: the masters' keys for secrets
 //! - `agents.rs`: agents, their disks and their drains
@@ -11,6 +12,7 @@
 mod agents;
 pub(crate) mod backups;
 mod certificates;
+mod fitness;
 mod masters;
 mod secrets;
 mod services;
@@ -27,6 +29,7 @@ const NAMED_MAX: usize = 5;
 pub fn examine(survey: &Survey, now: f64) -> Vec<Finding> {
     let mut findings = masters::all(survey);
     findings.extend(certificates::all(survey, now));
+    findings.extend(fitness::all(survey));
     findings.extend(secrets::all(survey));
     findings.extend(agents::all(survey));
     findings.extend(volumes::all(survey));

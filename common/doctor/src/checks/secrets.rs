@@ -1,22 +1,18 @@
-//! Checks that every master could decrypt the secrets if it were the leader.
+//! Checks that every master has the keys with which the others would encrypt secrets.
 
 use crate::finding::{Finding, Kind, Severity, Subject};
 use crate::survey::Survey;
 
 pub(super) fn all(survey: &Survey) -> Vec<Finding> {
     let usable = survey.secret_keys.iter().filter(|(_, keys)| keys.error.is_none());
-    let findings = survey.secret_keys.iter().filter_map(|(address, keys)| {
-        let (severity, message, advice) = if let Some(error) = &keys.error {
-            (Severity::Problem, format!("master {address} cannot decrypt secrets"), error.as_str())
-        } else {
-            // This becomes a problem as soon as the other master leads and stores a value.
-            let mut firsts = usable.clone().filter_map(|(at, it)| Some((at, it.key_ids.first()?)));
-            let (other, id) = firsts.find(|(_, id)| !keys.key_ids.contains(id))?;
-            let message =
-                format!("master {address} lacks the key {id}, with which {other} encrypts secrets");
-            (Severity::Warning, message, "give all masters the same file as --secrets-key")
-        };
-        Some(Finding::new(severity, Kind::SecretsKey, Subject::Masters, message, advice))
+    let findings = usable.clone().filter_map(|(address, keys)| {
+        // This makes the master unfit as soon as the other one leads and stores a value.
+        let mut firsts = usable.clone().filter_map(|(at, it)| Some((at, it.key_ids.first()?)));
+        let (other, id) = firsts.find(|(_, id)| !keys.key_ids.contains(id))?;
+        let message =
+            format!("master {address} lacks the key {id}, with which {other} encrypts secrets");
+        let advice = "give all masters the same file as --secrets-key";
+        Some(Finding::new(Severity::Warning, Kind::SecretsKey, Subject::Masters, message, advice))
     });
     findings.collect()
 }
@@ -35,7 +31,7 @@ mod tests {
             (["ab", "ba"], None),
             (["a", ""], Some(Severity::Warning)),
             (["ba", "a"], Some(Severity::Warning)),
-            (["a", "x"], Some(Severity::Problem)),
+            (["a", "x"], None),
         ];
         for (files, expected) in cases {
             let keys = files.map(|file| SecretKeys {

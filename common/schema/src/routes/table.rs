@@ -65,6 +65,8 @@ routes! {
         /// List the last 100 elections that this master saw, newest first
         ListElections: GET "/api/v1/elections", ReadOnly, AnyMaster,
             list_elections() -> Vec<Election>;
+        /// Read which masters could lead, as this master sees it
+        GetFitness: GET "/api/v1/fitness", ReadOnly, AnyMaster, get_fitness() -> Fitness;
         /// List the masters
         ListServers: GET "/api/v1/servers", ReadOnly, LeaderOrStale, list_servers() -> Vec<Member>;
         /// Add a learner

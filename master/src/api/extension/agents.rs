@@ -27,6 +27,10 @@ use crate::state::agents::presence::Presence;
 
 /// Returns this master's own status. Never redirected.
 pub(crate) fn server(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
+    json(request, &own_status(app))
+}
+
+pub(super) fn own_status(app: &App) -> Server {
     let status = app.handle.status();
     let config = &app.config;
     // Read role and term together: Raft's term changes slightly before the role does.
@@ -41,7 +45,7 @@ pub(crate) fn server(app: &App, request: &ApiRequest) -> Result<Response, ApiErr
         Leadership::Unknown => (RaftRole::Candidate, status.term, None),
     };
     let (index, sha256) = status.digest;
-    let server = Server {
+    Server {
         id: config.id.0,
         role,
         term: term.0,
@@ -69,8 +73,7 @@ pub(crate) fn server(app: &App, request: &ApiRequest) -> Result<Response, ApiErr
         version: edge::version::HOLDFAST_VERSION.to_owned(),
         level: app.handle.level(),
         level_known: LEVEL,
-    };
-    json(request, &server)
+    }
 }
 
 /// Lists all known agents, connected or not, or with `?gone=true` those marked gone.

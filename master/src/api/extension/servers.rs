@@ -1,14 +1,18 @@
 //! Cluster membership. `GET /api/v1/servers` lists the members, and `POST
 //! /api/v1/servers/{add,promote,remove,replace,transfer-leader}` runs one change at a time and
 //! returns the resulting members. Every call is idempotent; the `raft` crate validates the change.
+//! `GET /api/v1/fitness` says which members could lead.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::Response;
 use edge::media::Media;
 use raft::{Member, MemberChange, MembershipError, Role};
 use resources::types::id::MasterId;
-use schema::{AddMember, MemberId, MemberRole, ReplaceMember, TransferLeader};
+use schema::{
+    AddMember, FitnessCause, FitnessFault, MemberId, MemberRole, ReplaceMember, TransferLeader,
+};
 use serde::de::DeserializeOwned;
 
 use crate::api::app::App;
@@ -59,6 +63,32 @@ pub(crate) fn entries(app: &App) -> Vec<schema::Member> {
     };
     let members = app.handle.members().into_iter();
     members.map(|member| entry(member, leader)).collect()
+}
+
+/// Responds with the fitness of the members as this master sees it.
+pub(crate) async fn fitness(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
+    app.fitness.set_local(local_faults(app).await);
+    respond::json(request, &app.fitness.result())
+}
+
+pub(crate) async fn watch_fitness(app: Arc<App>) {
+    app.fitness.run(app.config.identities.public.as_ref(), || local_faults(&app)).await;
+}
+
+/// Tests this master's key, disk and certificates.
+async fn local_faults(app: &App) -> Vec<FitnessFault> {
+    let mut faults = Vec::from_iter(app.secret_keys().await.fault());
+    let status = super::agents::own_status(app);
+    faults.extend(status.storage_faults());
+    for schema::Certificate { name, expires_at, uncertified_host } in app.certificates() {
+        let message = match uncertified_host {
+            _ if status.time > expires_at as f64 => format!("its {name} certificate has expired"),
+            Some(host) => format!("its {name} certificate is not valid for {host}"),
+            None => continue,
+        };
+        faults.push(FitnessFault::new(FitnessCause::Certificate, message));
+    }
+    faults
 }
 
 /// Executes a membership change, or checks it in a dry run.
@@ -131,7 +161,9 @@ async fn change_via_log(
         outcome = app.handle.member_outcome(id) => outcome,
         // A removed leader never learns the outcome, so redirect. The next leader treats the call
         // as a retry.
-        true = has_handed_over, if removes_self => return Err(app.not_leader_error(request)),
+        true = has_handed_over, if removes_self => {
+            return Err(app.handed_over_error(request, id.into()));
+        }
         () = tokio::time::sleep(WAIT_MAX) => None,
     };
     let outcome = outcome.ok_or_else(|| ApiError::OutcomeUnknown { operation_id: Some(id.into()) });

@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::response::Response;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use resources::types::role::Role;
-use schema::{RekeyResponse, SecretKeys, SecretResponse, SecretStatus, SecretUpdate, SetSecret};
+use schema::{RekeyResponse, SecretResponse, SecretStatus, SecretUpdate, SetSecret};
 
 use crate::api::app::App;
 use crate::api::render::{respond, unversioned};
@@ -165,20 +165,11 @@ fn key_error(app: &App, request: &ApiRequest, id: &SecretId, reason: String) -> 
     ApiError::Rejected(Box::new(RejectionError::new(rejection, &app.viewer(request))))
 }
 
-/// Checks this master's keys against its own copy of the state.
-pub(crate) async fn keys(app: &App) -> SecretKeys {
-    let (keys, view) = (app.keyring().await, app.handle.view(Consistency::Stale).await);
-    let mut secrets = view.iter().flat_map(|view| view.state.secrets().versions()).peekable();
-    let needs_keys = app.config.secrets_key.is_some() || secrets.peek().is_some();
-    let error = keys.check(secrets).err().filter(|_| needs_keys);
-    SecretKeys { key_ids: keys.ids().cloned().collect(), error }
-}
-
 /// Logs a missing or wrong key. A follower would otherwise notice only when it leads.
 pub(crate) async fn watch_keys(app: Arc<App>) {
     let mut known = None;
     loop {
-        let error = keys(&app).await.error;
+        let error = app.secret_keys().await.error;
         match &error {
             _ if error == known => {}
             Some(error) => tracing::error!("cannot decrypt secrets: {error}"),

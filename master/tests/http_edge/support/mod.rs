@@ -204,7 +204,7 @@ impl Agent {
             info: AgentInfo {
                 hostname: name.to_owned(),
                 host: "127.0.0.1".to_owned(),
-                port: 5061,
+                port: agent_port(),
                 version: "1.11.0".to_owned(),
                 attributes: resources::format::parse::attributes("rack:r1;level:3").unwrap(),
                 resources: declared.iter().cloned().collect(),
@@ -257,4 +257,15 @@ impl Agent {
         });
         Ok(Self { id, confirm_orders, session })
     }
+}
+
+/// Returns the port that fake agents advertise. It is held, so that the masters' probes reach no
+/// other process, and it refuses connections.
+pub(crate) fn agent_port() -> u16 {
+    static SOCKET: std::sync::LazyLock<tokio::net::TcpSocket> = std::sync::LazyLock::new(|| {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        socket
+    });
+    SOCKET.local_addr().unwrap().port()
 }

@@ -37,6 +37,10 @@ pub const MASTER_HOSTNAME: &str = "holdfast-hostname";
 pub const TERM: &str = "holdfast-term";
 /// The path on an agent's port at which a new leader announces itself.
 pub const LEADER_HINT_PATH: &str = "/leader-hint";
+/// The path on an agent's port at which a master asks it to connect back.
+pub const PROBE_PATH: &str = "/probe-master";
+/// The header of a failed probe with which the agent says that it has no session either.
+pub const NO_SESSION: &str = "holdfast-no-session";
 /// The request metadata that links a request for secrets to the session of its agent.
 pub const SESSION_TOKEN: &str = "holdfast-session";
 

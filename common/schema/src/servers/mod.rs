@@ -1,7 +1,13 @@
 //! The masters and changes of their membership.
+//!
+//! - `fitness.rs`: whether each master could lead
+
+mod fitness;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+
+pub use self::fitness::*;
 
 /// One master's own status.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]

@@ -1,0 +1,83 @@
+//! Reports the masters that could not lead, and the paths that a failover would lack.
+
+use std::collections::BTreeMap;
+
+use schema::{FitnessCause as Cause, FitnessFault, FitnessState, MasterFitness};
+
+use crate::finding::{Finding, Kind, Severity, Subject};
+use crate::survey::Survey;
+
+pub(super) fn all(survey: &Survey) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (id, faults) in faults(survey) {
+        findings.extend(faults.iter().filter_map(|fault| finding(id, fault)));
+    }
+    let shared = survey.fitness.values().map(|it| &it.agent_faults).max_by_key(|it| it.len());
+    findings.extend(shared.into_iter().flatten().map(|fault| {
+        let (message, advice) = (fault.message.clone(), advice(fault.cause));
+        Finding::new(Severity::Warning, Kind::FailoverPath, Subject::Agents, message, advice)
+    }));
+    findings
+}
+
+/// Prefers a definite result, and then a master's own, which is the most recent.
+fn faults(survey: &Survey) -> BTreeMap<u64, Vec<FitnessFault>> {
+    let views = survey.fitness.iter();
+    let mut results: Vec<(bool, &MasterFitness)> =
+        views.flat_map(|(by, all)| all.masters.iter().map(move |it| (it.id == *by, it))).collect();
+    results.sort_by_key(|(is_own, it)| (it.state != FitnessState::Unknown, *is_own, it.state));
+    let mut faults = BTreeMap::new();
+    faults.extend(results.into_iter().map(|(_, it)| (it.id, it.faults.clone())));
+    // A master of an earlier release has no result, but shows these faults on other routes.
+    for master in &survey.masters {
+        let Ok(server) = &master.response else { continue };
+        if survey.fitness.get(&server.id).is_none_or(|it| it.master(server.id).is_none()) {
+            let keys = survey.secret_keys.iter().filter(|(at, _)| *at == master.address);
+            let keys = keys.filter_map(|(_, keys)| keys.fault());
+            faults.insert(server.id, server.storage_faults().into_iter().chain(keys).collect());
+        }
+    }
+    faults
+}
+
+fn finding(id: u64, fault: &FitnessFault) -> Option<Finding> {
+    let (severity, kind) = match fault.cause {
+        Cause::PeerPath | Cause::PathToAgent | Cause::PathFromAgent => {
+            (Severity::Problem, Kind::FailoverPath)
+        }
+        Cause::SecretsKey => (Severity::Problem, Kind::SecretsKey),
+        Cause::DiskFull | Cause::DiskStalled | Cause::Diverged | Cause::Clock => {
+            (Severity::Problem, Kind::Master)
+        }
+        Cause::NoReport => (Severity::Warning, Kind::Unchecked),
+        Cause::Pending | Cause::AgentsUntested => (Severity::Note, Kind::Unchecked),
+        // The checks of certificates and of members report these in more detail.
+        Cause::Certificate | Cause::NoContact => return None,
+    };
+    let message = match severity {
+        Severity::Problem => format!("master {id} is unfit to lead: {}", fault.message),
+        _ => format!("it is unknown whether master {id} could lead: {}", fault.message),
+    };
+    Some(Finding::new(severity, kind, Subject::Masters, message, advice(fault.cause)))
+}
+
+const fn advice(cause: Cause) -> &'static str {
+    match cause {
+        Cause::PeerPath | Cause::PathFromAgent => {
+            "check the firewall, DNS and certificates for that address; restart no master until it \
+             works, because a failover needs new connections"
+        }
+        Cause::PathToAgent => {
+            "if the agent runs, open its port to all masters and check its certificate; otherwise \
+             it needs up to 15 s to leave a silent leader"
+        }
+        Cause::SecretsKey => "copy the file of --secrets-key from a master that is fit",
+        Cause::DiskFull => "free space on the disk of its --work-dir",
+        Cause::DiskStalled => "check the kernel log and the storage device",
+        Cause::Diverged => "test the memory and the disk of its machine",
+        Cause::Clock => "synchronize all clocks with chrony or ntpd",
+        Cause::Pending => "retry in a few seconds",
+        Cause::AgentsUntested => "if this lasts, upgrade the agents and open their port to masters",
+        Cause::NoReport | Cause::NoContact | Cause::Certificate => "check its log and its load",
+    }
+}

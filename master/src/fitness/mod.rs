@@ -1,0 +1,236 @@
+//! Keeps testing whether each master could lead. In every round, a master opens new connections to
+//! its peers and to a sample of the agents, and publishes a report. A probe of a peer returns that
+//! peer's report. Nothing is replicated, and no result affects a vote.
+//!
+//! - `report.rs`: the observations of one master
+//! - `verdict.rs`: decides who is fit, and how many masters the cluster can lose (pure)
+//! - `handover.rs`: decides when an unfit leader hands over (pure)
+//! - `agents.rs`: the sample of agents, and requests to their ports
+
+mod agents;
+mod handover;
+mod report;
+mod verdict;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
+
+use futures::future::join_all;
+use parking_lot::Mutex;
+use raft::{Member, Role};
+use resources::types::id::MasterId;
+use schema::{Fitness, FitnessCause as Cause, FitnessFault as Fault, FitnessState};
+use tls::Tls;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+pub(crate) use self::agents::AgentClient;
+use self::handover::{Handover, Situation};
+use self::report::{Link, Outcome, Report};
+use self::verdict::{CLOCK_SKEW_MAX, Evidence};
+use crate::leader::{Consistency, Handle};
+
+/// The time between the starts of two rounds. It starts short, so that a new process soon has a
+/// result, and doubles up to the maximum.
+const INTERVAL_MIN: Duration = Duration::from_millis(250);
+const INTERVAL_MAX: Duration = Duration::from_secs(2);
+/// Longer than the timeout of the agent's connection back.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The oldest report that [`Monitor::check`] accepts, and the time that it waits for newer ones.
+const CHECK_AGE_MAX: Duration = Duration::from_secs(3);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
+/// The number of log entries by which a successor may be behind.
+const LAG_MAX: u64 = 1_000;
+
+/// Runs this master's probes, and keeps the last report of each member.
+pub(crate) struct Monitor {
+    handle: Handle,
+    received: Mutex<BTreeMap<MasterId, Received>>,
+}
+
+struct Received {
+    report: Result<Report, Fault>,
+    at: Instant,
+    /// The age of the report on arrival.
+    age: Duration,
+    is_skewed: bool,
+}
+
+impl Monitor {
+    pub(crate) fn new(handle: Handle) -> Self {
+        Self { handle, received: Mutex::default() }
+    }
+
+    pub(crate) fn result(&self) -> Fitness {
+        verdict::judge(&self.evidence())
+    }
+
+    /// Updates the faults of this master's key, disk and certificates between two rounds.
+    pub(crate) fn set_local(&self, faults: Vec<Fault>) {
+        if let Some(Received { report: Ok(own), .. }) = self.received.lock().get_mut(&self.id()) {
+            own.local = faults;
+        }
+    }
+
+    /// Waits for recent evidence that every voter could lead. An error names one and the cause.
+    pub(crate) async fn check(&self) -> Result<(), String> {
+        let objection = || verdict::objection(&self.evidence(), CHECK_AGE_MAX);
+        let refresh = async {
+            while objection().is_some() {
+                sleep(INTERVAL_MIN).await;
+                self.probe_peers().await;
+            }
+        };
+        timeout(CHECK_TIMEOUT, refresh).await.or_else(|_| objection().map_or(Ok(()), Err))
+    }
+
+    /// Runs rounds forever. `local` tests this master's key, disk and certificates.
+    pub(crate) async fn run<F>(&self, tls: Option<&Tls>, local: impl Fn() -> F)
+    where
+        F: Future<Output = Vec<Fault>>,
+    {
+        let (mut report, mut handover) = (Report::default(), Handover::default());
+        let (mut interval, mut ended) = (INTERVAL_MIN, Instant::now());
+        loop {
+            let next = Instant::now() + interval;
+            let (peers, (agents, sessions)) =
+                tokio::join!(self.probe_peers(), Box::pin(self.probe_agents(tls)));
+            report.local = local().await;
+            let gap = std::mem::replace(&mut ended, Instant::now()).elapsed();
+            report.record([peers, agents].concat(), gap);
+            report.has_handed_over = handover.is_recent();
+            self.publish(report.clone());
+            self.act(&mut handover, sessions, gap).await;
+            interval = INTERVAL_MAX.min(interval * 2);
+            sleep_until(next).await;
+        }
+    }
+
+    fn id(&self) -> MasterId {
+        self.handle.identity().id
+    }
+
+    fn publish(&self, mut report: Report) {
+        let mut all = self.received.lock();
+        report.at = Some(SystemTime::now());
+        report.skewed_peers = all.iter().filter(|it| it.1.is_skewed).map(|(id, _)| id.0).collect();
+        // Only a clock before 1970 cannot be serialized.
+        self.handle.node().publish_report(serde_json::to_vec(&report).unwrap_or_default().into());
+        let (at, age) = (Instant::now(), Duration::ZERO);
+        all.insert(self.id(), Received { report: Ok(report), at, age, is_skewed: false });
+    }
+
+    /// Tells Raft which members to pass over, and hands over if that is due.
+    async fn act(&self, handover: &mut Handover, sessions: usize, gap: Duration) {
+        let (node, own_id, evidence) = (self.handle.node(), self.id().0, &self.evidence());
+        let fitness = &verdict::judge(evidence);
+        let unfit = fitness.masters.iter().filter(|it| it.state == FitnessState::Unfit);
+        node.set_unfit(unfit.map(|it| MasterId(it.id)).collect());
+        let mut ready = self.handle.members();
+        ready.retain(|it| it.is_responsive == Some(true) && it.lag <= Some(LAG_MAX));
+        let followers = ready.iter().map(|it| it.id.0).filter(|id| *id != own_id).collect();
+        let now = Situation { own_id, evidence, fitness, followers, sessions };
+        let Some(to) = handover.step(&now, gap) else { return };
+        let reason = fitness.master(own_id).map(schema::MasterFitness::reasons);
+        tracing::warn!(to, reason, "this master is unfit to lead; transferring leadership");
+        if let Err(error) = node.transfer_leadership(Some(MasterId(to))).await {
+            tracing::warn!(to, %error, "cannot transfer leadership");
+        }
+    }
+
+    fn evidence(&self) -> Vec<Evidence> {
+        let (members, all) = (self.handle.members(), self.received.lock());
+        let own = all.get(&self.id()).and_then(|it| Some((it.report.as_ref().ok()?, it.at)));
+        let evidence = members.iter().map(|member| {
+            let (id, received) = (member.id.0, all.get(&member.id));
+            let path = own.and_then(|(own, at)| Some((own.path(&Link::ToPeer(id))?, at)));
+            let in_contact_for = match path {
+                Some((path, at)) if path.error.is_none() => path.unchanged_for + at.elapsed(),
+                _ if member.id == self.id() => Duration::MAX,
+                _ => Duration::ZERO,
+            };
+            let has_failed = path.is_some_and(|(path, _)| path.error.is_some());
+            // The leader's heartbeats are more recent than any probe.
+            let report = match received {
+                _ if !member.is_responsive.unwrap_or(!has_failed) => {
+                    Err(Fault::new(Cause::NoContact, "it does not answer"))
+                }
+                Some(received) => received.report.clone(),
+                None => Err(pending()),
+            };
+            let age = received.map_or(Duration::ZERO, |it| it.age.saturating_add(it.at.elapsed()));
+            Evidence { id, is_voter: member.role == Role::Voter, report, age, in_contact_for }
+        });
+        evidence.collect()
+    }
+
+    async fn probe_peers(&self) -> Vec<Outcome> {
+        let mut peers = self.handle.members();
+        self.received.lock().retain(|id, _| peers.iter().any(|it| it.id == *id));
+        let is_member = peers.iter().any(|it| it.id == self.id());
+        peers.retain(|it| is_member && it.id != self.id());
+        let probes: Vec<_> = peers.iter().map(|peer| self.probe_peer(peer)).collect();
+        let mut outcomes = join_all(probes).await;
+        peers.retain(|it| it.is_responsive == Some(true));
+        outcomes.extend(peers.iter().map(|it| (Link::Replication(it.id.0), None)));
+        outcomes
+    }
+
+    async fn probe_peer(&self, peer: &Member) -> Outcome {
+        let (link, sent) = (Link::ToPeer(peer.id.0), SystemTime::now());
+        let probe = match Box::pin(self.handle.node().probe_peer(peer.id)).await {
+            Ok(probe) => probe,
+            Err(error) => {
+                self.received.lock().remove(&peer.id);
+                return (link, Some(format!("{}: {error}", peer.address)));
+            }
+        };
+        let report =
+            serde_json::from_slice::<Report>(&probe.report).map_err(|_| match probe.wall {
+                Some(_) if probe.report.is_empty() => pending(),
+                _ => Fault::new(Cause::NoReport, "it runs another release"),
+            });
+        // Both times come from the peer's clock, so its offset does not matter.
+        let times = probe.wall.zip(report.as_ref().ok().and_then(|it| it.at));
+        let age = times.map(|(now, at)| now.duration_since(at).unwrap_or_else(|it| it.duration()));
+        // The peer read its clock at some time during the probe, so a delay is never a skew.
+        let plausible = sent - CLOCK_SKEW_MAX..SystemTime::now() + CLOCK_SKEW_MAX;
+        let is_skewed = probe.wall.is_some_and(|wall| !plausible.contains(&wall));
+        let (at, age) = (Instant::now(), age.unwrap_or_default());
+        self.received.lock().insert(peer.id, Received { report, at, age, is_skewed });
+        (link, None)
+    }
+
+    /// Returns the outcomes for the sample, and the number of all sessions.
+    async fn probe_agents(&self, tls: Option<&Tls>) -> (Vec<Outcome>, usize) {
+        let (mut outcomes, mut targets, mut sessions) = (Vec::new(), Vec::new(), 0);
+        if let Ok(view) = self.handle.view(Consistency::Stale).await {
+            sessions = view.sessions.len();
+            for agent in agents::sample(&view) {
+                if view.is_connected(&agent.id) {
+                    outcomes.push((Link::Session(agent.id.to_string()), None));
+                }
+                targets.extend(AgentClient::address(agent).map(|at| (agent.id.to_string(), at)));
+            }
+        }
+        // A new client has no open connections, and uses the current certificate.
+        if !targets.is_empty()
+            && let Some(client) = AgentClient::new(tls, PROBE_TIMEOUT)
+        {
+            for (link, error) in client.probe(&targets, &self.handle.identity().advertise).await {
+                match link {
+                    // An agent mentions its session only to deny it.
+                    Link::Session(_) => outcomes.retain(|(known, _)| *known != link),
+                    _ => outcomes.push((link, error)),
+                }
+            }
+        }
+        (outcomes, sessions)
+    }
+}
+
+fn pending() -> Fault {
+    Fault::new(Cause::Pending, "its report has not arrived yet")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,74 @@
+//! The observations that a master shares with its peers, as JSON in its response to a greeting.
+
+use std::time::{Duration, SystemTime};
+
+use schema::FitnessFault;
+use serde::{Deserialize, Serialize};
+
+/// The maximum length of an error in characters. It keeps a report within 16 KiB.
+const ERROR_CHARS_MAX: usize = 200;
+/// A longer time between two rounds means that this process was paused or overloaded.
+pub(super) const ROUND_GAP_MAX: Duration = Duration::from_millis(4500);
+
+/// A connection between the reporting master and a peer or an agent, by id.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Link {
+    /// A new connection to the peer port.
+    ToPeer(u64),
+    /// The leader's open connection. It is listed only while it works.
+    Replication(u64),
+    /// A new connection to the agent's port.
+    ToAgent(String),
+    /// A new connection from the agent to the public port.
+    FromAgent(String),
+    /// The agent's session with the leader. It is listed only while it exists.
+    Session(String),
+}
+
+/// A link, and its error unless it works.
+pub(super) type Outcome = (Link, Option<String>);
+
+/// The recent outcomes of one link.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Path {
+    pub(super) link: Link,
+    pub(super) error: Option<String>,
+    /// The time for which every probe has failed, or every probe has succeeded.
+    pub(super) unchanged_for: Duration,
+}
+
+/// The result of one round of probes.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Report {
+    /// The end of the round, by the reporting master's clock.
+    pub(super) at: Option<SystemTime>,
+    /// The faults of its key, disk and certificates.
+    pub(super) local: Vec<FitnessFault>,
+    /// The peers whose clocks differ from its own.
+    pub(super) skewed_peers: Vec<u64>,
+    pub(super) paths: Vec<Path>,
+    /// Whether it gave up leadership recently because it was unfit.
+    pub(super) has_handed_over: bool,
+}
+
+impl Report {
+    pub(super) fn path(&self, link: &Link) -> Option<&Path> {
+        self.paths.iter().find(|path| path.link == *link)
+    }
+
+    pub(super) fn works(&self, link: &Link) -> bool {
+        self.path(link).is_some_and(|path| path.error.is_none())
+    }
+
+    /// Replaces the paths with the outcomes of a round that ended `gap` after the previous one.
+    pub(super) fn record(&mut self, outcomes: Vec<Outcome>, gap: Duration) {
+        let paths = outcomes.into_iter().map(|(link, error)| {
+            let same = self.path(&link).filter(|it| it.error.is_some() == error.is_some());
+            let continued = same.filter(|_| gap <= ROUND_GAP_MAX);
+            let unchanged_for = continued.map_or(Duration::ZERO, |it| it.unchanged_for + gap);
+            let error = error.map(|text| text.chars().take(ERROR_CHARS_MAX).collect());
+            Path { link, error, unchanged_for }
+        });
+        self.paths = paths.collect();
+    }
+}

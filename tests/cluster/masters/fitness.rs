@@ -1,0 +1,96 @@
+//! A master that could not lead is reported, and hands over if it leads.
+
+use chaos::client::wait;
+use chaos::cluster::Member;
+use chaos::cluster::network::{Endpoint, Network};
+use chaos::cluster::proxy::LinkState;
+use reqwest::Method;
+use serde_json::json;
+
+use crate::support::harness::{DEADLINE, DevCluster, holdfast};
+use crate::support::request::send_once;
+
+/// Waits until a command prints `part`, ignoring the layout.
+async fn expect(dev: &DevCluster, command: &str, part: &str) {
+    let line = format!("--master {} {command}", dev.cluster.masters().join(","));
+    let probe = async || {
+        let output = holdfast(&line.split(' ').collect::<Vec<_>>());
+        let text = String::from_utf8(output.stdout).unwrap();
+        let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        if text.contains(part) { Ok(()) } else { Err(text) }
+    };
+    wait::until(part, DEADLINE, probe).await.unwrap();
+}
+
+/// Waits until a master hands over because of `reason`, and keeps it the leader until then.
+async fn expect_handover(dev: &DevCluster, index: usize, reason: &str) {
+    let probe = async || {
+        let (leader, id) = (dev.leader().await, index + 1);
+        let log = std::fs::read_to_string(dev.cluster.log(Member::Master(index))).unwrap();
+        let is_logged = log.lines().any(|it| it.contains("unfit to lead") && it.contains(reason));
+        if leader != index && !is_logged {
+            expect(dev, &format!("server transfer-leader {id}"), "leader").await;
+        }
+        if leader != index && is_logged { Ok(()) } else { Err(format!("{leader} leads")) }
+    };
+    wait::until("the handover", DEADLINE * 2, probe).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_master_without_the_key_is_reported_and_hands_over() {
+    let mut dev = DevCluster::start(3, 1);
+    let secret = json!({"name": "dsn", "role": "db", "value_base64": "cHc="});
+    dev.post("/api/v1/secrets", &[], &secret).await.expect("set", 200, "created");
+    expect(&dev, "status", "the cluster can lose 1 master").await;
+    let agent = &dev.cluster.layout().agents[0].http;
+    for (query, status) in [(format!("master={agent}"), 403), (String::new(), 400)] {
+        let path = format!("/probe-master?{query}");
+        send_once(Method::POST, agent, &path, &[], "")
+            .await
+            .unwrap()
+            .expect(&path, status, "master");
+    }
+
+    let (third, file) = (Member::Master(2), dev.dir().join("missing.key"));
+    dev.cluster.stop_members(&[third]).await.unwrap();
+    expect(&dev, "status", "the cluster can lose 0 masters").await;
+    dev.cluster.set_flag(third, "secrets-key", file.to_str().unwrap());
+    dev.cluster.start(third).unwrap();
+    expect(&dev, "server list", " unfit").await;
+    expect(&dev, "doctor", "master 3 is unfit to lead: it cannot decrypt secrets").await;
+    for (path, part) in [
+        ("/metrics", "\nmaster_fitness{state=\"unfit\"} 1\n"),
+        ("/ui/masters", "it cannot decrypt secrets"),
+    ] {
+        let text = dev.client.text(&dev.cluster.masters()[2], path).await.unwrap();
+        assert!(text.contains(part), "{part} is not in {text}");
+    }
+    expect_handover(&dev, 2, "cannot decrypt secrets").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "system: needs root"]
+async fn broken_paths_are_reported_and_a_leader_without_agents_hands_over() {
+    let mut dev = DevCluster::start(3, 1);
+    let all: Vec<_> = dev.cluster.members().collect();
+    dev.cluster.stop_members(&all).await.unwrap();
+    let mut network = Network::create(&dev.cluster).await.unwrap();
+    for member in all {
+        dev.cluster.start_under(member, &network.wrapper(member)).unwrap();
+    }
+    expect(&dev, "doctor", "warn: the masters cannot connect to agent S0").await;
+    network.open_port(&dev.cluster, Member::Agent(0)).await.unwrap();
+    let set = |from, to, state| network.set(Endpoint::Process(from), Endpoint::Process(to), state);
+    let ([first, second, third], agent) = ([0, 1, 2].map(Member::Master), Member::Agent(0));
+    expect(&dev, "server transfer-leader 1", "1 voter leader").await;
+
+    set(second, third, LinkState::Cut);
+    expect(&dev, "doctor", "master 2 is unfit to lead: it cannot connect to master 3").await;
+    expect(&dev, "status", "the cluster can lose 0 masters").await;
+    network.heal().unwrap();
+
+    set(agent, first, LinkState::Broken);
+    expect_handover(&dev, 0, "agent S0").await;
+    expect(&dev, "status", "(1 active)").await;
+    dev.assert_no_errors();
+}
