@@ -17,7 +17,7 @@ use crate::machine::Replica;
 const ISOLATION_TIMEOUTS: u32 = 10;
 const ISOLATION_MIN: Duration = Duration::from_secs(5);
 const ISOLATION_MAX: Duration = Duration::from_secs(30);
-/// Followers use their longest timeout for a term's first ten heartbeats, and a former leader
+/// Followers use their longest timeout for a term's first five heartbeats, and a former leader
 /// starts to count them later.
 const SETTLE_HEARTBEATS: u32 = 15;
 const SETTLE_MIN: Duration = Duration::from_secs(2);
