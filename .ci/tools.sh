@@ -92,6 +92,7 @@ install_test_tools() {
 install_tools() {
   install_test_tools
   install_conda rust=1.95 cargo cargo-clippy cargo-fmt clippy-driver rustc rustdoc rustfmt
+  install_conda cargo-deny cargo-deny
   install_packages chromium git shellcheck
   command -v npm >/dev/null || install_packages npm
   install_python ruff==0.17.8 mypy==2.5.0

@@ -142,7 +142,8 @@ proptest! {
                 let _result = codec::append_response_from_wire::<Sum>(response);
             }
             if let Ok(request) = wire::VoteRequest::decode(&bytes[..]) {
-                let _result = codec::vote_request_from_wire::<Sum>(&request);
+                let own = codec::vote_from_wire(&vote());
+                let _result = codec::vote_request_from_wire::<Sum>(&request, own);
             }
             if let Ok(response) = wire::VoteResponse::decode(&bytes[..]) {
                 let _result = codec::vote_response_from_wire::<Sum>(&response);

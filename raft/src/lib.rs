@@ -59,7 +59,7 @@ pub use health::divergence::ComparisonStats;
 pub use health::quarantine::Divergence;
 pub use leadership::Leadership;
 pub use machine::{AppliedBatch, Batch, Chunk, Committed, CorruptSnapshot, Machine};
-pub use membership::{Member, MemberChange, MembershipError, Role};
+pub use membership::{Member, MemberChange, MembershipError, PeerProbe, Role};
 pub use node::Node;
 pub use offline::recover::truncate_journal;
 pub use offline::restore::{RestoreTarget, restore};

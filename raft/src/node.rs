@@ -8,6 +8,7 @@ use std::time::Duration;
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
+use openraft::vote::RaftLeaderId as _;
 use parking_lot::Mutex;
 use resources::types::id::{LogIndex, MasterId, Term};
 use tokio::sync::{mpsc, watch};
@@ -299,12 +300,12 @@ impl<M: Machine> Node<M> {
         self.inner.state.install_sink(term.0, f).ok_or(ProposeError::NotLeader { leader: None })
     }
 
-    /// Transfers leadership to `to`, or else to the responsive voter with the longest known log,
+    /// Transfers leadership to `to`, or else to the best other voter (see [`Node::set_unfit`]),
     /// and waits until this node no longer leads.
     ///
     /// # Errors
     /// `NotLeader` if this node does not lead, `NoQuorum` if there is no other voter, `Unknown` if
-    /// the peer did not take over within two election timeouts.
+    /// the peer did not take over in time.
     pub async fn transfer_leadership(&self, to: Option<MasterId>) -> Result<(), ProposeError> {
         let mut leadership = self.leadership();
         let term = match *leadership.borrow_and_update() {
@@ -319,7 +320,7 @@ impl<M: Machine> Node<M> {
             None => {
                 let (raft, timeout) = (&self.inner.raft, self.inner.config.election_timeout_max());
                 let is_full = |id: u64| self.inner.handshake.is_full(id);
-                best_successor(raft, self.inner.config.id.0, timeout, is_full)
+                best_successor(raft, self.inner.config.id.0, timeout, is_full, &self.inner.members)
             }
         };
         let target = target.ok_or(ProposeError::NoQuorum)?;
@@ -335,7 +336,13 @@ impl<M: Machine> Node<M> {
         // The watch guard must not be held across an await.
         let stepped_down = async { leadership.wait_for(has_lost_leadership).await.map(drop) };
         match tokio::time::timeout(timeout, stepped_down).await {
-            Ok(Ok(())) => Ok(()),
+            Ok(Ok(())) => {
+                // openraft campaigns again when the successor has not taken over in time.
+                let vote = self.inner.raft.server_metrics().borrow_watched().vote;
+                let is_candidate = vote.leader_id.term() > term.0
+                    && *vote.leader_id.node_id() == self.inner.config.id.0;
+                if is_candidate { Err(ProposeError::Unknown) } else { Ok(()) }
+            }
             Ok(Err(_)) => Err(ProposeError::Stopped),
             Err(_) => {
                 // After starting a transfer, openraft no longer acts as leader in this term.

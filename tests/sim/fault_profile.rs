@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::routine;
 
@@ -158,8 +158,7 @@ impl FaultProfile {
             return Self::for_routine(&mut random, seed);
         }
         let count = random.random_range(3..8);
-        let mut faults: Vec<Fault> =
-            Fault::ALL.choose_multiple(&mut random, count).copied().collect();
+        let mut faults: Vec<Fault> = Fault::ALL.sample(&mut random, count).copied().collect();
         // Every profile needs a power cut, or durability would go untested.
         faults.push(
             *[Fault::MasterPowerCut, Fault::MasterPowerCutInWrite].choose(&mut random).unwrap(),

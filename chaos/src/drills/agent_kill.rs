@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::fixture::{DEADLINE, Fixture, Options};
 use super::outcome::{Report, Round};

@@ -8,7 +8,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
-use rand::Rng as _;
+use rand::RngExt as _;
 use serde_json::Value;
 
 use super::fixture::{DEADLINE, Fixture, Options};

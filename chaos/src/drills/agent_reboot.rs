@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use rand::Rng as _;
+use rand::RngExt as _;
 use scheduler::calls::{self, Type};
 
 use super::cleanup::remove_all;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use client::schema::{InstanceStatus, MoveState, MoveStatus, ServiceState, StartMove};
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::fixture::{DEADLINE, Fixture, Options};
 use super::outcome::{Report, Round};

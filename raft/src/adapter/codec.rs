@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::raft::{
-    StreamAppendError, StreamAppendResult, TransferLeaderError, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::vote::{RaftLeaderId, RaftVote};
 use prost::Message;
@@ -208,8 +208,8 @@ pub(crate) fn append_from_wire<M: Machine>(
     }
     let vote = required_vote(from.vote.as_ref())?;
     let leader_commit = from.committed.as_ref().map(log_id_from_wire);
-    // A stream that outlives its term can read the log and commit index of a later one. A follower
-    // that is still in the old term would then commit entries that have since been replaced.
+    // Up to release 0.3.0, a stream that outlives its term can read the log and commit index of a
+    // later one. A follower that is still in the old term would then commit replaced entries.
     let newest = previous.max(leader_commit).max(entries.last().map(|entry| entry.log_id));
     let found = newest.map_or(0, |id| id.committed_leader_id().term);
     if found > vote.leader_id().term() {
@@ -219,27 +219,29 @@ pub(crate) fn append_from_wire<M: Machine>(
 }
 
 pub(crate) fn append_response_to_wire<M: Machine>(
-    result: &StreamAppendResult<Types<M>>,
+    result: &AppendResult<Types<M>>,
 ) -> wire::AppendResponse {
     use wire::append_response::Result as Answer;
     let answer = match result {
         Ok(Some(matched)) => Answer::Matched(log_id_to_wire(matched)),
         Ok(None) => Answer::MatchedNothing(wire::Empty {}),
-        Err(StreamAppendError::Conflict(at)) => Answer::Conflict(log_id_to_wire(at)),
-        Err(StreamAppendError::HigherVote(vote)) => Answer::HigherVote(vote_to_wire(vote)),
+        Err(AppendError::Conflict { log_id, .. }) => Answer::Conflict(log_id_to_wire(log_id)),
+        Err(AppendError::HigherVote(vote)) => Answer::HigherVote(vote_to_wire(vote)),
     };
     wire::AppendResponse { result: Some(answer) }
 }
 
 pub(crate) fn append_response_from_wire<M: Machine>(
     from: wire::AppendResponse,
-) -> Result<StreamAppendResult<Types<M>>, DecodeError> {
+) -> Result<AppendResult<Types<M>>, DecodeError> {
     use wire::append_response::Result as Answer;
     Ok(match required(from.result, "result")? {
         Answer::Matched(matched) => Ok(Some(log_id_from_wire(&matched))),
         Answer::MatchedNothing(_) => Ok(None),
-        Answer::Conflict(at) => Err(StreamAppendError::Conflict(log_id_from_wire(&at))),
-        Answer::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote_from_wire(&vote))),
+        Answer::Conflict(at) => {
+            Err(AppendError::Conflict { log_id: log_id_from_wire(&at), hint: None })
+        }
+        Answer::HigherVote(vote) => Err(AppendError::HigherVote(vote_from_wire(&vote))),
     })
 }
 
@@ -249,17 +251,22 @@ pub(crate) fn vote_request_to_wire<M: Machine>(
     wire::VoteRequest {
         vote: Some(vote_to_wire(&request.vote)),
         last_log: request.last_log_id.as_ref().map(log_id_to_wire),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
+/// Decodes a request for a node whose vote is `own`. A successor campaigns in the term after its
+/// predecessor's, and a term has one leader, so the message need not name whose lease it overrides.
 pub(crate) fn vote_request_from_wire<M: Machine>(
     from: &wire::VoteRequest,
+    own: Vote,
 ) -> Result<VoteRequest<Types<M>>, DecodeError> {
+    let vote = required_vote(from.vote.as_ref())?;
+    let is_next_term = own.leader_id().term().checked_add(1) == Some(vote.leader_id().term());
     Ok(VoteRequest {
-        vote: required_vote(from.vote.as_ref())?,
+        vote,
         last_log_id: from.last_log.as_ref().map(log_id_from_wire),
-        leadership_transfer: from.leadership_transfer,
+        leadership_transfer_from: (from.leadership_transfer && is_next_term).then_some(own),
     })
 }
 

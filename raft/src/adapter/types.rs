@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use openraft::impls::{BoxedErrorSource, InlineBatch, ProgressResponder, leader_id_std};
 use openraft::vote::RaftLeaderId;
-use openraft::{EntryPayload, OptionalSend, RaftTypeConfig};
+use openraft::{ChangeMembers, EntryPayload, OptionalSend, RaftTypeConfig};
 
 use crate::adapter::codec;
 use crate::adapter::codec::DecodeError;
@@ -32,9 +32,9 @@ pub(crate) type CommittedLeaderId = <LeaderId as RaftLeaderId>::Committed;
 pub(crate) type LogId = openraft::LogId<CommittedLeaderId>;
 pub(crate) type Vote = openraft::Vote<LeaderId>;
 pub(crate) type Membership = openraft::Membership<u64, Peer>;
-pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, Peer>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, u64, Peer>;
-pub(crate) type Payload<M> = EntryPayload<Proposal<<M as Machine>::Command>, u64, Peer>;
+pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Membership>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, Membership>;
+pub(crate) type Payload<M> = EntryPayload<Proposal<<M as Machine>::Command>, Membership>;
 pub(crate) type Entry<M> = openraft::Entry<CommittedLeaderId, Payload<M>>;
 pub(crate) type Raft<M> = openraft::Raft<Types<M>, StateMachine<M>>;
 
@@ -49,6 +49,8 @@ impl<M: Machine> RaftTypeConfig for Types<M> {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = Vote;
+    type Membership = Membership;
+    type MembershipEdit = ChangeMembers<u64, Peer>;
     type Payload = Payload<M>;
     type Entry = Entry<M>;
     type AsyncRuntime = Runtime;

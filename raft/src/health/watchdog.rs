@@ -18,6 +18,7 @@ use crate::leadership::LeaderContact;
 use crate::leadership::handover::{best_successor, has_successor_with_space, step_down};
 use crate::log::store::LogStore;
 use crate::machine::Machine;
+use crate::membership::peers::Members;
 use crate::network::Handshake;
 
 /// The start of the current disk stall, if any. A stalled node rejects vote requests.
@@ -43,6 +44,7 @@ pub(crate) struct Watchdog<M: Machine> {
     pub(crate) digests: Arc<ReplicaDigests<M>>,
     pub(crate) disk_reserve: Arc<DiskReserve>,
     pub(crate) handshake: Arc<Handshake>,
+    pub(crate) members: Arc<Members>,
     /// A write that takes longer counts as a stall. Equals the longest election timeout.
     pub(crate) timeout: Duration,
     /// Interval between checks.
@@ -122,7 +124,7 @@ impl<M: Machine> Watchdog<M> {
             return previous;
         }
         let is_full = |id: u64| self.handshake.is_full(id);
-        let to = best_successor(&self.raft, self.id, self.timeout, is_full);
+        let to = best_successor(&self.raft, self.id, self.timeout, is_full, &self.members);
         let Some(to) = to else { return previous };
         // Stop reporting leadership first, since the transfer may block.
         self.leader_contact.resign(term);

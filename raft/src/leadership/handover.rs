@@ -10,26 +10,27 @@ use tokio::sync::oneshot;
 
 use crate::adapter::types::{LogId, Raft, Types, Vote};
 use crate::machine::Machine;
+use crate::membership::peers::Members;
 
-/// Picks the best other voter: responsive first, then with free disk space, then with the longest
-/// known log. Returns `None` unless this node leads.
+/// Picks the best other voter: responsive first, then with free disk space, then not unfit, then
+/// with the longest known log. Returns `None` unless this node leads.
 pub(crate) fn best_successor<M: Machine>(
     raft: &Raft<M>,
     own_id: u64,
     timeout: Duration,
     is_full: impl Fn(u64) -> bool,
+    members: &Members,
 ) -> Option<u64> {
+    let unfit = members.unfit.lock().clone();
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     let matched = metrics.replication.as_ref()?;
     let last_acks = metrics.heartbeat.as_ref()?;
     let is_responsive =
         |id: &u64| last_acks.get(id).copied().flatten().is_some_and(|at| at.elapsed() < timeout);
-    metrics
-        .membership_config
-        .voter_ids()
-        .filter(|id| *id != own_id)
-        .max_by_key(|id| (is_responsive(id), !is_full(*id), matched.get(id).copied().flatten()))
+    metrics.membership_config.voter_ids().filter(|id| *id != own_id).max_by_key(|id| {
+        (is_responsive(id), !is_full(*id), !unfit.contains(id), matched.get(id).copied().flatten())
+    })
 }
 
 /// Returns whether another voter with free disk space can lead.
@@ -54,10 +55,10 @@ pub(crate) fn has_successor_with_space<M: Machine>(
 
 /// Steps down after a transfer that `to` did not complete.
 ///
-/// Once a transfer has started, openraft sends no heartbeats and accepts no proposals in that term,
-/// but does not campaign either. If this node has the longest log, no other can win. So it votes
-/// for the successor in the next term, as if asked to, which makes it an ordinary follower. An
-/// unrequested vote is safe in Raft.
+/// Once a transfer has started, openraft sends no heartbeats and accepts no proposals in that term.
+/// It leaves the term only by an election, which needs a quorum and a node that may campaign. So
+/// this node votes for the successor in the next term, as if asked to, which makes it an ordinary
+/// follower. An unrequested vote is safe in Raft.
 pub(crate) async fn step_down<M: Machine>(raft: &Raft<M>, term: u64, to: u64) {
     let (sender, receiver) = oneshot::channel();
     let read = move |state: &RaftState<Types<M>>| {
@@ -73,8 +74,11 @@ pub(crate) async fn step_down<M: Machine>(raft: &Raft<M>, term: u64, to: u64) {
         return;
     }
     tracing::info!(term, to, "the leadership transfer did not complete; stepping down");
-    let request =
-        VoteRequest { vote: Vote::new(term + 1, to), last_log_id, leadership_transfer: true };
+    let request = VoteRequest {
+        vote: Vote::new(term + 1, to),
+        last_log_id,
+        leadership_transfer_from: Some(vote),
+    };
     if let Err(error) = raft.vote(request).await {
         tracing::debug!(%error, "the consensus core has stopped");
     }

@@ -42,7 +42,7 @@ impl Gaps {
     /// Returns the time to add to the shortest election timeout. `latency` is the sum of a round
     /// trip and an fsync.
     pub(super) fn allowance(&self, heartbeat: Duration, latency: Duration) -> Duration {
-        // openraft sends heartbeats on a tick, so up to a quarter of the interval late.
+        // The leader's timer alone can delay a heartbeat by up to a quarter of the interval.
         let lateness = self.current.max(self.previous).saturating_sub(heartbeat * 5 / 4);
         lateness.max(latency) * MARGIN
     }

@@ -3,9 +3,8 @@
 //! majority that needs this follower could never elect. Silent periods alternate with periods of
 //! sending, so the leader recovers without an election when its quorum comes back.
 //!
-//! The library's `quorum_loss_probe_interval` holds back heartbeats only, while a retried append
-//! renews a lease too. It also begins as soon as the lease ends, so a short pause of a healthy
-//! leader would cost an election.
+//! The library's `quorum_loss_probe_interval` begins as soon as the lease ends, so a short pause of
+//! a healthy leader would cost an election.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -389,6 +389,7 @@ impl<M: Machine> Parts<M> {
     fn watchdog(&self, config: &NodeConfig, shared: &Shared) -> Watchdog<M> {
         Watchdog {
             id: config.id.0,
+            members: self.members.clone(),
             raft: self.raft.clone(),
             log: self.log.clone(),
             leader_contact: shared.leader_contact.clone(),

@@ -4,7 +4,9 @@ use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use redb::{Builder, Database, DatabaseError, StorageBackend, StorageError};
+use redb::{
+    BackendError, Builder, CompactionMode, Database, DatabaseError, StorageBackend, StorageError,
+};
 
 use crate::adapter::codec::DecodeError;
 use crate::adapter::env::{Disk, File, OpenError};
@@ -37,20 +39,20 @@ impl Backend {
 }
 
 impl StorageBackend for Backend {
-    fn len(&self) -> io::Result<u64> {
-        self.file.len()
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.file.len()?)
     }
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.file.read(offset, out)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.file.read(offset, out)?)
     }
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.file.set_len(len)
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        Ok(self.file.set_len(len)?)
     }
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.unsynced.store(0, Ordering::Relaxed);
-        self.file.sync_data()
+        Ok(self.file.sync_data()?)
     }
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.file.write(offset, data)?;
         let unsynced = self.unsynced.fetch_add(data.len(), Ordering::Relaxed) + data.len();
         if unsynced >= UNSYNCED_BYTES_MAX { self.sync_data() } else { Ok(()) }
@@ -105,7 +107,7 @@ fn compact(database: &mut Database, path: &Path, length: u64) -> Result<(), redb
     let held = stats.allocated_pages() * stats.page_size() as u64;
     if length > held * COMPACT_MIN_RATIO {
         tracing::info!(file = %path.display(), length, held, "compacting");
-        database.compact()?;
+        database.compact(CompactionMode::Balanced)?;
     }
     Ok(())
 }
@@ -158,7 +160,7 @@ mod tests {
     use std::sync::Arc;
 
     use parking_lot::Mutex;
-    use redb::{ReadableDatabase as _, TableDefinition};
+    use redb::{ReadableDatabase as _, ReadableTable as _, TableDefinition};
 
     use super::*;
     use crate::adapter::env::Environment;

@@ -78,7 +78,7 @@ pub(crate) async fn append(log: &mut LogStore<Sum>, entries: Vec<Entry<Sum>>) {
     done.await.unwrap().unwrap();
 }
 
-struct Stores;
+pub(crate) struct Stores;
 
 impl StoreBuilder<Types<Sum>, LogStore<Sum>, StateMachine<Sum>, TempDir> for Stores {
     async fn build(
@@ -226,6 +226,21 @@ fn requests_that_refer_to_a_later_term_are_refused() {
     assert_eq!([[1, 1, 1], [2, 2, 2]].map(error), [None, None]);
     for terms in [[2, 2, 3], [2, 3, 2], [3, 2, 2]] {
         assert_eq!(error(terms), Some(codec::DecodeError::LaterTerm { vote: 2, found: 3 }));
+    }
+}
+
+#[test]
+fn transfer_overrides_only_the_lease_of_the_previous_term() {
+    let own = Vote::new_committed(4, 1);
+    for (term, leadership_transfer, expected) in
+        [(5, true, Some(own)), (5, false, None), (4, true, None), (6, true, None)]
+    {
+        let vote = Some(codec::vote_to_wire(&Vote::new(term, 2)));
+        let sent = wire::VoteRequest { vote, last_log: None, leadership_transfer };
+        let request = codec::vote_request_from_wire::<Sum>(&sent, own).unwrap();
+        assert_eq!(request.leadership_transfer_from, expected, "term {term}");
+        let encoded = codec::vote_request_to_wire::<Sum>(&request);
+        assert_eq!(encoded.leadership_transfer, expected.is_some());
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
@@ -10,6 +11,8 @@ use tokio::sync::Mutex;
 
 use crate::adapter::types::Raft;
 use crate::machine::Machine;
+
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 pub(crate) struct JointConfigFinisher<M: Machine> {
     pub(crate) raft: Raft<M>,
@@ -29,8 +32,8 @@ impl<M: Machine> JointConfigFinisher<M> {
             };
             if is_joint {
                 self.finish().await;
-            }
-            if metrics.changed().await.is_err() {
+                tokio::time::sleep(RETRY_DELAY).await;
+            } else if metrics.changed().await.is_err() {
                 break;
             }
         }
@@ -52,8 +55,7 @@ impl<M: Machine> JointConfigFinisher<M> {
         tracing::info!("finishing an interrupted membership change");
         let no_change = ChangeMembers::AddVoterIds(BTreeSet::new());
         if let Err(error) = self.raft.change_membership(no_change, false).await {
-            // The joint entry is uncommitted or leadership was lost. The next metrics change
-            // retries.
+            // The joint entry or this term's first entry is uncommitted, or leadership was lost.
             tracing::debug!(%error, "cannot finish the membership change yet");
         }
     }

@@ -2,12 +2,14 @@
 //! and replaced.
 //!
 //! The leader validates each step before proposing it: a quorum of the resulting voters must be
-//! responding. Only one change runs at a time, and voters change by joint consensus.
+//! responding. Only one change runs at a time, and it uses joint consensus unless the old and new
+//! quorums always overlap.
 //!
 //! - `mod.rs`: the individual operations
 //! - `change.rs`: executes or dry-runs a `MemberChange`
 //! - `view.rs`: a point-in-time view of the members, with the checks
 //! - `finish.rs`: completes an abandoned joint configuration
+//! - `fitness.rs`: probes of other members, and which of them should not lead
 //! - `formation.rs`: forms a new cluster and detects wiped disks
 //! - `peers.rs`: the members' addresses and store ids
 //! - `registry.rs`: keeps that table current and durable
@@ -15,6 +17,7 @@
 
 mod change;
 mod finish;
+mod fitness;
 pub(crate) mod formation;
 pub(crate) mod peers;
 pub(crate) mod registry;
@@ -43,6 +46,7 @@ use crate::network::{self, IdentifyError};
 use crate::node::Node;
 
 pub(crate) use finish::JointConfigFinisher;
+pub use fitness::PeerProbe;
 use view::MembershipView;
 
 /// Timeout for committing a change, and for a replacement to catch up.
@@ -375,6 +379,12 @@ impl<M: Machine> Node<M> {
         validated: &MembershipView,
         change: Change,
     ) -> Result<LogIndex, MembershipError> {
+        // A new leader may change the members only once an entry of its term is committed.
+        let (term, mut applied) = (self.status().term.0, self.inner.state.applied());
+        let is_of_term =
+            |id: &Option<LogId>| id.is_some_and(|id| id.committed_leader_id().term >= term);
+        let timeout = self.inner.config.election_timeout_max();
+        drop(tokio::time::timeout(timeout, applied.wait_for(is_of_term)).await);
         let last_membership_log_id: Option<LogId> = *validated.membership.log_id();
         let unchanged = Precondition::LastMembershipLogId { last_membership_log_id };
         let changing = self.inner.raft.change_membership_if(change, false, [unchanged]);

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -30,6 +31,10 @@ pub(crate) struct Members {
     pub(crate) confirmations: Confirmations,
     pub(crate) round_trips: RoundTrips,
     pub(crate) tie_break: TieBreak,
+    /// The application's report on this node, for the response to a greeting.
+    pub(crate) report: Mutex<Bytes>,
+    /// The members to pass over when a successor is chosen.
+    pub(crate) unfit: Mutex<BTreeSet<u64>>,
 }
 
 #[derive(Debug, Default)]

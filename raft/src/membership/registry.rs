@@ -5,8 +5,9 @@ use std::io;
 use std::sync::Arc;
 
 use openraft::async_runtime::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
 
-use crate::adapter::types::Raft;
+use crate::adapter::types::{Raft, Types};
 use crate::log::store::LogStore;
 use crate::machine::Machine;
 use crate::membership::peers::Members;
@@ -27,7 +28,7 @@ impl<M: Machine> MemberRegistry<M> {
         loop {
             let now = metrics.borrow_and_update().clone();
             self.members.update_from(now.membership_config.membership());
-            self.members.set_committed(now.committed_membership_config);
+            self.members.set_committed(now.committed_membership_config.clone());
             let stores = self.members.store_ids();
             let written =
                 if stores == stored { Ok(()) } else { self.log.set_store_ids(&stores).await };
@@ -36,8 +37,13 @@ impl<M: Machine> MemberRegistry<M> {
                 tracing::debug!(%error, "cannot store the members' store ids");
             }
             stored = stores;
+            // On a follower, the metrics also change with each message from the leader.
+            let is_changed = |next: &RaftServerMetrics<Types<M>>| {
+                next.membership_config != now.membership_config
+                    || next.committed_membership_config != now.committed_membership_config
+            };
             tokio::select! {
-                changed = metrics.changed() => if changed.is_err() { break },
+                changed = metrics.wait_until(is_changed) => if changed.is_err() { break },
                 () = self.members.changed() => {}
             }
         }

@@ -9,7 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt, stream};
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use hyper_util::rt::TokioIo;
 use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream};
@@ -19,8 +19,8 @@ use openraft::network::{
     RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::storage::Snapshot;
 use openraft::vote::RaftLeaderId as _;
@@ -30,6 +30,7 @@ use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Request, Response, Status};
 
+use super::acknowledged::Ack;
 use super::heartbeats::{HeartbeatResult, Heartbeats};
 use super::{
     CALL_TIMEOUT, CONNECT_TIMEOUT, CONNECTION_WINDOW, Handshake, KEEPALIVE_INTERVAL,
@@ -38,7 +39,7 @@ use super::{
 use crate::adapter::codec;
 use crate::adapter::codec::DecodeError;
 use crate::adapter::env::Network;
-use crate::adapter::types::{CommittedLeaderId, Peer, Types, Vote};
+use crate::adapter::types::{CommittedLeaderId, Membership, Peer, Types, Vote};
 use crate::leadership::quorum_loss::Silence;
 use crate::log::store::LogStore;
 use crate::machine::Machine;
@@ -192,18 +193,15 @@ pub(crate) struct Connection<M: Machine> {
 }
 
 impl<M: Machine> Connection<M> {
-    /// Returns another handle, for a call that outlives openraft's deadline.
+    /// Returns another handle, for a call that runs as a task.
     fn detached(&self) -> Self {
         let (shared, address) = (self.shared.clone(), self.address.clone());
         Self { shared, address, heartbeats: Heartbeats::new(), ..*self }
     }
 
     pub(super) fn client(&self, lane: Lane) -> Result<Client, RpcError<M>> {
-        // openraft keeps its clients when a member's address changes, so look it up each time.
-        let current_address = self.shared.members.address_of(self.target);
-        let address = current_address.as_ref().unwrap_or(&self.address);
         let channel =
-            self.shared.channel(self.target, lane, address).map_err(|e| unreachable(&e))?;
+            self.shared.channel(self.target, lane, &self.address).map_err(|e| unreachable(&e))?;
         Ok(RaftServiceClient::new(channel)
             .max_decoding_message_size(self.shared.message_bytes)
             .max_encoding_message_size(self.shared.message_bytes))
@@ -236,11 +234,26 @@ impl<M: Machine> Connection<M> {
         }
     }
 
+    /// Returns a function that checks a stream's responses against the peer's earlier
+    /// acknowledgements.
+    fn ack_checker(&self, term: u64) -> impl Fn(&AppendResult<Types<M>>) + use<M> {
+        let (members, peer, lane) = (self.shared.members.clone(), self.target, self.lane);
+        let last_ack = members.acknowledged.last_ack(peer, term);
+        move |response| match response {
+            Ok(Some(matched)) if lane == Lane::Log => {
+                members.acknowledged.record(peer, Ack { term, index: matched.index });
+            }
+            Err(AppendError::Conflict { log_id, .. }) => {
+                members.acknowledged.record_conflict(peer, log_id.index, last_ack)
+            }
+            Ok(_) | Err(AppendError::HigherVote(_)) => {}
+        }
+    }
+
     /// Sends one heartbeat, and records the round trip and the confirmation of leadership.
     async fn heartbeat(self, heartbeat: AppendEntriesRequest<Types<M>>) -> HeartbeatResult<M> {
         let (term, members) = (heartbeat.vote.leader_id().term(), &self.shared.members);
-        let call = members.acknowledged.begin(self.target, term);
-        let mut client = self.client(Lane::Control)?;
+        let (check_ack, mut client) = (self.ack_checker(term), self.client(Lane::Control)?);
         let request = self.request(stream::iter([codec::append_to_wire::<M>(&heartbeat)]));
         let (sent_at, began) = (members.confirmations.now(), Instant::now());
         let mut responses = self.check_response(client.stream_append(request).await)?;
@@ -249,10 +262,8 @@ impl<M: Machine> Connection<M> {
         let response = responses.message().await.map_err(|status| unreachable(&status))?;
         let response = response.ok_or(DecodeError::Missing("answer"));
         let result = decoded::<M, _>(response.and_then(codec::append_response_from_wire::<M>))?;
-        if let Err(StreamAppendError::Conflict(at)) = &result {
-            members.acknowledged.record_reversion(call, at.index);
-        }
-        if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
+        check_ack(&result);
+        if !matches!(result, Err(AppendError::HigherVote(_))) {
             members.confirmations.record(self.target, term, sent_at);
         }
         // Read to the end, because dropping the stream earlier resets it.
@@ -296,7 +307,7 @@ fn decoded<M: Machine, T>(result: Result<T, DecodeError>) -> Result<T, RpcError<
     result.map_err(|error| unreachable(&error))
 }
 
-type AppendResults<'s, M> = BoxStream<'s, Result<StreamAppendResult<Types<M>>, RPCError<Types<M>>>>;
+type AppendResults<'s, M> = BoxStream<'s, Result<AppendResult<Types<M>>, RPCError<Types<M>>>>;
 
 impl<M: Machine> NetStreamAppend<Types<M>> for Connection<M> {
     fn stream_append<'s, S>(
@@ -308,9 +319,6 @@ impl<M: Machine> NetStreamAppend<Types<M>> for Connection<M> {
         S: Stream<Item = AppendEntriesRequest<Types<M>>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            // openraft applies its backoff when the first request is polled, so poll before
-            // connecting. Otherwise a failing connect is retried tens of thousands of times a
-            // second.
             let Some(first) = input.next().await else {
                 return Ok(Box::pin(stream::empty()) as AppendResults<'s, M>);
             };
@@ -319,7 +327,8 @@ impl<M: Machine> NetStreamAppend<Types<M>> for Connection<M> {
             if self.lane == Lane::Control {
                 let (previous, call) = (first.prev_log_id, self.detached().heartbeat(first));
                 let call = async move { with_timeout::<M, _>(CALL_TIMEOUT, call).await? };
-                let result = self.heartbeats.send(previous, option.soft_ttl(), call).await?;
+                let sending = self.heartbeats.send(previous, option.soft_ttl(), call);
+                let result = with_timeout::<M, _>(option.hard_ttl(), sending).await??;
                 return Ok(Box::pin(stream::iter([Ok(result)])) as AppendResults<'s, M>);
             }
             // End the stream if its entries are purged. openraft then switches to the snapshot.
@@ -330,8 +339,7 @@ impl<M: Machine> NetStreamAppend<Types<M>> for Connection<M> {
             if !is_available(&first) {
                 return Err(unreachable(&io::Error::other("the entries are purged")));
             }
-            let (members, silence) = (self.shared.members.clone(), self.shared.silence.clone());
-            let call = members.acknowledged.begin(self.target, term);
+            let (check_ack, silence) = (self.ack_checker(term), self.shared.silence.clone());
             let mut client = self.client(self.lane)?;
             let requests = stream::once(std::future::ready(first))
                 .chain(commits::merge_commits::<M, _>(input))
@@ -342,20 +350,11 @@ impl<M: Machine> NetStreamAppend<Types<M>> for Connection<M> {
             let request = self.request(requests);
             let response =
                 with_timeout::<M, _>(CALL_TIMEOUT, client.stream_append(request)).await?;
-            let results = self.check_response(response)?.map(move |response| {
+            let results = self.check_response(response)?.map(|response| {
                 let response = response.map_err(|status| unreachable(&status))?;
-                let result = decoded::<M, _>(codec::append_response_from_wire::<M>(response))?;
-                let tracker = &members.acknowledged;
-                match &result {
-                    Ok(matched) => tracker
-                        .record(call, matched.map(|id| id.index))
-                        .map_err(|error| unreachable::<M>(&error))?,
-                    Err(StreamAppendError::Conflict(at)) => tracker.record_conflict(call, at.index),
-                    Err(StreamAppendError::HigherVote(_)) => {}
-                }
-                Ok(result)
+                decoded::<M, _>(codec::append_response_from_wire::<M>(response))
             });
-            Ok(Box::pin(results) as AppendResults<'s, M>)
+            Ok(Box::pin(results.inspect_ok(check_ack)) as AppendResults<'s, M>)
         })
     }
 }
@@ -376,10 +375,7 @@ impl<M: Machine> NetVote<Types<M>> for Connection<M> {
         option: RPCOption,
     ) -> Result<VoteResponse<Types<M>>, RpcError<M>> {
         let (term, sent_at) = (request.vote.leader_id().term(), Instant::now());
-        // Spawned, so that the round trip is measured even on a link too slow for elections.
-        let (peer, deadline) = (self.detached(), option.soft_ttl());
-        let call = tokio::spawn(async move { peer.request_vote(&request, deadline, true).await });
-        let mut response = call.await.map_err(|error| unreachable(&error))??;
+        let mut response = self.request_vote(&request, option.soft_ttl(), true).await?;
         response.vote_granted &= !self.shared.members.tie_break.has_yielded(term, sent_at);
         Ok(response)
     }
@@ -411,7 +407,7 @@ impl<M: Machine> NetSnapshot<Types<M>> for Connection<M> {
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot<CommittedLeaderId, u64, Peer, SnapshotHandle>,
+        snapshot: Snapshot<CommittedLeaderId, Membership, SnapshotHandle>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<Types<M>>, StreamingError<Types<M>>> {
@@ -423,8 +419,6 @@ impl<M: Machine> NetSnapshot<Types<M>> for Connection<M> {
         let progress =
             progress.and_then(|response| self.check_response(response)).unwrap_or_default();
         let from = transfer::first_chunk(&snapshot.snapshot, &progress);
-        let tracker = &self.shared.members.acknowledged;
-        let call = tracker.begin(self.target, vote.leader_id().term());
         let request = self.request(transfer::parts(&vote, snapshot.snapshot, from));
         let sending = with_timeout::<M, _>(option.soft_ttl(), client.snapshot(request));
         let response = tokio::select! {
@@ -433,7 +427,6 @@ impl<M: Machine> NetSnapshot<Types<M>> for Connection<M> {
             response = sending => response?,
         };
         let response = self.check_response(response)?;
-        tracker.record(call, None).map_err(|error| unreachable::<M>(&error))?;
         let vote = response.vote.as_ref().ok_or(DecodeError::Missing("vote"));
         let vote = decoded::<M, _>(vote)?;
         Ok(SnapshotResponse::new(codec::vote_from_wire(vote)))

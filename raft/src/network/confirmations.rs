@@ -1,9 +1,8 @@
 //! Tracks which peers have confirmed this leader, by answering a heartbeat, since a given logical
 //! time.
 //!
-//! openraft's own record is not a proof. It dates a response on the entry stream by the newest
-//! request that ends at the same entry, and it is given late responses to earlier heartbeats (see
-//! `heartbeats.rs`). Here a response counts only for its own request.
+//! openraft's own record is not a proof, because it is given late responses to earlier heartbeats
+//! (see `heartbeats.rs`). Here a response counts only for its own request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};

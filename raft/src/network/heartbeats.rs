@@ -1,15 +1,15 @@
 //! Sends heartbeats to one peer over a link whose round trip may exceed the heartbeat interval.
 //!
-//! openraft cancels a heartbeat after one interval, so on such a link it would never get a
-//! response. Here each heartbeat is a task that outlives that deadline, and a late response is
-//! returned for the next heartbeat. openraft then overestimates how recently it was acknowledged.
-//! That only affects whether it accepts proposals and rejects votes: commits count entries, and
-//! reads have their own proof.
+//! openraft sends no heartbeat before the previous one has returned, so a slow response would look
+//! like a silent leader to the peer. Here each heartbeat is a task that is awaited for only one
+//! interval, and a late response is returned for the next heartbeat. openraft then overestimates
+//! how recently it was acknowledged. That only affects whether it accepts proposals and rejects
+//! votes: commits count entries, and reads have their own proof.
 
 use std::io;
 use std::time::Duration;
 
-use openraft::raft::{StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendError, AppendResult};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -17,7 +17,7 @@ use super::client::{RpcError, unreachable};
 use crate::adapter::types::{LogId, Types};
 use crate::machine::Machine;
 
-pub(super) type HeartbeatResult<M> = Result<StreamAppendResult<Types<M>>, RpcError<M>>;
+pub(super) type HeartbeatResult<M> = Result<AppendResult<Types<M>>, RpcError<M>>;
 
 /// The heartbeats in flight. Each has a timeout, which bounds their number.
 pub(super) struct Heartbeats<M: Machine>(JoinSet<FinishedHeartbeat<M>>);
@@ -35,9 +35,9 @@ impl<M: Machine> FinishedHeartbeat<M> {
     fn is_reusable_for(&self, previous: Option<LogId>) -> bool {
         self.is_late
             && match &self.result {
-                Ok(Ok(_) | Err(StreamAppendError::HigherVote(_))) => true,
+                Ok(Ok(_) | Err(AppendError::HigherVote(_))) => true,
                 // openraft assumes that a conflict refers to its current heartbeat's entry.
-                Ok(Err(StreamAppendError::Conflict(_))) => self.previous == previous,
+                Ok(Err(AppendError::Conflict { .. })) => self.previous == previous,
                 Err(_) => false,
             }
     }

@@ -163,9 +163,7 @@ impl Handshake {
             store: self.members.own_store_id(),
             stake: self.stake().into(),
             you: if to == 0 { 0 } else { self.members.store_id_of(to) },
-            stores: Vec::new(),
-            committed: None,
-            unhealthy: String::new(),
+            ..wire::Hello::default()
         }
     }
 

@@ -30,6 +30,7 @@ pub(crate) async fn identify(
     node: u64,
     address: &str,
 ) -> Result<wire::Hello, IdentifyError> {
+    network.resolve(address).await;
     let call = async {
         let socket = network.connect(address.to_owned()).await;
         let socket = socket.map_err(|error| IdentifyError::Unreachable(error.to_string()))?;

@@ -2,11 +2,12 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
+use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use openraft::storage::Snapshot;
 use openraft::vote::RaftLeaderId;
 use proto::holdfast::raft as wire;
@@ -39,8 +40,9 @@ use crate::snapshot::store::{SnapshotHandle, SnapshotHeader, SnapshotSource, Sna
 
 type AppendEntries<M> = AppendEntriesRequest<Types<M>>;
 
-/// A follower whose write takes longer stops answering heartbeats, so that it counts as down.
+/// A follower whose write takes longer fails heartbeats, so that it counts as down.
 const SLOW_WRITE_MAX: Duration = Duration::from_secs(5);
+const DISK_STALLED: &str = "the disk of this master is not responding";
 
 /// The peer service of one node.
 pub(crate) struct PeerService<M: Machine> {
@@ -105,24 +107,6 @@ fn stopped(error: impl ToString) -> Status {
     Status::unavailable(error.to_string())
 }
 
-/// Returns whether a request is a heartbeat whose vote and previous entry are already durable.
-/// openraft would delay its response until all later entries are too, so that slow disks on the
-/// followers would fail the leader's reads.
-async fn may_answer_early<M: Machine>(
-    raft: &Raft<M>,
-    stall: &DiskStall,
-    request: &AppendEntries<M>,
-) -> bool {
-    let (vote, previous) = (request.vote, request.prev_log_id);
-    // Entries that were flushed under a vote are a prefix of that leader's log.
-    let flushed = raft.watch_log_progress().get();
-    request.entries.is_empty()
-        && flushed.is_some_and(|flushed| flushed.vote == vote && flushed.last_log_id >= previous)
-        && stall.since().is_none_or(|since| since.elapsed() < SLOW_WRITE_MAX)
-        // The response confirms reads, and the flush point may lag behind a vote for a successor.
-        && raft.with_raft_state(move |state| *state.vote_ref() == vote).await.unwrap_or(false)
-}
-
 impl<M: Machine> PeerService<M> {
     fn respond<T>(&self, message: T) -> Response<T> {
         let mut response = Response::new(message);
@@ -161,7 +145,7 @@ impl<M: Machine> PeerService<M> {
     /// would block the core and the candidate.
     fn check_healthy(&self) -> Result<(), Status> {
         if self.stall.is_stalled() {
-            return Err(Status::unavailable("the disk of this master is not responding"));
+            return Err(Status::unavailable(DISK_STALLED));
         }
         match self.digests.divergence() {
             Some(_) => Err(Status::unavailable("the state of this master is being rebuilt")),
@@ -179,6 +163,17 @@ impl<M: Machine> PeerService<M> {
         } else {
             Err(Status::failed_precondition("another master leads"))
         }
+    }
+
+    /// Decodes a vote or pre-vote request, if this node may answer it.
+    fn vote_request(
+        &self,
+        request: &Request<wire::VoteRequest>,
+    ) -> Result<VoteRequest<Types<M>>, Status> {
+        self.check_caller(request)?;
+        self.check_healthy()?;
+        let own = self.raft.server_metrics().borrow_watched().vote;
+        codec::vote_request_from_wire::<M>(request.get_ref(), own).map_err(invalid)
     }
 
     /// Decodes the requests of one stream. An undecodable request ends the stream, since skipping
@@ -232,12 +227,22 @@ impl<M: Machine> RaftService for PeerService<M> {
     async fn greet(&self, request: Request<wire::Hello>) -> Result<Response<wire::Hello>, Status> {
         // A master that was removed long ago is unknown, but needs the response to learn of its
         // removal. Its hello is not recorded.
-        if origin(&request).is_known {
+        let (report, refusal) = if origin(&request).is_known {
             self.handshake.check_greeting(request.metadata())?;
-        }
+            (self.members.report.lock().clone(), "")
+        } else {
+            (Bytes::new(), "the caller's certificate matches none of the known masters")
+        };
         let unhealthy =
             self.check_healthy().err().map(|it| it.message().to_owned()).unwrap_or_default();
-        Ok(self.respond(wire::Hello { unhealthy, ..self.handshake.greeting_response() }))
+        let wall = UNIX_EPOCH.elapsed().unwrap_or_default();
+        Ok(self.respond(wire::Hello {
+            unhealthy,
+            report,
+            refusal: refusal.to_owned(),
+            wall_micros: u64::try_from(wall.as_micros()).unwrap_or(u64::MAX),
+            ..self.handshake.greeting_response()
+        }))
     }
 
     async fn relay(
@@ -257,24 +262,12 @@ impl<M: Machine> RaftService for PeerService<M> {
         request: Request<Streaming<wire::AppendRequest>>,
     ) -> Result<Response<Self::StreamAppendStream>, Status> {
         let caller = self.check_caller(&request)?;
-        let mut requests = Box::pin(self.requests(request.into_inner(), caller).fuse());
-        let (raft, stall) = (self.raft.clone(), self.stall.clone());
-        // A heartbeat is a stream of one request, so only the first can be one.
-        let results = stream::once(async move {
-            let (early, first) = match requests.next().await {
-                Some(first) if may_answer_early(&raft, &stall, &first).await => {
-                    let matched = first.prev_log_id;
-                    // The core still renews the lease and learns the commit index: openraft
-                    // submits the request from its own task, even if nobody reads the result.
-                    drop(raft.stream_append(stream::iter([first])));
-                    (Some(Ok(Ok(matched))), None)
-                }
-                first => (None, first),
-            };
-            let rest = raft.stream_append(stream::iter(first).chain(requests));
-            stream::iter(early).chain(rest).boxed()
-        });
-        let responses = results.flatten().map(|result| match result {
+        let results = self.raft.stream_append(self.requests(request.into_inner(), caller));
+        let stall = self.stall.clone();
+        let responses = results.map(move |result| match result {
+            Ok(_) if stall.since().is_some_and(|since| since.elapsed() >= SLOW_WRITE_MAX) => {
+                Err(Status::unavailable(DISK_STALLED))
+            }
             Ok(result) => Ok(codec::append_response_to_wire::<M>(&result)),
             Err(fatal) => Err(stopped(fatal)),
         });
@@ -285,11 +278,9 @@ impl<M: Machine> RaftService for PeerService<M> {
         &self,
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteResponse>, Status> {
-        self.check_caller(&request)?;
-        self.check_healthy()?;
-        let request = codec::vote_request_from_wire::<M>(request.get_ref()).map_err(invalid)?;
+        let request = self.vote_request(&request)?;
         // A live leader or a quorum of early pre-votes has authorised this, so no probe is needed.
-        if request.leadership_transfer {
+        if request.leadership_transfer_from.is_some() {
             self.leader_contact.record_handover()
         } else {
             self.failover.before_vote(request.vote.leader_id().term()).await
@@ -302,9 +293,7 @@ impl<M: Machine> RaftService for PeerService<M> {
         &self,
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteResponse>, Status> {
-        self.check_caller(&request)?;
-        self.check_healthy()?;
-        let request = codec::vote_request_from_wire::<M>(request.get_ref()).map_err(invalid)?;
+        let request = self.vote_request(&request)?;
         if let Some(response) = self.failover.grant_early(&request).await {
             return Ok(self.respond(codec::vote_response_to_wire::<M>(&response)));
         }

@@ -7,7 +7,9 @@ use std::path::Path;
 use prost::Message as _;
 use proto::holdfast::raft as wire;
 use redb::backends::InMemoryBackend;
-use redb::{Builder, Database, Durability, ReadableDatabase, StorageBackend as _};
+use redb::{
+    Builder, Database, Durability, ReadableDatabase, ReadableTable as _, StorageBackend as _,
+};
 use resources::types::id::{LogIndex, Term};
 use serde::de::DeserializeOwned;
 

@@ -15,7 +15,9 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use prost::Message;
 use proto::holdfast::raft as wire;
-use redb::{Database, Durability, ReadableDatabase, TableDefinition, TableError};
+use redb::{
+    Database, Durability, ReadableDatabase, ReadableTable as _, TableDefinition, TableError,
+};
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 use tokio::time::Instant;

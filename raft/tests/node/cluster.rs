@@ -206,7 +206,7 @@ async fn sink_starts_right_after_the_state_that_was_read() {
     assert!(fresh.recv().await.is_none(), "a sink belongs to one term");
 }
 
-/// openraft's default would let a restarted leader resume its term (see `config.rs`).
+/// A leader that resumed its term with a shorter log would reuse indexes for different entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_leader_needs_a_new_term() {
     let mut cluster = Cluster::start(3, Limits::default()).await;

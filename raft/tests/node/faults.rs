@@ -108,6 +108,7 @@ async fn inject_at_every_step(inject: fn(&SimDisk, u64), has_fired: fn(&SimDisk)
         let fresh = Recorder::default();
         let node = start(&disk, &fresh).await.unwrap_or_else(|error| panic!("{n}: {error}"));
         assert!(wait_until_leader(&node).await, "{n}");
+        node.read_barrier().await.unwrap();
         for key in acknowledged {
             assert!(node.read(|register| register.get(key)).is_some(), "{n}: lost {key}");
         }
@@ -136,6 +137,7 @@ async fn killed_node_keeps_every_acknowledged_write() {
         let fatal = Recorder::default();
         let node = start(&disk, &fatal).await.unwrap();
         assert!(wait_until_leader(&node).await);
+        node.read_barrier().await.unwrap();
         for key in &acknowledged {
             assert!(node.read(|register| register.get(*key)).is_some(), "{round}: lost {key}");
         }

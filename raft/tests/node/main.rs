@@ -9,6 +9,7 @@ mod divergence;
 mod failover;
 mod faults;
 mod field_reports;
+mod fitness;
 mod harness;
 mod levels;
 mod membership;

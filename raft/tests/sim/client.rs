@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use raft::Leadership;
 use raft_test_support::register::put;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::checks::{Acknowledged, Nodes, Running};
 

@@ -59,6 +59,44 @@ fn punctual_leader_is_replaced_before_its_lease_expires() {
     }
 }
 
+/// The leader is under a second old, and its predecessor has only just returned.
+#[test]
+fn young_leader_is_replaced_as_fast_as_an_old_one() {
+    for seed in 350..354 {
+        let mut world = World::new(seed);
+        world.set_round_trip(Duration::from_millis(2));
+        let (old, _) = world.settle();
+        world.kill(old);
+        let (leader, term) = world.settle_without(old);
+        world.restart(old);
+        world.run(Duration::from_millis(700));
+        world.isolate(leader);
+        let cut = world.elapsed();
+        let (next, next_term) = world.settle_without(leader);
+        world.write(next, 0..1);
+        let gap = world.elapsed() - cut;
+        assert_eq!(next_term, Term(term.0 + 1), "seed {seed}");
+        assert!(gap.as_millis() < 450, "seed {seed}: {gap:?}");
+    }
+}
+
+/// One late heartbeat is enough to extend the timeout.
+#[test]
+fn young_leader_with_late_heartbeats_gets_no_early_election() {
+    let mut world = World::new(354);
+    let (old, _) = world.settle();
+    world.kill(old);
+    let (leader, term) = world.settle_without(old);
+    world.restart(old);
+    for millis in [2, 300, 2] {
+        world.set_round_trip(Duration::from_millis(millis));
+        world.run(Duration::from_millis(300));
+    }
+    world.isolate(leader);
+    world.run(Duration::from_millis(450));
+    assert_eq!([1, 2, 3].map(|id| world.status(id).unwrap().term), [term; 3]);
+}
+
 /// A follower that alone has lost the leader gets no early pre-vote.
 #[test]
 fn silence_at_one_follower_causes_no_election() {

@@ -8,7 +8,7 @@ use std::process::Command;
 use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
-use rand::RngCore as _;
+use rand::Rng as _;
 use reqwest::Method;
 use serde_json::{Value, json};
 use test_support::authority::{Authority, Validity};

@@ -1,7 +1,7 @@
 //! An operator's model of one role on one agent, and the JSON of its calls. Only that operator
 //! changes the role, so it can predict the role's resources.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::{Map, Value, json};
 

@@ -2,15 +2,14 @@
 //! in-memory entries, and tasks run in `processes.rs`.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use agent::config::Address;
 use agent::{
-    CheckpointSummary, ConnectionPool, CreateSource, Directories, EmulatedAgent, EmulatedEvent,
-    SimulatedMachine, Storage, Transport,
+    BackendError, CheckpointSummary, ConnectionPool, CreateSource, Directories, EmulatedAgent,
+    EmulatedEvent, SimulatedMachine, Storage, Transport,
 };
 use clap::Parser;
 use parking_lot::Mutex;
@@ -18,7 +17,7 @@ use raft::adapter::env::{Disk, File, Network};
 use raft_test_support::disk::SimDisk;
 use raft_test_support::network::{RefusedAddresses, SimNetwork};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use resources::cluster::backup::{BackupWork, WorkStatus};
 use resources::cluster::transfer::{Transfer, TransferStatus};
 use resources::resource::Resource;
@@ -132,20 +131,20 @@ impl Machine {
 struct Checkpoint(Box<dyn File>);
 
 impl Storage for Checkpoint {
-    fn len(&self) -> io::Result<u64> {
-        self.0.len()
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.0.len()?)
     }
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.0.read(offset, out)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.0.read(offset, out)?)
     }
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        Ok(self.0.set_len(len)?)
     }
-    fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.0.sync_data()?)
     }
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.0.write(offset, data)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.0.write(offset, data)?)
     }
 }
 

@@ -138,7 +138,7 @@ impl Machine {
         let skew = self.skew.clone();
         let wall = WallClock::new(move || wall_time(skew.load(Ordering::Relaxed)));
         let world = World { environment, limits: limits(), wall };
-        match Master::start_in(config(self.id, size), world).await {
+        match Box::pin(Master::start_in(config(self.id, size), world)).await {
             Ok(master) => self.serve(Arc::new(master), network).await,
             // The power failed during startup.
             Err(_) if self.disk.is_off() => std::future::pending().await,

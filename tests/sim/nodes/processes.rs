@@ -8,7 +8,7 @@ use std::time::Duration;
 use agent::{ProcessEvent, Processes};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use resources::resource::Resource;
 use resources::task::{ExecutorName, TaskInfo, TaskState};
 use resources::types::id::TaskId;

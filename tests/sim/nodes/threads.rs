@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raft::adapter::env::{Executor, TaskExecutor};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 /// Longest delay before a job, and after it.
 const WAIT_MAX_MS: u64 = 15;

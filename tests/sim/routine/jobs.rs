@@ -12,7 +12,7 @@ use master::state::command::backup::{
 use master::state::services::Lifecycle;
 use master::state::services::holdings::owner;
 use master::state::services::secrets::{Encrypted, SecretCommand, SecretId};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 use resources::types::raw_message::RawMessage;
 use resources::types::role::Role;

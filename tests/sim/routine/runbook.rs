@@ -1,7 +1,7 @@
 //! Backs up the masters, and restores them by the steps of `docs/restoring.md`.
 
 use client::schema::{CandidateCopy, HeldAgentState, RestoreStatus};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 use serde_json::json;
 

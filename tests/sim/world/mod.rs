@@ -33,7 +33,7 @@ use raft_test_support::disk::SimDisk;
 use raft_test_support::network::RefusedAddresses;
 use raft_test_support::recorder::Recorder;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use turmoil::Sim;
 
 use self::faults::Partition;

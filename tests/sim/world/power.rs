@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raft_test_support::disk::SimDisk;
-use rand::Rng;
+use rand::RngExt;
 
 use super::World;
 use crate::nodes::{agent, master};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ::master::offline::backup::Backup;
 use raft::adapter::runtime::SeedGuard;
-use rand::Rng as _;
+use rand::RngExt as _;
 use resources::types::id::MasterId;
 
 use super::{SETTLE_TIMEOUT, World};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use raft::Leadership;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::World;
 use super::faults::Direction;

@@ -47,7 +47,7 @@ use std::path::{Path, PathBuf};
 
 use msgpack::encode;
 /// A custom storage backend for the checkpoint, used by simulations.
-pub use redb::StorageBackend as Storage;
+pub use redb::{BackendError, StorageBackend as Storage};
 use redb::{
     Builder, Database, DatabaseError, ReadableDatabase as _, StorageError, TableDefinition,
 };

@@ -6,8 +6,8 @@ use std::fs::File;
 use std::io;
 use std::sync::{Mutex, PoisonError};
 
-use redb::StorageBackend;
 use redb::backends::FileBackend;
+use redb::{BackendError, StorageBackend};
 
 /// The size of an in-memory page.
 const PAGE_BYTES: usize = 4_096;
@@ -51,7 +51,7 @@ impl Overlay {
     /// Wraps `file`, which must be open for writing because the locks require it.
     pub(super) fn new(file: File) -> io::Result<Self> {
         let len = file.metadata()?.len();
-        let file = FileBackend::new(file).map_err(io::Error::other)?;
+        let file = FileBackend::new(file);
         let changes = Changes { len, file_len: len, pages: BTreeMap::new() };
         Ok(Self { file, changes: Mutex::new(changes) })
     }
@@ -62,7 +62,7 @@ impl Overlay {
         let available = usize::try_from(available).unwrap_or(usize::MAX).min(out.len());
         let (available, rest) = out.split_at_mut(available);
         rest.fill(0);
-        if available.is_empty() { Ok(()) } else { self.file.read(offset, available) }
+        if available.is_empty() { Ok(()) } else { Ok(self.file.read(offset, available)?) }
     }
 }
 
@@ -82,14 +82,14 @@ fn page_spans(offset: u64, len: usize) -> impl Iterator<Item = (u64, usize, usiz
 }
 
 impl StorageBackend for Overlay {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.changes.lock().unwrap_or_else(PoisonError::into_inner).len)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
         if offset.saturating_add(out.len() as u64) > changes.len {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+            return Err(BackendError::Io(io::ErrorKind::UnexpectedEof.into()));
         }
         let mut rest = out;
         for (number, start, count) in page_spans(offset, rest.len()) {
@@ -105,7 +105,7 @@ impl StorageBackend for Overlay {
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
         let changes = &mut *changes;
         changes.file_len = changes.file_len.min(len);
@@ -120,11 +120,11 @@ impl StorageBackend for Overlay {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
         let mut rest = data;
         for (number, start, count) in page_spans(offset, data.len()) {
@@ -142,7 +142,7 @@ impl StorageBackend for Overlay {
         Ok(())
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.file.close()
     }
 

@@ -10,8 +10,8 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use redb::StorageBackend;
 use redb::backends::FileBackend;
+use redb::{BackendError, StorageBackend};
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
@@ -47,7 +47,7 @@ impl Preallocated {
         let extent = Extent { logical: len, physical: len, is_allocated: false };
         Ok(Self {
             descriptor: file.try_clone()?,
-            file: FileBackend::new(file).map_err(io::Error::other)?,
+            file: FileBackend::new(file),
             work_dir: work_dir.to_owned(),
             extent: Mutex::new(extent),
         })
@@ -67,9 +67,12 @@ impl Preallocated {
 
     /// Retries a write after freeing the headroom. Copy-on-write file systems need new blocks for
     /// every write.
-    fn with_headroom(&self, change: impl Fn() -> io::Result<()>) -> io::Result<()> {
+    fn with_headroom(
+        &self,
+        change: impl Fn() -> Result<(), BackendError>,
+    ) -> Result<(), BackendError> {
         match change() {
-            Err(error)
+            Err(BackendError::Io(error))
                 if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
                     && free_space::release(&self.work_dir) =>
             {
@@ -81,15 +84,15 @@ impl Preallocated {
 }
 
 impl StorageBackend for Preallocated {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.extent().logical)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.file.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         const ZEROS: &[u8] = &[0; 4_096];
         let mut extent = self.extent();
         // A region that is reused must read as zeros.
@@ -107,7 +110,7 @@ impl StorageBackend for Preallocated {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.file.sync_data()?;
         let mut extent = self.extent();
         if !extent.is_allocated {
@@ -116,11 +119,11 @@ impl StorageBackend for Preallocated {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.with_headroom(|| self.file.write(offset, data))
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         let mut extent = self.extent();
         let mut truncated = Ok(());
         if extent.physical > extent.logical {

@@ -277,7 +277,7 @@ mod faulty {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use parking_lot::Mutex;
-    use redb::StorageBackend;
+    use redb::{BackendError, StorageBackend};
 
     #[derive(Debug, Clone)]
     pub(super) struct Disk {
@@ -295,23 +295,23 @@ mod faulty {
     }
 
     impl StorageBackend for Disk {
-        fn len(&self) -> io::Result<u64> {
+        fn len(&self) -> Result<u64, BackendError> {
             Ok(self.bytes.lock().len() as u64)
         }
-        fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
             let offset = usize::try_from(offset).unwrap();
             out.copy_from_slice(&self.bytes.lock()[offset..offset + out.len()]);
             Ok(())
         }
-        fn set_len(&self, len: u64) -> io::Result<()> {
+        fn set_len(&self, len: u64) -> Result<(), BackendError> {
             self.change()?;
             self.bytes.lock().resize(usize::try_from(len).unwrap(), 0);
             Ok(())
         }
-        fn sync_data(&self) -> io::Result<()> {
-            self.change()
+        fn sync_data(&self) -> Result<(), BackendError> {
+            Ok(self.change()?)
         }
-        fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
             self.change()?;
             let offset = usize::try_from(offset).unwrap();
             self.bytes.lock()[offset..offset + data.len()].copy_from_slice(data);

@@ -4,7 +4,7 @@
 
 pub mod verdict;
 
-use rand::Rng;
+use rand::RngExt;
 
 use crate::check::history::{Object, POOL_MILLI, Subject};
 use crate::client::Outcome;
@@ -101,7 +101,7 @@ impl Slot {
     }
 
     /// Plans one random step that is valid after the earlier ones.
-    pub fn plan(&mut self, rng: &mut impl Rng) {
+    pub fn plan(&mut self, rng: &mut impl RngExt) {
         let before = self.planned_state().clone();
         let step = match &before {
             SlotState::Empty => Step::Reserve,

@@ -16,7 +16,7 @@ use std::{fs, io};
 use anyhow::{Context as _, bail};
 use proto::mesos::v1::TaskState;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use scheduler::calls::{self, Type};
 use serde_json::{Value, json};
 

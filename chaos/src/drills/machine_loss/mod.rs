@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use client::schema::{BackupJob, BackupJobState, InstanceStatus, StartBackupJob};
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use self::site::{ACCESS_KEY, Site};
 use super::fixture::{DEADLINE, Fixture, Options};

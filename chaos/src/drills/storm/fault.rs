@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 
 use super::FaultMix;
@@ -73,7 +73,7 @@ impl Targets {
 
 impl FaultMix {
     /// Time between two faults.
-    pub(super) fn quiet_period(self, rng: &mut impl Rng) -> Duration {
+    pub(super) fn quiet_period(self, rng: &mut impl RngExt) -> Duration {
         Duration::from_millis(match self {
             Self::Storm => rng.random_range(200..1_500),
             Self::Partitions => rng.random_range(1_000..4_000),
@@ -83,7 +83,11 @@ impl FaultMix {
     }
 
     /// Chooses the next fault and its duration.
-    pub(super) fn choose_fault(self, rng: &mut impl Rng, targets: &Targets) -> (Fault, Duration) {
+    pub(super) fn choose_fault(
+        self,
+        rng: &mut impl RngExt,
+        targets: &Targets,
+    ) -> (Fault, Duration) {
         let fault = match self {
             Self::Kills => Fault::Killed(one_of(&targets.masters, rng)),
             Self::LeaderHunt => Fault::Killed(vec![targets.leader]),
@@ -110,11 +114,11 @@ impl FaultMix {
     }
 }
 
-fn one_of(members: &[Member], rng: &mut impl Rng) -> Vec<Member> {
+fn one_of(members: &[Member], rng: &mut impl RngExt) -> Vec<Member> {
     members.choose(rng).copied().into_iter().collect()
 }
 
-fn process_fault(rng: &mut impl Rng, targets: &Targets) -> Fault {
+fn process_fault(rng: &mut impl RngExt, targets: &Targets) -> Fault {
     match rng.random_range(0..12) {
         0..4 => Fault::Killed(vec![targets.leader]),
         4 => Fault::Killed(one_of(&targets.masters, rng)),
@@ -129,7 +133,7 @@ fn process_fault(rng: &mut impl Rng, targets: &Targets) -> Fault {
 
 /// Chooses a network fault: one isolated end, two halves, two halves bridged by the leader, or a
 /// slow end.
-fn lines(rng: &mut impl Rng, targets: &Targets) -> Fault {
+fn lines(rng: &mut impl RngExt, targets: &Targets) -> Fault {
     let mut ends = targets.all_endpoints();
     ends.shuffle(rng);
     let shape = rng.random_range(0..6);

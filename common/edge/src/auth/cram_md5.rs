@@ -1,6 +1,6 @@
 //! The server side of CRAM-MD5 (RFC 2195), the only mechanism that libmesos' driver has built in.
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit as _, Mac};
 use md5::Md5;
 use resources::types::id::Principal;
 

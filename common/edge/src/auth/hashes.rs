@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use argon2::password_hash::SaltString;
 use argon2::{Argon2, PasswordHash, PasswordHasher as _, PasswordVerifier as _};
 use parking_lot::Mutex;
 use resources::types::id::Principal;
@@ -21,9 +20,8 @@ const CACHED_FAILURES_MAX: usize = 1_024;
 /// Hashes a secret in the format of the credentials file.
 #[must_use]
 pub fn hash(secret: &str) -> String {
-    let salt = SaltString::encode_b64(&rand::random::<[u8; 16]>());
-    let salt = salt.expect("16 bytes is a valid salt length");
-    let hashed = Argon2::default().hash_password(secret.as_bytes(), &salt);
+    let salt = rand::random::<[u8; 16]>();
+    let hashed = Argon2::default().hash_password_with_salt(secret.as_bytes(), &salt);
     hashed.expect("the default parameters are valid").to_string()
 }
 
@@ -89,5 +87,23 @@ impl HashVerifier {
             failures.insert((principal.clone(), *presented));
         }
         is_valid
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Masters of two releases read the same credentials file during an upgrade.
+    #[tokio::test]
+    async fn hashes_have_the_released_form() {
+        let form = "$argon2id$v=19$m=19456,t=2,p=1$";
+        let released =
+            format!("{form}QqgTZFjyl7bnjpxw1nl7nA$jRXj+oxk1V0y9rpAKamV3nnb2YWCI42gAMUokG77H7E");
+        let (verifier, ops) = (HashVerifier::default(), Principal::new("ops"));
+        assert!(verifier.verify(&ops, &[1; 32], "secret".to_owned(), &released, true).await);
+        assert!(!verifier.verify(&ops, &[2; 32], "other".to_owned(), &released, true).await);
+        let new = hash("secret");
+        assert!(new.starts_with(form) && new.len() == released.len(), "{new}");
     }
 }

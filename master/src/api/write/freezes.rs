@@ -22,7 +22,7 @@ pub(super) const HEADER: HeaderName = HeaderName::from_static("holdfast-freeze")
 
 /// Returns the name of a freeze in the state. Backups must not reveal the ticket.
 fn token(ticket: &str) -> String {
-    format!("{:x}", Sha256::digest(ticket))
+    hex::encode(Sha256::digest(ticket))
 }
 
 /// Admits the freeze of the instance that uses a volume, if there is one.

@@ -18,7 +18,7 @@ use resources::types::id::LogIndex;
 
 use crate::adapter::env::{Environment, Executor, FatalHook};
 use crate::adapter::types::{
-    CommittedLeaderId, Entry, LogId, Peer, SnapshotMeta, StoredMembership, Types,
+    CommittedLeaderId, Entry, LogId, Membership, SnapshotMeta, StoredMembership, Types,
 };
 use crate::apply::audit_log::AuditLog;
 use crate::apply::{audit_log, levels};
@@ -304,7 +304,7 @@ impl<M: Machine> RaftSnapshotBuilder<Types<M>> for StateMachine<M> {
     /// `apply`.
     async fn build_snapshot(
         &mut self,
-    ) -> io::Result<Snapshot<CommittedLeaderId, u64, Peer, SnapshotHandle>> {
+    ) -> io::Result<Snapshot<CommittedLeaderId, Membership, SnapshotHandle>> {
         let (position, snapshot) = {
             let state = self.shared.state.lock();
             (state.position.clone(), state.machine.snapshot())
@@ -411,7 +411,7 @@ impl<M: Machine> RaftStateMachine<Types<M>> for StateMachine<M> {
 
     async fn get_current_snapshot(
         &mut self,
-    ) -> io::Result<Option<Snapshot<CommittedLeaderId, u64, Peer, SnapshotHandle>>> {
+    ) -> io::Result<Option<Snapshot<CommittedLeaderId, Membership, SnapshotHandle>>> {
         Ok(self.shared.snapshots.head().map(|head| {
             let meta = head.meta();
             let source = SnapshotSource::Stored(self.shared.snapshots.clone());

@@ -26,7 +26,7 @@ use crate::machine::Machine;
 
 /// Heartbeat intervals for which a leader must have been followed before an early pre-vote. A new
 /// leader is busiest at first, and no gaps may have been measured yet.
-const HEARTBEATS_MIN: u32 = 10;
+const HEARTBEATS_MIN: u32 = 5;
 
 /// The part of the consensus core's state that decides a vote.
 struct VoterState {
@@ -150,7 +150,7 @@ impl<M: Machine> Failover<M> {
         let request = &VoteRequest {
             vote: Vote::new(state.vote.leader_id().term() + 1, self.id),
             last_log_id: state.last_log,
-            leadership_transfer: true,
+            leadership_transfer_from: Some(state.vote),
         };
         let peers = voters.iter().copied().filter(|id| ![self.id, leader].contains(id));
         let mut calls: FuturesUnordered<_> = peers
@@ -172,11 +172,11 @@ impl<M: Machine> Failover<M> {
         &self,
         request: &VoteRequest<Types<M>>,
     ) -> Option<VoteResponse<Types<M>>> {
-        let contact = self.leader_contact.latest().filter(|_| request.leadership_transfer)?;
+        let leader = request.leadership_transfer_from?;
+        let contact = self.leader_contact.latest().filter(|it| it.matches(&leader))?;
         let state = self.voter_state(&contact).await?;
         let candidate = request.vote.leader_id();
-        let is_granted = candidate.term() > contact.term
-            && request.last_log_id >= state.last_log
+        let is_granted = request.last_log_id >= state.last_log
             && self.is_silent_since(&contact)
             && Instant::now() >= self.suspicion_time(&contact, Duration::ZERO)
             && (*candidate.node_id() > self.id

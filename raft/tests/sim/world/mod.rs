@@ -16,7 +16,7 @@ use raft_test_support::faulty::{Faults, FaultyNetwork};
 use raft_test_support::network::{RefusedAddresses, SimNetwork};
 use raft_test_support::recorder::Recorder;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use resources::types::id::Term;
 use turmoil::Sim;
 

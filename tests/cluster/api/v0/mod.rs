@@ -6,7 +6,7 @@ mod driver;
 use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use proto::mesos::internal::*;
 use proto::mesos::v1::{self, TaskState};
 use proto::v0::Message;
@@ -95,7 +95,7 @@ impl Driver {
         let challenge = self.expect::<AuthenticationStepMessage>().await.data;
         let hmac = Hmac::<md5::Md5>::new_from_slice(secret.as_bytes()).unwrap();
         let digest = hmac.chain_update(challenge).finalize().into_bytes();
-        let data = format!("{principal} {digest:x}").into();
+        let data = format!("{principal} {}", hex::encode(digest)).into();
         self.send(&AuthenticationStepMessage { data }).await;
         self.pid = pid;
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raft::adapter::env::{Disk, File, OpenError};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The disk of one host. It outlives the processes that use it.
 #[derive(Debug, Clone, Default)]

@@ -11,7 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raft::adapter::env::{BoxFuture, Listener, Network, Socket};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
