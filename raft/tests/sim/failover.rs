@@ -85,6 +85,8 @@ fn young_leader_is_replaced_as_fast_as_an_old_one() {
 fn young_leader_with_late_heartbeats_gets_no_early_election() {
     let mut world = World::new(354);
     let (old, _) = world.settle();
+    // A node that has just started ignores late heartbeats.
+    world.run(Duration::from_secs(2));
     world.kill(old);
     let (leader, term) = world.settle_without(old);
     world.restart(old);
