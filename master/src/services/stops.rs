@@ -15,7 +15,11 @@ impl<'a> Context<'a> {
     fn budget(&self, instances: &[Instance<'_>]) -> Budget<'a> {
         let healthy = instances.iter().filter(|it| it.is_healthy).filter_map(|it| it.task);
         let healthy: BTreeSet<_> = healthy.map(|task| &task.task_id).collect();
-        let is_confirmed = |task: &Task| healthy.contains(&task.task_id);
+        // The reconciliation of a restored agent may stop its tasks, regardless of the budget.
+        let is_confirmed = |task: &Task| {
+            healthy.contains(&task.task_id)
+                && self.state.agent(&task.agent_id).is_some_and(|it| !it.is_unreconciled())
+        };
         Budget::new(self.state, self.service, self.holdings, self.now, &is_confirmed)
     }
 
