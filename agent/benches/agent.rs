@@ -21,10 +21,10 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status, Streaming};
 
+use agent_protocol::message::{AgentMessage, Fence, MasterMessage, Order};
 use proto::convert::agent as convert;
 use proto::holdfast::agent::agent_service_server::{AgentService, AgentServiceServer};
 use proto::holdfast::agent::{AgentEnvelope, MasterEnvelope};
-use resources::cluster::message::{AgentMessage, Fence, MasterMessage, Order};
 use resources::operation::Operation;
 use resources::resource::value::{Scalar, Value};
 use resources::resource::{

@@ -14,6 +14,7 @@ use schema::{
 
 use crate::auth::{Action, Authorizer, Viewer};
 use crate::leader::View;
+use crate::services::strays::stray_reservations;
 use crate::state::State;
 use crate::state::operations::OperationState;
 use crate::state::reservations::safeguards::volume_name;
@@ -240,34 +241,6 @@ pub(crate) fn failed_resizes(state: &State, viewer: &Viewer<'_>) -> Vec<FailedRe
         })
     });
     described.take(ENTRIES_MAX).collect()
-}
-
-/// Returns the services that have reservations but no definition, and the instances with two usable
-/// copies of a volume. Scans the cluster's resources.
-pub(crate) fn stray_reservations(
-    state: &State,
-    can_view: impl Fn(&Resource) -> bool,
-) -> (Vec<String>, Vec<String>) {
-    let (mut undefined, mut ambiguous) = (BTreeSet::new(), BTreeSet::new());
-    let mut volumes = BTreeSet::new();
-    for agent in state.agents() {
-        for resource in agent.total.iter() {
-            let found = owner(resource).filter(|_| can_view(resource));
-            let Some(Owner { service, index, part }) = found else { continue };
-            let record = state.service(service).filter(|it| it.lifecycle != Lifecycle::Deleted);
-            // A deleted service may keep its volumes, but not its CPUs and memory.
-            if record.is_none() && part == Part::Amounts {
-                undefined.insert(service.to_owned());
-            } else if let (Part::Volume(name), Some((role, _))) = (part, volume_name(resource))
-                && !state.is_given_up(agent, resource)
-                && !volumes.insert((role, service, index, name))
-            {
-                ambiguous.insert(format!("{service}-{index}"));
-            }
-        }
-    }
-    let first = |names: BTreeSet<String>| names.into_iter().take(ENTRIES_MAX).collect();
-    (first(undefined), first(ambiguous))
 }
 
 #[cfg(test)]

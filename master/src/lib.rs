@@ -4,7 +4,7 @@
 //! Every replica applies it to its state, and the leader sends the effects to agents and
 //! schedulers. This file starts and stops the process.
 //!
-//! - [`state`], [`allocator`], [`moves`]: the pure core, from the `master_core` crate
+//! - [`state`], [`allocator`], [`jobs`]: the pure core, from the `master_core` crate
 //! - [`history`]: recent events for subscribers
 //! - [`machine`]: adapts the state to the `raft` crate
 //! - [`leader`]: sessions, offers, proposals and reads
@@ -27,7 +27,6 @@ pub mod leader;
 pub mod machine;
 pub mod offline;
 mod process;
-pub mod services;
 
 pub mod api;
 mod metrics;
@@ -38,7 +37,8 @@ use std::time::Duration;
 
 pub use edge::auth;
 use futures::future::BoxFuture;
-pub use master_core::{allocator, moves, state};
+pub use master_core::{allocator, jobs, state};
+pub use master_services as services;
 use raft::adapter::env::TlsNetwork;
 use raft::{Leadership, Node, StartError};
 use thiserror::Error;

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
+use agent_protocol::account::Accounts;
 use raft::{Batch, Chunk, CorruptSnapshot, Machine};
-use resources::cluster::account::Accounts;
 use resources::types::id::{LogIndex, Term};
 use resources::types::shared_str::SharedStr;
 use tokio::sync::watch;

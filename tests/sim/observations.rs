@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use agent::EmulatedEvent;
-use resources::cluster::message::{Fence, OrderResult};
+use agent_protocol::message::{Fence, OrderResult};
 use resources::types::id::{OperationId, Seq, Term};
 
 use crate::checks::Violation;

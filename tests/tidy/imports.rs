@@ -10,22 +10,22 @@ use super::{Source, assert_none, root, sources};
 /// Each folder with its modules, lowest layer first. A module may import only those before it, and
 /// items defined in the folder's root file.
 const LAYERS: [(&str, &str); 12] = [
-    ("master/core/src", "state moves allocator leader"),
+    ("master/core/src", "state jobs allocator leader"),
     ("master/core/src/leader", "constraints types core"),
     (
         "master/src",
-        "keyring history machine leader services config diagnostics fitness metrics api process \
+        "keyring history machine leader config diagnostics fitness metrics api process \
          offline",
     ),
     (
         "master/src/api",
-        "dns request render app write scheduler unversioned extension moves services operator \
-         search grpc zk server",
+        "dns request render app write join drills scheduler unversioned extension moves services \
+         operator search grpc zk server",
     ),
     ("master/src/leader", "runtime handle"),
     (
         "master/core/src/state",
-        "values command agents operations frameworks reservations cluster services moves restore \
+        "values command agents operations frameworks reservations cluster services jobs restore \
          events queries codec",
     ),
     (

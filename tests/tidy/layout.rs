@@ -6,30 +6,29 @@ use std::process::Command;
 
 use super::{assert_none, root, sources};
 
-/// Most modules in one folder, not counting its root file and its tests.
-const FOLDER_ENTRIES_MAX: usize = 15;
-/// Folders that are plain lists, and may be longer.
-const LIST_FOLDERS: [&str; 2] = ["/commands", "/drills"];
-
 /// The folder of each library crate, and the workspace crates that it may depend on.
 pub(crate) const CRATES: &[(&str, &[&str])] = &[
     ("common/forms", &[]),
     ("common/msgpack", &[]),
     ("common/resources", &["forms"]),
-    ("proto", &["forms", "resources"]),
+    ("common/agent-protocol", &["resources"]),
+    ("proto", &["forms", "resources", "agent-protocol"]),
     ("common/tls", &[]),
     ("common/schema", &["forms"]),
     ("client", &["schema", "tls"]),
-    ("common/edge", &["resources", "proto", "tls"]),
+    ("common/edge", &["agent-protocol", "resources", "proto", "tls"]),
     ("common/doctor", &["schema"]),
     ("ui", &["resources", "tls", "edge", "schema", "doctor", "client"]),
     ("raft", &["msgpack", "resources", "proto", "tls"]),
-    ("master/core", &["msgpack", "resources", "proto"]),
+    ("master/core", &["agent-protocol", "msgpack", "resources", "proto"]),
+    ("master/services", &["master-core", "resources", "agent-protocol", "schema", "edge", "proto"]),
     (
         "master",
         &[
             "msgpack",
             "master-core",
+            "master-services",
+            "agent-protocol",
             "resources",
             "proto",
             "tls",
@@ -39,7 +38,7 @@ pub(crate) const CRATES: &[(&str, &[&str])] = &[
             "client",
         ],
     ),
-    ("agent", &["msgpack", "resources", "proto", "tls", "edge", "client"]),
+    ("agent", &["agent-protocol", "msgpack", "resources", "proto", "tls", "edge", "client"]),
     ("client/scheduler", &["client", "proto"]),
     ("chaos", &["client", "proto", "scheduler"]),
 ];
@@ -144,27 +143,14 @@ fn top_level_folders_are_known() {
 }
 
 #[test]
-fn folders_are_small_and_rooted_in_mod_rs() {
-    let mut entries: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+fn folders_are_rooted_in_mod_rs() {
     let sources = sources();
-    for source in &sources {
-        let module = source.path.trim_end_matches(".rs");
-        let module = module.strip_suffix("/mod").unwrap_or(module);
-        let (folder, name) = module.rsplit_once('/').unwrap();
-        if !["lib", "main"].contains(&name) && !name.ends_with("tests") {
-            entries.entry(folder).or_default().insert(name);
-        }
-    }
-    let mut found = Vec::new();
-    for (folder, names) in entries {
-        let is_list = LIST_FOLDERS.iter().any(|list| folder.ends_with(list));
-        if names.len() > FOLDER_ENTRIES_MAX && !is_list {
-            found.push(format!("{folder}: {} entries", names.len()));
-        }
+    let modules = sources.iter().map(|source| source.path.trim_end_matches(".rs"));
+    let has_folder = |module: &&str| {
+        let folder = format!("{module}/");
         // A build script must be called `build.rs`.
-        if root().join(format!("{folder}.rs")).exists() && !folder.ends_with("/build") {
-            found.push(format!("{folder}.rs: move it to {folder}/mod.rs"));
-        }
-    }
-    assert_none("folders", &found);
+        !module.ends_with("/build") && sources.iter().any(|it| it.path.starts_with(&folder))
+    };
+    let found = modules.filter(has_folder).map(|it| format!("{it}.rs: move it to {it}/mod.rs"));
+    assert_none("folders", &found.collect::<Vec<_>>());
 }

@@ -5,7 +5,8 @@ use super::{assert_none, sources};
 
 /// Modules without clock, randomness, hash map, float arithmetic, lock, thread, `async` or I/O:
 /// the root file, which carries the `deny` block, and the imports allowed besides `std`.
-const PURE: [(&str, &[&str]); 8] = [
+const PURE: [(&str, &[&str]); 9] = [
+    ("common/agent-protocol/src/lib.rs", &["resources", "serde", "crate"]),
     (
         "common/resources/src/lib.rs",
         &[
@@ -26,6 +27,7 @@ const PURE: [(&str, &[&str]); 8] = [
         "master/core/src/state/mod.rs",
         &[
             "resources",
+            "agent_protocol",
             "serde",
             "thiserror",
             "msgpack",
@@ -38,15 +40,24 @@ const PURE: [(&str, &[&str]); 8] = [
     ),
     (
         "master/core/src/allocator/mod.rs",
-        &["regex", "resources", "crate::state", "crate::allocator", "super", "self"],
+        &[
+            "regex",
+            "resources",
+            "agent_protocol",
+            "crate::state",
+            "crate::allocator",
+            "super",
+            "self",
+        ],
     ),
     ("master/core/src/leader/types/mod.rs", LEADER_IMPORTS),
     ("master/core/src/leader/core/mod.rs", LEADER_IMPORTS),
-    ("master/core/src/moves/mod.rs", &["resources", "crate::state", "super"]),
+    ("master/core/src/jobs/mod.rs", &["resources", "agent_protocol", "crate::state", "super"]),
     (
-        "master/src/services/mod.rs",
+        "master/services/src/lib.rs",
         &[
             "resources",
+            "agent_protocol",
             "serde",
             "serde_json",
             "serde_saphyr",
@@ -54,25 +65,29 @@ const PURE: [(&str, &[&str]); 8] = [
             "schema",
             "edge::auth::user",
             "edge::input::closest",
-            "crate::services",
-            "crate::state",
-            "crate::allocator",
-            "crate::leader::types",
+            "crate",
+            "master_core::state",
+            "master_core::allocator",
+            "master_core::leader::types",
             "super",
             "self",
         ],
     ),
-    ("agent/src/core/mod.rs", &["resources", "serde", "thiserror", "crate::core", "super", "self"]),
+    (
+        "agent/src/core/mod.rs",
+        &["resources", "agent_protocol", "serde", "thiserror", "crate::core", "super", "self"],
+    ),
 ];
 
 const LEADER_IMPORTS: &[&str] = &[
     "resources",
+    "agent_protocol",
     "serde",
     "thiserror",
     "crate::state",
     "crate::allocator",
     "crate::leader::constraints",
-    "crate::moves",
+    "crate::jobs",
     "crate::leader::types",
     "crate::leader::core",
     "super",

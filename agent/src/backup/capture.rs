@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
+use agent_protocol::backup::{Method, WorkStatus};
 use jiff::Timestamp;
-use resources::cluster::backup::{Method, WorkStatus};
 use rustix::mount::{UnmountFlags, mount_bind, unmount};
 
 use super::job::{Job, Volume};

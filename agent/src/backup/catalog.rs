@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 
-use resources::cluster::backup::{FoundRepository, Method, Repository, Snapshot};
+use agent_protocol::backup::{FoundRepository, Method, Repository, Snapshot};
 use serde_json::Value;
 
 use super::restic::{Call, Restic};

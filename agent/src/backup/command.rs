@@ -13,10 +13,10 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use agent_protocol::backup::RestoreCommand;
 use prost::Message as _;
 use proto::holdfast::task::Extras;
 use proto::mesos::v1;
-use resources::cluster::backup::RestoreCommand;
 use resources::resource::{Disk, Resource, VolumeMode, VolumeMount};
 use resources::task::{ExecutorName, TaskInfo};
 use resources::types::id::{ExecutorId, FrameworkId, TaskId};

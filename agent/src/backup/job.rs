@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use agent_protocol::backup::{BackupReport, BackupWork, Capture, WorkKind, WorkStatus};
 use parking_lot::Mutex;
-use resources::cluster::backup::{BackupReport, BackupWork, Capture, WorkKind, WorkStatus};
 use resources::resource::Resource;
 use tokio::sync::watch;
 

@@ -29,9 +29,9 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::thread;
 
+use agent_protocol::backup::{BackupReport, BackupWork, WorkKind, WorkStatus};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use resources::cluster::backup::{BackupReport, BackupWork, WorkKind, WorkStatus};
 use resources::resource::Resource;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::Semaphore;

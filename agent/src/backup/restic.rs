@@ -11,10 +11,10 @@ use std::path::Path;
 use std::process::{Child, ExitStatus};
 use std::time::{Duration, Instant};
 
+use agent_protocol::backup::{Repository, WorkStatus};
+use agent_protocol::usage::MEGABYTE;
 use procfs::FromRead as _;
 use procfs::process::Io;
-use resources::cluster::backup::{Repository, WorkStatus};
-use resources::cluster::usage::MEGABYTE;
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;

@@ -5,9 +5,9 @@ use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{PermissionsExt as _, chown};
 
+use agent_protocol::backup::{Method, RestoreCommand, Snapshot};
+use agent_protocol::usage::{MEGABYTE, size_bytes};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use resources::cluster::backup::{Method, RestoreCommand, Snapshot};
-use resources::cluster::usage::{MEGABYTE, size_bytes};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::unix::pipe::{Receiver, Sender};

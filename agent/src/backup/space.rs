@@ -10,7 +10,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use resources::cluster::usage::{MEGABYTE, size_bytes};
+use agent_protocol::usage::{MEGABYTE, size_bytes};
 use tracing::warn;
 
 use super::job::Job;

@@ -6,8 +6,8 @@ use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
+use agent_protocol::backup::{Capture, Method, Snapshot, WorkStatus};
 use jiff::Timestamp;
-use resources::cluster::backup::{Capture, Method, Snapshot, WorkStatus};
 use serde_json::Value;
 use tracing::warn;
 

@@ -7,10 +7,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
+use agent_protocol::backup::Repository;
 use jiff::Timestamp;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use reqwest::Url;
-use resources::cluster::backup::Repository;
 use ring::digest::{SHA256, digest};
 use ring::hmac;
 use tokio::sync::oneshot;

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use edge::input::{self, declaration};
 use proto::mesos::v1;
-use resources::cluster::message::Attribute;
+use resources::cluster::attribute::Attribute;
 use resources::format::parse as grammar;
 use resources::format::wire::ResourceForm;
 use resources::resource::value::Ranges;

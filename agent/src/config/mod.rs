@@ -40,7 +40,8 @@ use edge::input;
 use edge::verbosity::Verbosity;
 use thiserror::Error;
 
-use resources::cluster::message::{Attribute, Domain};
+use agent_protocol::message::Domain;
+use resources::cluster::attribute::Attribute;
 use resources::format::parse;
 use resources::resource::value::Ranges;
 use resources::set::Resources;

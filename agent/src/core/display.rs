@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use resources::cluster::message::{AgentMessage, Registration};
+use agent_protocol::message::{AgentMessage, Registration};
 use resources::task::{StatusUpdate, TaskReport};
 
 use super::event::{list, settled};

@@ -10,11 +10,11 @@ use serde::{Deserialize, Serialize};
 use super::display::MessageDisplay;
 use super::tasks::DurableTasks;
 use super::tasks::event::{RunnerAction, TaskEvent, TaskWrite};
-use resources::cluster::backup::{BackupReport, BackupWork};
-use resources::cluster::message::{
+use agent_protocol::backup::{BackupReport, BackupWork};
+use agent_protocol::message::{
     AgentInfo, AgentMessage, Fence, MasterMessage, Order, OrderResult, Outcome, Retry,
 };
-use resources::cluster::transfer::{Transfer, TransferReport};
+use agent_protocol::transfer::{Transfer, TransferReport};
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::types::id::{AgentId, OperationId, Seq, VolumeId};

@@ -35,11 +35,11 @@ mod volume_status;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use resources::cluster::capability::Features;
-use resources::cluster::message::{
+use agent_protocol::message::{
     AgentMessage, Fence, Instruction, MasterMessage, Order, Registration,
 };
-use resources::cluster::transfer::Scheme;
+use agent_protocol::transfer::Scheme;
+use resources::cluster::capability::Features;
 use resources::set::Resources;
 use resources::types::id::{AgentId, ClusterId, Seq};
 

@@ -11,8 +11,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use resources::cluster::message::{Order, OrderResult, Outcome};
-use resources::cluster::usage::size_bytes;
+use agent_protocol::message::{Order, OrderResult, Outcome};
+use agent_protocol::usage::size_bytes;
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::set::Resources;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use resources::cluster::message::{AgentMessage, Instruction};
+use agent_protocol::message::{AgentMessage, Instruction};
 use resources::task::ExecutorName;
 use resources::types::id::{FrameworkId, TaskId};
 

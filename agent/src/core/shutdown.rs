@@ -1,7 +1,7 @@
 //! Handles graceful shutdown, removal by an operator, and adoption after a restored disk.
 //! Reservations and volumes stay on disk in all three cases.
 
-use resources::cluster::message::AgentMessage;
+use agent_protocol::message::AgentMessage;
 use resources::types::id::Seq;
 
 use super::event::{Action, Pause, Write};

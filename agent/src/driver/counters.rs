@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use agent_protocol::message::{Instruction, MasterMessage};
 use prost::Message as _;
 use proto::mesos::v1;
-use resources::cluster::message::{Instruction, MasterMessage};
 use resources::task::{ExecutorName, StatusReason, TaskState, TaskStatus};
 
 use crate::core::Core;

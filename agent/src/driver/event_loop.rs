@@ -7,9 +7,9 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use tokio::sync::{mpsc, watch};
 use tracing::{debug, error};
 
+use agent_protocol::message::{AgentMessage, Fence, Instruction, MasterMessage, Order};
+use agent_protocol::usage::HostCondition;
 use proto::mesos::v1::executor::Event as ExecutorEvent;
-use resources::cluster::message::{AgentMessage, Fence, Instruction, MasterMessage, Order};
-use resources::cluster::usage::HostCondition;
 use resources::operation::Operation;
 use resources::task::ExecutorName;
 use resources::types::id::Seq;

@@ -7,9 +7,9 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::debug;
 
+use agent_protocol::message::{AgentMessage, Fence, MasterMessage};
+use agent_protocol::usage::HostCondition;
 use proto::mesos::v1::executor::Event as ExecutorEvent;
-use resources::cluster::message::{AgentMessage, Fence, MasterMessage};
-use resources::cluster::usage::HostCondition;
 use resources::task::{ExecutorName, TaskStatus};
 use resources::types::id::{AgentId, TaskId};
 

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use resources::cluster::message::AgentInfo;
-use resources::cluster::usage::HostCondition;
+use agent_protocol::message::AgentInfo;
+use agent_protocol::usage::HostCondition;
 use tls::Tls;
 use tokio::sync::mpsc;
 

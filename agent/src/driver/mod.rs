@@ -40,7 +40,7 @@ use std::time::Instant;
 use tokio::sync::{mpsc, watch};
 use tracing::error;
 
-use resources::cluster::usage::Enforcement;
+use agent_protocol::usage::Enforcement;
 use resources::types::id::Seq;
 
 pub(crate) use self::agent_info::agent_info;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
+use agent_protocol::account::Accounts;
 use edge::auth::Principals;
 use proto::holdfast::agent::access_report::Exec;
 use proto::holdfast::agent::principal_service_client::PrincipalServiceClient;
 use proto::holdfast::agent::{AccessReport, PrincipalsRequest};
-use resources::cluster::account::Accounts;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tonic::{Code, Request, Status};
@@ -184,7 +184,7 @@ async fn repeat<F: Future<Output = Result<(), Status>>>(call: impl Fn() -> F) {
 
 #[cfg(test)]
 mod tests {
-    use resources::cluster::account::{Account, Rights};
+    use agent_protocol::account::{Account, Rights};
     use resources::types::id::Principal;
 
     use super::*;

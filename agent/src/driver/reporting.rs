@@ -2,7 +2,7 @@
 
 use tracing::{debug, info, info_span};
 
-use resources::cluster::message::{OrderResult, Outcome};
+use agent_protocol::message::{OrderResult, Outcome};
 use resources::types::id::AgentId;
 
 use super::counters::Counters;

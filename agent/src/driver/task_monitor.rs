@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self as thread_channel, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
+use agent_protocol::usage::TaskUsage;
 use procfs::FromRead as _;
 use procfs::process::Status;
-use resources::cluster::usage::TaskUsage;
 use resources::task::ExecutorName;
 use tokio::sync::{mpsc, watch};
 

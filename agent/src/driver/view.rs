@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use resources::cluster::message::Order;
+use agent_protocol::message::Order;
 use resources::set::Resources;
 use resources::task::ExecutorName;
 use resources::types::id::{AgentId, FrameworkId, Seq};

@@ -7,8 +7,8 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
-use resources::cluster::backup::FILL_PREFIX;
-use resources::cluster::message::Fence;
+use agent_protocol::backup::FILL_PREFIX;
+use agent_protocol::message::Fence;
 use resources::resource::Resource;
 use tracing::{error, info, warn};
 

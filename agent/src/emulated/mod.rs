@@ -19,9 +19,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
-use resources::cluster::backup::WorkStatus;
-use resources::cluster::message::{AgentInfo, AgentMessage, Fence, MasterMessage, OrderResult};
-use resources::cluster::transfer::TransferStatus;
+use agent_protocol::backup::WorkStatus;
+use agent_protocol::message::{AgentInfo, AgentMessage, Fence, MasterMessage, OrderResult};
+use agent_protocol::transfer::TransferStatus;
 use resources::task::{ExecutorName, StatusSource, TaskState, TaskStatus};
 use resources::types::id::{CheckpointId, Seq, TaskId};
 use resources::types::raw_message::RawMessage;

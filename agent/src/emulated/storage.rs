@@ -9,9 +9,9 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::{Instant, sleep_until};
 
-use resources::cluster::backup::{BackupWork, WorkStatus};
-use resources::cluster::message::{AgentInfo, Fence};
-use resources::cluster::transfer::{Transfer, TransferStatus};
+use agent_protocol::backup::{BackupWork, WorkStatus};
+use agent_protocol::message::{AgentInfo, Fence};
+use agent_protocol::transfer::{Transfer, TransferStatus};
 use resources::resource::Resource;
 use resources::set::Resources;
 use resources::types::id::{CheckpointId, OperationId, Seq};

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use resources::cluster::backup::{BackupReport, BackupWork, WorkStatus};
-use resources::cluster::transfer::{Transfer, TransferReport, TransferStatus};
+use agent_protocol::backup::{BackupReport, BackupWork, WorkStatus};
+use agent_protocol::transfer::{Transfer, TransferReport, TransferStatus};
 
 /// Time between attempts, and between reports.
 const INTERVAL: Duration = Duration::from_millis(200);

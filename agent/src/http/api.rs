@@ -11,12 +11,12 @@ use edge::media::{self, ContentTypeError, Media};
 use edge::version;
 use prost::Message as _;
 
+use agent_protocol::message::Outcome;
 use proto::convert;
 use proto::json;
 use proto::mesos::v1;
 use proto::mesos::v1::agent::call::Type;
 use proto::mesos::v1::agent::{Call, Response, response};
-use resources::cluster::message::Outcome;
 use resources::format::wire::Format;
 use resources::operation::Operation;
 use resources::resource::stable_id::operation_uuid;

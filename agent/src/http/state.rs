@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use edge::auth::Viewer;
 use serde_json::{Map, Value, json};
 
-use resources::cluster::message::{Attribute, AttributeValue};
+use resources::cluster::attribute::{Attribute, AttributeValue};
 use resources::format::wire::Format;
 use resources::resource::{Resource, value};
 use resources::set::Resources;

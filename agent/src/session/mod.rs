@@ -33,10 +33,10 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 use tracing::debug;
 
+use agent_protocol::message::{Fence, MasterMessage, Retry};
 use proto::convert::agent as convert;
 use proto::holdfast::agent::agent_service_client::AgentServiceClient;
 use proto::holdfast::agent::{AgentEnvelope, MasterEnvelope};
-use resources::cluster::message::{Fence, MasterMessage, Retry};
 use resources::types::id::Term;
 
 use self::leader_finder::{AttemptOutcome, LeaderFinder, Timeouts};

@@ -12,8 +12,8 @@ use tonic::metadata::MetadataMap;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
+use agent_protocol::message::{AgentMessage, Fence, Order, Registration};
 use proto::holdfast::agent::agent_service_server::{AgentService, AgentServiceServer};
-use resources::cluster::message::{AgentMessage, Fence, Order, Registration};
 use resources::format::parse;
 use resources::operation::Operation;
 use resources::resource::{Labels, Reservation, ReservationKind};

@@ -2,8 +2,8 @@
 //! upgrade would change the agent's hostname, attributes or resources although its flags are the
 //! same. `config/declaration.rs` describes the two readings.
 
+use agent_protocol::message::AgentInfo;
 use resources::cluster::compatibility::{additive_attributes, equal_attributes};
-use resources::cluster::message::AgentInfo;
 use resources::set::Resources;
 use tracing::warn;
 

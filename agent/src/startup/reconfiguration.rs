@@ -6,7 +6,8 @@ use std::path::Path;
 
 use tracing::warn;
 
-use resources::cluster::message::{AgentInfo, Attribute, AttributeValue};
+use agent_protocol::message::AgentInfo;
+use resources::cluster::attribute::{Attribute, AttributeValue};
 use resources::operation::conversion::CheckpointMismatch;
 use resources::set::Resources;
 
@@ -177,7 +178,7 @@ pub(super) fn attributes(attributes: &[Attribute]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use resources::cluster::message::Domain;
+    use agent_protocol::message::Domain;
     use resources::format::parse;
     use resources::types::role::Role;
 

@@ -9,8 +9,8 @@ use edge::version::MESOS_VERSION;
 use rand::RngExt as _;
 use tracing::{error, info, warn};
 
-use resources::cluster::message::{AgentInfo, Fence, Order};
-use resources::cluster::transfer::Scheme;
+use agent_protocol::message::{AgentInfo, Fence, Order};
+use agent_protocol::transfer::Scheme;
 use resources::operation::Operation;
 use resources::operation::conversion::apply_checkpointed;
 use resources::resource::Resource;

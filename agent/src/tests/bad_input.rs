@@ -6,7 +6,7 @@ use std::os::unix::fs::symlink;
 
 use tokio::net::TcpListener;
 
-use resources::cluster::message::MasterMessage;
+use agent_protocol::message::MasterMessage;
 
 use super::harness::{
     Agent, DiskKind, Fixture, Mounted, config, mount_at, snapshot_tree, temp_dir, unmount,
@@ -57,7 +57,7 @@ fn master_of_another_cluster_is_ignored() {
         let mut agent = fixture.start();
         agent.step(crate::core::event::Event::Opened);
         agent.receive_from("d", MasterMessage::Ping);
-        assert!(!agent.sent.contains(&resources::cluster::message::AgentMessage::Pong));
+        assert!(!agent.sent.contains(&agent_protocol::message::AgentMessage::Pong));
         assert_eq!(agent.exit, None, "its own masters may still be there");
     }
     assert!(fixture.directory("v1").is_dir());

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use agent_protocol::message::MasterMessage;
 use proto::mesos::v1;
-use resources::cluster::message::MasterMessage;
 use resources::task::TaskState;
 use rustix::process::Signal;
 

@@ -6,7 +6,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use resources::cluster::message::Order;
+use agent_protocol::message::Order;
 use resources::set::Resources;
 
 use super::harness::{Agent, DiskKind, Fixture, Mounted, temp_dir};

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use resources::cluster::message::Order;
+use agent_protocol::message::Order;
 use resources::task::TaskState;
 
 use super::harness::{Agent, DiskKind, Fixture, STARTED};

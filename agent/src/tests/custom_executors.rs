@@ -2,13 +2,13 @@
 
 use std::fs;
 
+use agent_protocol::message::{AgentMessage, Instruction, MasterMessage};
 use axum::body::Body;
 use axum::http::Request;
 use axum::http::header::CONTENT_TYPE;
 use futures::StreamExt as _;
 use proto::mesos::v1;
 use proto::recordio::Decoder;
-use resources::cluster::message::{AgentMessage, Instruction, MasterMessage};
 use resources::task::{StatusReason, TaskState};
 use serde_json::{Value, json};
 

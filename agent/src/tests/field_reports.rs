@@ -9,7 +9,7 @@ use std::path::Path;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use resources::cluster::message::{AgentMessage, Order};
+use agent_protocol::message::{AgentMessage, Order};
 use resources::types::id::{AgentId, Seq};
 
 use super::harness::{Agent, DiskKind, Fixture, Mounted, config, snapshot_tree};

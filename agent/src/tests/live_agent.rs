@@ -6,10 +6,10 @@ use std::time::Duration;
 use prost::Message as _;
 use tokio::sync::mpsc;
 
-use proto::mesos::v1;
-use resources::cluster::message::{
+use agent_protocol::message::{
     AgentMessage, ExecutorExit, Fence, Instruction, MasterMessage, Order,
 };
+use proto::mesos::v1;
 use resources::format::parse;
 use resources::operation::Operation;
 use resources::resource::Resource;

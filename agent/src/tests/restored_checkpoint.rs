@@ -6,7 +6,7 @@ use std::fs;
 
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 
-use resources::cluster::message::Order;
+use agent_protocol::message::Order;
 use resources::types::id::Seq;
 
 use super::harness::{DiskKind, Fixture, Mounted, temp_dir};

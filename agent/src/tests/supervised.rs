@@ -4,8 +4,8 @@ use std::fs;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use agent_protocol::message::MasterMessage;
 use proto::mesos::v1;
-use resources::cluster::message::MasterMessage;
 use resources::resource::{Resource, VolumeMode};
 use resources::task::{StatusReason, TaskState};
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use resources::cluster::message::MasterMessage;
+use agent_protocol::message::MasterMessage;
 use resources::task::TaskState;
 
 use super::harness::{DiskKind, Fixture};

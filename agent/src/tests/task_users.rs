@@ -5,8 +5,8 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use agent_protocol::message::MasterMessage;
 use proto::mesos::v1;
-use resources::cluster::message::MasterMessage;
 use resources::operation::Operation;
 use resources::resource::{Resource, VolumeMode};
 use resources::task::TaskState;

@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 
-use resources::cluster::message::{MasterMessage, Retry};
+use agent_protocol::message::{MasterMessage, Retry};
 use resources::types::id::Seq;
 
 use super::field_reports::with_volume;

@@ -15,7 +15,7 @@ use tokio::runtime::Handle as Runtime;
 use tokio::sync::watch;
 use tracing::warn;
 
-use resources::cluster::transfer::{Transfer, TransferReport, TransferStatus};
+use agent_protocol::transfer::{Transfer, TransferReport, TransferStatus};
 use resources::resource::Resource;
 
 use crate::core::event::{VolumeKey, VolumeRecord};

@@ -25,7 +25,7 @@ use tls::Tls;
 use tokio::runtime::Handle as Runtime;
 use tracing::{info, warn};
 
-use resources::cluster::transfer::{Transfer, TransferReport};
+use agent_protocol::transfer::{Transfer, TransferReport};
 use resources::resource::Resource;
 
 use self::job::{Job, Scratch};

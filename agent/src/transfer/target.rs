@@ -14,9 +14,9 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{debug, info};
 
+use agent_protocol::transfer::{Scheme, Source, Transfer, TransferStatus};
+use agent_protocol::usage::size_bytes;
 use client::root_cause;
-use resources::cluster::transfer::{Scheme, Source, Transfer, TransferStatus};
-use resources::cluster::usage::size_bytes;
 
 use super::job::{Job, disconnected};
 use super::stream::{self, BodyReader, BodyWriter};

@@ -8,7 +8,7 @@
 //! - `set`: sets of resources and their arithmetic
 //! - `operation`: operations such as RESERVE and CREATE, their validation and effects
 //! - `task`: frameworks, tasks and statuses
-//! - `cluster`: quota, weights, maintenance, membership and master-agent messages
+//! - `cluster`: quota, weights, maintenance, membership, attributes and capabilities
 //! - `format`: Mesos' wire formats and the text formats of flags
 //! - `containers`: persistent collections with cheap clones
 //!

@@ -1,7 +1,7 @@
 //! The decisions of a master, as pure functions. Their tests build neither Raft nor the server.
 //!
 //! - [`state`]: the replicated state; commands in, responses and effects out
-//! - [`moves`]: the leader's part in moving volumes between agents
+//! - [`jobs`]: the leader's part in moves, backups and restores
 //! - [`allocator`]: decides which resources are offered to which framework
 //! - [`leader`]: sessions, offers and proposals
 
@@ -10,6 +10,6 @@
 extern crate self as master_core;
 
 pub mod allocator;
+pub mod jobs;
 pub mod leader;
-pub mod moves;
 pub mod state;

@@ -11,6 +11,8 @@
 //! - `search/`: search, sorting and paging
 //! - `services/`: the endpoints of services and drains
 //! - `moves.rs`: moves of volumes and of the instances of services
+//! - `join/`: join tokens, and the certificates of joined agents
+//! - `drills.rs`: the lease and the faults of a live drill
 //! - `grpc/`: agent sessions and the operator stream
 //! - `zk/`: leader detection over the ZooKeeper protocol
 //!
@@ -26,8 +28,10 @@
 
 mod app;
 pub(crate) mod dns;
+mod drills;
 mod extension;
 pub mod grpc;
+mod join;
 mod moves;
 mod operator;
 mod render;
@@ -70,7 +74,7 @@ use self::services::backups;
 use self::services::write::Change;
 use self::services::{drains, secrets};
 use self::unversioned::{forms, read};
-use self::write::{execute, join};
+use self::write::execute;
 
 pub(crate) use self::app::App;
 pub(crate) use self::extension::acls::apply_acls;
@@ -211,8 +215,8 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::RemoveServer => servers::change(app, request, MemberCall::Remove).await,
         Route::ReplaceServer => servers::change(app, request, MemberCall::Replace).await,
         Route::TransferLeader => servers::change(app, request, MemberCall::TransferLeader).await,
-        Route::GetDrill => reader.state(&|it| write::drills::show(app, it.view, request)).await,
-        Route::StepDrill => Box::pin(write::drills::step(app, request)).await,
+        Route::GetDrill => reader.state(&|it| drills::show(app, it.view, request)).await,
+        Route::StepDrill => Box::pin(drills::step(app, request)).await,
         Route::ListAgents => reader.state(&|it| agents::agents(app, it.view, request)).await,
         Route::GetAgent => agents::agent(app, request, request.consistency()?, id).await,
         Route::ReconcileAgent => reconcile::call(app, request, id).await,

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use agent_protocol::transfer::{MoveId, Scheme, TransferReport, TransferStatus};
 use axum::response::Response;
 use http::StatusCode;
-use resources::cluster::transfer::{MoveId, Scheme, TransferReport, TransferStatus};
 use resources::format::parse;
 use resources::resource::Resource;
 use resources::types::id::{AgentId, CheckpointId, VolumeId};
@@ -20,12 +20,12 @@ use crate::api::request::options::{Options, RunMode};
 use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::{admin, fresh_secret, rules};
 use crate::auth::{Action, Forbidden};
+use crate::jobs::targets::{Planner, try_move};
 use crate::leader::{Consistency, View};
-use crate::moves::targets::{Planner, try_move};
 use crate::state::command::level;
 use crate::state::command::moves::{MoveCommand, MoveRequest, MoveSubject};
 use crate::state::command::service::Disruption;
-use crate::state::moves::{Move, Phase};
+use crate::state::jobs::{Move, Phase};
 use crate::state::services::holdings::owner;
 use crate::state::{self, CommandKind, State};
 
@@ -240,7 +240,7 @@ fn find_instance(
 pub(super) fn scheme(view: &View, agent_id: &AgentId) -> Result<Scheme, ApiError> {
     let text = match view.sessions.get(agent_id).map(|session| session.transfer_scheme) {
         Some(Some(scheme)) => return Ok(scheme),
-        Some(None) => capitalize(&crate::moves::outdated(agent_id)),
+        Some(None) => capitalize(&crate::jobs::outdated(agent_id)),
         None => match view.state.agent(agent_id) {
             None => admin::UNKNOWN_AGENT.to_owned(),
             Some(agent) if agent.presence.is_present() && !view.has_registered(agent_id) => {

@@ -1,6 +1,6 @@
 //! Flags that describe the master and its cluster to clients: names and the fault domain.
 
-use resources::cluster::message::Domain;
+use agent_protocol::message::Domain;
 
 use super::{Address, ConfigError, QUOTED_CHARACTERS_MAX};
 

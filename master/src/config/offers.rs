@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use agent_protocol::message::Domain;
 use edge::{flag_value, input};
-use resources::cluster::message::Domain;
 use resources::cluster::weight::{InvalidWeight, Weight};
 use resources::resource::quantity::Quantities;
 use resources::types::role::Role;

@@ -1,6 +1,6 @@
 //! The usage of single volumes and of the instances of services.
 
-use resources::cluster::usage::{bytes_of, size_bytes};
+use agent_protocol::usage::{bytes_of, size_bytes};
 use resources::resource::value::Scalar;
 use schema::InstanceUsage;
 

@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use resources::cluster::message::{Attribute, AttributeValue};
+use resources::cluster::attribute::{Attribute, AttributeValue};
 use resources::resource::value::{Range, Ranges, Scalar};
 use resources::types::truncate;
 

@@ -1,6 +1,6 @@
 //! Converts the fault domains of masters and agents.
 
-use resources::cluster::message::Domain;
+use agent_protocol::message::Domain;
 use serde_json::{Value, json};
 
 use crate::mesos::v1::DomainInfo;

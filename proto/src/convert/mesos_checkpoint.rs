@@ -3,7 +3,7 @@
 
 use thiserror::Error;
 
-use resources::cluster::message::Attribute;
+use resources::cluster::attribute::Attribute;
 use resources::resource::Resource;
 use resources::types::id::AgentId;
 

@@ -1,7 +1,7 @@
 //! Builds offers in the resource format that a framework's capabilities call for.
 
+use agent_protocol::message::AgentInfo;
 use resources::cluster::capability::FrameworkCapability;
-use resources::cluster::message::AgentInfo;
 use resources::format::wire::Format;
 use resources::resource::Resource;
 use resources::task::framework::FrameworkInfo;

@@ -6,11 +6,11 @@ use proptest::prelude::*;
 use prost::Message;
 use test_support::damage::{PeakAlloc, bounded, config, damaged};
 
+use agent_protocol::message::AgentMessage;
 use proto::convert::agent::{master_from_wire, master_to_wire};
 use proto::holdfast::agent::{AgentEnvelope, MasterEnvelope};
 use proto::holdfast::operator::{ExecuteRequest, ExecuteResponse};
 use proto::recordio::Decoder;
-use resources::cluster::message::AgentMessage;
 
 #[global_allocator]
 static MEMORY: PeakAlloc = PeakAlloc;

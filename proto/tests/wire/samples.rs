@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use resources::cluster::message::{
-    AgentInfo, Attribute, AttributeValue, Fence, OrderResult, Outcome, Registration,
-};
+use agent_protocol::message::{AgentInfo, Fence, OrderResult, Outcome, Registration};
+use resources::cluster::attribute::{Attribute, AttributeValue};
 use resources::operation::Operation;
 use resources::resource::stack::Stack;
 use resources::resource::value::{ItemSet, Range, Ranges, Scalar, Value};

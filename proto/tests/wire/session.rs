@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use prost::Message;
 
+use agent_protocol::message::{AgentMessage, MasterMessage, Order, Registration, Retry};
 use proto::convert::InvalidWire;
 use proto::convert::agent::{master_from_wire, master_to_wire};
 use proto::holdfast::agent as wire;
 use proto::holdfast::agent::master_envelope::Message as FromMaster;
-use resources::cluster::message::{AgentMessage, MasterMessage, Order, Registration, Retry};
 use resources::types::id::{AgentId, OperationId, Seq};
 
 use crate::samples::{fence, operations, registration, samples};

@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use agent_protocol::message::{
+    AgentMessage, ExecutorExit, Instruction, MasterMessage, Order, Registration,
+};
 use prost::Message as _;
 use proto::convert::InvalidWire;
 use proto::convert::agent::{master_from_wire, master_to_wire};
 use proto::holdfast::agent as wire;
-use resources::cluster::message::{
-    AgentMessage, ExecutorExit, Instruction, MasterMessage, Order, Registration,
-};
 use resources::operation::Operation;
 use resources::task::{
     ExecutorInfo, ExecutorName, Launch, StatusReason, StatusSource, StatusUpdate, TaskInfo,

@@ -153,7 +153,7 @@ fn read_contexts(path: &Path, config: &File) -> Result<Vec<(String, Table)>, Fai
 
 /// Returns the paths for the credential and the CA that were embedded in a context.
 fn embedded_paths(config: &File, name: &str) -> Result<[PathBuf; 2], String> {
-    resources::cluster::account::check_name(name)
+    agent_protocol::account::check_name(name)
         .map_err(|rule| format!("context '{name}': {rule}"))?;
     let folder = config.path.with_file_name("imported");
     Ok(["json", "pem"].map(|extension| folder.join(format!("{name}.{extension}"))))

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use agent_protocol::account::check_name;
 use clap::{ArgMatches, Subcommand};
 use client::{Credential, Request};
 use edge::auth::secret_digest;
 use rand::distr::{Alphanumeric, SampleString as _};
 use reqwest::{Method, StatusCode};
-use resources::cluster::account::check_name;
 use schema::{CreatePrincipal, PrincipalStatus, RotatePrincipal, routes};
 use serde_json::json;
 use tokio::task::JoinSet;

@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 
+use agent_protocol::transfer::{MoveId, Transfer, TransferStatus};
 use master::state::State;
-use master::state::moves::{Move, Phase};
-use resources::cluster::transfer::{MoveId, Transfer, TransferStatus};
+use master::state::jobs::{Move, Phase};
 use resources::types::id::{CheckpointId, LogIndex};
 
 use super::Violation;

@@ -11,6 +11,8 @@ use agent::{
     BackendError, CheckpointSummary, ConnectionPool, CreateSource, Directories, EmulatedAgent,
     EmulatedEvent, SimulatedMachine, Storage, Transport,
 };
+use agent_protocol::backup::{BackupWork, WorkStatus};
+use agent_protocol::transfer::{Transfer, TransferStatus};
 use clap::Parser;
 use parking_lot::Mutex;
 use raft::adapter::env::{Disk, File, Network};
@@ -18,8 +20,6 @@ use raft_test_support::disk::SimDisk;
 use raft_test_support::network::{RefusedAddresses, SimNetwork};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use resources::cluster::backup::{BackupWork, WorkStatus};
-use resources::cluster::transfer::{Transfer, TransferStatus};
 use resources::resource::Resource;
 use resources::types::id::Seq;
 use tokio::sync::watch;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use resources::cluster::transfer::{Transfer, TransferStatus};
+use agent_protocol::transfer::{Transfer, TransferStatus};
 
 use super::{SERVICE, index_of};
 use crate::checks::Violation;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use master::state::command::backup::JobError;
-use master::state::moves::backups::JobPhase;
+use master::state::jobs::backups::JobPhase;
 use master::state::{Activation, Agent, State};
 use resources::types::id::TaskId;
 

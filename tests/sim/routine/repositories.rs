@@ -3,11 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use agent_protocol::backup::{BackupWork, Method, NamedVolumes, Snapshot, WorkKind, WorkStatus};
 use master::state::State;
-use master::state::moves::backups::{Job, JobKind, JobPhase};
-use resources::cluster::backup::{
-    BackupWork, Method, NamedVolumes, Snapshot, WorkKind, WorkStatus,
-};
+use master::state::jobs::backups::{Job, JobKind, JobPhase};
 use resources::types::time::Timestamp;
 
 use super::Routine;

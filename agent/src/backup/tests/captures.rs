@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use resources::cluster::backup::{Method, WorkStatus};
+use agent_protocol::backup::{Method, WorkStatus};
 
 use super::{Rig, TIMEOUT, restore, start, wait_until};
 use crate::exec::helper::{Interruption, while_paused};

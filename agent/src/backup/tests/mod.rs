@@ -13,7 +13,7 @@ use std::process::Command;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use resources::cluster::backup::{
+use agent_protocol::backup::{
     BackupReport, BackupWork, Capture, NamedVolumes, Repository, RestoreCommand, Snapshot,
     WorkKind, WorkStatus,
 };

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 
-use resources::cluster::backup::{FoundRepository, Snapshot, WorkKind, WorkStatus};
+use agent_protocol::backup::{FoundRepository, Snapshot, WorkKind, WorkStatus};
 use test_support::restic::{PASSWORD, seed};
 
 use super::{Rig, restore, volumes, wait_until};

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use resources::cluster::message::StopNotice;
-use resources::cluster::transfer::Scheme;
+use agent_protocol::message::StopNotice;
+use agent_protocol::transfer::Scheme;
 use resources::resource::Resource;
 use resources::task::{ExecutorName, StatusReason, TaskInfo, TaskState, TaskStatus};
 use resources::types::id::{ExecutorId, FrameworkId, Seq, TaskId, UpdateId};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use resources::cluster::message::ExecutorExit;
+use agent_protocol::message::ExecutorExit;
 use resources::resource::Resource;
 use resources::task::{ExecutorName, Launch, StatusReason, TaskInfo, TaskState};
 use resources::types::id::{Seq, TaskId};

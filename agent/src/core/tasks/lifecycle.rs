@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use resources::cluster::message::{ExecutorExit, StopNotice};
+use agent_protocol::message::{ExecutorExit, StopNotice};
 use resources::resource::Resource;
 use resources::task::{ExecutorName, StatusReason, TaskState, TaskStatus};
 use resources::types::id::{FrameworkId, TaskId};

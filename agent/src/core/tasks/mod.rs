@@ -25,7 +25,7 @@ mod status;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use resources::cluster::message::ExecutorExit;
+use agent_protocol::message::ExecutorExit;
 use resources::task::{ExecutorName, TaskState};
 use resources::types::id::{AgentId, FrameworkId, Seq};
 use resources::types::raw_message::RawMessage;

@@ -23,7 +23,7 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use resources::cluster::message::StopNotice;
+use agent_protocol::message::StopNotice;
 use resources::task::restarts::Restarts;
 use resources::task::{StatusReason, TaskState};
 

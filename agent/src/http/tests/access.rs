@@ -1,9 +1,9 @@
 //! Tests what each principal can see on an agent with authentication and ACLs.
 
+use agent_protocol::message::MasterMessage;
 use axum::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use resources::cluster::message::MasterMessage;
 use resources::task::TaskState;
 
 use super::*;

@@ -1,10 +1,10 @@
 //! Extracts a tar archive into an empty, unused volume. The response is sent once the data is
 //! durable, or has been removed again.
 
+use agent_protocol::usage::size_bytes;
 use axum::body::BodyDataStream;
 use axum::http::StatusCode;
 use axum::response::Response;
-use resources::cluster::usage::size_bytes;
 use serde_json::json;
 use tracing::{info, warn};
 

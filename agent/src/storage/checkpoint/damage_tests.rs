@@ -1,8 +1,8 @@
 //! Checks that decoding corrupted checkpoint rows never panics.
 
+use agent_protocol::message::{Fence, Order, OrderResult, Outcome};
 use msgpack::encode;
 use proptest::prelude::*;
-use resources::cluster::message::{Fence, Order, OrderResult, Outcome};
 use resources::format::parse;
 use resources::operation::Operation;
 use resources::types::id::{ClusterId, Incarnation, OperationId, Seq, Term};

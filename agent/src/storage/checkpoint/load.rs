@@ -4,7 +4,7 @@
 use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, TableError};
 use serde::de::DeserializeOwned;
 
-use resources::cluster::message::Order;
+use agent_protocol::message::Order;
 use resources::resource::Resource;
 use resources::set::Resources;
 use resources::task::ExecutorName;

@@ -52,7 +52,7 @@ use redb::{
     Builder, Database, DatabaseError, ReadableDatabase as _, StorageError, TableDefinition,
 };
 
-use resources::cluster::message::AgentInfo;
+use agent_protocol::message::AgentInfo;
 use resources::set::Resources;
 use resources::types::id::CheckpointId;
 

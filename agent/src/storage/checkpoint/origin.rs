@@ -5,7 +5,7 @@ use std::path::Path;
 use msgpack::encode;
 use serde::{Deserialize, Serialize};
 
-use resources::cluster::message::Attribute;
+use resources::cluster::attribute::Attribute;
 use resources::resource::Resource;
 use resources::set::Resources;
 use resources::types::id::CheckpointId;

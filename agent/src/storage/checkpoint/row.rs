@@ -6,7 +6,7 @@ use msgpack::encode;
 use redb::{Table, WriteTransaction};
 use serde::{Deserialize, Serialize};
 
-use resources::cluster::message::{OrderResult, Outcome};
+use agent_protocol::message::{OrderResult, Outcome};
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::resource::value::{ItemSet, Ranges, Scalar, Value};

@@ -1,6 +1,6 @@
 //! Tests reopening, locking, upgrading and corrupting the checkpoint file.
 
-use resources::cluster::message::{Fence, Order, OrderResult, Outcome};
+use agent_protocol::message::{Fence, Order, OrderResult, Outcome};
 use resources::format::parse;
 use resources::operation::Operation;
 use resources::resource::{Labels, Reservation, ReservationKind, Resource};

@@ -19,7 +19,7 @@ use rustix::io::Errno;
 use rustix::mount::UnmountFlags;
 use tracing::{debug, info, warn};
 
-use resources::cluster::usage::MEGABYTE;
+use agent_protocol::usage::MEGABYTE;
 
 use super::tools::find_tool;
 use super::{LockedDirectory, Space, failure};

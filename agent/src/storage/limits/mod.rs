@@ -15,7 +15,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use resources::cluster::usage::MEGABYTE;
+use agent_protocol::usage::MEGABYTE;
 
 pub(super) use self::tools::{IfLocked, LockedDirectory, run_in};
 

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use rustix::mount::UnmountFlags;
 
-use resources::cluster::message::Order;
-use resources::cluster::usage::MEGABYTE;
+use agent_protocol::message::Order;
+use agent_protocol::usage::MEGABYTE;
 
 use super::image::{self, IMAGE};
 use super::tools::find_tool;

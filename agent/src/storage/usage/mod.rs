@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tracing::{debug, warn};
 
-use resources::cluster::usage::{
+use agent_protocol::usage::{
     self as reported, Enforcement, HostCondition, UsageReport, size_bytes,
 };
 use resources::resource::Resource;

@@ -15,7 +15,7 @@ use rustix::fs::{AtFlags, Mode};
 use rustix::io::Errno;
 use tracing::{info, warn};
 
-use resources::cluster::usage::size_bytes;
+use agent_protocol::usage::size_bytes;
 use resources::resource::Resource;
 use resources::types::id::Seq;
 

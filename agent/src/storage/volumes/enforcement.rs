@@ -9,7 +9,7 @@ use rustix::io::Errno;
 use rustix::mount::UnmountFlags;
 use tracing::{info, warn};
 
-use resources::cluster::usage::{Enforcement, size_bytes};
+use agent_protocol::usage::{Enforcement, size_bytes};
 use resources::resource::volume_path::volume_path;
 use resources::resource::{DiskSourceKind, Resource};
 

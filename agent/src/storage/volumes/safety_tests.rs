@@ -8,7 +8,7 @@ use std::process::Command;
 
 use rustix::fs::{XattrFlags, removexattr, setxattr};
 
-use resources::cluster::message::Order;
+use agent_protocol::message::Order;
 use resources::types::id::OperationId;
 
 use super::stamp;

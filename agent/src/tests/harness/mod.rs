@@ -14,7 +14,7 @@ use std::time::Duration;
 use clap::Parser;
 use tempfile::TempDir;
 
-use resources::cluster::message::{AgentMessage, Fence, MasterMessage, Order, Registration};
+use agent_protocol::message::{AgentMessage, Fence, MasterMessage, Order, Registration};
 use resources::operation::Operation;
 use resources::set::Resources;
 use resources::types::id::{AgentId, ClusterId, Incarnation, Seq, Term};
@@ -339,8 +339,8 @@ impl Agent {
     pub(crate) fn failures(&self) -> Vec<String> {
         let completed = self.recovered.core.ended();
         let failed = completed.filter_map(|completed| match &completed.result.outcome {
-            resources::cluster::message::Outcome::Finished => None,
-            resources::cluster::message::Outcome::Failed { reason } => Some(reason.clone()),
+            agent_protocol::message::Outcome::Finished => None,
+            agent_protocol::message::Outcome::Failed { reason } => Some(reason.clone()),
         });
         failed.collect()
     }

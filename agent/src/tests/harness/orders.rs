@@ -1,6 +1,6 @@
 //! Builds consecutively numbered orders for the fixture's disk.
 
-use resources::cluster::message::Order;
+use agent_protocol::message::Order;
 use resources::operation::Operation;
 use resources::resource::value::{Scalar, Value};
 use resources::resource::{

@@ -14,7 +14,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
-use resources::cluster::message::{AgentInfo, AgentMessage, Fence, MasterMessage, Order, Retry};
+use agent_protocol::message::{AgentInfo, AgentMessage, Fence, MasterMessage, Order, Retry};
 use resources::format::parse;
 use resources::operation::Operation;
 use resources::resource::{
@@ -91,7 +91,7 @@ impl Model {
         let settings = Settings {
             leader_timeout: Duration::from_secs(3),
             resolves_names: false,
-            scheme: resources::cluster::transfer::Scheme::Http,
+            scheme: agent_protocol::transfer::Scheme::Http,
             nonce: boot_counter,
             registration_timeout: Duration::from_secs(60),
             reregistration_timeout: Duration::from_secs(2),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use resources::cluster::message::Instruction;
+use agent_protocol::message::Instruction;
 use resources::format::parse;
 use resources::operation::Operation;
 use resources::task::{

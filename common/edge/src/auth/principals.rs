@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use agent_protocol::account::{Account, Accounts, Rights};
 use axum::body::{Body, Bytes, HttpBody};
 use axum::response::Response;
 use futures::FutureExt as _;
@@ -13,7 +14,6 @@ use futures::future::BoxFuture;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use hyper::body::Frame;
-use resources::cluster::account::{Account, Accounts, Rights};
 use resources::types::id::Principal;
 use subtle::ConstantTimeEq as _;
 use tokio::sync::watch;

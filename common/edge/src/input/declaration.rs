@@ -1,7 +1,7 @@
 //! Lists of resources and attributes. Mesos' grammar (`resources::format::parse`) drops all spaces,
 //! pairs up any numbers in brackets and keeps quotes. These functions read what the writer meant.
 
-use resources::cluster::message::{Attribute, AttributeValue};
+use resources::cluster::attribute::{Attribute, AttributeValue};
 use resources::format::parse::{self, InvalidAttributes};
 use resources::resource::standard_name;
 use resources::types::truncate;

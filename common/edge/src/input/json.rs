@@ -1,8 +1,8 @@
 //! Hand-written Mesos messages, ACLs and credentials.
 
+use agent_protocol::message::Domain;
 use proto::json::UnknownName;
 use proto::mesos::v1::DomainInfo;
-use resources::cluster::message::Domain;
 use resources::types::truncate;
 use serde_json::{Map, Value, json};
 

@@ -3,7 +3,7 @@
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
-use resources::cluster::message::AttributeValue;
+use resources::cluster::attribute::AttributeValue;
 use resources::format::parse;
 use resources::types::role::Role;
 

@@ -3,7 +3,7 @@
 
 use thiserror::Error;
 
-use crate::cluster::message::{Attribute, AttributeValue};
+use crate::cluster::attribute::{Attribute, AttributeValue};
 use crate::resource::Resource;
 use crate::set::Resources;
 

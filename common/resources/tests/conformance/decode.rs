@@ -1,6 +1,6 @@
 //! Converts between the JSON of a case and the crate's types.
 
-use resources::cluster::message::{Attribute, AttributeValue};
+use resources::cluster::attribute::{Attribute, AttributeValue};
 use resources::format::parse;
 use resources::format::parse::ParsedValue;
 use resources::format::wire::ResourceForm;

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use agent_protocol::message::{AgentInfo, Registration};
 use master_core::state::command::{Command, CommandKind, Effect, Response, SourceAddr};
 use master_core::state::{Moment, State};
-use resources::cluster::message::{AgentInfo, Registration};
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::set::Resources;

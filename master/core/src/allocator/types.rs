@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use resources::cluster::message::Attribute;
+use resources::cluster::attribute::Attribute;
 use resources::containers::persistent::PersistentMap;
 use resources::resource::quantity::Quantities;
 use resources::set::Resources;

@@ -15,7 +15,7 @@
 //! - `frameworks/`: subscriptions, ACCEPT and tasks
 //! - `cluster/`: quota, weights, maintenance, ACLs and membership changes
 //! - `services/`: definitions of services
-//! - `moves/`: jobs that move volumes between agents, and to and from backups
+//! - `jobs/`: jobs that move volumes between agents, and to and from backups
 //! - `restore/`: what waits after a restore or recovery of the masters
 //! - `events/`: the recent events of services
 //! - `codec/`: snapshot encoding
@@ -33,7 +33,7 @@ pub mod codec;
 pub mod command;
 pub mod events;
 pub mod frameworks;
-pub mod moves;
+pub mod jobs;
 pub mod operations;
 mod queries;
 pub mod reservations;
@@ -47,7 +47,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Deref;
 use std::sync::Arc;
 
-use resources::cluster::account::Accounts;
+use agent_protocol::account::Accounts;
 use resources::cluster::quota::Quota;
 use resources::cluster::weight::Weight;
 use resources::containers::persistent::PersistentMap;
@@ -83,7 +83,7 @@ use self::events::EventLog;
 pub use self::frameworks::apply_accept::VoidAccept;
 pub use self::frameworks::tasks::{KillRequest, Task, TaskName};
 pub use self::frameworks::{Connection, Framework};
-use self::moves::Moves;
+use self::jobs::Moves;
 pub use self::operations::dry_run::{DryRun, OperationRequest};
 use self::operations::idempotency::{KeyLimits, KeyLookup, KeyName, KeyTable};
 pub use self::operations::transactions::{TransactionId, TransactionRecord, TransactionState};

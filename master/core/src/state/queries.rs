@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use resources::cluster::message::{Instruction, Order};
+use agent_protocol::message::{Instruction, Order};
 use resources::types::id::{
     AgentId, CheckpointId, ClusterId, FrameworkId, Incarnation, MasterId, OperationId, Seq, TaskId,
 };

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use resources::cluster::message::{AgentInfo, OrderResult, Outcome, Registration};
+use agent_protocol::message::{AgentInfo, OrderResult, Outcome, Registration};
 use resources::operation::Operation;
 use resources::set::Resources;
 use resources::types::id::{AgentId, CheckpointId, ClusterId, LogIndex, OperationId, Seq};

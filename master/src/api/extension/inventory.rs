@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use agent_protocol::usage::{MEGABYTE, UsageReport, VolumeUsage, size_bytes};
 use axum::response::Response;
-use resources::cluster::usage::{MEGABYTE, UsageReport, VolumeUsage, size_bytes};
 use resources::resource::stable_id::{VolumeKey, reservation_id};
 use resources::resource::stack::Stack;
 use resources::resource::{DiskSourceKind, Resource};

@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use agent_protocol::transfer::MoveId;
 use http::HeaderMap;
 use parking_lot::Mutex;
 use proto::convert::agent::SESSION_TOKEN;
 use proto::holdfast::agent::secret_service_server::SecretService;
 use proto::holdfast::agent::secrets_request::Consumer;
 use proto::holdfast::agent::{SecretsRequest, SecretsResponse};
-use resources::cluster::transfer::MoveId;
 use resources::types::id::{AgentId, FrameworkId, TaskId};
 use sha2::{Digest as _, Sha256};
 use tonic::{Request, Response, Status};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use resources::cluster::usage::size_bytes;
+use agent_protocol::usage::size_bytes;
 use resources::operation::Operation;
 use resources::resource::stable_id::reservation_id;
 use resources::resource::stack::Stack;

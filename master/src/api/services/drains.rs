@@ -18,14 +18,14 @@ use crate::api::request::options::{Options, RunMode};
 use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::admin::{self, agent_not_found};
 use crate::auth::{Action, Forbidden, Viewer};
+use crate::jobs::targets::Planner;
 use crate::leader::{Consistency, View};
-use crate::moves::targets::Planner;
 use crate::state::command::level;
 use crate::state::command::moves::{
     CopyOptions, DrainAction, DrainRequest, MoveCommand, MoveRequest,
 };
 use crate::state::command::service::Disruption;
-use crate::state::moves::drains::{DrainJob, DrainPhase, DrainStep};
+use crate::state::jobs::drains::{DrainJob, DrainPhase, DrainStep};
 use crate::state::services::holdings::owner;
 use crate::state::{self, Activation, Agent, CommandKind, Moment, Rejection, State};
 

@@ -7,26 +7,22 @@
 //! - `execute.rs`: executes operations and transactions
 //! - `rules.rs`: executes cluster-wide rules
 //! - `admin.rs`: executes administrative commands
-//! - `drills.rs`: the lease and the faults of a live drill
 //! - `dry_run.rs`: responses to `?dry_run=true`
-//! - `join/`: join tokens, and the certificates of joined agents
 //! - `freezes.rs`: counts the freeze of an export against the disruption budget
 //! - `volume_tickets.rs`: authorizes and audits exports and imports
 
 pub(super) mod admin;
 pub(super) mod admission;
 pub(super) mod disk_full;
-pub(super) mod drills;
 pub(super) mod dry_run;
 pub(super) mod execute;
 pub(super) mod force_destroy;
 mod freezes;
-pub(super) mod join;
 pub(super) mod rules;
 pub(super) mod volume_tickets;
 
+use agent_protocol::transfer::Secret;
 use raft::adapter::runtime::random;
-use resources::cluster::transfer::Secret;
 
 /// Returns the secret with which the two agents of a new move authenticate its copy.
 pub(super) fn fresh_secret() -> Secret {

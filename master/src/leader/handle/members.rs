@@ -3,8 +3,8 @@
 
 use std::io;
 
+use agent_protocol::account::Accounts;
 use raft::{AuditRange, EncodedAuditEntry, Member, MemberChange, MembershipError, ProposeError};
-use resources::cluster::account::Accounts;
 use resources::types::id::{AgentId, CheckpointId, LogIndex, Principal};
 use resources::types::shared_str::SharedStr;
 use tokio::sync::watch;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use agent_protocol::usage::UsageReport;
 use raft::ProposeError;
-use resources::cluster::usage::UsageReport;
 use resources::types::id::AgentId;
 
 use super::Handle;

@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use agent_protocol::message::{Fence, MasterMessage};
 use futures::channel::mpsc;
-use resources::cluster::message::{Fence, MasterMessage};
 use resources::operation::Operation;
 use tokio::time::Instant;
 
@@ -118,8 +118,8 @@ fn is_groupable(message: &MasterMessage) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use agent_protocol::message::Order;
     use futures::StreamExt as _;
-    use resources::cluster::message::Order;
     use resources::types::id::{ClusterId, Incarnation, OperationId, Seq, Term};
 
     use super::*;

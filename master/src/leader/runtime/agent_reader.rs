@@ -5,9 +5,9 @@
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use agent_protocol::message::AgentMessage;
 use futures::stream::{AbortHandle, Abortable, BoxStream, SelectAll, abortable};
 use futures::{Stream, StreamExt as _};
-use resources::cluster::message::AgentMessage;
 use tokio::sync::mpsc;
 
 use super::inbox::Inbox;

@@ -1,9 +1,9 @@
 //! Defines the messages to the loop, and converts its input into events: those messages, finished
 //! jobs, closed streams and applied entries.
 
+use agent_protocol::message::AgentMessage;
 use futures::channel::mpsc::Sender;
 use raft::AppliedBatch;
-use resources::cluster::message::AgentMessage;
 use resources::operation::Operation;
 use resources::types::id::{OfferId, OperationId, Principal, StreamId, Term};
 use tokio::sync::oneshot;

@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use resources::cluster::message::Fence;
+use agent_protocol::message::Fence;
 use resources::types::id::Term;
 use resources::types::time::Timestamp;
 use tokio::time::Instant;

@@ -7,10 +7,10 @@ mod schedulers;
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use agent_protocol::message::{AgentInfo, AgentMessage, MasterMessage, Order, Registration};
 use futures::StreamExt as _;
 use futures::channel::mpsc::Receiver;
 use raft::{Node, NodeConfig};
-use resources::cluster::message::{AgentInfo, AgentMessage, MasterMessage, Order, Registration};
 use resources::operation::Operation;
 use resources::resource::value::{Scalar, Value};
 use resources::resource::{Labels, Reservation, ReservationKind, Resource};

@@ -6,13 +6,13 @@ pub(crate) mod calls;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use agent_protocol::message::{AgentInfo, AgentMessage, MasterMessage, Registration};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use clap::Parser;
 use master::config::{Config, Flags};
 use proto::convert::agent::master_from_wire;
 use proto::holdfast::agent::agent_service_client::AgentServiceClient;
-use resources::cluster::message::{AgentInfo, AgentMessage, MasterMessage, Registration};
 use resources::types::id::{AgentId, CheckpointId, Seq};
 use resources::types::role::Role;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Converts between `holdfast/agent.proto` and `resources::cluster::message`. Resources use the
+//! Converts between `holdfast/agent.proto` and `agent_protocol::message`. Resources use the
 //! post-refinement format. `tasks.rs` covers the messages about tasks, `transfers.rs` those about
 //! moves, and `usage.rs` the usage of volumes.
 
@@ -9,11 +9,11 @@ mod usage;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use resources::cluster::capability::Features;
-use resources::cluster::message::{
+use agent_protocol::message::{
     AgentInfo, AgentMessage, Fence, MasterMessage, Order, OrderResult, Outcome, Registration, Retry,
 };
-use resources::cluster::transfer::Scheme;
+use agent_protocol::transfer::Scheme;
+use resources::cluster::capability::Features;
 use resources::format::wire::Format;
 use resources::operation::Operation;
 use resources::types::id::{

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use resources::cluster::message::{ExecutorExit, Instruction, StopNotice, StopReason};
+use agent_protocol::message::{ExecutorExit, Instruction, StopNotice, StopReason};
 use resources::format::wire::Format;
 use resources::operation::Operation;
 use resources::task::{ExecutorInfo, ExecutorName, Launch, StatusUpdate, TaskInfo, TaskReport};

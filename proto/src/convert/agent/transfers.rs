@@ -1,6 +1,6 @@
 //! Converts the messages about the transfers of moves and about backups.
 
-use resources::cluster::transfer::{
+use agent_protocol::transfer::{
     MoveId, Scheme, Secret, Source, Transfer, TransferReport, TransferStatus,
 };
 use resources::format::wire::Format;

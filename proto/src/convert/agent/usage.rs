@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use resources::cluster::usage::{
+use agent_protocol::usage::{
     Enforcement, HostCondition, Measurements, REPORTED_DISKS_MAX, REPORTED_TASKS_MAX,
     REPORTED_VOLUMES_MAX, TaskUsage, UsageReport, VolumeUsage,
 };

@@ -2,7 +2,7 @@
 
 use std::iter;
 
-use resources::cluster::message::AgentInfo;
+use agent_protocol::message::AgentInfo;
 use resources::format::wire::Format;
 use resources::resource::Resource;
 use resources::set::Resources;

@@ -1,6 +1,6 @@
 //! `service events`, and the table of the instances' usage.
 
-use resources::cluster::usage::MEGABYTE;
+use agent_protocol::usage::MEGABYTE;
 use schema::{InstanceUsage, routes};
 use serde_json::{Value, json};
 

@@ -17,7 +17,7 @@ use std::io::Write as _;
 use std::sync::mpsc::Sender;
 use std::time::Instant;
 
-use resources::cluster::message::StopNotice;
+use agent_protocol::message::StopNotice;
 use resources::task::TaskState;
 
 use self::sidecars::Sidecar;

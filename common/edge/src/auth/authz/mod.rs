@@ -16,9 +16,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
+use agent_protocol::account::Rights;
+use agent_protocol::message::Registration;
 use arc_swap::ArcSwapOption;
-use resources::cluster::account::Rights;
-use resources::cluster::message::Registration;
 use resources::operation::Operation;
 use resources::resource::{Resource, reservation_ancestor};
 use resources::types::id::Principal;

@@ -1,7 +1,7 @@
 //! The actions of the principals that are created at run time. A team is denied every action that
 //! is not listed here. That includes imports, because an archive can hold set-user-id programs.
 
-use resources::cluster::account::Rights;
+use agent_protocol::account::Rights;
 use resources::types::role::Role;
 
 use crate::auth::user::UserSpec;
@@ -72,7 +72,7 @@ pub(super) fn allow(
 mod tests {
     use std::sync::Arc;
 
-    use resources::cluster::account::{Account, Accounts};
+    use agent_protocol::account::{Account, Accounts};
     use resources::types::id::Principal;
 
     use super::*;

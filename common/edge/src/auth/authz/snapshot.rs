@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use agent_protocol::account::Accounts;
 use arc_swap::ArcSwapOption;
-use resources::cluster::account::Accounts;
 
 use super::{Acls, Authorizer};
 use crate::auth::{Credentials, Principals};

@@ -1,6 +1,6 @@
 //! Tests of the permissions that operations and registrations need.
 
-use resources::cluster::message::AgentInfo;
+use agent_protocol::message::AgentInfo;
 use resources::format::parse;
 use resources::format::wire::ResourceForm;
 use resources::types::id::{CheckpointId, Seq};

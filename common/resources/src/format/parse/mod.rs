@@ -14,7 +14,7 @@ use std::time::Duration;
 use forms::resource::{self as form, ValueType};
 use thiserror::Error;
 
-use crate::cluster::message::{Attribute, AttributeValue};
+use crate::cluster::attribute::{Attribute, AttributeValue};
 use crate::format::wire::ResourceForm;
 use crate::operation::validate::InvalidResource;
 use crate::resource::Resource;

@@ -7,7 +7,7 @@
 use std::fmt;
 
 use regex::{Regex, RegexBuilder};
-use resources::cluster::message::AttributeValue;
+use resources::cluster::attribute::AttributeValue;
 
 use crate::allocator::types::AgentProfile;
 
@@ -197,7 +197,7 @@ impl Eq for Pattern {}
 
 #[cfg(test)]
 mod tests {
-    use resources::cluster::message::Attribute;
+    use resources::cluster::attribute::Attribute;
     use resources::resource::value::Scalar;
 
     use super::*;

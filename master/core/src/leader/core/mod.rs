@@ -59,8 +59,8 @@ use self::tasks::Tasks;
 use super::types::event::{Action, Event, Origin, Proposal, SessionId, SessionViews, WaiterId};
 use super::types::request::WaitError;
 use super::types::scheduler::{InverseOfferResponse, Offer, SchedulerEvent};
-use crate::moves::Mover;
-use crate::moves::backups::Coordinator;
+use crate::jobs::Mover;
+use crate::jobs::backups::Coordinator;
 use crate::state::State;
 use crate::state::command::{CommandKind, Notice};
 

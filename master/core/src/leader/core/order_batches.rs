@@ -1,6 +1,6 @@
 //! Splits orders into messages that stay well below the size limit of an agent stream.
 
-use resources::cluster::message::{MasterMessage, Order};
+use agent_protocol::message::{MasterMessage, Order};
 use resources::operation::Operation;
 use resources::resource::Resource;
 

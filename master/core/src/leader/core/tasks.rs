@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use resources::cluster::message::{ExecutorExit, Instruction};
+use agent_protocol::message::{ExecutorExit, Instruction};
 use resources::task::{StatusReason, StatusUpdate, TaskState, TaskStatus};
 use resources::types::id::{AgentId, FrameworkId, TaskId, UpdateId};
 use resources::types::time::Timestamp;

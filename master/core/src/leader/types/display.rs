@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use resources::cluster::message::{MasterMessage, Order};
+use agent_protocol::message::{MasterMessage, Order};
 
 use super::event::{Action, Origin, Proposal};
 use super::request::{Mutation, Request};

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use resources::cluster::backup::BackupReport;
+use agent_protocol::backup::BackupReport;
+use agent_protocol::message::{AgentMessage, MasterMessage, Registration};
+use agent_protocol::transfer::{Scheme, TransferReport};
+use agent_protocol::usage::UsageReport;
 use resources::cluster::capability::Features;
-use resources::cluster::message::{AgentMessage, MasterMessage, Registration};
-use resources::cluster::transfer::{Scheme, TransferReport};
-use resources::cluster::usage::UsageReport;
 use resources::containers::trie::Trie;
 use resources::resource::Resource;
 use resources::types::id::{AgentId, FrameworkId, OperationId, Principal, Seq, StreamId, Term};

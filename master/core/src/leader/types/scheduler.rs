@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use agent_protocol::message::AgentInfo;
 use resources::cluster::machine::Unavailability;
-use resources::cluster::message::AgentInfo;
 use resources::set::Resources;
 use resources::task::ExecutorName;
 use resources::task::framework::FrameworkInfo;

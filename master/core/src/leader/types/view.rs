@@ -5,10 +5,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use resources::cluster::backup::BackupReport;
+use agent_protocol::backup::BackupReport;
+use agent_protocol::transfer::Scheme;
+use agent_protocol::usage::{UsageReport, VolumeUsage, size_bytes};
 use resources::cluster::capability::Features;
-use resources::cluster::transfer::Scheme;
-use resources::cluster::usage::{UsageReport, VolumeUsage, size_bytes};
 use resources::containers::trie::Trie;
 use resources::resource::Resource;
 use resources::resource::stable_id::VolumeKey;
@@ -18,7 +18,7 @@ use thiserror::Error;
 
 use crate::leader::types::event::SessionView;
 use crate::state::command::backup::Unusable;
-use crate::state::moves::backups::Job;
+use crate::state::jobs::backups::Job;
 use crate::state::services::Service;
 use crate::state::services::budget::Budget;
 use crate::state::services::holdings::Holdings;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use resources::cluster::message::Instruction;
+use agent_protocol::message::Instruction;
 use resources::task::kill_policy::grace_period;
 use resources::types::id::AgentId;
 

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use resources::cluster::message::Registration;
+use agent_protocol::message::Registration;
 use resources::types::id::{AgentId, CheckpointId, Principal, Seq};
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};

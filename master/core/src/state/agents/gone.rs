@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use resources::cluster::message::AgentInfo;
+use agent_protocol::message::AgentInfo;
 use resources::set::Resources;
 use resources::types::id::{AgentId, CheckpointId};
 use resources::types::time::Timestamp;

@@ -5,7 +5,7 @@
 //! example after a restore from an earlier backup, the agent is therefore ahead of the log, and an
 //! operator can reconcile it like any other.
 
-use resources::cluster::message::Registration;
+use agent_protocol::message::Registration;
 use resources::operation::conversion::apply_imported;
 use resources::types::id::AgentId;
 

@@ -31,7 +31,7 @@ pub mod usage;
 use std::fmt;
 use std::sync::Arc;
 
-use resources::cluster::message::{AgentInfo, Order, Registration};
+use agent_protocol::message::{AgentInfo, Order, Registration};
 use resources::containers::persistent::{PersistentMap, Shared};
 use resources::containers::trie::Trie;
 use resources::resource::Resource;

@@ -5,10 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use agent_protocol::message::{AgentInfo, Instruction};
 use resources::cluster::machine::{
     MachineId, Unavailability, Window, check_machines, check_schedule,
 };
-use resources::cluster::message::{AgentInfo, Instruction};
 use resources::task::{StatusReason, TaskState};
 use resources::types::id::AgentId;
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use resources::cluster::account::{ACCOUNTS_MAX, Account, Accounts, Rights};
+use agent_protocol::account::{ACCOUNTS_MAX, Account, Accounts, Rights};
 use resources::types::id::Principal;
 
 use crate::state::command::Effect;

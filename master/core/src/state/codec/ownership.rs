@@ -4,7 +4,7 @@
 use std::iter;
 use std::sync::Arc;
 
-use resources::cluster::transfer::MoveId;
+use agent_protocol::transfer::MoveId;
 use resources::resource::Resource;
 use resources::resource::stack::Stack;
 use resources::set::Resources;

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use agent_protocol::message::Instruction;
 use resources::cluster::machine::MachineId;
-use resources::cluster::message::Instruction;
 use resources::resource::Resource;
 use resources::types::id::{
     AgentId, CheckpointId, ClusterId, FrameworkId, MasterId, OperationId, Seq, Term,

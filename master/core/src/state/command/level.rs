@@ -77,3 +77,5 @@ pub const MESSAGE_CODES: u32 = DISRUPTION_BUDGET;
 pub const SECRETS: u32 = DISRUPTION_BUDGET;
 /// A backup keeps its own time if an earlier one is dated later.
 pub const BACKUP_TIMES: u32 = 15;
+/// Stamped copies of volumes, and one job that replaces them.
+pub const COPY_STATES: u32 = BACKUP_TIMES;

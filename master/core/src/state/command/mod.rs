@@ -34,8 +34,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
+use agent_protocol::message::{ExecutorExit, Registration};
 use resources::cluster::members::MemberChange;
-use resources::cluster::message::{ExecutorExit, Registration};
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::task::StatusUpdate;

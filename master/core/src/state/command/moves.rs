@@ -1,9 +1,9 @@
-//! The commands of moves and drains. `state/moves/` applies them.
+//! The commands of moves and drains. `state/jobs/` applies them.
 
 use std::fmt;
 use std::time::Duration;
 
-use resources::cluster::transfer::{MoveId, Scheme, Secret};
+use agent_protocol::transfer::{MoveId, Scheme, Secret};
 use resources::resource::Label;
 use resources::types::id::{AgentId, VolumeId};
 use resources::types::role::Role;

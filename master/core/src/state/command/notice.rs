@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use resources::cluster::message::ExecutorExit;
+use agent_protocol::message::ExecutorExit;
 use resources::resource::Resource;
 use resources::task::TaskStatus;
 use resources::types::id::{AgentId, OperationId, UpdateId};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use resources::cluster::transfer::MoveId;
+use agent_protocol::transfer::MoveId;
 use resources::resource::Resource;
 use resources::types::id::{AgentId, FrameworkId, OperationId};
 use serde::{Deserialize, Serialize};

@@ -9,9 +9,9 @@ use crate::state::command::service::{
     ServiceAction, ServiceChange, ServiceCommand, ServiceOutcome,
 };
 use crate::state::command::{Change, Code, Command, CommandKind, Effect, Message, Response};
-use crate::state::moves::backups::{Job, JobKind, JobPhase};
-use crate::state::moves::drains::DrainPhase;
-use crate::state::moves::{Move, Phase};
+use crate::state::jobs::backups::{Job, JobKind, JobPhase};
+use crate::state::jobs::drains::DrainPhase;
+use crate::state::jobs::{Move, Phase};
 use crate::state::{Moment, State};
 
 impl State {

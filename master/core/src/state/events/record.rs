@@ -1,13 +1,13 @@
 //! The stored form of an event. Its sentence is written when it is displayed.
 
-use resources::cluster::transfer::MoveId;
+use agent_protocol::transfer::MoveId;
 use resources::types::id::{AgentId, Principal, TaskId};
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::state::command::Message;
 use crate::state::command::backup::{JobError, JobId};
-use crate::state::moves::backups::JobKind;
+use crate::state::jobs::backups::JobKind;
 use crate::state::services::cycle::StartReason;
 use crate::state::values::encoded_bytes;
 

@@ -15,8 +15,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use agent_protocol::message::Instruction;
 use resources::cluster::capability::FrameworkCapability;
-use resources::cluster::message::Instruction;
 use resources::containers::persistent::PersistentMap;
 use resources::containers::trie::Trie;
 use resources::task::TaskState;

@@ -1,7 +1,7 @@
 //! An agent's first registration with restored masters, and its reconciliation.
 
-use resources::cluster::message::Registration;
-use resources::cluster::transfer::MoveId;
+use agent_protocol::message::Registration;
+use agent_protocol::transfer::MoveId;
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::types::id::{AgentId, Seq};
@@ -10,7 +10,7 @@ use super::RestorePhase;
 use crate::state::agents::reconcile::{Choice, unknown_processes};
 use crate::state::command::{Code, Effect, level};
 use crate::state::frameworks::tasks::{Process, Stopping};
-use crate::state::moves::Phase;
+use crate::state::jobs::Phase;
 use crate::state::reservations::ownership::holds::{AgentHold, Stage};
 use crate::state::reservations::ownership::locks::LockKind;
 use crate::state::reservations::safeguards::volume_name;

@@ -7,7 +7,7 @@ use resources::set::Resources;
 use resources::types::id::AgentId;
 use resources::types::role::Role;
 
-use crate::state::moves::Phase;
+use crate::state::jobs::Phase;
 use crate::state::reservations::safeguards::{SafeguardKind, VolumeName, volume_name};
 use crate::state::services::Discarded;
 use crate::state::services::holdings::{Owner, Part, owner};

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use resources::cluster::message::{Instruction, StopNotice, StopReason};
+use agent_protocol::message::{Instruction, StopNotice, StopReason};
 use resources::task::TaskState;
 use resources::types::id::LogIndex;
 use resources::types::time::Timestamp;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use resources::cluster::message::AttributeValue;
+use resources::cluster::attribute::AttributeValue;
 use resources::resource::{DiskSourceKind, Resource};
 
 use super::Service;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use resources::cluster::account::Rights;
+use agent_protocol::account::Rights;
 use resources::types::id::Principal;
 use resources::types::role::Role;
 use serde::{Deserialize, Serialize};

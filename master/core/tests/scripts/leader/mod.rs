@@ -32,7 +32,7 @@ mod scheduler_calls;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use resources::cluster::message::{AgentMessage, ExecutorExit};
+use agent_protocol::message::{AgentMessage, ExecutorExit};
 use resources::task::{ExecutorName, StatusUpdate};
 use resources::types::id::{AgentId, ClusterId, LogIndex, MasterId, OperationId, Seq, Term};
 use resources::types::time::Timestamp;

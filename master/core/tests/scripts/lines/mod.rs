@@ -41,10 +41,10 @@ pub(crate) mod schedulers;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use agent_protocol::message::{AgentInfo, Domain, Fence, OrderResult, Outcome, Registration};
+use agent_protocol::transfer::Scheme;
 use resources::cluster::machine::{MachineId, Unavailability, Window};
-use resources::cluster::message::{AgentInfo, Domain, Fence, OrderResult, Outcome, Registration};
 use resources::cluster::quota::{Quota, QuotaConfig};
-use resources::cluster::transfer::Scheme;
 use resources::operation::Operation;
 use resources::resource::quantity::{Limits, Quantities};
 use resources::set::Resources;

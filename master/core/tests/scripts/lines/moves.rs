@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use resources::cluster::transfer::{MoveId, Scheme, Secret};
+use agent_protocol::transfer::{MoveId, Scheme, Secret};
 use resources::resource::Label;
 use resources::types::id::{AgentId, VolumeId};
 use resources::types::role::Role;

@@ -20,7 +20,7 @@
 
 use std::time::Duration;
 
-use resources::cluster::message::ExecutorExit;
+use agent_protocol::message::ExecutorExit;
 use resources::task::framework::FrameworkInfo;
 use resources::task::{
     ExecutorInfo, ExecutorName, StatusReason, StatusSource, StatusUpdate, TaskInfo, TaskReport,

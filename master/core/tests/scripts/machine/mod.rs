@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use proptest_state_machine::{StateMachineTest, prop_state_machine};
 
-use resources::cluster::message::{OrderResult, Outcome};
+use agent_protocol::message::{OrderResult, Outcome};
 use resources::set::Resources;
 use resources::task::{TaskReport, TaskState};
 use resources::types::id::{AgentId, LogIndex, OperationId, Seq, TaskId};

@@ -1,8 +1,8 @@
 //! The endpoints of principals. They are for administrators: the callers who may replace the ACLs,
 //! and so could give anyone any right already.
 
+use agent_protocol::account::{Account, Rights, check_name};
 use axum::response::Response;
-use resources::cluster::account::{Account, Rights, check_name};
 use resources::types::id::Principal;
 use schema::{CreatePrincipal, PrincipalAccess, PrincipalState, PrincipalStatus, RotatePrincipal};
 use serde::de::DeserializeOwned;

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use agent_protocol::message::Registration;
 use http::StatusCode;
-use resources::cluster::message::Registration;
 use resources::types::id::{CheckpointId, Principal};
 use tonic::Status;
 
+use crate::api::join::issuer;
 use crate::api::request::ClientCertified;
 use crate::api::request::audit_buffer::AuditBuffer;
-use crate::api::write::join::issuer;
 use crate::auth::{Authenticator, Authorizer};
 use crate::config::{Config, Identities};
 use crate::leader::Handle;

@@ -8,6 +8,7 @@ use std::convert::Infallible;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use agent_protocol::message::MasterMessage;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures::channel::mpsc;
 use futures::{FutureExt as _, StreamExt as _};
@@ -15,7 +16,6 @@ use http::HeaderMap;
 use hyper::body::{Body, Frame};
 use prost::Message;
 use proto::convert::agent::master_to_wire;
-use resources::cluster::message::MasterMessage;
 use thiserror::Error;
 use tokio::sync::oneshot;
 use tonic::Status;
@@ -161,11 +161,11 @@ fn append(message: &impl Message, out: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
+    use agent_protocol::message::Fence;
     use http_body_util::{BodyExt as _, Full};
     use proptest::collection::vec;
     use proptest::prelude::*;
     use proto::holdfast::agent::MasterEnvelope;
-    use resources::cluster::message::Fence;
     use resources::types::id::{ClusterId, Incarnation, Seq, Term};
     use tonic::codec::Codec as _;
     use tonic::{Code, Streaming};

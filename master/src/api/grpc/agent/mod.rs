@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use agent_protocol::message::AgentMessage;
 use axum::body::Body;
 use bytes::Bytes;
 use futures::Stream;
@@ -25,7 +26,6 @@ use hyper::body::{Body as _, Incoming};
 use proto::convert::agent::{ACCEPTS_USAGE, MASTER_HOSTNAME, TERM};
 use proto::holdfast::agent::AgentEnvelope;
 use proto::holdfast::agent::agent_service_server::SERVICE_NAME;
-use resources::cluster::message::AgentMessage;
 use resources::types::id::{Principal, Term};
 use tokio::sync::oneshot;
 use tokio::time::timeout;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proto::convert::domain;
-use resources::cluster::message::{Attribute, AttributeValue};
+use resources::cluster::attribute::{Attribute, AttributeValue};
 use resources::format::wire::ResourceForm;
 use resources::set::Resources;
 use resources::types::id::AgentId;

@@ -1,6 +1,6 @@
 //! Tests the status, text, headers and JSON form of every error.
 
-use resources::cluster::message::Retry;
+use agent_protocol::message::Retry;
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::types::id::{LogIndex, Principal, Seq, VolumeId};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use agent_protocol::message::{AgentInfo, ExecutorExit};
 use proto::convert::framework;
-use resources::cluster::message::{AgentInfo, ExecutorExit};
 use resources::format::parse;
 use resources::task::{ExecutorName, StatusReason, StatusSource, TaskState, TaskStatus};
 use resources::types::id::{FrameworkId, OfferId, OperationId, TaskId, UpdateId};

@@ -1,12 +1,12 @@
-//! The leader's steps in drains. The job itself is in `state/moves/drains.rs`.
+//! The leader's steps in drains. The job itself is in `state/jobs/drains.rs`.
 
 use crate::api::app::App;
 use crate::api::write::fresh_secret;
+use crate::jobs::targets::Planner;
 use crate::leader::{Request, View};
-use crate::moves::targets::Planner;
 use crate::state::CommandKind;
 use crate::state::command::moves::{DrainAction, MoveCommand, MoveRequest};
-use crate::state::moves::drains::{DrainPhase, DrainStep};
+use crate::state::jobs::drains::{DrainPhase, DrainStep};
 
 /// Proposes the steps of drains that are due. One that is lost or refused is due again next time.
 pub(super) async fn advance(app: &App, view: &View) {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use resources::cluster::transfer::MoveId;
+use agent_protocol::transfer::MoveId;
 use resources::types::id::AgentId;
 use resources::types::role::Role;
 use resources::types::truncate;

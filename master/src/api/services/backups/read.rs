@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use agent_protocol::backup::WorkStatus;
+use agent_protocol::transfer::MoveId;
 use axum::response::Response;
-use resources::cluster::backup::WorkStatus;
-use resources::cluster::transfer::MoveId;
 use schema::{BackupJob, BackupJobState, filters};
 
 use crate::api::app::App;
@@ -16,7 +16,7 @@ use crate::diagnostics;
 use crate::leader::{Leadership, View};
 use crate::state::State;
 use crate::state::command::service::Disruption;
-use crate::state::moves::backups::{Backup, Job, JobKind, JobPhase};
+use crate::state::jobs::backups::{Backup, Job, JobKind, JobPhase};
 
 /// Handles `GET /api/v1/backups`.
 pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Response, ApiError> {

@@ -25,7 +25,7 @@ use crate::diagnostics;
 use crate::leader::{Consistency, View};
 use crate::state::command::backup::{BackupCommand, DataSource, JobAction, JobId, JobRequest};
 use crate::state::command::{CommandKind, level};
-use crate::state::moves::backups::{Job, JobKind};
+use crate::state::jobs::backups::{Job, JobKind};
 use crate::state::services::holdings::owner;
 use crate::state::{self, Moment, State};
 
@@ -220,7 +220,7 @@ mod tests {
         let wanted = JobRequest {
             service: "db".to_owned(),
             role: Role::star(),
-            action: JobAction::Verify(resources::cluster::transfer::MoveId(1)),
+            action: JobAction::Verify(agent_protocol::transfer::MoveId(1)),
             unusable: [(AgentId::parse("S0").unwrap(), Unusable::Disconnected)].into(),
         };
         for (seconds, has_registered, is_needed, waits) in [

@@ -1,6 +1,6 @@
 //! Handles agent messages and changes in agents' sessions.
 
-use resources::cluster::message::AgentMessage;
+use agent_protocol::message::AgentMessage;
 use resources::task::StatusUpdate;
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;

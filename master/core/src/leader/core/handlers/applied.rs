@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use resources::cluster::message::{Instruction, Order};
+use agent_protocol::message::{Instruction, Order};
 use resources::types::id::{AgentId, FrameworkId, OperationId};
 use resources::types::time::Timestamp;
 

@@ -1,15 +1,15 @@
-//! Connects the pure cores of moves and backups (`crate::moves`) to the sessions and the log.
+//! Connects the pure cores of moves and backups (`crate::jobs`) to the sessions and the log.
 
-use resources::cluster::backup::BackupReport;
+use agent_protocol::backup::BackupReport;
+use agent_protocol::transfer::TransferReport;
 use resources::cluster::capability::Features;
-use resources::cluster::transfer::TransferReport;
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
 
+use crate::jobs::{Connection, Output, backups};
 use crate::leader::core::Core;
 use crate::leader::core::frameworks::propose;
 use crate::leader::types::event::{Action, Origin};
-use crate::moves::{Connection, Output, backups};
 use crate::state::{CommandKind, State};
 
 impl Core {

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use resources::cluster::message::Instruction;
+use agent_protocol::message::Instruction;
 use resources::task::ExecutorName;
 use resources::types::id::{AgentId, FrameworkId, OperationId, TaskId, UpdateId};
 use resources::types::role::Role;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use resources::cluster::message::{AgentInfo, Registration};
+use agent_protocol::message::{AgentInfo, Registration};
 use resources::format::parse::resources_text;
 use resources::task::framework::FrameworkInfo;
 use resources::types::id::{CheckpointId, LogIndex, Seq};

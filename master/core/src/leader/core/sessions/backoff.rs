@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use resources::cluster::message::{MasterMessage, Retry};
+use agent_protocol::message::{MasterMessage, Retry};
 use resources::types::time::Timestamp;
 
 use crate::state::command::rejection::RegistrationRefusal;

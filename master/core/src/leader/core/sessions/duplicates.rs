@@ -9,9 +9,9 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use agent_protocol::message::{AgentInfo, MasterMessage, Registration};
+use agent_protocol::transfer::Scheme;
 use resources::cluster::capability::Features;
-use resources::cluster::message::{AgentInfo, MasterMessage, Registration};
-use resources::cluster::transfer::Scheme;
 use resources::types::id::{AgentId, CheckpointId, Seq};
 use resources::types::shared_str::SharedStr;
 use resources::types::time::Timestamp;

@@ -15,9 +15,9 @@ mod reports;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use resources::cluster::backup::{BackupReport, BackupWork};
-use resources::cluster::message::{AgentMessage, ExecutorExit, Instruction, MasterMessage, Order};
-use resources::cluster::transfer::{Transfer, TransferReport};
+use agent_protocol::backup::{BackupReport, BackupWork};
+use agent_protocol::message::{AgentMessage, ExecutorExit, Instruction, MasterMessage, Order};
+use agent_protocol::transfer::{Transfer, TransferReport};
 use resources::containers::trie::Trie;
 use resources::task::{ExecutorName, StatusUpdate};
 use resources::types::id::{AgentId, CheckpointId, Principal, Seq};

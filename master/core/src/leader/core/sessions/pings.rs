@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use resources::cluster::message::MasterMessage;
+use agent_protocol::message::MasterMessage;
 use resources::types::time::Timestamp;
 
 use super::{LiveSession, Sessions};
@@ -79,7 +79,7 @@ impl Sessions {
 mod tests {
     use std::collections::BTreeMap;
 
-    use resources::cluster::message::AgentMessage;
+    use agent_protocol::message::AgentMessage;
     use resources::types::id::{AgentId, Seq};
 
     use super::*;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use resources::cluster::message::{Fence, Instruction, MasterMessage, Order, Registration};
+use agent_protocol::message::{Fence, Instruction, MasterMessage, Order, Registration};
 use resources::operation::Operation;
 use resources::types::id::{AgentId, Seq, Term};
 use resources::types::time::Timestamp;

@@ -1,6 +1,6 @@
 //! Updates tasks when their agent becomes unreachable, returns or is removed.
 
-use resources::cluster::message::Registration;
+use agent_protocol::message::Registration;
 use resources::task::{ExecutorName, StatusReason, TaskState, TaskStatus};
 use resources::types::id::{AgentId, FrameworkId, TaskId};
 use std::collections::BTreeMap;

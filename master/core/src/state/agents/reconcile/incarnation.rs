@@ -2,7 +2,7 @@
 //! cluster, with a higher number, so an agent from an earlier one is expected to be ahead. Within
 //! one incarnation it can only be ahead if the masters have lost entries.
 
-use resources::cluster::message::Registration;
+use agent_protocol::message::Registration;
 use resources::types::id::{AgentId, Incarnation, Seq};
 
 use super::DiskState;

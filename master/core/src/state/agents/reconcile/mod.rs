@@ -47,7 +47,7 @@ mod running;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use resources::cluster::message::{AgentInfo, Outcome, Registration};
+use agent_protocol::message::{AgentInfo, Outcome, Registration};
 use resources::operation::conversion::apply_checkpointed;
 use resources::set::{Resources, digest};
 use resources::types::id::{AgentId, LogIndex, Seq};

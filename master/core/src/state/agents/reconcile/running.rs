@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use resources::cluster::message::{Instruction, Registration};
+use agent_protocol::message::{Instruction, Registration};
 use resources::task::{ExecutorName, StatusReason, TaskState};
 use resources::types::id::{AgentId, FrameworkId, Seq, TaskId};
 

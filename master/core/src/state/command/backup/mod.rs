@@ -1,4 +1,4 @@
-//! The commands of the jobs that write and read backups. `state/moves/backups/` applies them.
+//! The commands of the jobs that write and read backups. `state/jobs/backups/` applies them.
 //!
 //! - `error.rs`: the reasons for which a job is refused or fails
 
@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use resources::cluster::backup::{Repository, Snapshot};
-use resources::cluster::transfer::MoveId;
+use agent_protocol::backup::{Repository, Snapshot};
+use agent_protocol::transfer::MoveId;
 use resources::types::id::AgentId;
 use resources::types::role::Role;
 use serde::{Deserialize, Serialize};

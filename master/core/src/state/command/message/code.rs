@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use agent_protocol::transfer::MoveId;
 use resources::cluster::machine::{InvalidSchedule, MachineId};
 use resources::cluster::quota::{InvalidQuota, Quota};
-use resources::cluster::transfer::MoveId;
 use resources::cluster::weight::Weight;
 use resources::operation::conversion::{CheckpointMismatch, ConversionError};
 use resources::operation::validate::InvalidOperation;

@@ -4,7 +4,7 @@ mod task;
 
 use std::fmt;
 
-use resources::cluster::message::Order;
+use agent_protocol::message::Order;
 use resources::operation::Operation;
 use resources::resource::stable_id::operation_uuid;
 use resources::types::id::{AgentId, FrameworkId, LogIndex, OperationId, Principal, Seq};

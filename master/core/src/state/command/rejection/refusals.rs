@@ -1,8 +1,8 @@
 //! Detailed reasons for rejecting framework calls, quota and maintenance updates, activation
 //! changes and agent registrations.
 
+use agent_protocol::message::Retry;
 use resources::cluster::machine::MachineId;
-use resources::cluster::message::Retry;
 use resources::resource::Resource;
 use resources::resource::value::Scalar;
 use resources::types::id::{AgentId, ClusterId, Seq};

@@ -11,7 +11,7 @@
 
 use std::sync::Arc;
 
-use resources::cluster::message::Instruction;
+use agent_protocol::message::Instruction;
 use resources::resource::Resource;
 use resources::task::kill_policy::is_default_executor;
 use resources::task::{ExecutorName, Launch};

@@ -5,7 +5,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use resources::cluster::message::Instruction;
+use agent_protocol::message::Instruction;
 use resources::containers::trie::{Trie, TrieKey};
 use resources::resource::Resource;
 use resources::set::Resources;

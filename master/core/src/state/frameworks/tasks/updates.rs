@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use resources::cluster::message::{ExecutorExit, Instruction};
+use agent_protocol::message::{ExecutorExit, Instruction};
 use resources::operation::Operation;
 use resources::task::StatusUpdate;
 use resources::types::id::{AgentId, FrameworkId, TaskId, UpdateId};

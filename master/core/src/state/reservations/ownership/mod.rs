@@ -16,7 +16,7 @@ mod reclaim;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use resources::cluster::transfer::MoveId;
+use agent_protocol::transfer::MoveId;
 use resources::containers::persistent::PersistentMap;
 use resources::operation::Operation;
 use resources::resource::stack::Stack;

@@ -5,7 +5,7 @@ pub(crate) mod frameworks;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use resources::cluster::message::{AgentInfo, Registration};
+use agent_protocol::message::{AgentInfo, Registration};
 use resources::containers::trie::Trie;
 use resources::format::parse;
 use resources::operation::Operation;

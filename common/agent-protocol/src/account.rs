@@ -1,0 +1,123 @@
+//! The principals that are created at run time. The masters replicate them, and agents keep a copy.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use resources::types::id::Principal;
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of accounts, and of revoked secrets that are remembered.
+pub const ACCOUNTS_MAX: usize = 1_000;
+const NAME_BYTES_MAX: usize = 63;
+
+/// Checks the name of a new principal. The names of agents contain `@`, so none can be taken.
+///
+/// # Errors
+/// Returns the rule for names.
+pub fn check_name(name: &str) -> Result<(), String> {
+    let is_valid = name.len() <= NAME_BYTES_MAX
+        && name.starts_with(|it: char| it.is_ascii_alphanumeric())
+        && name.chars().all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it));
+    is_valid.then_some(()).ok_or_else(|| {
+        format!(
+            "expected up to {NAME_BYTES_MAX} letters, digits, '-', '_' and '.', starting with a \
+             letter or digit"
+        )
+    })
+}
+
+/// The rights of an account.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Rights {
+    /// Everything.
+    Admin,
+    /// Runs the services of a role, as any user but root.
+    Team(Role),
+    /// Views the services of a role and their logs.
+    ReadOnly(Role),
+    /// Nothing. The account stays, so that a request in flight does not fall back to the ACLs.
+    Deleted,
+}
+
+impl Rights {
+    /// Returns the role to which these rights are confined.
+    #[must_use]
+    pub const fn role(&self) -> Option<&Role> {
+        match self {
+            Self::Team(role) | Self::ReadOnly(role) => Some(role),
+            Self::Admin | Self::Deleted => None,
+        }
+    }
+}
+
+impl fmt::Display for Rights {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Admin => f.write_str("as an administrator"),
+            Self::Team(role) => write!(f, "for role {role}"),
+            Self::ReadOnly(role) => write!(f, "for role {role}, read-only"),
+            Self::Deleted => f.write_str("without rights"),
+        }
+    }
+}
+
+/// One principal.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Account {
+    /// Its rights, which take the place of the ACLs.
+    pub rights: Rights,
+    /// The SHA-256 of its secret in hexadecimal, or `None` after a revocation. Secrets are random,
+    /// so a slow hash would add nothing.
+    pub digest: Option<String>,
+    /// Wall time of the last change.
+    pub updated_at: Timestamp,
+    /// Whether the secret comes from a restored state, which may lack its revocation.
+    pub is_restored: bool,
+}
+
+/// All accounts of a cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Accounts {
+    /// Rises with each change. It follows the wall time, so that restored masters reuse no value.
+    pub version: u64,
+    /// The accounts, including deleted ones.
+    pub by_name: BTreeMap<Principal, Account>,
+    /// The digests of revoked secrets, oldest first.
+    pub revoked: Vec<String>,
+    /// Whether there are restored accounts, and that restore is unfinished.
+    pub is_restore_open: bool,
+}
+
+impl Accounts {
+    /// Returns the accounts that are not deleted.
+    pub fn current(&self) -> impl Iterator<Item = (&Principal, &Account)> {
+        self.by_name.iter().filter(|(_, account)| account.rights != Rights::Deleted)
+    }
+
+    /// Returns an account that is not deleted.
+    #[must_use]
+    pub fn get(&self, name: &Principal) -> Option<&Account> {
+        self.by_name.get(name).filter(|account| account.rights != Rights::Deleted)
+    }
+
+    /// Returns whether the masters refuse an account until the restore is finished. That takes an
+    /// administrator, so those are exempt.
+    #[must_use]
+    pub fn is_suspended(&self, account: &Account) -> bool {
+        self.is_restore_open && account.is_restored && account.rights != Rights::Admin
+    }
+
+    /// Revokes a secret, and returns the principal that had it.
+    pub fn revoke(&mut self, digest: &str) -> Option<Principal> {
+        if !self.revoked.iter().any(|it| it == digest) {
+            self.revoked.push(digest.to_owned());
+            self.revoked.drain(..self.revoked.len().saturating_sub(ACCOUNTS_MAX));
+        }
+        let mut all = self.by_name.iter_mut();
+        let (name, account) = all.find(|(_, it)| it.digest.as_deref() == Some(digest))?;
+        account.digest = None;
+        Some(name.clone())
+    }
+}

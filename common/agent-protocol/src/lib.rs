@@ -1,0 +1,21 @@
+//! The data that masters and agents exchange, as domain types. `proto/` has their wire form. Some
+//! are also stored in the log and in checkpoints, so this crate is pure.
+//!
+//! - `account`: the principals that are created at run time
+//! - `backup`: messages about the backups that agents store and restore
+//! - `message`: messages between master and agent
+//! - `transfer`: messages about the volumes that agents copy for a move
+//! - `usage`: the measured usage of volumes
+#![deny(
+    clippy::disallowed_types,
+    clippy::disallowed_methods,
+    clippy::float_arithmetic,
+    clippy::wildcard_enum_match_arm,
+    clippy::match_wildcard_for_single_variants
+)]
+
+pub mod account;
+pub mod backup;
+pub mod message;
+pub mod transfer;
+pub mod usage;

@@ -1,0 +1,350 @@
+//! The catalogs: the complete backups of each instance. They outlive their services, and only a
+//! backup that is listed here is ever restored or removed.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use agent_protocol::backup::{Repository, Snapshot};
+use resources::containers::persistent::PersistentMap;
+use resources::types::id::FrameworkId;
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::{Job, JobKind};
+use crate::state::State;
+use crate::state::command::backup::{JobError, JobId, Listing};
+use crate::state::services::definition::{BackupPolicy, Definition};
+
+/// Listed backups of one instance. Older ones stay in their repository.
+const INSTANCE_BACKUPS_MAX: usize = 1_000;
+/// Listed backups in the cluster, beyond each instance's newest.
+const BACKUPS_MAX: usize = 100_000;
+/// Catalogs of instances that no longer exist.
+const ORPHANS_MAX: usize = 10_000;
+
+/// A role, a service's name and an index. A service of another role may reuse a name.
+pub(super) type CatalogKey = (Role, String, u32);
+
+/// A complete backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backup {
+    /// The id of the job that stored it, or one that a scan assigned.
+    pub id: JobId,
+    /// The role of its service.
+    pub role: Role,
+    /// The name of its service.
+    pub service: String,
+    /// The index of its instance.
+    pub index: u32,
+    /// The framework of its service, which tells services of the same name apart. Only that
+    /// service's `keep` applies to it. `None` if a scan found it, or if it is the last one
+    /// before a replacement.
+    pub framework_id: Option<FrameworkId>,
+    /// Its repository.
+    pub repository: Repository,
+    /// Its snapshot.
+    pub snapshot: Snapshot,
+    /// The names of its volumes.
+    pub volumes: BTreeSet<String>,
+    /// Wall time of its last verification.
+    pub verified_at: Option<Timestamp>,
+    /// The error of that verification.
+    pub verify_error: Option<JobError>,
+    /// Whether its removal has begun. It is then no longer listed.
+    pub is_expired: bool,
+    /// The job that switched the instance to data that does not descend from this backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub abandoned_by: Option<JobId>,
+    /// The Unix time that places it after the earlier backups of its instance, if its own does not.
+    /// A clock was wrong then, but the masters cannot tell at which backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sorts_at_ms: Option<u64>,
+}
+
+/// The backups and the schedule of one instance.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Catalog {
+    /// The definition at the newest backup. It has the service's name and role.
+    pub definition: Arc<Definition>,
+    /// The instance's index.
+    pub index: u32,
+    /// The last recovery. Later backups go to a new repository, because the lost machine may have
+    /// left locks in the old one, or still be writing to it.
+    pub generation: Option<JobId>,
+    /// The timers of the service that has the instance's name now, or had it last.
+    pub schedule: Option<Schedule>,
+    /// The wall time and error of the last backup, if that failed.
+    pub failure: Option<(Timestamp, JobError)>,
+    /// The error of the last removal of expired backups. The next backup tries again.
+    pub prune_error: Option<JobError>,
+    /// Snapshots of the state store each in a row of its own.
+    #[serde(skip)]
+    pub(super) entries: PersistentMap<JobId, Arc<Backup>>,
+}
+
+/// The cluster times from which the next backup of an instance is computed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Schedule {
+    /// The framework of the service.
+    pub framework_id: FrameworkId,
+    /// The start of the last successful backup, or else of the schedule.
+    pub succeeded_at: Timestamp,
+    /// The end of a later backup that failed or was cancelled.
+    pub failed_at: Option<Timestamp>,
+}
+
+impl BackupPolicy {
+    /// Returns the repository with this path in the policy's target.
+    #[must_use]
+    pub fn repository(&self, path: String) -> Repository {
+        Repository {
+            target: self.to.clone(),
+            path,
+            password: self.password.clone(),
+            access_key: self.access_key.clone(),
+            secret_key: self.secret_key.clone(),
+            region: self.region.clone(),
+        }
+    }
+}
+
+impl Backup {
+    /// Returns the name of its instance.
+    #[must_use]
+    pub fn instance(&self) -> String {
+        format!("{}-{}", self.service, self.index)
+    }
+
+    /// Returns a key that is greater for newer backups of one instance. Ids alone are not, after a
+    /// scan.
+    #[must_use]
+    pub fn recency(&self) -> (u64, JobId) {
+        (self.sorts_at_ms.unwrap_or(self.snapshot.captured_at_ms), self.id)
+    }
+
+    /// Returns its capture time and id, which order the backups of different instances.
+    pub(super) const fn date(&self) -> (u64, JobId) {
+        (self.snapshot.captured_at_ms, self.id)
+    }
+
+    pub(super) fn key(&self) -> CatalogKey {
+        (self.role.clone(), self.service.clone(), self.index)
+    }
+}
+
+impl Catalog {
+    /// Returns the backups that can be restored, by id.
+    pub fn backups(&self) -> impl Iterator<Item = &Arc<Backup>> {
+        self.entries.values().filter(|backup| !backup.is_expired)
+    }
+
+    /// Returns the backup with the latest capture.
+    #[must_use]
+    pub fn newest(&self) -> Option<&Arc<Backup>> {
+        self.backups().max_by_key(|backup| backup.recency())
+    }
+
+    /// Returns the newest backup that the instance's current data descends from.
+    #[must_use]
+    pub fn newest_current(&self) -> Option<&Arc<Backup>> {
+        self.backups().filter(|it| it.abandoned_by.is_none()).max_by_key(|it| it.recency())
+    }
+
+    /// Returns the backups that failed their verification, unless a later one has passed since.
+    pub fn damaged(&self) -> impl Iterator<Item = &Arc<Backup>> {
+        self.backups().filter(|it| it.verify_error.is_some()).filter(|failed| {
+            let mut later = self.backups().filter(|it| it.recency() > failed.recency());
+            !later.any(|it| it.verify_error.is_none() && it.verified_at >= failed.verified_at)
+        })
+    }
+
+    /// Drops the backups that a scanned repository no longer has, such as those that `keep` removed
+    /// after the snapshot that the masters were restored from.
+    fn drop_missing(&mut self, target: &str, listing: &Listing) {
+        let found = &listing.snapshots;
+        let Some((oldest, newest)) = found.first().zip(found.last()) else { return };
+        let start = if listing.is_truncated { oldest.captured_at_ms } else { 0 };
+        // A later backup may have been stored since the repository was listed.
+        let covered = start..newest.captured_at_ms;
+        for backup in self.entries.clone().values() {
+            let is_missing = backup.repository.target == target
+                && backup.repository.path == listing.path
+                && covered.contains(&backup.recency().0)
+                && found.iter().all(|it| it.id != backup.snapshot.id);
+            // A damaged one suspends `keep`, and later ones may still share its data.
+            if is_missing && backup.verify_error.is_none() {
+                self.entries.remove_mut(&backup.id);
+            }
+        }
+    }
+
+    /// Marks the backups of the data that a job's switch gives up.
+    pub(super) fn follow_switch(&mut self, job: &Job) {
+        let source = job.backup.as_ref().filter(|it| it.key() == self.key());
+        for backup in self.entries.clone().values() {
+            let (is_resumed, is_given_up) = if let JobKind::KeepReturned(recovery) = job.kind {
+                // A scan gives new ids to old backups.
+                let is_later = backup.id > recovery && backup.framework_id.is_some();
+                (!is_later && backup.abandoned_by >= Some(recovery), is_later)
+            } else {
+                let is_later = source.is_none_or(|it| it.recency() < backup.recency());
+                (source.is_some_and(|it| it.id == backup.id), is_later)
+            };
+            let by = backup.abandoned_by.or(is_given_up.then_some(job.id)).filter(|_| !is_resumed);
+            if by != backup.abandoned_by {
+                let changed = Backup { abandoned_by: by, ..Backup::clone(backup) };
+                self.entries.insert_mut(backup.id, Arc::new(changed));
+            }
+        }
+    }
+
+    pub(super) fn key(&self) -> CatalogKey {
+        (self.definition.role.clone(), self.definition.name.clone(), self.index)
+    }
+}
+
+impl State {
+    /// Returns all catalogs by role, service and index.
+    pub fn catalogs(&self) -> impl Iterator<Item = &Catalog> {
+        self.moves.backups.catalogs.values()
+    }
+
+    /// Looks up the catalog of an instance.
+    #[must_use]
+    pub fn catalog(&self, role: &Role, service: &str, index: u32) -> Option<&Catalog> {
+        self.moves.backups.catalogs.get(&(role.clone(), service.to_owned(), index))
+    }
+
+    /// Looks up a backup that can be restored. Visits every catalog.
+    #[must_use]
+    pub fn find_backup(&self, id: JobId) -> Option<&Arc<Backup>> {
+        self.catalogs().find_map(|it| it.entries.get(&id)).filter(|it| !it.is_expired)
+    }
+
+    /// Returns the definition that a service had at its newest backup.
+    #[must_use]
+    pub fn backed_up_definition(&self, role: &Role, service: &str) -> Option<&Arc<Definition>> {
+        let is_own = |it: &&Catalog| it.definition.name == service && it.definition.role == *role;
+        let dated = self.catalogs().filter(is_own).filter_map(|it| Some((it.newest()?, it)));
+        dated.max_by_key(|(newest, _)| newest.date()).map(|(_, it)| &it.definition)
+    }
+
+    /// Returns a backup's repository. The service's current secrets open it if they are for the
+    /// same target, since keys may have been replaced.
+    pub(super) fn repository_of(&self, backup: &Backup) -> Repository {
+        let service = self.service(&backup.service).filter(|it| {
+            it.definition.role == backup.role
+                && backup.framework_id.as_ref() == Some(&it.framework_id)
+        });
+        let policy = service.and_then(|it| it.definition.backup.as_ref());
+        match policy.filter(|it| it.to == backup.repository.target) {
+            Some(policy) => policy.repository(backup.repository.path.clone()),
+            None => backup.repository.clone(),
+        }
+    }
+
+    /// Returns a listed backup that this secret opens. Visits every backup of the role.
+    pub(crate) fn backup_with_password(&self, role: &Role, secret: &str) -> Option<&Arc<Backup>> {
+        let catalogs = self.catalogs().filter(|it| it.definition.role == *role);
+        catalogs.flat_map(Catalog::backups).find(|it| self.repository_of(it).password == secret)
+    }
+
+    /// Returns the catalog of an instance, which is created if there is none.
+    pub(super) fn open_catalog(
+        &mut self,
+        definition: &Arc<Definition>,
+        index: u32,
+    ) -> &mut Catalog {
+        let key = (definition.role.clone(), definition.name.clone(), index);
+        let catalogs = &mut self.moves.backups.catalogs;
+        if !catalogs.contains_key(&key) {
+            let catalog = Catalog {
+                definition: Arc::clone(definition),
+                index,
+                generation: None,
+                schedule: None,
+                failure: None,
+                prune_error: None,
+                entries: PersistentMap::default(),
+            };
+            catalogs.insert_mut(key.clone(), catalog);
+        }
+        catalogs.get_mut(&key).expect("inserted above")
+    }
+
+    pub(super) fn catalog_of_job(&mut self, job: &Job) -> Option<&mut Catalog> {
+        self.moves.backups.catalogs.get_mut(&(job.role.clone(), job.service.clone(), job.index))
+    }
+
+    /// Adds the snapshots that a scan has found. Known ones take the secrets that opened them.
+    pub(super) fn import_backups(
+        &mut self,
+        scanned: &Repository,
+        definition: &Arc<Definition>,
+        listings: &[Listing],
+    ) {
+        let all = listings.iter().flat_map(|it| it.snapshots.iter().map(move |found| (it, found)));
+        let mut all: Vec<_> = all.collect();
+        all.sort_by_key(|(_, snapshot)| snapshot.captured_at_ms);
+        for (listing, snapshot) in all {
+            let (id, index) = (self.moves.next_id(), listing.index);
+            let repository = Repository { path: listing.path.clone(), ..scanned.clone() };
+            let catalog = self.open_catalog(definition, index);
+            let known = catalog.entries.values().find(|it| it.snapshot.id == snapshot.id);
+            if let Some(known) = known.map(|it| Backup::clone(it)) {
+                catalog.entries.insert_mut(known.id, Arc::new(Backup { repository, ..known }));
+                continue;
+            }
+            let backup = Backup {
+                id,
+                role: definition.role.clone(),
+                service: definition.name.clone(),
+                index,
+                framework_id: None,
+                repository,
+                snapshot: snapshot.clone(),
+                volumes: listing.volumes.clone(),
+                verified_at: None,
+                verify_error: None,
+                is_expired: false,
+                abandoned_by: None,
+                sorts_at_ms: None,
+            };
+            if catalog.newest().is_none_or(|it| it.recency() < backup.recency()) {
+                catalog.definition = Arc::clone(definition);
+            }
+            catalog.entries.insert_mut(id, Arc::new(backup));
+            self.moves.backups.last_id = Some(id);
+        }
+        for listing in listings {
+            self.open_catalog(definition, listing.index).drop_missing(&scanned.target, listing);
+        }
+        self.trim_catalogs();
+    }
+
+    /// Drops the oldest entries beyond the limits. Visits every catalog.
+    pub(super) fn trim_catalogs(&mut self) {
+        let is_orphan = |it: &&Catalog| {
+            self.wanted_instance(&it.definition.role, &it.definition.name, it.index).is_err()
+        };
+        if self.moves.backups.catalogs.size() > ORPHANS_MAX {
+            let age = |it: &Catalog| (it.entries.last().map(|(id, _)| *id), it.key());
+            let orphans: BTreeSet<_> = self.catalogs().filter(is_orphan).map(age).collect();
+            for (_, key) in orphans.iter().rev().skip(ORPHANS_MAX) {
+                self.moves.backups.catalogs.remove_mut(key);
+            }
+        }
+        loop {
+            let total: usize = self.catalogs().map(|it| it.entries.size().saturating_sub(1)).sum();
+            let largest = self.catalogs().max_by_key(|it| it.entries.size());
+            let full = largest
+                .filter(|it| it.entries.size() > INSTANCE_BACKUPS_MAX || total > BACKUPS_MAX);
+            let entries = full.into_iter().flat_map(|it| it.entries.values());
+            let oldest = entries.min_by_key(|it| (!it.is_expired, it.recency())).cloned();
+            let Some(oldest) = oldest else { return };
+            let catalog = self.moves.backups.catalogs.get_mut(&oldest.key());
+            catalog.expect("a backup has the key of its catalog").entries.remove_mut(&oldest.id);
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Applies `keep` after each successful backup. The masters name the snapshots to remove, so one
+//! that they do not know, or that another service has stored, is never removed.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use agent_protocol::backup::{BackupWork, WorkKind};
+use jiff::tz::Offset;
+
+use super::{Backup, Job, JobPhase};
+use crate::state::command::backup::JobId;
+use crate::state::services::Service;
+use crate::state::services::definition::Keep;
+use crate::state::{Moment, State};
+
+const HOUR_MS: i64 = 3_600_000;
+
+/// Returns the numbers of the hour, day, week, month and year of a Unix time, in UTC.
+fn periods(unix_ms: u64) -> [i64; 5] {
+    let unix_ms = i64::try_from(unix_ms).unwrap_or(i64::MAX);
+    let time = jiff::Timestamp::from_millisecond(unix_ms).unwrap_or(jiff::Timestamp::MAX);
+    let (date, day) = (Offset::UTC.to_datetime(time), unix_ms / HOUR_MS / 24);
+    let year = i64::from(date.year());
+    // Day 0 was a Thursday, and weeks begin on Monday.
+    [unix_ms / HOUR_MS, day, (day + 3) / 7, year * 12 + i64::from(date.month()), year]
+}
+
+/// Selects from capture times with their ids, newest first. The newest is always selected.
+fn select(keep: Keep, backups: &[(u64, JobId)]) -> BTreeSet<JobId> {
+    let Keep { last, hourly, daily, weekly, monthly, yearly } = keep;
+    let mut kept: BTreeSet<_> = backups.iter().take(last.max(1) as usize).map(|it| it.1).collect();
+    for (rule, count) in [hourly, daily, weekly, monthly, yearly].into_iter().enumerate() {
+        // After a wrong clock, the backups of one period may not be adjacent.
+        let mut seen = BTreeSet::new();
+        let newest = backups.iter().filter(|it| seen.insert(periods(it.0)[rule]));
+        kept.extend(newest.take(count as usize).map(|it| it.1));
+    }
+    kept
+}
+
+impl State {
+    /// Returns the backups of a job's instance that its service may remove, newest first.
+    fn prunable(&self, job: &Job) -> Vec<Arc<Backup>> {
+        // Restored masters may have an outdated `keep`.
+        let service = self.service_of_job(job).ok().filter(|_| !self.is_restore_open());
+        let Some(service) = service else { return Vec::new() };
+        let target = service.definition.backup.as_ref().map(|policy| &policy.to);
+        let catalog = self.catalog(&job.role, &job.service, job.index).into_iter();
+        let own = catalog.flat_map(|catalog| catalog.entries.values()).filter(|it| {
+            it.framework_id.as_ref() == Some(&service.framework_id)
+                && Some(&it.repository.target) == target
+        });
+        let mut own: Vec<_> = own.cloned().collect();
+        own.sort_by_key(|backup| Reverse(backup.recency()));
+        own
+    }
+
+    /// Marks the backups that `keep` does not select and no job uses.
+    pub(super) fn expire_backups(&mut self, service: &Service, job: &Job) {
+        let Some(keep) = service.definition.backup.as_ref().and_then(|it| it.keep) else { return };
+        // Later backups may share the damaged data, so any earlier one may be the last good one.
+        if self.catalog_of_job(job).is_some_and(|it| it.damaged().next().is_some()) {
+            return;
+        }
+        let mut all = self.prunable(job);
+        all.retain(|backup| !backup.is_expired);
+        let mut kept = select(keep, &Vec::from_iter(all.iter().map(|it| it.date())));
+        // One that failed its verification takes no good one's place. It is not removed early
+        // either, because the cause may have been a target that was down.
+        let good = all.iter().filter(|it| it.verify_error.is_none());
+        kept.extend(select(keep, &Vec::from_iter(good.map(|it| it.date()))));
+        kept.extend(self.running_jobs().filter_map(|job| Some(job.backup.as_ref()?.id)));
+        let Some(catalog) = self.catalog_of_job(job) else { return };
+        for backup in all.into_iter().filter(|backup| !kept.contains(&backup.id)) {
+            let expired = Backup { is_expired: true, ..Arc::unwrap_or_clone(backup) };
+            catalog.entries.insert_mut(expired.id, Arc::new(expired));
+        }
+    }
+
+    /// Exempts an instance's newest backup from `keep`, so that backups of its next, empty volumes
+    /// do not remove the last copy of its data.
+    pub(super) fn spare_newest_backup(&mut self, instance: &str) {
+        let newest = self.service_of_instance(instance).and_then(|(service, index)| {
+            self.catalog(&service.definition.role, service.name(), index)?.newest_current()
+        });
+        let Some(backup) = newest.map(|it| Backup::clone(it)) else { return };
+        let spared =
+            Backup { framework_id: None, repository: self.repository_of(&backup), ..backup };
+        if let Some(catalog) = self.moves.backups.catalogs.get_mut(&spared.key()) {
+            catalog.entries.insert_mut(spared.id, Arc::new(spared));
+        }
+    }
+
+    /// Assigns the removal of the expired backups of one repository, or else finishes the job. The
+    /// newest repository comes first, because a lost machine may have left an older one locked.
+    pub(super) fn prune_next(&mut self, now: Moment, mut job: Job) {
+        let mut expired = self.prunable(&job);
+        expired.retain(|backup| backup.is_expired);
+        let Some(repository) = expired.first().map(|it| self.repository_of(it)) else {
+            return self.end_job(now, job, JobPhase::Finished);
+        };
+        expired.retain(|backup| backup.repository.path == repository.path);
+        let snapshots = expired.iter().map(|backup| backup.snapshot.id.clone()).collect();
+        job.assign(repository, WorkKind::Forget { snapshots });
+        self.moves.backups.insert(Job { phase: JobPhase::Pruning, ..job });
+    }
+
+    pub(super) fn record_pruned(&mut self, now: Moment, job: Job, work: &BackupWork) {
+        if let (WorkKind::Forget { snapshots }, Some(catalog)) =
+            (&work.kind, self.catalog_of_job(&job))
+        {
+            let before = catalog.entries.clone();
+            for backup in before.values().filter(|it| snapshots.contains(&it.snapshot.id)) {
+                catalog.entries.remove_mut(&backup.id);
+            }
+        }
+        self.prune_next(now, job);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use agent_protocol::transfer::MoveId;
+
+    use super::*;
+
+    #[test]
+    fn each_rule_keeps_the_newest_backup_of_its_periods() {
+        let times = [
+            "2024-03-04T00:30Z", // a Monday
+            "2024-03-04T00:00Z",
+            "2024-03-03T23:59Z",
+            "2024-03-03T10:00Z",
+            "2024-02-29T12:00Z",
+            "2023-12-31T23:00Z",
+        ];
+        let millis = |it: &str| it.parse::<jiff::Timestamp>().unwrap().as_millisecond();
+        let backups = times.iter().zip(0..).map(|(it, id)| (millis(it).unsigned_abs(), MoveId(id)));
+        let (backups, none): (Vec<_>, _) = (backups.collect(), Keep::default());
+        for (keep, expected) in [
+            (none, &[0][..]),
+            (Keep { last: 2, ..none }, &[0, 1]),
+            (Keep { hourly: 3, ..none }, &[0, 2, 3]),
+            (Keep { daily: 3, ..none }, &[0, 2, 4]),
+            (Keep { weekly: 3, ..none }, &[0, 2, 5]),
+            (Keep { monthly: 2, ..none }, &[0, 4]),
+            (Keep { last: 2, yearly: 9, ..none }, &[0, 1, 5]),
+        ] {
+            let kept: Vec<u64> = select(keep, &backups).into_iter().map(|id| id.0).collect();
+            assert_eq!(kept, expected, "{keep:?}");
+        }
+    }
+}

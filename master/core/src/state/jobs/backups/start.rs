@@ -1,0 +1,357 @@
+//! Starts jobs. The work is done on a copy of the state, so a rejection changes nothing.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use agent_protocol::backup::{NamedVolumes, Repository, WorkKind};
+use resources::types::id::{AgentId, Principal};
+use resources::types::role::Role;
+
+use super::target::Filling;
+use super::{Backup, Job, JobKind, JobPhase, RUNNING_JOBS_MAX};
+use crate::state::command::backup::{
+    DataSource, JobAction, JobError, JobId, JobRequest, RestoreRequest, Unusable,
+};
+use crate::state::command::service::{ServiceAction, ServiceCommand};
+use crate::state::command::{Code, Effect, Rejection, Response};
+use crate::state::frameworks::tasks::dedup_capacity_changes;
+use crate::state::jobs::Phase;
+use crate::state::services::definition::Definition;
+use crate::state::services::holdings::{Holdings, Site};
+use crate::state::services::{Home, Lifecycle, Service};
+use crate::state::{Agent, Moment, State};
+
+/// A request that is being applied.
+pub(super) struct Draft<'a> {
+    /// The state before the request.
+    pub(super) before: &'a State,
+    pub(super) state: State,
+    pub(super) effects: Vec<Effect>,
+    pub(super) now: Moment,
+    pub(super) principal: Option<&'a Principal>,
+    pub(super) request: &'a JobRequest,
+}
+
+impl State {
+    pub(super) fn start_job(
+        &mut self,
+        now: Moment,
+        principal: Option<&Principal>,
+        request: &JobRequest,
+    ) -> Result<(Response, Vec<Effect>), Rejection> {
+        let (state, effects) = (self.clone(), Vec::new());
+        let mut draft = Draft { before: self, state, effects, now, principal, request };
+        let move_id = draft.start().map_err(|error| error.for_service(&request.service))?;
+        let Draft { state, mut effects, .. } = draft;
+        // A scan or an old backup may name secrets that no definition has.
+        if let Some(work) = state.find_job(move_id).and_then(|job| job.work.as_ref()) {
+            let refuse = |refusal| Rejection::Service { name: request.service.clone(), refusal };
+            work.secrets()
+                .try_for_each(|it| state.check_secret(&work.role, it, true))
+                .map_err(refuse)?;
+        }
+        *self = state;
+        effects.extend(self.advance_job(now, move_id));
+        Ok((Response::MoveStarted { move_id }, dedup_capacity_changes(effects)))
+    }
+
+    /// Returns a job that has no volumes or work yet.
+    pub(super) fn new_job(
+        &self,
+        now: Moment,
+        kind: JobKind,
+        (role, service, index): (&Role, &str, u32),
+        agent: &Agent,
+    ) -> Result<Job, JobError> {
+        if self.moves.backups.running.size() >= RUNNING_JOBS_MAX {
+            return Err(JobError::TooManyJobs(RUNNING_JOBS_MAX));
+        }
+        // Restored masters issue ids again. The pass keeps an agent's report of a lost job from
+        // completing a new one.
+        let [.., high, low] = self.incarnation.0.saturating_sub(1).to_be_bytes();
+        Ok(Job {
+            id: self.moves.next_id(),
+            kind,
+            role: role.clone(),
+            service: service.to_owned(),
+            index,
+            principal: None,
+            phase: JobPhase::Preparing,
+            agent: agent.checkpoint_id.clone(),
+            volumes: NamedVolumes::new(),
+            backup: None,
+            work: None,
+            pass: u32::from_be_bytes([high, low, 0, 0]),
+            operation_ids: Vec::new(),
+            is_forced: false,
+            created_at: now.clock,
+            started_at: now.wall,
+            ended_at: None,
+        })
+    }
+
+    /// Returns the site of an instance, if it has one. Scans the cluster's resources.
+    pub(super) fn site_of(&self, service: &Service, index: u32) -> Result<Option<Site>, JobError> {
+        match service.home(self, &Holdings::of(self, service.name()), index) {
+            Home::None => Ok(None),
+            Home::At(site) => Ok(Some(site.clone())),
+            Home::Ambiguous(..) => {
+                Err(JobError::Ambiguous(service.definition.instance_name(index)))
+            }
+        }
+    }
+}
+
+impl<'a> Draft<'a> {
+    fn start(&mut self) -> Result<JobId, JobError> {
+        match &self.request.action {
+            JobAction::Backup(index) => self.back_up(*index),
+            JobAction::Verify(id) => self.verify(*id),
+            JobAction::Scan { repository, agent_id } => self.scan(repository, agent_id.as_ref()),
+            JobAction::Restore(restore) => self.restore(restore),
+            JobAction::Recover { restore, is_confirmed } => self.recover(restore, *is_confirmed),
+            JobAction::Clone { definition, backup } => self.clone_service(definition, *backup),
+            JobAction::KeepRecovered(index) => self.keep_recovered(*index),
+            JobAction::KeepReturned { index, overrides_budget } => {
+                self.keep_returned(*index, *overrides_budget)
+            }
+        }
+    }
+
+    pub(super) fn service(&self, index: u32) -> Result<&'a Service, JobError> {
+        self.before.wanted_instance(&self.request.role, &self.request.service, index)
+    }
+
+    pub(super) fn instance(&self, index: u32) -> String {
+        format!("{}-{index}", self.request.service)
+    }
+
+    pub(super) fn job(&self, kind: JobKind, index: u32, agent: &Agent) -> Result<Job, JobError> {
+        let JobRequest { role, service, .. } = self.request;
+        self.state.new_job(self.now, kind, (role, service, index), agent)
+    }
+
+    pub(super) fn store(&mut self, job: Job) -> JobId {
+        let (id, job) = (job.id, Job { principal: self.principal.cloned(), ..job });
+        self.state.log_job(self.now, &job, &job.phase);
+        self.state.moves.backups.insert(job);
+        id
+    }
+
+    /// Checks that an agent can work on a job now.
+    pub(super) fn check_usable(&self, agent: &Agent) -> Result<(), JobError> {
+        match self.request.unusable.get(&agent.id) {
+            Some(Unusable::Outdated) => Err(JobError::AgentOutdated(agent.id.clone())),
+            None if agent.check_ready_to_move().is_ok() => Ok(()),
+            Some(Unusable::Disconnected) | None => Err(JobError::AgentAway(agent.id.clone())),
+        }
+    }
+
+    /// Returns the agent of a site, unless it is gone, silent or out of sync.
+    fn responding(&self, site: &Site) -> Option<&'a Agent> {
+        let agent = self.before.agent(&site.agent_id);
+        agent.filter(|it| !matches!(self.check_usable(it), Err(JobError::AgentAway(_))))
+    }
+
+    fn backup(&self, id: JobId) -> Result<&'a Arc<Backup>, JobError> {
+        let found = self.before.find_backup(id).filter(|it| it.role == self.request.role);
+        found.ok_or(JobError::UnknownBackup(id))
+    }
+
+    /// Chooses an agent that only reads. The instance's own is the most likely to reach the target.
+    fn reader(&self, index: u32) -> Result<&'a Agent, JobError> {
+        let state = self.before;
+        let own = state.locate_instance(&self.instance(index)).and_then(|(_, id)| state.agent(&id));
+        let mut agents =
+            own.into_iter().chain(state.agents().filter(|it| it.activation.is_active()));
+        agents.find(|agent| self.check_usable(agent).is_ok()).ok_or(JobError::NoAgent)
+    }
+
+    fn back_up(&mut self, index: u32) -> Result<JobId, JobError> {
+        let service = self.service(index)?;
+        // One that has not begun will also capture every write before this request.
+        let queued = self.before.running_jobs().find(|job| {
+            job.is_of(service.name(), index)
+                && (job.kind, &job.phase) == (JobKind::Backup, &JobPhase::Preparing)
+        });
+        if let Some(job) = queued {
+            return Ok(job.id);
+        }
+        let job = self.before.plan_backup(self.now, service, index, None)?;
+        self.state.open_schedule(self.now, service, index);
+        Ok(self.store(job))
+    }
+
+    fn verify(&mut self, id: JobId) -> Result<JobId, JobError> {
+        let backup = self.backup(id)?;
+        let mut job = self.job(JobKind::Verify, backup.index, self.reader(backup.index)?)?;
+        let snapshot = backup.snapshot.id.clone();
+        job.assign(self.before.repository_of(backup), WorkKind::Verify { snapshot });
+        let service = backup.service.clone();
+        Ok(self.store(Job { service, backup: Some(Arc::clone(backup)), ..job }))
+    }
+
+    fn scan(&mut self, target: &Repository, agent_id: Option<&AgentId>) -> Result<JobId, JobError> {
+        let agent = match agent_id {
+            Some(id) => self.before.known_agent(id)?,
+            None => self.reader(0)?,
+        };
+        self.check_usable(agent)?;
+        let mut job = self.job(JobKind::Scan, 0, agent)?;
+        job.assign(Repository { path: job.service.clone(), ..target.clone() }, WorkKind::Scan);
+        Ok(self.store(job))
+    }
+
+    /// Checks that nothing else is changing the volumes of an instance.
+    pub(super) fn check_idle(&self, service: &Service, index: u32) -> Result<(), JobError> {
+        let name = service.definition.instance_name(index);
+        if self.state.is_restore_open() {
+            Err(Code::RestoreUnfinished.into())
+        } else if let Some(job) = self.state.restore_of(service, index) {
+            Err(JobError::BeingRestored(name, job.id))
+        } else if let Some(job) = self.state.move_of_instance(&name) {
+            Err(JobError::BeingMoved(name, job.id))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Resolves the data of a restore or recovery.
+    fn filling(&self, kind: JobKind, restore: &'a RestoreRequest) -> Result<Filling<'a>, JobError> {
+        let (service, index) = (self.service(restore.index)?, restore.index);
+        let (backup, only) = match &restore.source {
+            DataSource::Newest => {
+                let catalog = self.before.catalog(&self.request.role, service.name(), index);
+                let catalog = catalog.filter(|it| it.newest().is_some());
+                let catalog = catalog.ok_or_else(|| JobError::NoBackup(self.instance(index)))?;
+                let newest = catalog.newest_current();
+                let newest = newest.ok_or_else(|| JobError::OnlyAbandoned(self.instance(index)))?;
+                (Some(newest), None)
+            }
+            DataSource::Backup(id) => (Some(self.backup(*id)?), None),
+            DataSource::Upload(names) => (None, Some(names)),
+        };
+        Ok(Filling {
+            kind,
+            service,
+            index,
+            backup,
+            only,
+            home: self.before.site_of(service, index)?,
+        })
+    }
+
+    fn restore(&mut self, restore: &'a RestoreRequest) -> Result<JobId, JobError> {
+        let filling = self.filling(JobKind::Restore, restore)?;
+        let (service, index) = (filling.service, filling.index);
+        let is_repeated = |job: &&Job| {
+            let is_same =
+                job.backup.as_ref().zip(filling.backup).is_some_and(|(a, b)| a.id == b.id);
+            job.kind == JobKind::Restore && (is_same || restore.source == DataSource::Newest)
+        };
+        if let Some(job) = self.before.restore_of(service, index).filter(is_repeated)
+            && restore.overrides_budget
+        {
+            return Ok(self.store(Job { is_forced: true, ..job.clone() }));
+        }
+        self.check_idle(service, index)?;
+        if let Some(site) = filling.home.as_ref().filter(|it| self.responding(it).is_none()) {
+            return Err(JobError::Lost(self.instance(index), site.agent_id.clone()));
+        }
+        let own = filling.home.as_ref().map(|site| &site.agent_id);
+        let job = self.prepare(&filling, restore.target.as_ref().or(own))?;
+        self.state.check_replaceable(&job, service)?;
+        Ok(self.store(Job { is_forced: restore.overrides_budget, ..job }))
+    }
+
+    fn recover(&mut self, restore: &'a RestoreRequest, confirms: bool) -> Result<JobId, JobError> {
+        let filling = self.filling(JobKind::Recover, restore)?;
+        let (before, service, index) = (self.before, filling.service, filling.index);
+        let name = self.instance(index);
+        let site = filling.home.as_ref().ok_or_else(|| JobError::NotLost(name.clone()))?;
+        let responding = self.responding(site);
+        if responding.is_some() && before.readable_volumes(service, site).is_ok() {
+            return Err(JobError::NotLost(name));
+        }
+        // These would wait for the lost agent.
+        let overtaken = JobPhase::Failed(JobError::Recovering(self.state.moves.next_id()));
+        for job in before.running_jobs().filter(|job| job.is_of(service.name(), index)) {
+            if !matches!(job.kind, JobKind::Recover | JobKind::Verify) {
+                self.effects.extend(self.state.abandon_job(self.now, job.id, overtaken.clone()));
+            }
+        }
+        if let Some(job) = before.move_of_instance(&name) {
+            let reason = Code::BeingReplaced(job.request.subject.clone()).into();
+            self.effects.extend(self.state.abandon_move(self.now, job.id, Phase::Failed(reason)));
+        }
+        self.check_idle(service, index)?;
+        let job = self.prepare(&filling, restore.target.as_ref())?;
+        if !confirms {
+            return Err(JobError::Unconfirmed(name, site.agent_id.clone()));
+        }
+        // The agent receives the kill with its next registration.
+        self.effects.extend(self.state.kill_instance(service, index));
+        Ok(self.store(Job { is_forced: responding.is_none(), ..job }))
+    }
+
+    /// Applies the definition of a clone. Its instances wait until they have volumes.
+    fn create_unfilled(&mut self, definition: &Definition) -> Result<Arc<Service>, JobError> {
+        let (before, name) = (self.before, &definition.name);
+        if definition.role != self.request.role {
+            return Err(JobError::OtherRole(self.request.role.clone()));
+        }
+        let (old, holdings) = (before.service(name), Holdings::of(before, name));
+        let is_taken = |site: &Site| {
+            before.agent(&site.agent_id).is_some()
+                && old.map_or(site.volumes(before).count(), |it| it.volumes(before, site).len()) > 0
+        };
+        if old.is_some_and(|it| it.lifecycle != Lifecycle::Deleted)
+            || holdings.all_sites(name).any(is_taken)
+        {
+            return Err(JobError::NameTaken(name.clone()));
+        }
+        let definition = Box::new(definition.clone());
+        let command = ServiceCommand {
+            name: name.clone(),
+            authorized_role: old.map(|it| it.definition.role.clone()),
+            action: ServiceAction::Apply { definition, allows_data_loss: false, based_on: None },
+            overrides_budget: false,
+        };
+        self.effects.extend(self.state.change_service(self.now, self.principal, &command)?.1);
+        let service = self.state.services.get_mut(name).expect("applied above");
+        let all: BTreeSet<u32> = (0..service.desired()).collect();
+        Arc::make_mut(service).unfilled = all;
+        Ok(Arc::clone(service))
+    }
+
+    fn clone_service(&mut self, new: &Definition, id: Option<JobId>) -> Result<JobId, JobError> {
+        let JobRequest { role, service: original, .. } = self.request;
+        let limit = id.map(|id| self.backup(id)).transpose()?;
+        if let Some(other) = limit.filter(|it| it.service != *original) {
+            return Err(JobError::UnknownBackup(other.id));
+        }
+        let (service, mut first) = (&self.create_unfilled(new)?, None);
+        for index in 0..new.instances {
+            let all = self.before.catalog(role, original, index).into_iter();
+            let all = all.flat_map(|catalog| catalog.backups());
+            let early = all.filter(|it| match limit {
+                Some(limit) if limit.index == index => it.recency() <= limit.recency(),
+                Some(limit) => it.date() <= limit.date(),
+                None => true,
+            });
+            let is_preferred = |it: &Backup| limit.is_some() || it.abandoned_by.is_none();
+            let backup = match early.max_by_key(|it| (is_preferred(it), it.recency())) {
+                // After the loss of the original, one missing backup must not block the others.
+                None if new.name == *original => continue,
+                None => return Err(JobError::NoBackup(self.instance(index))),
+                backup @ Some(_) => backup,
+            };
+            self.check_idle(service, index)?;
+            let kind = JobKind::Clone;
+            let filling = Filling { kind, service, index, backup, only: None, home: None };
+            let job = self.prepare(&filling, None)?;
+            first = first.or(Some(self.store(job)));
+        }
+        first.ok_or_else(|| JobError::NoBackup(original.clone()))
+    }
+}

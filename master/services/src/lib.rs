@@ -1,0 +1,60 @@
+//! The scheduler of services, as a pure core. `master/src/api/scheduler/services/` runs it on the
+//! leader, as one ordinary framework per service. See docs/services.md.
+//!
+//! Each pass derives every instance from the replicated state and returns the next steps. The core
+//! remembers only backoff and timers, so a new leader continues at any point.
+//!
+//! An instance never runs twice, by these rules:
+//!
+//! 1. A task runs on reservations that carry its instance's labels, and the state counts them as
+//!    used until the agent confirms the task's end. Silence confirms nothing.
+//! 2. An instance starts only while none of its reservations, on any agent, is used. The exceptions
+//!    are an operator's word: `agent gone`, and `service replace --force`.
+//! 3. The driver starts a pass only when the outcome of all earlier ACCEPTs is in the state. After
+//!    an unknown outcome it subscribes again, which is a later entry in the same log.
+//!
+//! - `file/`: parses and renders service files
+//! - `layout.rs`: compares an instance's reservations with its definition
+//! - `names.rs`: the DNS names of instances
+//! - `memory.rs`: failures, backoff and timers
+//! - `instance.rs`: the condition of each instance, and what it needs
+//! - `room.rs`: whether updates and resizes fit their agents
+//! - `order.rs`: stopped instances, and the order of starts and stops
+//! - `stops.rs`: turns in an update, and stops within the disruption budget
+//! - `offers.rs`: places and starts instances on offers
+//! - `template/`: renders the templates of a definition
+//! - `plan.rs`: one pass: updates, kills, releases and the demand for offers
+//! - `status.rs`: the state of a service and its instances, for users
+//! - `strays.rs`: reservations without a service, and second copies
+//! - `events.rs`: the sentences of events
+#![deny(
+    clippy::disallowed_types,
+    clippy::disallowed_methods,
+    clippy::float_arithmetic,
+    clippy::wildcard_enum_match_arm,
+    clippy::match_wildcard_for_single_variants
+)]
+
+pub mod events;
+#[allow(
+    clippy::float_arithmetic,
+    clippy::wildcard_enum_match_arm,
+    clippy::match_wildcard_for_single_variants,
+    reason = "parses decimal numbers and a YAML library's events, before anything is replicated"
+)]
+pub mod file;
+pub mod instance;
+mod layout;
+pub mod memory;
+pub mod names;
+pub mod offers;
+mod order;
+pub mod plan;
+mod room;
+pub mod status;
+mod stops;
+pub mod strays;
+mod template;
+#[cfg(test)]
+#[allow(clippy::wildcard_enum_match_arm, reason = "the tests look for one kind of response")]
+mod tests;

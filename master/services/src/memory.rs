@@ -1,0 +1,253 @@
+//! What the scheduler remembers about one service between passes: failures, backoff and timers. A
+//! new leader rebuilds it from the framework's completed tasks. Safety never depends on it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use master_core::state::services::Service;
+use master_core::state::services::cycle::UNCHECKED_READY_AFTER;
+use master_core::state::services::definition::Definition;
+use master_core::state::{Framework, Task};
+use resources::task::restarts::Restarts;
+use resources::types::id::TaskId;
+use resources::types::time::Timestamp;
+
+/// An instance that has been healthy for this long has no consecutive failures any more.
+const STABLE_AFTER: Duration = Duration::from_secs(10);
+/// The default of `health.grace`.
+pub const HEALTH_GRACE_MS: u64 = 60_000;
+/// The bounds of a grace period that has grown: a second, and 30 days.
+const GROWN_GRACE_MS: (u64, u64) = (1_000, 30 * 24 * 3_600_000);
+/// The delay after the second consecutive failure. It doubles with each further one.
+const BACKOFF_MIN: Duration = Duration::from_millis(250);
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// ACCEPTs that one start may take without a delay: reserve, resize, launch.
+const ATTEMPTS_FREE: u32 = 3;
+/// ACCEPTs without a task after which an instance counts as unable to start.
+const ATTEMPTS_STUCK: u32 = 6;
+
+/// The scheduler's memory of one service.
+#[derive(Debug, Clone, Default)]
+pub struct Memory {
+    /// The number of the first completed task that is not counted yet. `None` before the first
+    /// pass.
+    next_completed: Option<u64>,
+    /// Only desired instances have an entry.
+    pub(super) instances: BTreeMap<u32, History>,
+    /// The services in `after` that pass their checks, and from when they count as ready.
+    pub(super) dependencies: BTreeMap<String, Timestamp>,
+    /// The instances that wanted an offer in the last pass, and whether to start on it.
+    pub(super) demand: BTreeSet<(u32, bool)>,
+    /// The time at which the demand last grew or was partly met.
+    pub(super) demand_since: Timestamp,
+    pub(super) revived_at: Timestamp,
+    /// The last time that no agent had room for an unplaced instance.
+    pub(super) no_room_at: Option<Timestamp>,
+    /// The services in `after` that the principal may not view, which the driver sets.
+    pub hidden_services: BTreeSet<String>,
+    /// The error of the last subscription, if it failed.
+    pub subscribe_error: Option<String>,
+    /// The revisions whose secrets this leader cannot decrypt, each with the reason.
+    pub key_errors: BTreeMap<u64, String>,
+    /// The error of the last release, with its time.
+    pub release_error: Option<(String, Timestamp)>,
+    /// Failures since the driver last read this field.
+    pub new_failures: u64,
+    /// The counted restarts in place of the live tasks that have any.
+    restarts: BTreeMap<TaskId, u32>,
+}
+
+/// The recent past of one instance.
+#[derive(Debug, Clone, Default)]
+pub(super) struct History {
+    /// The revision that the counts refer to.
+    revision: u64,
+    pub(super) failures: u32,
+    /// Tasks that the health check has ended since the instance was last healthy.
+    pub(super) slow_starts: u32,
+    /// ACCEPTs since the instance last had a task of that revision.
+    attempts: u32,
+    /// Those of the ACCEPTs that tried to resize a volume.
+    pub(super) resizes: u32,
+    pub(super) not_before: Timestamp,
+    /// The task that is running and passes its check, and since when.
+    passing: Option<(TaskId, Timestamp)>,
+    /// Whether a task without a check counts as healthy as soon as it runs.
+    skips_settling: bool,
+    pub(super) last_exit: Option<Arc<Task>>,
+    /// The error with which the master refused the last ACCEPT or launch.
+    pub(super) error: Option<String>,
+}
+
+/// Returns a task id: `<instance>.<revision>.<number>`.
+pub(super) fn task_id(instance: &str, revision: u64, number: u64) -> TaskId {
+    TaskId::parse(format!("{instance}.{revision}.{number}")).expect("names are checked and short")
+}
+
+/// Returns the delay after this many consecutive failures.
+fn backoff(failures: u32) -> Duration {
+    let doublings = failures.checked_sub(2).map(|doublings| doublings.min(16));
+    doublings.map_or(Duration::ZERO, |it| (BACKOFF_MIN * (1 << it)).min(BACKOFF_MAX))
+}
+
+/// Returns whether a task ended while it failed its health check.
+pub(super) fn was_unhealthy(task: &Task) -> bool {
+    task.status().is_some_and(|status| status.healthy == Some(false))
+}
+
+impl History {
+    /// Returns the history as it applies to a revision. The failures of another do not count.
+    pub(super) fn for_revision(&self, revision: u64) -> Self {
+        if self.revision == revision {
+            self.clone()
+        } else {
+            Self { revision, passing: self.passing.clone(), ..Self::default() }
+        }
+    }
+
+    /// Returns whether the instance counts as healthy with this task.
+    pub(super) fn is_healthy(&self, service: &Service, task: &Task, now: Timestamp) -> bool {
+        let has_settled = |(id, since): &(TaskId, Timestamp)| {
+            *id == task.task_id && now.since(*since) >= UNCHECKED_READY_AFTER
+        };
+        service.is_passing(task)
+            && (service.has_check(&task.task_id)
+                || self.skips_settling
+                || self.passing.as_ref().is_some_and(has_settled))
+    }
+
+    /// Returns whether its ACCEPTs keep being refused, or keep failing on the agent.
+    pub(super) const fn is_stuck(&self) -> bool {
+        self.attempts >= ATTEMPTS_STUCK
+    }
+
+    /// Doubles the health check's grace period for each start that it has cut short, so that a long
+    /// crash recovery finishes in the end.
+    pub(super) fn with_grown_grace(&self, definition: &Arc<Definition>) -> Arc<Definition> {
+        let mut definition = Arc::clone(definition);
+        if self.slow_starts > 0
+            && let Some(health) = &mut Arc::make_mut(&mut definition).health
+        {
+            let (min, max) = GROWN_GRACE_MS;
+            let grace = health.grace_ms.unwrap_or(HEALTH_GRACE_MS).max(min / 2);
+            let factor = 2_u64.saturating_pow(self.slow_starts);
+            health.grace_ms = Some(grace.saturating_mul(factor).min(max));
+        }
+        definition
+    }
+
+    fn record_exit(&mut self, task: &Arc<Task>, now: Timestamp) {
+        if was_unhealthy(task) && self.passing.as_ref().is_none_or(|(id, _)| *id != task.task_id) {
+            self.slow_starts = self.slow_starts.saturating_add(1);
+        }
+        let ran_for = task.status().map_or(Duration::ZERO, |it| it.at.since(task.launched_at));
+        let was_stable = ran_for >= STABLE_AFTER && !was_unhealthy(task);
+        self.failures = if was_stable { 1 } else { self.failures.saturating_add(1) };
+        self.not_before = now + backoff(self.failures);
+        self.attempts = 0;
+        self.last_exit = Some(Arc::clone(task));
+    }
+
+    fn observe_task(&mut self, service: &Service, task: &Task, since: Timestamp, now: Timestamp) {
+        if !service.is_passing(task) {
+            return;
+        }
+        self.slow_starts = 0;
+        if self.passing.as_ref().is_none_or(|(id, _)| *id != task.task_id) {
+            self.passing = Some((task.task_id.clone(), since));
+        }
+        if self.passing.as_ref().is_some_and(|(_, since)| now.since(*since) >= STABLE_AFTER) {
+            self.failures = 0;
+        }
+    }
+}
+
+impl Memory {
+    /// Returns the memory for a stale read on a follower, which has no timers.
+    #[must_use]
+    pub fn of_follower(service: &Service) -> Self {
+        let instances = (0..service.desired()).map(|index| {
+            let (revision, _) = service.target(index);
+            (index, History { revision, skips_settling: true, ..History::default() })
+        });
+        Self { instances: instances.collect(), ..Self::default() }
+    }
+
+    /// Takes note of the tasks that have ended or become healthy since the last pass.
+    pub fn observe(&mut self, service: &Service, framework: &Framework, now: Timestamp) {
+        self.instances.split_off(&service.desired());
+        for index in 0..service.desired() {
+            let (revision, _) = service.target(index);
+            let history = self.instances.entry(index).or_default();
+            if history.revision != revision {
+                *history = history.for_revision(revision);
+            }
+        }
+        let is_first = self.next_completed.is_none();
+        let next = self.next_completed.unwrap_or(0);
+        for (_, task) in framework.completed_tasks.range(next..) {
+            let Some((index, revision)) = service.parse_task_id(&task.task_id) else { continue };
+            let history = self.instances.get_mut(&index).filter(|it| it.revision == revision);
+            match history {
+                Some(history) if task.kill.is_some() => history.failures = 0,
+                Some(history) => {
+                    history.record_exit(task, now);
+                    self.new_failures += u64::from(!is_first);
+                }
+                None => {}
+            }
+        }
+        for (_, history) in self.instances.iter_mut().filter(|(it, _)| service.is_stopped(**it)) {
+            (history.failures, history.last_exit) = (0, None);
+            if history.attempts == 0 {
+                history.not_before = now;
+            }
+        }
+        self.next_completed = Some(framework.completed_tasks.last().map_or(0, |(it, _)| it + 1));
+        // A new leader trusts what is running, unless an update depends on it.
+        let since = if is_first && service.rollout.is_none() { Timestamp::default() } else { now };
+        let counted = std::mem::take(&mut self.restarts);
+        for task in framework.tasks.values().filter(|task| !task.is_ended()) {
+            if let Some(Restarts { count, .. }) = task.status().and_then(|it| Restarts::of(it.wire))
+            {
+                let known = counted.get(&task.task_id).copied().unwrap_or(0);
+                self.new_failures +=
+                    if is_first { 0 } else { u64::from(count.saturating_sub(known)) };
+                self.restarts.insert(task.task_id.clone(), count);
+            }
+            let Some((index, revision)) = service.parse_task_id(&task.task_id) else { continue };
+            let Some(history) = self.instances.get_mut(&index) else { continue };
+            if revision == history.revision {
+                (history.attempts, history.resizes, history.error) = (0, 0, None);
+            }
+            history.observe_task(service, task, since, now);
+        }
+    }
+
+    /// Counts an ACCEPT for an instance. Many without a task mean that its operations fail.
+    pub(super) fn record_attempt(&mut self, index: u32, is_resize: bool, now: Timestamp) {
+        let Some(history) = self.instances.get_mut(&index) else { return };
+        history.resizes = history.resizes.saturating_add(u32::from(is_resize));
+        history.attempts = history.attempts.saturating_add(1);
+        history.not_before = now + backoff((history.attempts + 1).saturating_sub(ATTEMPTS_FREE));
+    }
+
+    /// Records why the master refused to reserve for an instance or to launch it.
+    pub fn record_error(&mut self, index: u32, error: &str) {
+        if let Some(history) = self.instances.get_mut(&index) {
+            history.error = Some(error.to_owned());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backoff_starts_at_zero_and_doubles_up_to_a_minute() {
+        let delays = [0, 1, 2, 3, 4, 9, 10, u32::MAX].map(|it| backoff(it).as_millis());
+        assert_eq!(delays, [0, 0, 250, 500, 1_000, 32_000, 60_000, 60_000]);
+    }
+}

@@ -1,0 +1,111 @@
+//! The DNS names of instances: where each one points, and when templates use them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use master_core::state::State;
+use master_core::state::services::Service;
+use master_core::state::services::definition::PEERS_MAX;
+use master_core::state::services::holdings::Holdings;
+use master_core::state::services::ports::labeled_ports;
+use resources::cluster::capability::Features;
+use resources::types::id::AgentId;
+
+use super::instance::{Context, host};
+
+/// The target of an instance's name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Endpoint {
+    /// The instance's agent, which may be gone.
+    pub agent_id: AgentId,
+    /// That agent's address.
+    pub host: String,
+    /// The port numbers by name.
+    pub ports: BTreeMap<String, u64>,
+    /// Whether the service's own name includes it.
+    pub is_ready: bool,
+    /// Whether it may be elsewhere, because the masters were restored from an older state.
+    pub is_doubtful: bool,
+}
+
+/// Returns the name of a service's ready instances.
+#[must_use]
+pub fn service_name(service: &str) -> String {
+    format!("{service}.holdfast")
+}
+
+/// Returns the name of an instance.
+#[must_use]
+pub fn instance_name(service: &str, index: u32) -> String {
+    format!("{service}-{index}.{}", service_name(service))
+}
+
+/// Returns the instances that have a name, by index. `is_silent` tells an agent that has been
+/// disconnected for longer than a restart takes.
+#[must_use]
+pub fn endpoints(
+    state: &State,
+    holdings: &Holdings,
+    service: &Service,
+    is_silent: &dyn Fn(&AgentId) -> bool,
+) -> BTreeMap<u32, Endpoint> {
+    let own = state.live_tasks(service);
+    // A replaced task keeps the name while it stops, unless an operator has written it off.
+    let tasks = state.framework(&service.framework_id).into_iter().flat_map(|it| it.tasks.values());
+    let stopping = tasks.filter(|it| !it.is_ended()).filter_map(|task| {
+        let (index, _) = service.parse_task_id(&task.task_id)?;
+        let place = &state.agent(&task.agent_id)?.checkpoint_id;
+        let mut left = service.abandoned.iter().filter(|it| it.index == index && !it.is_forced);
+        left.any(|it| it.checkpoint_id == *place).then_some((index, &**task))
+    });
+    let tasks: BTreeMap<_, _> = stopping.chain(own.clone()).collect();
+    let endpoint = |index: u32| {
+        let (agent_id, held) = match tasks.get(&index) {
+            Some(task) => (&task.agent_id, labeled_ports(task.resources.iter())),
+            None => {
+                let site = service.home(state, holdings, index).site()?;
+                (&site.agent_id, labeled_ports(site.plain()))
+            }
+        };
+        let agent = state.agent(agent_id);
+        let info = agent.map(|it| &it.info).or_else(|| Some(&state.gone_agent(agent_id)?.info))?;
+        let mut ports = service.target(index).1.assign_ports(&held, &held);
+        // A task that waits for its update still listens on the former numbers.
+        for (number, name) in held {
+            if ports.values().all(|it| *it != number) {
+                ports.entry(name).or_insert(number);
+            }
+        }
+        let is_ready = own.get(&index).is_some_and(|task| service.is_passing(task))
+            && index < service.desired()
+            && agent.is_some_and(|it| it.presence.is_present());
+        let is_doubtful = state.is_restore_open()
+            && (agent.is_none_or(|it| it.accepts_operations().is_err())
+                || state.start_hold(service, holdings, index).is_some());
+        Some(Endpoint {
+            agent_id: agent_id.clone(),
+            host: host(info).to_owned(),
+            ports,
+            is_ready,
+            is_doubtful,
+        })
+    };
+    let indexes: BTreeSet<u32> = (0..service.desired()).chain(tasks.keys().copied()).collect();
+    let mut all: BTreeMap<u32, Endpoint> =
+        indexes.into_iter().filter_map(|index| Some((index, endpoint(index)?))).collect();
+    // Tasks outlive their agent's process, so a doubtful instance is better than none.
+    if all.values().any(|it| it.is_ready && !is_silent(&it.agent_id)) {
+        all.values_mut().for_each(|it| it.is_ready &= !is_silent(&it.agent_id));
+    }
+    all
+}
+
+impl Context<'_> {
+    /// Returns whether the templates of a launch on this agent get names as addresses. Members pass
+    /// their addresses to each other, so the agents of its peers must resolve names too.
+    #[must_use]
+    pub fn uses_names(&self, agent_id: &AgentId) -> bool {
+        let sites = self.holdings.all_sites(self.service.name()).filter(|it| it.is_occupied());
+        let agents = sites.take(PEERS_MAX as usize).map(|it| &it.agent_id).chain([agent_id]);
+        agents.filter_map(self.features).all(|it| it.has(Features::RESOLVES_NAMES))
+    }
+}

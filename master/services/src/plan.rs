@@ -1,0 +1,184 @@
+//! One pass of the scheduler over one service: advances its update, stops tasks, releases what no
+//! instance needs, uses the offers and asks for more.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use master_core::leader::types::scheduler::Offer;
+use master_core::state::command::service::ServiceAction;
+use resources::resource::Resource;
+use resources::set::Resources;
+use resources::types::id::{AgentId, OfferId, TaskId};
+
+use super::instance::{Context, Instance, Want};
+use super::memory::Memory;
+use super::offers::{Acceptance, assign};
+use super::status::{ServiceCounts, count};
+
+/// For this long after its demand has changed, a service revives its offers repeatedly. Each REVIVE
+/// starts an allocation cycle, so services that need the same agent do not wait an interval each.
+const EAGER_FOR: Duration = Duration::from_secs(2);
+const REVIVE_INTERVAL: Duration = Duration::from_millis(200);
+/// The time between searches of all agents for room, while none has any.
+const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
+/// The delay after a failed release.
+const RELEASE_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Maximum number of resources in one UNRESERVE, so that it fits a log entry.
+const RELEASE_RESOURCES_MAX: usize = 256;
+
+/// The calls of one pass. They are independent of each other.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// Commands on the service.
+    pub actions: Vec<ServiceAction>,
+    /// Tasks to kill.
+    pub kills: Vec<TaskId>,
+    /// Resources to unreserve. This takes no offer, so that it works on drained agents too.
+    pub releases: BTreeMap<AgentId, Vec<Resource>>,
+    /// ACCEPT calls.
+    pub accepts: Vec<Acceptance>,
+    /// Offers to decline.
+    pub declines: Vec<OfferId>,
+    /// The call that changes the flow of offers, after the others.
+    pub flow: Option<Flow>,
+}
+
+/// A change to the flow of offers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Flow {
+    /// Clear the filters and resume offers.
+    Revive,
+    /// Stop offers.
+    Suppress,
+}
+
+/// Plans one pass, and adds the service to the counts. `number` must exceed that of every earlier
+/// pass that launched a task.
+pub fn plan(
+    context: &Context<'_>,
+    memory: &mut Memory,
+    offers: &[Offer],
+    number: u64,
+    counts: &mut ServiceCounts,
+) -> Plan {
+    let Context { state, holdings, service, now, .. } = *context;
+    if let Some(framework) = context.framework() {
+        memory.observe(service, framework, now);
+    }
+    context.observe_dependencies(memory);
+    let mut instances = context.survey(memory);
+    count(context, &instances, counts);
+    let mut plan = Plan::default();
+    if let Some(indexes) = context.next_in_update(&instances)
+        && !memory.key_errors.contains_key(&service.revision)
+    {
+        // They would start on the revision that they are about to leave.
+        let advancing = instances.iter_mut().filter(|it| indexes.contains(&it.tenant.index));
+        advancing.for_each(|instance| instance.want = Want::Nothing);
+        let indexes = indexes.into_iter().collect();
+        plan.actions.push(ServiceAction::Advance { revision: service.revision, indexes });
+    }
+    if state.is_cleanup_due(service, holdings) {
+        plan.actions.push(ServiceAction::CleanUp);
+    }
+    let to_stop = instances.iter().flat_map(|instance| &instance.to_stop);
+    plan.kills = to_stop.filter(|it| it.kill.is_none()).map(|it| it.task_id.clone()).collect();
+    for instance in instances.iter().filter(|it| it.may_stop) {
+        let (index, task_id) = (instance.tenant.index, instance.task.map(|it| it.task_id.clone()));
+        match instance.disruption.filter(|_| state.has_budget()) {
+            Some(cause) => plan.actions.push(ServiceAction::Stop { index, task_id, cause }),
+            // During an upgrade of the masters, only this leader checks the budget.
+            None => plan.kills.extend(task_id),
+        }
+    }
+    if memory.release_error.as_ref().is_none_or(|(_, at)| now.since(*at) >= RELEASE_RETRY_DELAY) {
+        plan.releases = releases(context, &instances);
+        memory.release_error.take_if(|_| plan.releases.is_empty());
+    }
+    (plan.accepts, plan.declines) = assign(context, &instances, memory, offers, number);
+    let served: BTreeSet<u32> = plan.accepts.iter().flat_map(|it| &it.indexes).copied().collect();
+    for instance in instances.iter().filter(|it| served.contains(&it.tenant.index)) {
+        let is_resize = instance.want == Want::Start && !instance.layout.resizes.is_empty();
+        memory.record_attempt(instance.tenant.index, is_resize, now);
+    }
+    plan.flow = flow(context, memory, &instances, &served);
+    plan
+}
+
+/// Returns the reservations that no instance needs and no task uses.
+fn releases(context: &Context<'_>, instances: &[Instance<'_>]) -> BTreeMap<AgentId, Vec<Resource>> {
+    let Context { state, holdings, service, .. } = *context;
+    let mut releases: BTreeMap<AgentId, Vec<Resource>> = BTreeMap::new();
+    for site in service.all_sites(holdings) {
+        let agent = state.agent(&site.agent_id).filter(|it| it.accepts_operations().is_ok());
+        let Some(agent) = agent else { continue };
+        let found = instances.binary_search_by_key(&site.index, |it| it.tenant.index);
+        let instance = found.ok().map(|at| &instances[at]);
+        let is_home = |it: &Instance<'_>| {
+            let is_desired = site.index < service.desired() && !it.vacates;
+            is_desired && it.home.is_some_and(|home| std::ptr::eq(home, site))
+        };
+        let surplus = match instance {
+            Some(instance) if instance.is_locked => continue,
+            // A move fails if its resources change, so a scale-down releases them on the target.
+            None if state
+                .move_of_instance(&service.definition.instance_name(site.index))
+                .is_some() =>
+            {
+                continue;
+            }
+            Some(instance) if is_home(instance) => instance.layout.surplus.clone(),
+            Some(_) | None if site.is_used(state) => continue,
+            Some(_) | None => site.plain().cloned().collect(),
+        };
+        if surplus.is_empty() || !agent.free(&surplus).contains(&Resources::from_iter(&surplus)) {
+            continue;
+        }
+        let release = releases.entry(agent.id.clone()).or_default();
+        if release.len() < RELEASE_RESOURCES_MAX {
+            release.extend(surplus);
+        }
+    }
+    releases
+}
+
+/// Revives offers while an instance could use one, and suppresses them otherwise.
+fn flow(
+    context: &Context<'_>,
+    memory: &mut Memory,
+    instances: &[Instance<'_>],
+    served: &BTreeSet<u32>,
+) -> Option<Flow> {
+    let (framework, now) = (context.framework()?, context.now);
+    let wanting = instances.iter().filter(|it| it.want != Want::Nothing);
+    let wanting = wanting.filter(|it| !served.contains(&it.tenant.index));
+    // An offer that cannot be used would only keep the agent from the services that fit.
+    let mut has_room = None;
+    let wanting = wanting.filter(|instance| {
+        if instance.home.is_some() {
+            return context.has_room(instance);
+        }
+        *has_room.get_or_insert_with(|| {
+            if memory.no_room_at.is_none_or(|at| now.since(at) >= SEARCH_INTERVAL) {
+                memory.no_room_at = (!context.has_room(instance)).then_some(now);
+            }
+            memory.no_room_at.is_none()
+        })
+    });
+    let demand: BTreeSet<(u32, bool)> =
+        wanting.map(|it| (it.tenant.index, it.want == Want::Start)).collect();
+    let has_changed = !served.is_empty() || !demand.is_subset(&memory.demand);
+    memory.demand = demand;
+    if memory.demand.is_empty() {
+        return (framework.suppressed != framework.info.roles).then_some(Flow::Suppress);
+    }
+    if has_changed {
+        memory.demand_since = now;
+    }
+    let is_eager = now.since(memory.demand_since) < EAGER_FOR
+        && now.since(memory.revived_at) >= REVIVE_INTERVAL;
+    (has_changed || is_eager || !framework.suppressed.is_empty()).then(|| {
+        memory.revived_at = now;
+        Flow::Revive
+    })
+}

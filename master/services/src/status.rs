@@ -1,0 +1,403 @@
+//! The state of a service and its instances as users see it, with the reason for every delay.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use master_core::allocator::obstacle::{Evidence, Finding, Holder, Obstacle};
+use master_core::state::Agent;
+use master_core::state::command::service::Disruption;
+use master_core::state::operations::{OperationState, name};
+use master_core::state::services::Lifecycle;
+use master_core::state::services::holdings::owner;
+use resources::resource::value::Scalar;
+use resources::task::TaskState;
+use resources::task::restarts::Restarts;
+use resources::types::id::{AgentId, VolumeId};
+pub use schema::ServiceState as Condition;
+use schema::{InstanceExit, InstanceStatus, KeptVolume, ServiceStatus};
+
+use super::instance::{Context, Instance, Phase, Want, host};
+use super::memory::{Memory, was_unhealthy};
+use super::names::{instance_name, service_name};
+use super::room::shortage;
+
+/// Maximum number of agents that the reason of a pending instance considers.
+pub const EXPLAINED_AGENTS_MAX: usize = 256;
+/// Maximum number of pending instances of one service that get a detailed reason.
+const EXPLAINED_INSTANCES_MAX: usize = 16;
+/// Maximum number of different causes in one reason.
+const CAUSES_MAX: usize = 4;
+
+/// Services and instances by state, for metrics.
+#[derive(Debug, Clone, Default)]
+pub struct ServiceCounts {
+    /// The number of services in each state.
+    pub services: BTreeMap<Condition, usize>,
+    /// The number of instances in each state.
+    pub instances: BTreeMap<Phase, usize>,
+    /// The number of services that should run and have no healthy instance.
+    pub down: usize,
+    /// The number of stopped services, which `services` leaves out.
+    pub stopped_services: usize,
+    /// The number of stopped instances, which `instances` leaves out.
+    pub stopped_instances: usize,
+    /// The number of healthy instances.
+    pub healthy: usize,
+    /// Tasks of instances that ended without being asked to, while this process led.
+    pub failures: u64,
+}
+
+/// Returns the state of a service, and the index in `instances` of the one that is the cause.
+/// Stopped instances count as ready here.
+fn condition(context: &Context<'_>, instances: &[Instance<'_>]) -> (Condition, Option<usize>) {
+    let service = context.service;
+    let find = |test: &dyn Fn(&Instance<'_>) -> bool| instances.iter().position(test);
+    let is_ready = |it: &Instance<'_>| it.is_ready() || it.is_stopped();
+    let unready = find(&|it| !is_ready(it) || it.tenant.index >= service.desired());
+    if service.lifecycle != Lifecycle::Active {
+        return (Condition::Deleting, unready);
+    }
+    if service.rollout.is_some() {
+        // One exit is not yet a verdict on the revision: the task may have been killed.
+        let failing = find(&|it| {
+            let history = &it.history;
+            let was_unhealthy = history.last_exit.as_deref().is_some_and(was_unhealthy);
+            let fails = history.failures > 1 || history.failures == 1 && was_unhealthy;
+            it.revision == service.revision
+                && !is_ready(it)
+                && (fails || history.is_stuck() || it.has_old_size())
+        });
+        let cause = unready.or_else(|| find(&|it| it.lacks_room));
+        return failing.map_or((Condition::Updating, cause), |at| (Condition::Halted, Some(at)));
+    }
+    let failing = find(&|it| {
+        let is_reconnecting = it.agent.is_some_and(|agent| context.is_reconnecting(&agent.id));
+        let is_stuck = matches!(it.phase, Phase::Waiting | Phase::Backoff) && !it.awaits_turn
+            || it.has_old_size();
+        let is_frozen = it.task.is_some_and(|task| service.is_frozen(&task.task_id, context.now));
+        let has_failed = it.history.failures > 0 && !is_reconnecting;
+        !is_ready(it) && (is_stuck || is_frozen || has_failed)
+    });
+    let is_restarting = |it: &Instance<'_>| {
+        context.state.needs_stop(service, it.tenant.index, it.task, Disruption::Restart)
+    };
+    let unready = unready.or_else(|| find(&is_restarting));
+    match (failing, unready) {
+        (Some(at), _) => (Condition::Degraded, Some(at)),
+        (None, Some(at)) => (Condition::Deploying, Some(at)),
+        (None, None) => (Condition::Ready, None),
+    }
+}
+
+/// Like `condition`, but a stopped instance degrades the service. Released clients decode no
+/// further state, and must not take the service for ready.
+fn visible_condition(
+    context: &Context<'_>,
+    instances: &[Instance<'_>],
+) -> (Condition, Option<usize>) {
+    match (condition(context, instances), instances.iter().position(Instance::is_stopped)) {
+        ((Condition::Ready, _), Some(at)) => (Condition::Degraded, Some(at)),
+        (other, _) => other,
+    }
+}
+
+/// Returns whether an operator has stopped the whole service, and all its tasks have ended.
+fn is_stopped(context: &Context<'_>, instances: &[Instance<'_>]) -> bool {
+    context.service.is_all_stopped() && instances.iter().all(|it| it.task.is_none())
+}
+
+/// Adds a service and its instances to the counts.
+pub(super) fn count(context: &Context<'_>, instances: &[Instance<'_>], counts: &mut ServiceCounts) {
+    if is_stopped(context, instances) {
+        counts.stopped_services += 1;
+    } else if context.service.lifecycle != Lifecycle::Deleted {
+        *counts.services.entry(visible_condition(context, instances).0).or_default() += 1;
+    }
+    let has_healthy = instances.iter().any(|it| it.is_healthy);
+    let should_run = context.service.desired() > 0 && !context.service.is_all_stopped();
+    counts.down += usize::from(should_run && !has_healthy);
+    for instance in instances {
+        if instance.is_stopped() {
+            counts.stopped_instances += 1;
+        } else {
+            *counts.instances.entry(instance.phase).or_default() += 1;
+        }
+        counts.healthy += usize::from(instance.is_healthy);
+    }
+}
+
+/// Returns the agents for which [`status`] wants the allocator's findings.
+#[must_use]
+pub fn agents_to_explain(context: &Context<'_>, memory: &Memory) -> Vec<AgentId> {
+    let instances = context.survey(memory);
+    let wanting = instances.iter().filter(|it| it.want != Want::Nothing);
+    let wanting: Vec<&Instance<'_>> = wanting.take(EXPLAINED_INSTANCES_MAX).collect();
+    let mut agents: BTreeSet<&AgentId> =
+        wanting.iter().filter_map(|it| Some(&it.agent?.id)).collect();
+    if wanting.iter().any(|it| it.home.is_none()) {
+        agents.extend(context.state.agents().take(EXPLAINED_AGENTS_MAX).map(|agent| &agent.id));
+    }
+    agents.into_iter().cloned().collect()
+}
+
+/// Describes a service.
+#[must_use]
+pub fn status(context: &Context<'_>, memory: &Memory, findings: &[Finding]) -> ServiceStatus {
+    let (service, instances) = (context.service, context.survey(memory));
+    let (state, cause) = visible_condition(context, &instances);
+    let explainer = Explainer { context, findings, domains: context.domains() };
+    let has_stuck = instances.iter().any(|it| it.history.is_stuck());
+    let failed = if has_stuck { failed_operations(context) } else { BTreeMap::new() };
+    let mut budget = EXPLAINED_INSTANCES_MAX;
+    let described = instances.iter().map(|instance| {
+        let is_stuck = instance.history.is_stuck() && instance.history.error.is_none();
+        let failure = failed.get(&instance.tenant.index).filter(|_| is_stuck);
+        let reason = displacement(context, instance).or_else(|| instance.reason.clone());
+        let reason = reason.or_else(|| context.old_size_reason(instance));
+        let reason = reason.or_else(|| failure.cloned()).or_else(|| {
+            if instance.want == Want::Nothing || instance.history.error.is_some() {
+                return delay(context, instance);
+            }
+            let Some(rest) = budget.checked_sub(1) else {
+                return Some("it waits for an offer, like the instances before it".to_owned());
+            };
+            budget = rest;
+            Some(memory.subscribe_error.clone().unwrap_or_else(|| explainer.explain(instance)))
+        });
+        describe(context, instance, reason)
+    });
+    let described: Vec<InstanceStatus> = described.collect();
+    let cause = cause.and_then(|at| described.get(at)).map(|it| match &it.reason {
+        Some(reason) => format!("{}: {reason}", it.name),
+        None => format!("{} is {:?}", it.name, it.state).to_lowercase(),
+    });
+    let release_error = memory.release_error.as_ref().map(|(error, _)| error.clone());
+    ServiceStatus {
+        name: service.name().to_owned(),
+        dns_name: Some(service_name(service.name())),
+        role: service.definition.role.to_string(),
+        principal: service.principal.as_ref().map(ToString::to_string),
+        revision: service.revision,
+        framework_id: service.framework_id.to_string(),
+        state,
+        reason: (memory.subscribe_error.clone().or(cause).or(release_error))
+            .or_else(|| deletion_delay(context)),
+        stopped: is_stopped(context, &instances),
+        settled: condition(context, &instances).0 == Condition::Ready,
+        desired: service.desired(),
+        running: instances.iter().filter(|it| it.phase == Phase::Running).count(),
+        ready: instances.iter().filter(|it| it.is_healthy).count(),
+        definition: super::file::render(&service.definition),
+        instances: described,
+        kept_volumes: kept_volumes(context, &instances),
+    }
+}
+
+/// Explains the wait for an agent whose host runs another work directory. Scans all agents, so it
+/// is not part of the scheduler's passes.
+fn displacement(context: &Context<'_>, instance: &Instance<'_>) -> Option<String> {
+    let waits = instance.phase == Phase::Waiting && !instance.is_locked && !instance.is_stopped();
+    let own = instance.agent.filter(|it| waits && !(context.is_connected)(&it.id))?;
+    let new =
+        context.state.agents().find(|it| it.displaces(own) && (context.is_connected)(&it.id))?;
+    Some(format!(
+        "its agent {} is disconnected, and that host started with an empty work directory as agent \
+         {}; check that its data disk is mounted",
+        own.id, new.id
+    ))
+}
+
+/// Describes the latest failed operation of each instance. Scans all retained operations.
+fn failed_operations(context: &Context<'_>) -> BTreeMap<u32, String> {
+    let failed = context.state.operations().filter(|it| it.state == OperationState::Failed);
+    let mut failed: Vec<_> = failed.collect();
+    failed.sort_by_key(|record| record.settled_at);
+    let described = failed.into_iter().filter_map(|record| {
+        let resources = record.operation.converted();
+        let own =
+            resources.iter().find_map(owner).filter(|it| it.service == context.service.name());
+        let (kind, message) = (name(&record.operation), record.message.as_ref()?);
+        Some((own?.index, format!("{kind} failed on agent {}: {message}", record.agent_id)))
+    });
+    described.collect()
+}
+
+fn deletion_delay(context: &Context<'_>) -> Option<String> {
+    let Context { state, holdings, service, .. } = *context;
+    let mut sites = service.all_sites(holdings).into_iter();
+    let is_deleting = service.lifecycle != Lifecycle::Active;
+    let site = sites.find(|site| is_deleting && service.delays_deletion(state, site))?;
+    let name = service.definition.instance_name(site.index);
+    Some(format!("{name}: its resources on {} are not released yet", site.agent_id))
+}
+
+/// Returns why an instance that needs no offer is not healthy.
+fn delay(context: &Context<'_>, instance: &Instance<'_>) -> Option<String> {
+    let history = &instance.history;
+    if let Some(error) = &history.error {
+        return Some(error.clone());
+    }
+    if instance.phase == Phase::Backoff {
+        let seconds = history.not_before.since(context.now).as_secs() + 1;
+        let message = history.last_exit.as_ref().and_then(|task| task.status()?.message);
+        return Some(match message.filter(|_| history.failures > 0) {
+            Some(message) => {
+                format!("{message} ({} times in a row); restart in {seconds} s", history.failures)
+            }
+            None => format!("its last start did not succeed; retry in {seconds} s"),
+        });
+    }
+    let has_check = instance.tenant.definition.has_check();
+    let is_unready = instance.task.and_then(|it| it.status()?.passes_check()) == Some(false);
+    let check = if is_unready { "readiness" } else { "health" };
+    let is_failing = instance.phase == Phase::Running && !instance.is_healthy && has_check;
+    let status = instance.task.and_then(|task| task.status());
+    // The message of a starting task names its init step.
+    if let Some(starting) = status.filter(|it| it.state == TaskState::Starting) {
+        return starting.message.map(str::to_owned);
+    }
+    // The message of a running task has its check's last result and the agent's warnings.
+    let message = status.and_then(|it| it.message).filter(|_| instance.phase == Phase::Running);
+    match message.filter(|it| !it.is_empty()) {
+        Some(message) if is_failing => Some(format!("its {check} check does not pass: {message}")),
+        None if is_failing => Some(format!("its {check} check does not pass")),
+        message => message.filter(|it| it.contains("warning: ")).map(str::to_owned),
+    }
+}
+
+fn describe(context: &Context<'_>, it: &Instance<'_>, reason: Option<String>) -> InstanceStatus {
+    let agent_id = it.task.map(|task| &task.agent_id).or(it.home.map(|site| &site.agent_id));
+    let agent = agent_id.and_then(|id| context.state.agent(id));
+    InstanceStatus {
+        name: it.tenant.definition.instance_name(it.tenant.index),
+        index: it.tenant.index,
+        state: it.phase,
+        stopped: it.is_stopped(),
+        healthy: it.is_healthy,
+        up_to_date: it.is_up_to_date && it.revision == context.service.revision,
+        agent_id: agent_id.map(ToString::to_string),
+        host: agent.map(|agent| host(&agent.info).to_owned()),
+        dns_name: agent_id.map(|_| instance_name(context.service.name(), it.tenant.index)),
+        ports: it.layout.ports.clone(),
+        task_id: it.task.map(|task| task.task_id.to_string()),
+        volumes: it
+            .layout
+            .task
+            .iter()
+            .filter_map(|it| it.volume_id().map(ToString::to_string))
+            .collect(),
+        reason,
+        // Clients judge an update by this count, so it leaves out earlier revisions.
+        failures: if it.revision == context.service.revision { it.history.failures } else { 0 },
+        slow_starts: it.history.slow_starts,
+        last_exit: last_exit(it),
+    }
+}
+
+/// Returns the crash after which its agent restarted the live task, or else the last failed task.
+fn last_exit(instance: &Instance<'_>) -> Option<InstanceExit> {
+    let in_place = instance
+        .task
+        .and_then(|task| Restarts::of(task.status()?.wire).map(|it| (task, it.state, it.message)));
+    let (task, state, message) = in_place.or_else(|| {
+        let task = instance.history.last_exit.as_deref()?;
+        let message = task.status().and_then(|it| it.message).unwrap_or_default();
+        Some((task, task.state, message.to_owned()))
+    })?;
+    let (task_id, agent_id) = (task.task_id.to_string(), task.agent_id.to_string());
+    Some(InstanceExit { task_id, agent_id, state: state.to_string(), message })
+}
+
+fn kept_volumes(context: &Context<'_>, instances: &[Instance<'_>]) -> Vec<KeptVolume> {
+    let Context { state, holdings, service, .. } = *context;
+    let desired = instances.iter().filter(|it| it.tenant.index < service.desired());
+    let used: BTreeSet<(&AgentId, &VolumeId)> = desired
+        .flat_map(|it| {
+            it.layout.task.iter().filter_map(|r| Some((&it.home?.agent_id, r.volume_id()?)))
+        })
+        .collect();
+    let mut kept = Vec::new();
+    for site in service.all_sites(holdings) {
+        let volumes = service.volumes(state, site).into_iter();
+        for (_, volume) in volumes.filter(|_| state.agent(&site.agent_id).is_some()) {
+            if let Some(id) = volume.volume_id().filter(|id| !used.contains(&(&site.agent_id, *id)))
+            {
+                let size_mb = volume.value.as_scalar().map_or(0, Scalar::milli) / 1_000;
+                kept.push(KeptVolume {
+                    id: id.to_string(),
+                    agent_id: site.agent_id.to_string(),
+                    size_mb,
+                });
+            }
+        }
+    }
+    kept
+}
+
+/// Explains why instances get no suitable offer.
+struct Explainer<'a, 'c> {
+    context: &'c Context<'a>,
+    findings: &'c [Finding],
+    domains: BTreeSet<String>,
+}
+
+impl Explainer<'_, '_> {
+    fn explain(&self, instance: &Instance<'_>) -> String {
+        let agents: Vec<&Agent> = match instance.agent {
+            Some(agent) => vec![agent],
+            None => self.context.state.agents().take(EXPLAINED_AGENTS_MAX).collect(),
+        };
+        let mut causes: BTreeMap<String, Vec<&AgentId>> = BTreeMap::new();
+        for agent in agents {
+            let Some(cause) = self.cause(instance, agent) else {
+                return format!("it waits for an offer from agent {}", agent.id);
+            };
+            causes.entry(cause).or_default().push(&agent.id);
+        }
+        let mut causes: Vec<(String, Vec<&AgentId>)> = causes.into_iter().collect();
+        causes.sort_by_key(|(_, agents)| std::cmp::Reverse(agents.len()));
+        let lines = causes.iter().take(CAUSES_MAX).map(|(cause, agents)| match agents.as_slice() {
+            [only] => format!("agent {only} {cause}"),
+            all => format!("each of {} agents {cause}", all.len()),
+        });
+        let lines: Vec<String> = lines.collect();
+        if lines.is_empty() { "no agent is registered".to_owned() } else { lines.join("; ") }
+    }
+
+    /// Returns what keeps an instance from an agent, as a predicate of the agent.
+    fn cause(&self, instance: &Instance<'_>, agent: &Agent) -> Option<String> {
+        let (context, tenant) = (self.context, instance.tenant);
+        if let Some(obstacle) = context.obstacle(agent) {
+            return Some(obstacle.to_owned());
+        }
+        let admitted = context.admits(tenant.index, agent, &self.domains);
+        if let Some(constraint) = admitted.err().filter(|_| instance.home.is_none()) {
+            return Some(constraint);
+        }
+        if let Some(need) = shortage(tenant, &instance.layout.missing, agent) {
+            return Some(tenant.describe(&need, agent));
+        }
+        let role = &tenant.definition.role;
+        let finding = self.findings.iter().find(|finding| {
+            finding.role == *role && finding.agent_id.as_ref().is_none_or(|id| *id == agent.id)
+        })?;
+        let explained = |it: Obstacle| Some(format!("is not offered: {it}. {}", it.hint()));
+        let has_quota = context.state.quotas().next().is_some();
+        let is_short = tenant.reserve(&instance.layout.missing, &finding.free).is_err();
+        match (finding.obstacle, &finding.evidence) {
+            (Some(Obstacle::Resources), Evidence::Resources { taken, .. }) => {
+                let own = Holder::Offer(context.service.framework_id.clone());
+                let mut holders = taken.iter().map(|(holder, _)| holder);
+                let is_held = holders.any(|it| matches!(it, Holder::Offer(_)) && *it != own);
+                is_held.then(|| "is on offer to another framework, which has not answered".into())
+            }
+            // Offers that quota has trimmed are too small, so the service declines them.
+            (Some(Obstacle::Refused), _) if has_quota && !is_short => explained(Obstacle::Quota),
+            (None, _) if has_quota && is_short => explained(Obstacle::Quota),
+            (None | Some(Obstacle::Refused), _) if is_short => {
+                Some("is partly on offer to another framework, which has not answered".to_owned())
+            }
+            (None | Some(Obstacle::Refused | Obstacle::Suppressed | Obstacle::Offered), _) => None,
+            (Some(obstacle), _) => explained(obstacle),
+        }
+    }
+}

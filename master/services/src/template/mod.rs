@@ -1,0 +1,134 @@
+//! Templates in arguments, variables and files. The leader renders them for each launch, from the
+//! addresses of instances alone, so they cannot read a secret. See docs/service-file.md.
+//!
+//! - `guard.rs`, `engine.rs`: minijinja, with limits on work, memory and output
+//! - `launch.rs`: renders the launches of a pass
+//! - `trial.rs`: renders a definition with sample addresses, before it is applied
+
+mod engine;
+mod guard;
+pub(super) mod launch;
+#[cfg(test)]
+mod tests;
+pub(super) mod trial;
+
+use std::collections::BTreeMap;
+
+use master_core::state::services::definition::{Content, Definition, PEERS_MAX, Program};
+use minijinja::{Error, ErrorKind, Value, context};
+
+use self::engine::Engine;
+use super::names;
+
+/// Maximum output of all templates of one start. It is part of a log entry.
+pub(super) const OUTPUT_BYTES_MAX: usize = 64 * 1024;
+
+/// A template that cannot be rendered.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct TemplateError {
+    /// The keys and indexes that lead to it in the file, without the final `template`.
+    pub(super) path: Vec<String>,
+    /// The line in the template, counted from 1.
+    pub(super) line: usize,
+    pub(super) message: String,
+}
+
+/// The inputs of one start's templates.
+struct Variables<'a> {
+    instances: u32,
+    /// The address of the service.
+    address: String,
+    instance: Value,
+    peers: Value,
+    services: Value,
+    start: &'a str,
+}
+
+pub(super) fn has_templates(definition: &Definition) -> bool {
+    definition.contents().any(|it| it.template().is_some())
+}
+
+/// Returns whether any template reads this variable.
+pub(super) fn reads(definition: &Definition, variable: &str) -> bool {
+    let sources = definition.contents().filter_map(Content::template);
+    let guarded = sources.filter(|it| it.contains(variable)).filter_map(|it| guard::guard(it).ok());
+    guarded.flat_map(|it| it.reads).any(|(_, path)| path.split('.').next() == Some(variable))
+}
+
+/// Returns an instance as templates see it.
+fn member(service: &str, index: u32, host: &str, ports: Value, uses_names: bool) -> Value {
+    let address = if uses_names { names::instance_name(service, index) } else { host.to_owned() };
+    context! { name => format!("{service}-{index}"), index, address, host, ports }
+}
+
+/// Returns the instances of a service that has `count`, or a value that fails when it is read.
+fn members(count: u32, all: impl FnOnce() -> Vec<Value>) -> Value {
+    if count > PEERS_MAX {
+        let text = format!("a template can list at most {PEERS_MAX} instances, not {count}");
+        return Error::new(ErrorKind::InvalidOperation, text).into();
+    }
+    all().into()
+}
+
+/// Returns the definition with plain text in place of each template.
+fn render(definition: &Definition, variables: Variables<'_>) -> Result<Definition, TemplateError> {
+    let Variables { instances, address, instance, peers, services, start } = variables;
+    let (name, role) = (definition.name.as_str(), definition.role.as_str());
+    let service = context! { name, role, instances, address };
+    let variables = context! { service, instance, peers, services, start };
+    let (mut renderer, mut new) =
+        (Renderer { engine: Engine::new(), variables }, definition.clone());
+    renderer.process(&[], &mut new.command, &mut new.args, &mut new.env)?;
+    for (index, file) in new.files.iter_mut().enumerate() {
+        renderer.content(&[], ["files", &index.to_string()], &mut file.content)?;
+    }
+    for (key, processes) in [("init", &mut new.init), ("sidecars", &mut new.sidecars)] {
+        for (index, it) in processes.iter_mut().enumerate() {
+            renderer.process(
+                &[key, &index.to_string()],
+                &mut it.command,
+                &mut it.args,
+                &mut it.env,
+            )?;
+        }
+    }
+    Ok(new)
+}
+
+struct Renderer {
+    engine: Engine,
+    variables: Value,
+}
+
+impl Renderer {
+    fn process(
+        &mut self,
+        parent: &[&str],
+        command: &mut Option<Program>,
+        args: &mut [Content],
+        env: &mut BTreeMap<String, Content>,
+    ) -> Result<(), TemplateError> {
+        let words = if let Some(Program::Exec(words)) = command { &mut words[..] } else { &mut [] };
+        for (key, words) in [("command", words), ("args", args)] {
+            for (index, word) in words.iter_mut().enumerate() {
+                self.content(parent, [key, &index.to_string()], word)?;
+            }
+        }
+        env.iter_mut().try_for_each(|(name, value)| self.content(parent, ["env", name], value))
+    }
+
+    fn content(
+        &mut self,
+        parent: &[&str],
+        keys: [&str; 2],
+        content: &mut Content,
+    ) -> Result<(), TemplateError> {
+        let Some(source) = content.template() else { return Ok(()) };
+        let text = self.engine.render(source, &self.variables).map_err(|(line, message)| {
+            let path = parent.iter().chain(&keys).map(ToString::to_string).collect();
+            TemplateError { path, line, message }
+        })?;
+        *content = Content::Plain(text);
+        Ok(())
+    }
+}

@@ -1,0 +1,339 @@
+//! Backups, their schedule and their retention. Each step is that of a new leader.
+
+use agent_protocol::backup::{
+    BackupReport, BackupWork, FoundRepository, Method, Repository, Snapshot, WorkKind, WorkStatus,
+};
+use agent_protocol::transfer::MoveId;
+use master_core::jobs::Connection;
+use master_core::jobs::backups::{Coordinator, Output};
+use master_core::state::command::backup::{BackupCommand, JobAction, JobRequest, Unusable};
+
+use super::*;
+
+/// Returns the keys of one instance with backups, with some keys of `backup` replaced.
+pub(super) fn policy(changes: &Value) -> Value {
+    let mut backup = json!({"to": "/backups", "password": {"secret": "key"}});
+    backup.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+    json!({"instances": 1, "backup": backup})
+}
+
+pub(super) fn cluster() -> World {
+    let mut world = World::new(&["", "", ""]);
+    world.apply(CommandKind::RaiseLevel { level: level::BACKUP_JOBS });
+    world.set_secret("data", "key", "value").unwrap();
+    world
+}
+
+/// Returns a cluster with `db-0` on the first agent, and backup 1 of it.
+pub(super) fn backed_up(keys: &Value) -> World {
+    let mut world = cluster();
+    world.deploy(keys);
+    world.back_up();
+    world
+}
+
+fn snapshot(job: u64) -> Snapshot {
+    let (id, method) = (format!("a{job}"), Method::Copy);
+    Snapshot { id, captured_at_ms: job, method, pause_ms: 1, bytes: 1, added_bytes: 1 }
+}
+
+pub(super) fn succeed(work: &BackupWork) -> WorkStatus {
+    match work.kind {
+        WorkKind::Backup(_) => WorkStatus::Stored(snapshot(work.job)),
+        _ => WorkStatus::Done,
+    }
+}
+
+pub(super) fn fail(_: &BackupWork) -> WorkStatus {
+    WorkStatus::Failed("wrong password".to_owned())
+}
+
+impl World {
+    pub(super) fn start_job(&mut self, action: JobAction) -> Result<(), String> {
+        let away = self.disconnected.iter().map(|id| (id.clone(), Unusable::Disconnected));
+        let old = self.outdated.iter().map(|id| (id.clone(), Unusable::Outdated));
+        let (service, role) = ("db".to_owned(), Role::parse("data").unwrap());
+        let request = JobRequest { service, role, action, unusable: away.chain(old).collect() };
+        let before = self.state.clone();
+        let result = self.try_apply(CommandKind::Backup(BackupCommand::Start(Box::new(request))));
+        let is_same =
+            self.state.jobs().eq(before.jobs()) && self.state.agents().eq(before.agents());
+        assert!(result.is_ok() || is_same, "a refusal changed the state");
+        result
+    }
+
+    #[track_caller]
+    pub(super) fn refuses_job(&mut self, action: JobAction, reason: &str) {
+        let error = self.start_job(action).unwrap_err();
+        assert!(error.contains(reason), "{error}");
+    }
+
+    /// Applies the proposals of one tick, and returns the work that it sends.
+    fn tick(&mut self, leader: &mut Coordinator) -> Vec<(AgentId, BackupWork)> {
+        let connection = |id: &AgentId| match id {
+            _ if self.disconnected.contains(id) => Connection::None,
+            _ if self.outdated.contains(id) => Connection::Outdated,
+            _ => Connection::Ready,
+        };
+        let mut sent = Vec::new();
+        for output in leader.tick(&self.state, connection, self.now) {
+            match output {
+                Output::Propose(command) => self.apply(CommandKind::Backup(command)),
+                Output::Send(id, all) => {
+                    sent.extend(all.iter().map(|it| (id.clone(), (**it).clone())))
+                }
+            }
+        }
+        sent
+    }
+
+    /// Lets the agents answer one round of work, and describes it.
+    pub(super) fn work(&mut self, answer: impl Fn(&BackupWork) -> WorkStatus) -> Vec<String> {
+        self.obey();
+        self.tick(&mut Coordinator::default());
+        let decoded = codec::from_chunks(codec::chunks(&self.state.snapshot())).unwrap();
+        assert_eq!(decoded, self.state);
+        let (mut leader, mut lines) = (Coordinator::default(), Vec::new());
+        for (id, work) in self.tick(&mut leader) {
+            let (job, pass, status) = (work.job, work.pass, answer(&work));
+            let report = BackupReport { job, pass, bytes: 0, total_bytes: 0, status };
+            if let Some(Output::Propose(it)) = leader.report(&self.state, &id, &report, self.now) {
+                self.apply(CommandKind::Backup(it));
+            }
+            lines.push(format!("{id}: {}", work.to_string().split_once(": ").unwrap().1));
+        }
+        lines
+    }
+
+    pub(super) fn back_up(&mut self) -> Vec<String> {
+        self.start_job(JobAction::Backup(0)).unwrap();
+        [self.work(succeed), self.work(succeed)].concat()
+    }
+
+    pub(super) fn listed(&self) -> Vec<u64> {
+        self.state.catalogs().flat_map(|it| it.backups()).map(|it| it.id.0).collect()
+    }
+
+    #[track_caller]
+    pub(super) fn expect_job(&self, id: u64, text: &str) {
+        let job = self.state.find_job(MoveId(id)).unwrap().to_string();
+        assert!(job.contains(text), "{job}");
+    }
+
+    pub(super) fn pass_minutes(&mut self, minutes: u64) {
+        self.now = self.now + Duration::from_secs(60 * minutes);
+    }
+}
+
+#[test]
+fn schedule_waits_an_interval_and_retries_a_failure_sooner() {
+    let mut world = cluster();
+    world.deploy(&policy(&json!({"every": "1h"})));
+    type Answer = fn(&BackupWork) -> WorkStatus;
+    // The minutes since the last row, the answer, the backups begun, and whether a failure shows.
+    let rows: [(u64, Answer, usize, bool); 7] = [
+        (0, succeed, 0, false),
+        (59, succeed, 0, false),
+        (1, fail, 1, true),
+        (4, succeed, 0, true),
+        (1, succeed, 1, false),
+        (59, succeed, 0, false),
+        (1, succeed, 1, false),
+    ];
+    for (minutes, answer, begun, has_failed) in rows {
+        world.pass_minutes(minutes);
+        assert_eq!(world.work(answer).len(), begun, "at {}", world.now);
+        assert_eq!(world.state.catalogs().next().unwrap().failure.is_some(), has_failed);
+    }
+    assert_eq!(world.listed(), [2, 3]);
+}
+
+#[test]
+fn retention_spares_the_last_good_backup_and_those_in_use() {
+    let mut world = backed_up(&policy(&json!({"keep": {"last": 1}})));
+    world.start_job(JobAction::Backup(0)).unwrap();
+    world.work(fail);
+    assert_eq!((world.work(succeed).len(), world.listed()), (0, vec![1]));
+
+    world.start_job(JobAction::Backup(0)).unwrap();
+    world.start_job(JobAction::Verify(MoveId(1))).unwrap();
+    assert_eq!(world.work(succeed), ["c-S0: back up db-0 to /backups/db/db-0"]);
+    assert_eq!(world.work(succeed), ["c-S0: verify a1 in /backups/db/db-0"]);
+    assert_eq!(world.listed(), [1, 3]);
+
+    // A removal that fails undoes no backup, and is repeated after the next one.
+    world.start_job(JobAction::Backup(0)).unwrap();
+    world.work(succeed);
+    world.refuses_job(JobAction::Verify(MoveId(3)), "no backup 3");
+    world.work(fail);
+    world.expect_job(5, "FINISHED");
+    assert!(world.state.catalogs().all(|it| it.prune_error.is_some()));
+    assert_eq!(world.back_up()[1], "c-S0: forget a5,a3,a1 in /backups/db/db-0");
+    assert_eq!(world.listed(), [6]);
+}
+
+#[test]
+fn damaged_backup_displaces_no_good_one() {
+    let mut world = backed_up(&policy(&json!({"keep": {"last": 2}})));
+    world.back_up();
+    world.start_job(JobAction::Verify(MoveId(2))).unwrap();
+    world.work(fail);
+    world.back_up();
+    assert_eq!(world.listed(), [1, 2, 4]);
+    world.back_up();
+    world.start_job(JobAction::Verify(MoveId(1))).unwrap();
+    world.work(succeed);
+    world.back_up();
+    assert_eq!(world.listed(), [1, 2, 4, 5, 7], "the later ones may share the damage");
+    world.start_job(JobAction::Verify(MoveId(7))).unwrap();
+    world.work(succeed);
+    world.back_up();
+    assert_eq!(world.listed(), [7, 9]);
+}
+
+#[test]
+fn last_backup_before_a_replacement_stays() {
+    let mut world = backed_up(&policy(&json!({"keep": {"last": 1}})));
+    world
+        .request(ServiceAction::Replace { instance: "db-0".to_owned(), is_forced: false })
+        .unwrap();
+    world.settle();
+    world.back_up();
+    world.back_up();
+    assert_eq!(world.listed(), [1, 3]);
+}
+
+#[test]
+fn new_service_of_the_same_name_removes_only_its_own_backups() {
+    let keys = policy(&json!({"keep": {"last": 1}}));
+    let mut world = backed_up(&keys);
+    world.request(ServiceAction::Delete { deletes_volumes: true }).unwrap();
+    world.settle();
+    world.deploy(&keys);
+    world.back_up();
+    world.back_up();
+    assert_eq!(world.listed(), [1, 3]);
+}
+
+#[test]
+fn backup_starts_again_where_its_instance_has_moved() {
+    let mut world = backed_up(&policy(&json!({})));
+    (0..3).for_each(|_| world.start_job(JobAction::Backup(0)).unwrap());
+    assert_eq!(world.state.running_jobs().count(), 2, "the last two requests share a job");
+    world.relocate(1);
+    assert_eq!(world.work(succeed), ["c-S1: back up db-0 to /backups/db/db-0"]);
+    world.work(succeed);
+    assert_eq!(world.listed(), [1, 2, 3]);
+}
+
+#[test]
+fn job_fails_on_an_old_or_long_absent_agent_or_without_a_snapshot() {
+    let (mut world, mut leader) = (backed_up(&policy(&json!({}))), Coordinator::default());
+    world.start_job(JobAction::Backup(0)).unwrap();
+    world.work(|_| WorkStatus::Done);
+    world.disconnected.insert(agent(0));
+    world.tick(&mut leader);
+    world.expect_job(2, "RUNNING");
+    world.pass_minutes(1);
+    world.tick(&mut leader);
+    world.expect_job(2, "FAILED: agent c-S0 is disconnected");
+
+    world.disconnected.clear();
+    world.start_job(JobAction::Backup(0)).unwrap();
+    world.work(|_| WorkStatus::Stored(Snapshot { id: "latest".to_owned(), ..snapshot(3) }));
+    world.expect_job(3, "malformed snapshot id");
+
+    world.start_job(JobAction::Backup(0)).unwrap();
+    world.outdated.insert(agent(0));
+    assert!(world.work(succeed).is_empty());
+    world.expect_job(4, "upgrade it first");
+    assert_eq!(world.listed(), [1]);
+}
+
+#[test]
+fn restored_masters_remove_nothing_until_finished_and_never_what_they_do_not_know() {
+    let mut world = backed_up(&policy(&json!({"keep": {"last": 1}})));
+    let older = world.state.clone();
+    (0..3).for_each(|_| drop(world.back_up()));
+    let lost = world.restore(older);
+    world.refuses_job(JobAction::Backup(0), "restore of the masters");
+    (0..3).for_each(|number| world.rejoin(&lost, number));
+    assert_eq!(world.back_up().len(), 1);
+    world.finish(false).unwrap();
+    assert_eq!(world.back_up()[1], "c-S0: forget a2,a1 in /backups/db/db-0");
+}
+
+#[test]
+fn new_cluster_gets_the_service_from_its_newest_repository() {
+    let mut old = backed_up(&policy(&json!({"keep": {"last": 1}})));
+    old.start_job(JobAction::Backup(0)).unwrap();
+    let (_, BackupWork { mut repository, kind, .. }) =
+        old.tick(&mut Coordinator::default()).remove(0);
+    let WorkKind::Backup(capture) = kind else { panic!("{kind:?}") };
+    let found = |path: &str, job, manifest: &str| FoundRepository {
+        path: path.to_owned(),
+        instance: "db-0".to_owned(),
+        manifest: manifest.to_owned(),
+        snapshots: vec![snapshot(job)],
+    };
+    repository.target = "/mounted".to_owned();
+    let (mut world, good) = (cluster(), &capture.manifest);
+    let unknown = Repository { password: "other".to_owned(), ..repository.clone() };
+    world.refuses_job(JobAction::Scan { repository: unknown, agent_id: None }, "secret");
+    let both = vec![found("db/db-0.71", 72, good), found("db/db-0", 70, good)];
+    let other_role = good.replace(r#""role":"data""#, r#""role":"web""#);
+    for (id, all, result) in [
+        (1, vec![], "no complete backup"),
+        (2, vec![found("db/db-0", 70, "{")], "cannot be read"),
+        (3, vec![found("db/db-0", 70, &other_role)], "belong to role web"),
+        (4, both.clone(), "FINISHED"),
+        (7, both, "FINISHED"),
+    ] {
+        world
+            .start_job(JobAction::Scan { repository: repository.clone(), agent_id: None })
+            .unwrap();
+        world.work(|_| WorkStatus::Scanned(all.clone()));
+        world.expect_job(id, result);
+    }
+    world.start_job(world.clone_as("db")).unwrap();
+    assert_eq!(world.runs_on(), []);
+    assert_eq!(world.work(succeed), ["c-S0: restore a72 from /mounted/db/db-0.71"]);
+    assert_eq!(world.state.service("db").unwrap().start_reason(0).as_str(), "restart");
+    assert_eq!(world.runs_on(), [agent(0)]);
+    assert_eq!(world.back_up(), ["c-S0: back up db-0 to /mounted/db/db-0.8"]);
+    assert_eq!(world.listed(), [5, 6, 9]);
+
+    // Backup 5 was captured at 70. Only a listing that covers that time shows that it is gone.
+    for (captures, is_listed) in [(60..61, true), (100..356, true), (355..356, false)] {
+        let snapshots = captures.map(snapshot).collect();
+        let all = vec![FoundRepository { snapshots, ..found("db/db-0", 0, good) }];
+        let scan = JobAction::Scan { repository: repository.clone(), agent_id: None };
+        world.start_job(scan).unwrap();
+        world.work(|_| WorkStatus::Scanned(all.clone()));
+        assert_eq!(world.listed().contains(&5), is_listed);
+    }
+    assert!(matches!(world.listed()[..], [6, 9, _]), "{:?}", world.listed());
+}
+
+#[test]
+fn a_wrong_clock_changes_neither_the_order_nor_the_times_of_other_backups() {
+    for (level, hours, kept) in [
+        (level::BACKUP_TIMES, [10, 720, 11, 12, 13], &[11, 12, 13][..]),
+        (level::BACKUP_TIMES, [9, 10, 720, 10, 10], &[9, 720, 10]),
+        (level::BACKUP_TIMES, [10, 11, 12, 13, 1], &[12, 13, 1]),
+        (level::BACKUP_JOBS, [10, 720, 11, 12, 13], &[10, 720]),
+    ] {
+        let mut world = cluster();
+        world.apply(CommandKind::RaiseLevel { level });
+        world.deploy(&policy(&json!({"keep": {"hourly": 3}})));
+        for (hour, id) in hours.into_iter().zip(1..) {
+            world.wall = Some(Timestamp::default() + Duration::from_secs(3600 * hour));
+            world.back_up();
+            let catalog = world.state.catalogs().next().unwrap();
+            assert_eq!(catalog.newest_current().unwrap().id, MoveId(id));
+        }
+        let all = world.state.catalogs().flat_map(|it| it.backups());
+        let found: Vec<u64> = all.map(|it| it.snapshot.captured_at_ms / 3_600_000).collect();
+        assert_eq!(found, kept, "{hours:?} at level {level}");
+    }
+}

@@ -1,0 +1,542 @@
+//! Runs the scheduler against the real state machine, with offers of everything that is free and
+//! agents that obey at once.
+//!
+//! - `addresses.rs`: names, ports and the choice of disks
+//! - `backups.rs`, `recoveries.rs`: the jobs that write and read backups
+//! - `budget.rs`: the disruption budget, drains and resizes
+//! - `cycle.rs`: readiness, order, and stopped instances
+//! - `definitions.rs`: templates at a start, and the history
+//! - `events.rs`: events and restart counts
+//! - `overlaps.rs`: operations during moves and after failures
+//! - `principals.rs`: the deletion of owners and administrators
+//! - `secrets.rs`: secrets, and the updates that they start
+//! - `restores.rs`: the holds after a restore
+
+mod addresses;
+mod backups;
+mod budget;
+mod cycle;
+mod definitions;
+mod events;
+mod overlaps;
+mod principals;
+mod recoveries;
+mod restores;
+#[path = "../../../core/benches/rig/mod.rs"]
+mod rig;
+mod secrets;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use master_core::leader::types::scheduler::Offer;
+use master_core::state::command::accept::{Accept, LaunchedTask, Step};
+use master_core::state::command::service::{ServiceAction, ServiceCommand};
+use master_core::state::command::{Command, CommandKind, Response, level};
+use master_core::state::frameworks::tasks::master_status;
+use master_core::state::reservations::safeguards::SafeguardAction;
+use master_core::state::services::holdings::Holdings;
+use master_core::state::{Moment, State, codec};
+use resources::cluster::capability::Features;
+use resources::format::parse::{attributes, resources_text};
+use resources::operation::Operation;
+use resources::resource::{Disk, DiskSource, DiskSourceKind, Labels, Resource};
+use resources::task::{StatusReason, StatusUpdate, TaskInfo, TaskState};
+use resources::types::id::{AgentId, LogIndex, OfferId, OperationId, Principal};
+use resources::types::raw_message::RawMessage;
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
+use serde_json::{Value, json};
+
+use super::instance::Context;
+use super::memory::Memory;
+use super::offers::Acceptance;
+use super::plan::{Flow, Plan, plan};
+use super::status::{ServiceCounts, status};
+
+const AGENT: &str = "cpus:4;mem:1024;disk:1024;ports:[100-199]";
+
+struct World {
+    state: State,
+    index: u64,
+    now: Timestamp,
+    /// The leader's wall time, if it differs from `now`.
+    wall: Option<Timestamp>,
+    principal: Option<Principal>,
+    memory: Memory,
+    holdings: Holdings,
+    disconnected: BTreeSet<AgentId>,
+    outdated: BTreeSet<AgentId>,
+    /// Whether every pass is the first of a new leader, which starts from a snapshot.
+    fails_over: bool,
+    has_offers: bool,
+    /// The instances whose readiness check fails.
+    unready: Vec<&'static str>,
+    /// The starts and stops of each pass that had any.
+    events: Vec<String>,
+    fails_resizes: bool,
+    /// Whether the disconnected agents have never had a session with the leader.
+    is_new_leader: bool,
+}
+
+fn agent(number: u32) -> AgentId {
+    AgentId::parse(format!("c-S{number}")).unwrap()
+}
+
+fn plain(text: &str) -> Vec<Resource> {
+    resources_text(text, &Role::star()).unwrap().iter().cloned().collect()
+}
+
+/// Returns the service `db`, with some keys replaced.
+fn file(changes: &Value) -> String {
+    let mut file = json!({
+        "name": "db", "role": "data", "instances": 2, "command": "serve", "ports": ["main"],
+        "resources": {"cpus": 1}, "volumes": [{"name": "data", "size": "64MiB"}],
+    });
+    file.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+    file.to_string()
+}
+
+impl World {
+    /// Starts a cluster with one agent for each list of attributes.
+    fn new(agents: &[&str]) -> Self {
+        let (state, now, memory, holdings, disconnected, outdated) = Default::default();
+        let (index, principal, fails_over) = (0, None, false);
+        let mut world = Self {
+            state,
+            index,
+            now,
+            principal,
+            memory,
+            holdings,
+            disconnected,
+            outdated,
+            fails_over,
+            wall: None,
+            has_offers: true,
+            unready: Vec::new(),
+            events: Vec::new(),
+            fails_resizes: false,
+            is_new_leader: false,
+        };
+        world.apply(CommandKind::FormCluster { cluster_id: "c".parse().unwrap() });
+        world.apply(CommandKind::RaiseLevel { level: level::SERVICES });
+        agents.iter().for_each(|text| world.add_agent(text, plain(AGENT)));
+        world
+    }
+
+    fn add_agent(&mut self, text: &str, declared: Vec<Resource>) {
+        let mut registration = rig::registration(&format!("w{}", self.index), declared);
+        registration.info.port += u16::try_from(self.state.agents().count()).unwrap();
+        registration.info.attributes = attributes(text).unwrap();
+        self.apply(CommandKind::RegisterAgent(Box::new(registration)));
+    }
+
+    fn try_apply(&mut self, kind: CommandKind) -> Result<(), String> {
+        self.index += 1;
+        let wall = self.wall.unwrap_or(self.now);
+        let now = Moment { index: LogIndex(self.index), clock: self.now, wall };
+        let command = Command { principal: self.principal.clone(), ..rig::command(kind) };
+        match self.state.apply(now, &command).0 {
+            Response::Rejected(rejection) => Err(rejection.to_string()),
+            _ => Ok(()),
+        }
+    }
+
+    fn apply(&mut self, kind: CommandKind) {
+        self.try_apply(kind).unwrap();
+    }
+
+    fn request(&mut self, action: ServiceAction) -> Result<(), String> {
+        let authorized_role = self.state.service("db").map(|it| it.definition.role.clone());
+        let command = ServiceCommand {
+            name: "db".to_owned(),
+            authorized_role,
+            action,
+            overrides_budget: false,
+        };
+        self.try_apply(CommandKind::Service(Box::new(command)))
+    }
+
+    fn define(&mut self, changes: &Value, allows_data_loss: bool) -> Result<(), String> {
+        let definition = Box::new(super::file::parse(&file(changes)).unwrap());
+        self.request(ServiceAction::Apply { definition, allows_data_loss, based_on: None })
+    }
+
+    fn deploy(&mut self, changes: &Value) {
+        self.define(changes, true).unwrap();
+        self.settle();
+    }
+
+    fn replace(&mut self, instance: &str, is_forced: bool) -> Result<(), String> {
+        self.request(ServiceAction::Replace { instance: instance.to_owned(), is_forced })
+    }
+
+    fn plan(&mut self) -> Plan {
+        self.holdings.refresh(&self.state);
+        let Some(service) = self.state.service("db") else { return Plan::default() };
+        let is_connected = |id: &AgentId| !self.disconnected.contains(id);
+        let is_outdated = |id: &AgentId| self.outdated.contains(id);
+        let features =
+            |id: &AgentId| Some(if is_outdated(id) { Features::NONE } else { Features::BUILT_IN });
+        let mut offers = Vec::new();
+        for agent in self.state.agents().filter(|agent| self.has_offers && is_connected(&agent.id))
+        {
+            let mut free = agent.total.clone();
+            free.subtract_all(&agent.used);
+            free.subtract_all(&agent.withheld_unused());
+            let role = &service.definition.role;
+            offers.push(Offer {
+                offer_id: OfferId::parse(agent.id.as_str()).unwrap(),
+                framework_id: service.framework_id.clone(),
+                role: role.clone(),
+                agent_id: agent.id.clone(),
+                agent: agent.info.clone(),
+                resources: free.filter(|it| it.is_allocatable_to(role)),
+                executor_ids: Vec::new(),
+                unavailability: None,
+            });
+        }
+        let (state, holdings, now) = (&self.state, &self.holdings, self.now);
+        let context = Context {
+            state,
+            holdings,
+            service,
+            is_connected: &is_connected,
+            has_registered: &|_| !self.is_new_leader,
+            is_outdated: &is_outdated,
+            features: &features,
+            now,
+        };
+        let counts = &mut ServiceCounts::default();
+        let plan = plan(&context, &mut self.memory, &offers, self.index, counts);
+        let answered =
+            plan.declines.len() + plan.accepts.iter().map(|it| it.offer_ids.len()).sum::<usize>();
+        assert_eq!(answered, offers.len(), "every offer is answered");
+        plan
+    }
+
+    fn accept(&mut self, call: Acceptance) {
+        let Acceptance { agent_id, role, operations, launches, .. } = call;
+        let agent = self.state.agent(&agent_id).unwrap();
+        let mut offered = agent.total.clone();
+        offered.subtract_all(&agent.used);
+        offered.subtract_all(&agent.withheld_unused());
+        let offered = offered.iter().cloned().collect();
+        let operate = |it| Step::Operate { framework_operation_id: None, operation: Ok(it) };
+        let mut steps: Vec<Step> = operations.into_iter().map(operate).collect();
+        let tasks = launches.into_iter().map(|it| {
+            let (name, wire) = (it.definition.instance_name(it.index), RawMessage::default());
+            let task = TaskInfo { task_id: it.task_id, name, resources: it.resources, wire };
+            LaunchedTask { task, executor: None, refused: None }
+        });
+        steps.push(Step::Launch { tasks: tasks.collect() });
+        let framework_id = self.state.service("db").unwrap().framework_id.clone();
+        let accept = Box::new(Accept { framework_id, agent_id, role, offered, steps });
+        self.apply(CommandKind::Accept { name: self.fresh_id(), accept });
+    }
+
+    fn fresh_id(&self) -> OperationId {
+        OperationId::parse(format!("1-{}", self.index)).unwrap()
+    }
+
+    /// Makes the connected agents confirm their orders, and start and stop their tasks.
+    fn obey(&mut self) {
+        let state = self.state.snapshot();
+        for agent in state.agents() {
+            if self.disconnected.contains(&agent.id) {
+                continue;
+            }
+            let failed = state.operations().filter(|it| {
+                let is_pending = it.agent_id == agent.id && it.seq > agent.confirmed_seq;
+                let is_resize =
+                    matches!(it.operation, Operation::Grow { .. } | Operation::Shrink { .. });
+                self.fails_resizes && is_pending && is_resize
+            });
+            let exceptions = failed.map(|it| (it.seq, "no space left".to_owned())).collect();
+            let (agent_id, upto) = (agent.id.clone(), agent.last_issued());
+            self.apply(CommandKind::Confirm { agent_id, upto, exceptions });
+            for name in agent.tasks.keys() {
+                let task = state.task(&name.framework_id, &name.task_id).unwrap();
+                let latest =
+                    if task.kill.is_some() { TaskState::Killed } else { TaskState::Running };
+                let (task_id, reason) = (task.task_id.clone(), StatusReason::Reconciliation);
+                let status = master_status(task_id, latest, reason, String::new(), self.now);
+                let status = self.with_readiness(task, status);
+                let updates =
+                    vec![StatusUpdate { framework_id: name.framework_id.clone(), status, latest }];
+                let (agent_id, exited) = (agent.id.clone(), Vec::new());
+                self.apply(CommandKind::UpdateTasks { agent_id, updates, exited });
+            }
+        }
+    }
+
+    /// Runs enough passes for any change, and checks that no instance has two tasks.
+    fn settle(&mut self) {
+        for pass in 0..60 {
+            // An instance without a check needs two passes of one leader to count as healthy.
+            if self.fails_over && pass % 2 == 0 {
+                let decoded = codec::from_chunks(codec::chunks(&self.state.snapshot())).unwrap();
+                assert_eq!(decoded, self.state);
+                (self.state, self.memory, self.holdings) =
+                    (decoded, Memory::default(), Holdings::default());
+            }
+            let Plan { actions, kills, releases, accepts, .. } = self.plan();
+            accepts.iter().cloned().for_each(|call| self.accept(call));
+            for task_id in kills {
+                let framework_id = self.state.service("db").unwrap().framework_id.clone();
+                self.apply(CommandKind::Kill { framework_id, task_id, grace: None });
+            }
+            for (agent_id, resources) in releases {
+                let id = self.fresh_id();
+                self.apply(rig::operate(agent_id, id.as_str(), Operation::Unreserve { resources }));
+            }
+            actions.into_iter().for_each(|action| self.request(action).unwrap());
+            self.record_events(&accepts);
+            self.obey();
+            self.now = self.now + Duration::from_secs(1);
+            let tasks = self.state.frameworks().flat_map(|framework| framework.tasks.values());
+            let mut names = BTreeSet::new();
+            for task in tasks.filter(|task| !self.disconnected.contains(&task.agent_id)) {
+                assert!(names.insert(task.name.clone()), "{} runs twice", task.name);
+            }
+        }
+    }
+
+    fn status(&self) -> Value {
+        let (state, holdings) = (&self.state, &Holdings::of(&self.state, "db"));
+        let (service, now) = (state.service("db").unwrap(), self.now);
+        let is_connected = |id: &AgentId| !self.disconnected.contains(id);
+        let is_outdated = |id: &AgentId| self.outdated.contains(id);
+        let features =
+            |id: &AgentId| Some(if is_outdated(id) { Features::NONE } else { Features::BUILT_IN });
+        let context = Context {
+            state,
+            holdings,
+            service,
+            is_connected: &is_connected,
+            has_registered: &|_| !self.is_new_leader,
+            is_outdated: &is_outdated,
+            features: &features,
+            now,
+        };
+        serde_json::to_value(status(&context, &self.memory, &[])).unwrap()
+    }
+
+    /// Returns one key of all instances.
+    fn each(&self, key: &str) -> Value {
+        self.status()["instances"].as_array().unwrap().iter().map(|it| it[key].clone()).collect()
+    }
+
+    fn reason(&self, index: usize) -> String {
+        self.each("reason")[index].as_str().unwrap().to_owned()
+    }
+
+    /// Lists an agent's reservations as `role/name:amount`, with `!` after a volume in the trash.
+    fn reserved(&self, number: u32) -> String {
+        let agent = self.state.agent(&agent(number)).unwrap();
+        let describe = |it: &Resource| {
+            let name = it.volume_id().map_or(it.name.as_str(), |id| id.as_str());
+            let mark = if agent.trashed().any(|trashed| trashed == it) { "!" } else { "" };
+            Some(format!("{}/{name}:{}{mark}", it.reservation_role()?, it.value.quantity()))
+        };
+        let mut all: Vec<String> = agent.total.iter().filter_map(describe).collect();
+        all.sort();
+        all.join(" ")
+    }
+
+    fn safeguard(&mut self, number: u32, action: SafeguardAction) {
+        let agent_id = agent(number);
+        let volumes = self.state.agent(&agent_id).unwrap().total.volumes().cloned().collect();
+        self.apply(CommandKind::Safeguard { agent_id, volumes, action });
+    }
+}
+
+#[test]
+fn placement_follows_attributes_and_spread() {
+    let agents = ["rack:a;disk:ssd", "rack:a;disk:ssd", "rack:b;disk:hdd", "rack:c;disk:ssd"];
+    for (placement, expected) in [
+        (json!({}), json!(["c-S0", "c-S1", "c-S2"])),
+        (json!({"spread": "rack"}), json!(["c-S0", "c-S2", "c-S3"])),
+        (json!({"attributes": {"rack": "a"}}), json!(["c-S0", "c-S1", "c-S0"])),
+        (json!({"spread": "rack", "attributes": {"disk": "ssd"}}), json!(["c-S0", "c-S3", null])),
+        (json!({"spread": "zone"}), json!([null, null, null])),
+    ] {
+        let mut world = World::new(&agents);
+        world.deploy(&json!({"instances": 3, "placement": placement}));
+        assert_eq!(world.each("agent_id"), expected, "{placement}");
+    }
+}
+
+#[test]
+fn offers_are_wanted_only_while_an_instance_is_pending() {
+    let mut world = World::new(&["rack:a"]);
+    world.deploy(&json!({"resources": {"cpus": 3}}));
+    assert_eq!(world.reason(1), "agent c-S0 has too little free for cpus:3");
+    assert_eq!(world.plan().flow, None, "an instance that fits nowhere takes no offers");
+    world.add_agent("rack:b", plain(AGENT));
+    (world.now, world.has_offers) = (world.now + Duration::from_secs(1), false);
+    assert_eq!(world.plan().flow, Some(Flow::Revive));
+    world.request(ServiceAction::Scale { instances: 1 }).unwrap();
+    let framework_id = world.state.service("db").unwrap().framework_id.clone();
+    world.apply(CommandKind::SetSuppressed { framework_id, suppressed: BTreeSet::new() });
+    assert_eq!(world.plan().flow, Some(Flow::Suppress));
+}
+
+#[test]
+fn a_new_leader_continues_at_any_point() {
+    let mut world = World::new(&["rack:a", "rack:b"]);
+    world.fails_over = true;
+    world.deploy(&json!({}));
+    let ports = world.each("ports");
+    let volumes = json!([{"name": "data", "size": "96MiB"}, {"name": "log", "size": "32MiB"}]);
+    world.deploy(&json!({"resources": {"cpus": 2}, "volumes": volumes, "ports": ["a", "main"]}));
+    assert_eq!(world.status()["state"], "ready");
+    assert_eq!(world.each("ports")[1]["main"], ports[1]["main"]);
+    let expected = "data/cpus:2 data/db-1-data:96 data/db-1-log:32 data/ports:1 data/ports:1";
+    assert_eq!(world.reserved(1), expected);
+}
+
+#[test]
+fn a_confirmed_loss_goes_to_the_trash_once() {
+    let mut world = World::new(&["rack:a"]);
+    world.deploy(&json!({"instances": 1}));
+    let moved = json!({"instances": 1, "role": "new"});
+    assert!(world.define(&moved, false).unwrap_err().contains("--allow-data-loss"));
+    world.safeguard(0, SafeguardAction::Protect);
+    assert!(world.define(&moved, true).unwrap_err().contains("protected volume db-0-data"));
+    world.safeguard(0, SafeguardAction::Unprotect);
+    world.deploy(&moved);
+    assert_eq!(world.reserved(0), "data/db-0-data:64! new/cpus:1 new/db-0-data:64 new/ports:1");
+    world.deploy(&json!({"instances": 1, "role": "new", "volumes": []}));
+    assert_eq!(world.reserved(0), "data/db-0-data:64! new/cpus:1 new/db-0-data:64! new/ports:1");
+    world.safeguard(0, SafeguardAction::Restore);
+    world.settle();
+    assert_eq!(world.reserved(0), "data/db-0-data:64 new/cpus:1 new/db-0-data:64 new/ports:1");
+}
+
+#[test]
+fn an_instance_does_not_restart_without_the_volumes_of_a_gone_agent() {
+    let mut world = World::new(&["rack:a", "rack:b"]);
+    world.deploy(&json!({"instances": 1}));
+    world.apply(CommandKind::MarkGone { agent_id: agent(0) });
+    world.settle();
+    assert!(world.reason(0).starts_with("its agent c-S0 is gone"), "{}", world.reason(0));
+    assert_eq!(world.reserved(1), "");
+    world.replace("db-0", false).unwrap();
+    world.settle();
+    assert_eq!((world.each("agent_id"), world.each("healthy")), (json!(["c-S1"]), json!([true])));
+}
+
+#[test]
+fn a_replacement_starts_only_once_the_old_task_is_accounted_for() {
+    let mut world = World::new(&["rack:a", "rack:b"]);
+    world.deploy(&json!({"instances": 1}));
+    world.replace("db-0", false).unwrap();
+    world.disconnected.insert(agent(0));
+    world.settle();
+    assert_eq!(world.reason(0), "a task may still use its resources on c-S0");
+    world.replace("db-0", true).unwrap();
+    world.settle();
+    assert_eq!(world.status()["state"], "ready");
+    world.disconnected.clear();
+    world.settle();
+    assert_eq!(world.reserved(0), "data/db-0-data:64!");
+    assert_eq!(world.reserved(1), "data/cpus:1 data/db-0-data:64 data/ports:1");
+    assert!(world.state.service("db").unwrap().abandoned.is_empty());
+
+    // With a copy on two agents and nothing to tell them apart, it starts on neither.
+    world.deploy(&json!({"instances": 0}));
+    world.safeguard(0, SafeguardAction::Restore);
+    world.deploy(&json!({"instances": 1}));
+    assert!(world.reason(0).starts_with("it has volumes on both"), "{}", world.reason(0));
+}
+
+#[test]
+fn an_update_takes_down_nothing_while_another_instance_is_away() {
+    let mut world = World::new(&["rack:a", "rack:b"]);
+    world.deploy(&json!({}));
+    let tasks = world.each("task_id");
+    world.disconnected.insert(agent(1));
+    world.deploy(&json!({"command": "serve faster"}));
+    assert_eq!(world.each("task_id"), tasks);
+    world.disconnected.clear();
+    world.settle();
+    assert_eq!(world.each("up_to_date"), json!([true, true]));
+}
+
+#[test]
+fn the_last_principal_to_apply_takes_over() {
+    let mut world = World::new(&["rack:a"]);
+    world.principal = Some(Principal::new("ann"));
+    world.deploy(&json!({"instances": 1}));
+    world.principal = Some(Principal::new("bob"));
+    let grown = json!({"instances": 1, "volumes": [{"name": "data", "size": "96MiB"}]});
+    assert!(world.define(&grown, false).unwrap_err().contains("'bob' cannot grow"));
+    world.deploy(&json!({"instances": 1, "resources": {"cpus": 1.5}}));
+    assert_eq!(world.state.frameworks().next().unwrap().info.principal, world.principal);
+    assert_eq!(world.status()["state"], "ready");
+    assert_eq!(world.reserved(0), "data/cpus:0.5 data/cpus:1 data/db-0-data:64 data/ports:1");
+}
+
+#[test]
+fn a_mount_disk_is_taken_whole() {
+    let mut world = World::new(&[]);
+    let mut declared = plain("cpus:4;disk:32;ports:[1-9]");
+    for (root, size) in [("/large", "disk:500"), ("/small", "disk:100")] {
+        let (kind, root, metadata) = (DiskSourceKind::Mount, Some(root.into()), Labels::default());
+        let source = DiskSource { kind, root, id: None, metadata, profile: None, vendor: None };
+        let disk = Some(Disk { source: Some(source.into()), ..Disk::default() }.into());
+        declared.push(Resource { disk, ..plain(size).remove(0) });
+    }
+    world.add_agent("rack:a", declared);
+    world.deploy(&json!({"instances": 1}));
+    assert_eq!(world.reserved(0), "data/cpus:1 data/db-0-data:100 data/ports:1");
+    assert_eq!(world.status()["state"], "ready");
+}
+
+#[test]
+fn a_deleted_service_without_volumes_leaves_nothing() {
+    let mut world = World::new(&["rack:a"]);
+    world.deploy(&json!({"volumes": []}));
+    world.request(ServiceAction::Delete { deletes_volumes: false }).unwrap();
+    world.settle();
+    assert_eq!((world.state.services().count(), world.state.frameworks().count()), (0, 0));
+    assert_eq!(world.reserved(0), "");
+}
+
+#[test]
+fn images_and_task_extras_need_an_upgraded_agent() {
+    needs_an_upgraded_agent(&json!({"image": "redis:7"}));
+    needs_an_upgraded_agent(&json!({"stop": {"signal": "SIGINT"}}));
+}
+
+fn needs_an_upgraded_agent(keys: &Value) {
+    let mut world = World::new(&["rack:a"]);
+    world.outdated.insert(agent(0));
+    world.deploy(&json!({"instances": 1}));
+    let task_id = world.each("task_id")[0].clone();
+    world.deploy(keys);
+    assert_eq!(world.each("task_id"), json!([task_id, null]));
+    for index in 0..2 {
+        assert!(world.reason(index).contains("c-S0 must be upgraded"), "{}", world.reason(index));
+    }
+    world.outdated.clear();
+    world.settle();
+    assert_eq!(world.status()["state"], "ready");
+}
+
+#[test]
+fn failures_of_an_earlier_revision_do_not_halt_an_update() {
+    let mut world = World::new(&["rack:a"]);
+    world.deploy(&json!({}));
+    for history in world.memory.instances.values_mut() {
+        history.failures = 3;
+    }
+    assert_eq!(world.each("failures"), json!([3, 3]));
+    world.define(&json!({"command": "serve better"}), false).unwrap();
+    // No pass runs here, so the memory still describes the first revision.
+    world.request(ServiceAction::Advance { revision: 2, indexes: vec![0] }).unwrap();
+    assert_eq!(world.status()["state"], "updating");
+    assert_eq!(world.each("failures"), json!([0, 0]));
+}
