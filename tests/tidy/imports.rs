@@ -9,7 +9,7 @@ use super::{Source, assert_none, root, sources};
 
 /// Each folder with its modules, lowest layer first. A module may import only those before it, and
 /// items defined in the folder's root file.
-const LAYERS: [(&str, &str); 12] = [
+const LAYERS: [(&str, &str); 15] = [
     ("master/core/src", "state jobs allocator leader"),
     ("master/core/src/leader", "constraints types core"),
     (
@@ -38,6 +38,20 @@ const LAYERS: [(&str, &str); 12] = [
         "agent/src",
         "core config secrets names storage transfer exec backup startup driver session metrics \
          http emulated",
+    ),
+    (
+        "agent/src/exec",
+        "system frame run_dir program script logs fetch image isolation helper volumes extras \
+         protocol nested runner supervisor",
+    ),
+    (
+        "agent/src/exec/isolation",
+        "limits capabilities rlimits cgroup disk mounts enter entry dns runtime host freeze usage",
+    ),
+    (
+        "agent/src/exec/runner",
+        "context check volume_plan allocation plan events gc executor_stream monitor links \
+         shutdown",
     ),
     ("chaos/src", "wait outcome report cluster client check drills catalog"),
     ("src/cli", "output client resource resolve selection watch listing mutation commands"),

@@ -1,4 +1,4 @@
-//! The parts of a supervisor's plan that only the instances of services have. An instance always
+//! The parts of a process's plan that only the instances of services have. An instance always
 //! gets a new supervisor, so none of an older release receives them.
 
 use std::collections::BTreeMap;
@@ -8,29 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use super::isolation::capabilities::Capabilities;
 use super::isolation::entry::ENTRIES;
-use super::runner::protocol::{ProcessPlan, Program};
-
-/// The additional processes of a task.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct TaskExtras {
-    pub(crate) init: Vec<Companion>,
-    pub(crate) sidecars: Vec<Companion>,
-    pub(crate) stop_command: Option<Program>,
-}
-
-impl TaskExtras {
-    /// Returns the init steps, and then the sidecars.
-    pub(crate) fn companions(&self) -> impl Iterator<Item = &Companion> {
-        self.init.iter().chain(&self.sidecars)
-    }
-}
-
-/// An init step or a sidecar.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Companion {
-    pub(crate) name: String,
-    pub(crate) process: ProcessPlan,
-}
 
 /// The additional settings of one process.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

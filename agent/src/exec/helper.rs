@@ -17,11 +17,12 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Signal, set_parent_process_death_signal};
 use serde::{Deserialize, Serialize};
 
+use super::frame::{encode_frame, read_frame};
 use super::isolation::enter::{Streams, receive, spawn_helper};
 use super::isolation::entry::Entry;
 use super::isolation::freeze::Frozen;
-use super::runner::SupervisorCommand;
-use super::runner::protocol::{JobOrder, encode_frame, read_frame};
+use super::program::HelperRole;
+use super::program::SupervisorCommand;
 
 #[derive(Serialize, Deserialize)]
 enum HelperPlan {
@@ -56,7 +57,7 @@ impl Tool {
     pub(crate) fn spawn(self, helper: &SupervisorCommand, streams: Streams) -> io::Result<Child> {
         let plan = HelperPlan::Run { tool: self, parent: std::process::id() };
         let (mut child, mut socket) =
-            spawn_helper(helper, &JobOrder::Help, &plan, &streams, false)?;
+            spawn_helper(helper, HelperRole::Help, &plan, &streams, false)?;
         let Ok(Some(reason)) = read_frame::<String>(&mut socket) else { return Ok(child) };
         child.wait()?;
         Err(io::Error::other(reason))
@@ -82,7 +83,7 @@ pub(crate) fn while_paused(
 ) -> io::Result<Result<Duration, Interruption>> {
     let plan = HelperPlan::Pause { entries: entries.to_vec(), limit };
     let streams = [null()?, null()?, null()?];
-    let (mut child, mut socket) = spawn_helper(helper, &JobOrder::Help, &plan, &streams, false)?;
+    let (mut child, mut socket) = spawn_helper(helper, HelperRole::Help, &plan, &streams, false)?;
     // The helper answers after the freeze and after the thaw.
     let mut answer = read_frame::<Result<Duration, Interruption>>(&mut socket);
     if matches!(answer, Ok(Some(Ok(_)))) {

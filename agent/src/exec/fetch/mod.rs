@@ -35,7 +35,7 @@ use self::destination::Destination;
 use self::download::Downloader;
 pub(crate) use self::download::{describe, http_client};
 pub(crate) use self::uri::{FilePlan, plan};
-use super::supervisor::user::User;
+use super::system::user::User;
 
 /// The start of the message of a failed fetch, by which the agent counts them.
 pub(crate) const FAILURE_PREFIX: &str = "cannot fetch";

@@ -2,10 +2,26 @@
 
 use std::io;
 
+use rustix::io::Errno;
 use rustix::thread::{self, CapabilitySet};
 use serde::{Deserialize, Serialize};
 
-use crate::exec::supervisor::user::User;
+use crate::exec::system::user::User;
+
+/// Docker's default capabilities without `MKNOD`, and without `NET_RAW`, which on the host's
+/// network would show the traffic of other tasks.
+pub(super) const CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
+    .union(CapabilitySet::DAC_OVERRIDE)
+    .union(CapabilitySet::FOWNER)
+    .union(CapabilitySet::FSETID)
+    .union(CapabilitySet::KILL)
+    .union(CapabilitySet::SETGID)
+    .union(CapabilitySet::SETUID)
+    .union(CapabilitySet::SETPCAP)
+    .union(CapabilitySet::NET_BIND_SERVICE)
+    .union(CapabilitySet::SYS_CHROOT)
+    .union(CapabilitySet::AUDIT_WRITE)
+    .union(CapabilitySet::SETFCAP);
 
 /// A set of capabilities, with the kernel's bits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +67,19 @@ impl Capabilities {
 /// Returns the capabilities of this process.
 pub(super) fn held() -> CapabilitySet {
     thread::capabilities(None).map_or(CapabilitySet::empty(), |sets| sets.permitted)
+}
+
+/// Limits the program that this thread executes next to the privileges of a container.
+pub(super) fn restrict_privileges(added: Capabilities) -> io::Result<()> {
+    let all = (0..u64::BITS).map(|bit| CapabilitySet::from_bits_retain(1 << bit));
+    for capability in all.filter(|capability| !(CAPABILITIES | added.set()).contains(*capability)) {
+        match rustix::thread::remove_capability_from_bounding_set(capability) {
+            // The kernel has no further capabilities.
+            Err(Errno::INVAL) => break,
+            removed => removed?,
+        }
+    }
+    Ok(rustix::thread::set_no_new_privs(true)?)
 }
 
 #[cfg(test)]

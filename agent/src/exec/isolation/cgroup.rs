@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::context;
 use super::limits::{Limitation, Limited, Limits, MEGABYTE, UNLIMITED, megabytes};
-use crate::exec::runner::process::{self, Backoff};
+use crate::exec::system::process::{self, Backoff};
 
 /// The v1 hierarchies that tasks join. Only the freezer is required.
 const CONTROLLERS: [&str; 4] = [FREEZER, "memory", "cpu", "cpuacct"];

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::limits::{Limitation, Limited, VolumeQuota, megabytes};
-use crate::exec::runner::protocol::{read_file, write_file};
+use crate::exec::frame::{read_file, write_file};
 use crate::storage::usage::walk;
 
 /// The file in a run directory with the latest size of the sandbox.

@@ -2,19 +2,15 @@
 
 use std::fs::{self, File, Permissions};
 use std::io;
-use std::os::fd::OwnedFd;
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::Path;
 use std::time::Duration;
 
-use rustix::fs::CWD;
-use rustix::mount::{MountFlags, MoveMountFlags};
-use serde::{Deserialize, Serialize};
-
+use super::context;
 use super::enter::{Launch, View};
 use super::entry::{Confinement, Entry};
-use super::{context, mounts, paths};
-use crate::exec::runner::plan::run_directory;
+use super::mounts::{EtcFiles, NSSWITCH_CONF, RESOLV_CONF, attach_etc, detach_etc, identity};
+use crate::exec::run_dir::run_directory;
 use crate::names::resolver::{Resolver, host_file, nsswitch_conf};
 use crate::names::serve_standby;
 
@@ -24,22 +20,10 @@ const HOSTNAME_VARIABLE: &str = "HOLDFAST_HOSTNAME";
 const HOSTNAME_BYTES_MAX: usize = 64;
 /// The directory of a run or bundle with the files that replace those in `/etc`.
 const ETC: &str = "etc";
-const RESOLV_CONF: &str = "resolv.conf";
-const NSSWITCH_CONF: &str = "nsswitch.conf";
-/// The directory with the socket of nscd, which would answer from the host's servers.
-const NSCD: &str = "/var/run/nscd";
 /// The file in the work directory that the supervisor with the standby server has locked.
 const STANDBY_LOCK: &str = "meta/names.lock";
 /// The time between checks whether the host has replaced its files.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-
-/// The files that replace those in a process's `/etc`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Files {
-    pub(super) directory: PathBuf,
-    /// The name of a container that does not share the host's.
-    pub(super) hostname: Option<String>,
-}
 
 /// Points a launch at the agent's server. `bundle` is that of its container, if it has one.
 pub(crate) fn configure(
@@ -58,7 +42,7 @@ pub(crate) fn configure(
     }
     let directory = bundle.unwrap_or(run_dir).join(ETC);
     write_files(resolver, &directory, hostname.as_deref())?;
-    namespace.dns = Some(Files { directory, hostname });
+    namespace.dns = Some(EtcFiles { directory, hostname });
     Ok(())
 }
 
@@ -83,49 +67,16 @@ fn write_files(resolver: &Resolver, etc: &Path, hostname: Option<&str>) -> io::R
     fs::set_permissions(etc, Permissions::from_mode(0o755))
 }
 
-/// Returns a detached mount of each file in `etc`, with its target.
-fn detach(etc: &Path) -> io::Result<Vec<(OwnedFd, PathBuf)>> {
-    let names = [RESOLV_CONF, NSSWITCH_CONF].into_iter().filter(|it| etc.join(it).exists());
-    names.map(|it| Ok((mounts::clone_path(&etc.join(it))?, Path::new("/etc").join(it)))).collect()
-}
-
-/// Mounts a file. A link is covered and not followed, since its target may be missing or replaced.
-fn attach((file, target): &(OwnedFd, PathBuf)) -> io::Result<()> {
-    rustix::mount::move_mount(file, "", CWD, target, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)
-        .map_err(context("mount on", target))
-}
-
-/// Mounts the files in `etc` over the host's. The calling thread must have its own namespace.
-pub(super) fn mount_files(etc: &Path) -> io::Result<()> {
-    if Path::new(NSCD).is_dir() {
-        mounts::cover(Path::new(NSCD))?;
-    }
-    if identity(&Path::new("/etc").join(RESOLV_CONF)).is_some() {
-        return detach(etc)?.iter().try_for_each(attach);
-    }
-    // There is no mount point, and none may be created on the host.
-    let layer = paths::open(etc)?;
-    let options = format!("lowerdir={}:/etc", paths::link_to(&layer).display());
-    let options = std::ffi::CString::new(options)?;
-    rustix::mount::mount("overlay", "/etc", "overlay", MountFlags::RDONLY, options.as_c_str())
-        .map_err(context("add the missing resolv.conf to", Path::new("/etc")))
-}
-
-/// Tells files apart, also if an inode number is reused.
-fn identity(path: &Path) -> Option<(u64, u64, i64, i64)> {
-    fs::symlink_metadata(path).ok().map(|it| (it.dev(), it.ino(), it.ctime(), it.ctime_nsec()))
-}
-
 /// Mounts the files again in the tasks that see the host's. The kernel detaches a mount in every
 /// namespace when its mount point is replaced, as DHCP clients do with `resolv.conf`.
 fn restore_mounts(work_dir: &Path) {
     for run in fs::read_dir(run_directory(work_dir, "")).into_iter().flatten().flatten() {
         let entries = Entry::list(work_dir, &run.file_name().to_string_lossy()).unwrap_or_default();
         for entry in entries.iter().filter(|it| it.confinement == Confinement::Mounts) {
-            for mount in detach(&run.path().join(ETC)).unwrap_or_default() {
+            for mount in detach_etc(&run.path().join(ETC)).unwrap_or_default() {
                 let of_host = identity(&mount.1);
                 let restore =
-                    || if identity(&mount.1) == of_host { attach(&mount) } else { Ok(()) };
+                    || if identity(&mount.1) == of_host { attach_etc(&mount) } else { Ok(()) };
                 // This fails if the task has just ended.
                 let _restored = entry.in_mount_namespace(restore);
             }
@@ -159,7 +110,7 @@ pub(crate) fn run_standby(resolver: &Resolver) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::on_own_thread;
+    use super::super::{mounts, on_own_thread};
     use super::*;
 
     #[test]
@@ -171,7 +122,7 @@ mod tests {
         for kind in ["file", "link", "broken link", "absent"] {
             let in_task = || {
                 mounts::unshare()?;
-                mount_files(own.path())?;
+                mounts::mount_etc(own.path())?;
                 Ok(fs::read_to_string(path)? + &fs::read_to_string("/etc/other")?)
             };
             let on_host = || {

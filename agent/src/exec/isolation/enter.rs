@@ -21,14 +21,16 @@ use rustix::net::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::capabilities::Capabilities;
+use super::capabilities::{Capabilities, restrict_privileges};
 use super::cgroup::Cgroup;
 use super::mounts::{self, Namespace};
 use super::rlimits::Rlimit;
-use super::runtime;
-use crate::exec::runner::protocol::{JobOrder, Program, encode_frame, read_frame};
-use crate::exec::runner::{SupervisorCommand, process};
-use crate::exec::supervisor::user::User;
+use crate::exec::frame::{encode_frame, read_frame};
+use crate::exec::program::HelperRole;
+use crate::exec::program::Program;
+use crate::exec::program::SupervisorCommand;
+use crate::exec::system::process;
+use crate::exec::system::user::User;
 
 /// Standard input, output and error.
 pub(crate) type Streams = [OwnedFd; 3];
@@ -95,7 +97,7 @@ impl Launch {
             let child = self.user.run_as(|| command.process_group(0).spawn())?;
             return Ok(Starting { child, helper: None });
         }
-        let spawn = || spawn_helper(helper, &JobOrder::Enter, self, &streams, self.has_terminal);
+        let spawn = || spawn_helper(helper, HelperRole::Enter, self, &streams, self.has_terminal);
         let (child, socket) = match self.view {
             // A process cannot change its pid namespace, only that of its future children.
             View::Joined { pid, started, is_container: true } => super::on_own_thread(|| {
@@ -150,7 +152,7 @@ impl Launch {
                         let namespace = open_namespace(pid, started, name)?;
                         rustix::thread::move_into_link_name_space(namespace.as_fd(), None)?;
                     }
-                    runtime::restrict_privileges(self.capabilities)?;
+                    restrict_privileges(self.capabilities)?;
                 }
                 mounts::join(&mount_namespace)?;
             }
@@ -172,7 +174,7 @@ pub(super) fn open_namespace(pid: u32, started: u64, name: &str) -> io::Result<F
 /// Starts the supervisor's program in the given role, and sends it the streams and the message.
 pub(crate) fn spawn_helper(
     program: &SupervisorCommand,
-    role: &JobOrder,
+    role: HelperRole,
     message: &impl Serialize,
     streams: &Streams,
     leads_session: bool,
@@ -188,7 +190,7 @@ pub(crate) fn spawn_helper(
     let mut child = command.spawn()?;
     drop(command);
     let mut send = || {
-        socket.write_all(&encode_frame(role)?)?;
+        socket.write_all(&encode_frame(&role)?)?;
         let descriptors = streams.each_ref().map(OwnedFd::as_fd);
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
         let mut control = SendAncillaryBuffer::new(&mut space);

@@ -16,12 +16,17 @@ use serde::{Deserialize, Serialize};
 use super::capabilities::Capabilities;
 use super::cgroup::Cgroup;
 use super::enter::{Launch, Starting, Streams, View, open_namespace};
+use super::mounts::VolumePlan;
 use super::rlimits::Rlimit;
-use super::{mounts, on_own_thread, paths};
-use crate::exec::runner::plan::run_directory;
-use crate::exec::runner::protocol::{Program, VolumePlan, read_file, write_file};
-use crate::exec::runner::{SupervisorCommand, process, script};
-use crate::exec::supervisor::user::User;
+use super::{mounts, on_own_thread};
+use crate::exec::frame::{read_file, write_file};
+use crate::exec::program::Program;
+use crate::exec::program::SupervisorCommand;
+use crate::exec::run_dir::run_directory;
+use crate::exec::script;
+use crate::exec::system::paths;
+use crate::exec::system::process;
+use crate::exec::system::user::User;
 
 pub(crate) const ENTRIES: &str = "entries";
 /// The name of a command task or custom executor. A task of a group has its container id as name.

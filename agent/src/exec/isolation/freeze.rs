@@ -18,8 +18,8 @@ use rustix::process::Signal;
 use super::entry::Entry;
 use super::host::needs;
 use crate::config::isolation::Isolator;
-use crate::exec::runner::process;
-use crate::exec::runner::protocol::Claim;
+use crate::exec::run_dir::Claim;
+use crate::exec::system::process;
 
 /// Time for all processes to stop. One that waits for I/O stops only when the I/O completes.
 const FREEZE_TIMEOUT: Duration = Duration::from_secs(10);

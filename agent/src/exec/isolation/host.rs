@@ -14,7 +14,7 @@ use super::limits::Limits;
 use super::runtime::Runtime;
 use super::{context, mounts, on_own_thread};
 use crate::config::isolation::{IsolationConfig, Isolator};
-use crate::exec::runner::protocol::{read_file, write_file};
+use crate::exec::frame::{read_file, write_file};
 use crate::names::resolver::Resolver;
 
 /// The file in a run directory with the settings of its supervisor.

@@ -12,7 +12,7 @@
 //! - `disk.rs`: disk quotas by periodic measurement
 //! - `rlimits.rs`: POSIX resource limits
 //! - `capabilities.rs`: additional Linux capabilities
-//! - `paths.rs`, `mounts.rs`: link-free path resolution, and a task's mount namespace
+//! - `mounts.rs`: a task's mount namespace
 //! - `dns.rs`: a task's `resolv.conf`, and the standby DNS server
 //! - `runtime.rs`: containers under runc
 //! - `enter.rs`: the helper process that isolates itself and then becomes a command
@@ -30,21 +30,13 @@ pub(crate) mod freeze;
 pub(crate) mod host;
 pub(crate) mod limits;
 pub(crate) mod mounts;
-pub(crate) mod paths;
 pub(crate) mod rlimits;
 pub(crate) mod runtime;
 pub(crate) mod usage;
 
 use std::io;
-use std::path::Path;
 
-/// Returns a function that adds the failed action and its path to an error.
-fn context<E: Into<io::Error>>(action: &str, path: &Path) -> impl FnOnce(E) -> io::Error {
-    move |error| {
-        let error = error.into();
-        io::Error::new(error.kind(), format!("cannot {action} {}: {error}", path.display()))
-    }
-}
+use super::system::context;
 
 /// Runs `work` on a thread of its own, so that the namespaces that it enters end with it.
 fn on_own_thread<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {

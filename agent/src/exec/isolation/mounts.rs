@@ -7,7 +7,7 @@
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, FileType, StatVfsMountFlags};
@@ -16,12 +16,46 @@ use rustix::mount::{MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeF
 use rustix::thread::UnshareFlags;
 use serde::{Deserialize, Serialize};
 
-use super::paths::{self, Missing, open_beneath};
-use super::{context, dns};
-use crate::exec::runner::protocol::VolumePlan;
-use crate::exec::runner::volume::{Owner, PRIVATE, set_access};
-use crate::exec::supervisor::user::User;
+use super::context;
+use crate::exec::system::owner::{Owner, PRIVATE, set_access};
+use crate::exec::system::paths::{self, Missing, open_beneath};
+use crate::exec::system::user::User;
 use crate::storage::mounts::mount_points;
+
+pub(super) const RESOLV_CONF: &str = "resolv.conf";
+pub(super) const NSSWITCH_CONF: &str = "nsswitch.conf";
+/// The directory with the socket of nscd, which would answer from the host's servers.
+const NSCD: &str = "/var/run/nscd";
+
+/// A volume and its location in the sandbox.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct VolumePlan {
+    /// The volume's directory.
+    pub(crate) source: PathBuf,
+    /// The path of the link in the sandbox.
+    pub(crate) target: PathBuf,
+    /// Whether it may only be read.
+    pub(crate) is_read_only: bool,
+    /// Whether the directory goes to the user of the process.
+    pub(crate) changes_owner: bool,
+    /// For a shared volume, the group id through which its tasks reach it.
+    #[serde(default)]
+    pub(crate) group: Option<u32>,
+    /// Whether the framework chose the source, which is then not a persistent volume.
+    #[serde(default)]
+    pub(crate) is_host_path: bool,
+    /// Whether a new owner also gets the files inside, as with the volumes of services.
+    #[serde(default)]
+    pub(crate) hands_over_files: bool,
+}
+
+/// The files that replace those in a process's `/etc`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct EtcFiles {
+    pub(super) directory: PathBuf,
+    /// The name of a container that does not share the host's.
+    pub(super) hostname: Option<String>,
+}
 
 /// A volume and the place where a task sees it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -88,7 +122,7 @@ pub(crate) struct Namespace {
     /// The allowed host paths; `None` allows all.
     pub(crate) host_paths: Option<Vec<PathBuf>>,
     #[serde(default)]
-    pub(crate) dns: Option<dns::Files>,
+    pub(crate) dns: Option<EtcFiles>,
 }
 
 /// The detached mounts of a namespace whose hidden directories are covered.
@@ -102,7 +136,7 @@ impl Namespace {
     /// Moves the calling thread into this namespace, on the host's root file system.
     pub(super) fn enter(&self) -> io::Result<()> {
         unshare()?;
-        self.dns.iter().try_for_each(|files| dns::mount_files(&files.directory))?;
+        self.dns.iter().try_for_each(|files| mount_etc(&files.directory))?;
         let Detached { sandbox, volumes, covers } = self.detach()?;
         let (absolute, relative): (Vec<_>, Vec<_>) =
             volumes.iter().partition(|(plan, _)| plan.target.is_absolute());
@@ -389,3 +423,38 @@ pub(super) fn is_attached(tree: &OwnedFd, path: &Path) -> io::Result<bool> {
     let found = rustix::fs::statat(CWD, path, rustix::fs::AtFlags::SYMLINK_NOFOLLOW);
     Ok(found.is_ok_and(|found| (found.st_dev, found.st_ino) == (source.st_dev, source.st_ino)))
 }
+
+/// Returns a detached mount of each file in `etc`, with its target.
+pub(super) fn detach_etc(etc: &Path) -> io::Result<Vec<(OwnedFd, PathBuf)>> {
+    let names = [RESOLV_CONF, NSSWITCH_CONF].into_iter().filter(|it| etc.join(it).exists());
+    names.map(|it| Ok((clone_path(&etc.join(it))?, Path::new("/etc").join(it)))).collect()
+}
+
+/// Mounts a file. A link is covered and not followed, since its target may be missing or replaced.
+pub(super) fn attach_etc((file, target): &(OwnedFd, PathBuf)) -> io::Result<()> {
+    rustix::mount::move_mount(file, "", CWD, target, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)
+        .map_err(context("mount on", target))
+}
+
+/// Mounts the files in `etc` over the host's. The calling thread must have its own namespace.
+pub(super) fn mount_etc(etc: &Path) -> io::Result<()> {
+    if Path::new(NSCD).is_dir() {
+        cover(Path::new(NSCD))?;
+    }
+    if identity(&Path::new("/etc").join(RESOLV_CONF)).is_some() {
+        return detach_etc(etc)?.iter().try_for_each(attach_etc);
+    }
+    // There is no mount point, and none may be created on the host.
+    let layer = paths::open(etc)?;
+    let options = format!("lowerdir={}:/etc", paths::link_to(&layer).display());
+    let options = std::ffi::CString::new(options)?;
+    rustix::mount::mount("overlay", "/etc", "overlay", MountFlags::RDONLY, options.as_c_str())
+        .map_err(context("add the missing resolv.conf to", Path::new("/etc")))
+}
+
+/// Tells files apart, also if an inode number is reused.
+pub(super) fn identity(path: &Path) -> Option<(u64, u64, i64, i64)> {
+    fs::symlink_metadata(path).ok().map(|it| (it.dev(), it.ino(), it.ctime(), it.ctime_nsec()))
+}
+
+

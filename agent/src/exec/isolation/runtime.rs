@@ -13,21 +13,21 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use rustix::io::Errno;
 use rustix::mount::MountFlags;
 use rustix::thread::CapabilitySet;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tracing::warn;
 
-use super::capabilities::Capabilities;
+use super::capabilities::CAPABILITIES;
 use super::enter::{Launch, Streams, View};
 use super::rlimits::Rlimit;
-use super::{context, dns, mounts, paths};
+use super::{context, mounts};
 use crate::exec::image;
-use crate::exec::runner::protocol::Program;
-use crate::exec::runner::volume::{Owner, set_access};
-use crate::exec::supervisor::user::User;
+use crate::exec::program::Program;
+use crate::exec::system::owner::{Owner, set_access};
+use crate::exec::system::paths;
+use crate::exec::system::user::User;
 
 /// The directory of a bundle that receives the container's writes to its root file system.
 pub(crate) const UPPER: &str = "upper";
@@ -37,20 +37,6 @@ pub(crate) const BUNDLES: &str = "bundles";
 const INIT: &str = "/dev/init";
 /// The id of each container, in a state directory of its own.
 const ID: &str = "task";
-/// Docker's default capabilities without `MKNOD`, and without `NET_RAW`, which on the host's
-/// network would show the traffic of other tasks.
-const CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
-    .union(CapabilitySet::DAC_OVERRIDE)
-    .union(CapabilitySet::FOWNER)
-    .union(CapabilitySet::FSETID)
-    .union(CapabilitySet::KILL)
-    .union(CapabilitySet::SETGID)
-    .union(CapabilitySet::SETUID)
-    .union(CapabilitySet::SETPCAP)
-    .union(CapabilitySet::NET_BIND_SERVICE)
-    .union(CapabilitySet::SYS_CHROOT)
-    .union(CapabilitySet::AUDIT_WRITE)
-    .union(CapabilitySet::SETFCAP);
 
 /// The programs that run containers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -167,7 +153,7 @@ impl Container {
         &self,
         launch: &Launch,
         staged: &[(PathBuf, PathBuf)],
-        dns: Option<&dns::Files>,
+        dns: Option<&mounts::EtcFiles>,
     ) -> Value {
         let cgroup = launch.cgroup.as_ref();
         let mut namespaces = vec!["mount", "pid", "ipc"];
@@ -240,7 +226,7 @@ impl Container {
         })
     }
 
-    fn mounts(&self, staged: &[(PathBuf, PathBuf)], dns: Option<&dns::Files>) -> Vec<Value> {
+    fn mounts(&self, staged: &[(PathBuf, PathBuf)], dns: Option<&mounts::EtcFiles>) -> Vec<Value> {
         let mount = |kind: &str, source: &str, target: &str, options: &str| {
             let options: Vec<&str> = options.split(',').collect();
             json!({"type": kind, "source": source, "destination": target, "options": options})
@@ -277,15 +263,3 @@ fn text(path: &Path) -> String {
     path.display().to_string()
 }
 
-/// Limits the program that this thread executes next to the privileges of a container.
-pub(super) fn restrict_privileges(added: Capabilities) -> io::Result<()> {
-    let all = (0..u64::BITS).map(|bit| CapabilitySet::from_bits_retain(1 << bit));
-    for capability in all.filter(|capability| !(CAPABILITIES | added.set()).contains(*capability)) {
-        match rustix::thread::remove_capability_from_bounding_set(capability) {
-            // The kernel has no further capabilities.
-            Err(Errno::INVAL) => break,
-            removed => removed?,
-        }
-    }
-    Ok(rustix::thread::set_no_new_privs(true)?)
-}

@@ -17,7 +17,7 @@ use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 
 use self::rotation::RotatingFile;
-use super::supervisor::user::User;
+use super::system::user::User;
 use crate::config::logs::LogConfig;
 
 /// The default capacity of a pipe.

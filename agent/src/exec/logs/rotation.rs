@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use super::{open, open_regular};
 use crate::config::logs::LogConfig;
-use crate::exec::supervisor::user::User;
+use crate::exec::system::user::User;
 
 pub(super) struct RotatingFile {
     path: PathBuf,

@@ -23,12 +23,15 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::spawn_blocking;
 
+use crate::exec::frame::read_frame;
 use crate::exec::isolation::enter;
 use crate::exec::isolation::entry::{Entry, Exec};
-use crate::exec::runner::SupervisorCommand;
-use crate::exec::runner::process::{self, Backoff, pid_of};
-use crate::exec::runner::protocol::{JobOrder, Program, read_frame};
-use crate::exec::supervisor::user::User;
+use crate::exec::program::HelperRole;
+use crate::exec::program::Program;
+use crate::exec::program::SupervisorCommand;
+use crate::exec::protocol::JobOrder;
+use crate::exec::system::process::{self, Backoff, pid_of};
+use crate::exec::system::user::User;
 
 const TASK_ENDED: &str = "the task has ended";
 
@@ -74,7 +77,7 @@ impl Keeper {
             arguments: vec!["nest".to_owned()],
             ..SupervisorCommand::current_exe()
         };
-        let spawn = move || enter::spawn_helper(&program, &JobOrder::Keep, &plan, &stdio, true);
+        let spawn = move || enter::spawn_helper(&program, HelperRole::Keep, &plan, &stdio, true);
         let (process, socket) = spawn_blocking(spawn).await??;
         socket.set_nonblocking(true)?;
         let (messages, orders) = tokio::net::UnixStream::from_std(socket)?.into_split();

@@ -33,7 +33,7 @@ use self::streams::Output;
 pub(crate) use self::streams::{Chunk, Input, Stream, Subscription, WindowSize};
 use super::isolation::enter::Streams;
 use super::isolation::entry::Entry;
-use super::runner::protocol::Program;
+use super::program::Program;
 use crate::config::logs::LogConfig;
 
 /// Maximum number of running nested containers. Each takes up to nine of the agent's descriptors.

@@ -14,13 +14,14 @@ use resources::task::TaskInfo;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use super::plan::{LaunchContext, decode};
-use super::process::Backoff;
-use super::protocol::{VolumePlan, read_file, write_file};
+use super::context::{LaunchContext, decode};
 use super::volume_plan::Layout;
+use crate::exec::frame::{read_file, write_file};
 use crate::exec::isolation::entry::{Entry, MAIN};
 use crate::exec::isolation::host::Isolation;
 use crate::exec::isolation::limits::{Allocation, Limits, MEGABYTE, UNLIMITED, VolumeQuota};
+use crate::exec::isolation::mounts::VolumePlan;
+use crate::exec::system::process::Backoff;
 
 /// The file in the run directory of a custom executor.
 const CURRENT_FILE: &str = "allocation";

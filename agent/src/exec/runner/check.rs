@@ -6,7 +6,8 @@ use std::time::Duration;
 use proto::mesos::v1;
 use proto::mesos::v1::{check_info, health_check};
 
-use super::protocol::{CheckPlan, HealthPlan, Probe, Program};
+use crate::exec::program::Program;
+use crate::exec::protocol::{CheckPlan, HealthPlan, Probe};
 
 /// Returns the plans of a task's health check and check. `command` translates a `CommandInfo`.
 pub(super) fn plans(

@@ -13,7 +13,7 @@ use resources::resource::Resource;
 use resources::task::TaskInfo;
 use resources::types::raw_message::RawMessage;
 
-use super::plan::{LaunchContext, decode};
+use super::context::{LaunchContext, decode};
 use crate::core::tasks::event::ExecutorCommand;
 use crate::core::tasks::row::ExecutorRow;
 

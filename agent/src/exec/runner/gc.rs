@@ -15,10 +15,10 @@ use rustix::mount::UnmountFlags;
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
-use super::plan::run_directory;
-use super::protocol::{Claim, EVENT_LOG_FILE};
-use super::volume::PRIVATE;
 use crate::config::ExecutorConfig;
+use crate::exec::run_dir::run_directory;
+use crate::exec::run_dir::{Claim, EVENT_LOG_FILE};
+use crate::exec::system::owner::PRIVATE;
 use crate::storage::mounts::{MOUNTINFO, mount_points};
 use crate::storage::usage::walk;
 use crate::storage::volumes::directory::{open_root, remove};

@@ -9,14 +9,14 @@ use resources::resource::Resource;
 use resources::task::{ExecutorName, TaskInfo};
 use tracing::warn;
 
-use super::plan::decode;
-use super::protocol::TASKS;
+use super::context::decode;
 use super::volume_plan::is_single_name;
 use super::{Runner, find_executor, live_tasks};
 use crate::core::Core;
 use crate::core::event::Write;
 use crate::core::tasks::event::TaskWrite;
 use crate::core::tasks::row::{ExecutorKind, ExecutorRow, TaskName};
+use crate::exec::protocol::TASKS;
 use crate::storage::volumes::enforcement::possible_paths;
 
 impl Runner {

@@ -2,32 +2,25 @@
 //! sends events to custom executors. All decisions are the core's.
 //!
 //! - `plan/`, `check.rs`, `volume_plan.rs`: translate a framework's messages into plans
+//! - `context.rs`: the inputs of plans
 //! - `allocation.rs`: the limits of tasks and executors
-//! - `protocol.rs`: the messages and files shared with supervisors
 //! - `monitor.rs`: one async task per executor
 //! - `events.rs`: the queue from those tasks to the core
 //! - `executor_stream.rs`: the event streams of custom executors
-//! - `volume.rs`, `ownership.rs`: ownership and permissions of volumes
 //! - `links.rs`: removes the links to volumes that are no longer used
-//! - `process.rs`: reads `/proc` and kills processes
-//! - `script.rs`: the interpreter of a shell command
 //! - `shutdown.rs`: stops all tasks when the host shuts down
 //! - `gc.rs`: removes old sandboxes
 
 pub(crate) mod allocation;
 mod check;
+pub(crate) mod context;
 pub(crate) mod events;
 pub(crate) mod executor_stream;
 pub(crate) mod gc;
 mod links;
 pub(crate) mod monitor;
-pub(super) mod ownership;
 pub(crate) mod plan;
-pub(crate) mod process;
-pub(crate) mod protocol;
-pub(super) mod script;
 pub(crate) mod shutdown;
-pub(super) mod volume;
 pub(crate) mod volume_plan;
 
 use std::collections::BTreeMap;
@@ -45,10 +38,9 @@ use resources::types::id::{TaskId, UpdateId};
 use resources::types::raw_message::RawMessage;
 use resources::types::time::Timestamp;
 
+use self::context::LaunchContext;
 use self::events::EventSender;
 use self::monitor::ExecutorMonitor;
-use self::plan::LaunchContext;
-use self::protocol::JobOrder;
 use crate::config::fetcher::FetcherConfig;
 use crate::core::Core;
 use crate::core::event::VolumeKey;
@@ -56,28 +48,11 @@ use crate::core::tasks::event::{ExecutorCommand, ExecutorLaunch, RunnerAction, T
 use crate::core::tasks::row::{CrashOutcome, ExecutorKind, ExecutorRow};
 use crate::exec::isolation::entry::Entry;
 use crate::exec::isolation::host::Isolation;
+use crate::exec::program::SupervisorCommand;
+use crate::exec::protocol::JobOrder;
+use crate::exec::run_dir::run_directory;
+use crate::exec::volumes::access;
 use crate::secrets::Secrets;
-
-/// The command that starts a supervisor.
-#[derive(Debug, Clone)]
-pub(crate) struct SupervisorCommand {
-    /// The executable.
-    pub(crate) path: PathBuf,
-    /// Its arguments.
-    pub(crate) arguments: Vec<String>,
-}
-
-impl SupervisorCommand {
-    /// Returns the running executable, even if its file has since been replaced.
-    pub(crate) fn current_exe() -> Self {
-        Self { path: PathBuf::from("/proc/self/exe"), arguments: vec!["supervise".to_owned()] }
-    }
-
-    /// Returns the command that started this supervisor or keeper.
-    pub(crate) fn of_this_process() -> Self {
-        Self { arguments: std::env::args().skip(1).collect(), ..Self::current_exe() }
-    }
-}
 
 /// The connections to all supervisors and custom executors.
 pub(crate) struct Runner {
@@ -241,7 +216,7 @@ impl Runner {
             if let Some(plan) = volume_plan::persistent(&self.context, resource, &sandbox, is_free)?
             {
                 let entry = allocation::mounting_entry(&run_dir)?;
-                volume::attach_to_sandbox(&run_dir, &sandbox, &plan, entry.as_ref())?;
+                access::attach_to_sandbox(&run_dir, &sandbox, &plan, entry.as_ref())?;
             }
         }
         Ok(())
@@ -337,7 +312,7 @@ impl Runner {
 
     /// Returns the directory that the agent shares with the supervisor of this run.
     pub(crate) fn run_directory(&self, row: &ExecutorRow) -> PathBuf {
-        plan::run_directory(&self.context.work_dir, &row.container)
+        run_directory(&self.context.work_dir, &row.container)
     }
 
     /// Returns the sandbox of this run of the executor.

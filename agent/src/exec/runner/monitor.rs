@@ -22,18 +22,21 @@ use resources::types::raw_message::RawMessage;
 use resources::types::time::Timestamp;
 
 use super::events::EventSender;
-use super::protocol::{
-    Claim, Job, JobOrder, Probe, ProbeResult, Record, SOCKET, SUPERVISOR_VERSION,
-    SupervisorIdentity, TaskPlan, encode_frame, events_after,
-};
-use super::{SupervisorCommand, gc, launch_failure, process, protocol};
+use super::{gc, launch_failure};
 use crate::core::tasks::event::{
     ExecutorRecovery, SupervisorEvent, SupervisorEventKind, TaskEvent,
 };
 use crate::core::tasks::row::ExecutorRow;
 use crate::exec::extras::remove_secrets;
+use crate::exec::frame::encode_frame;
 use crate::exec::isolation::host::Isolation;
 use crate::exec::isolation::runtime::BUNDLES;
+use crate::exec::program::SupervisorCommand;
+use crate::exec::protocol::{
+    self, Job, JobOrder, Probe, ProbeResult, Record, SUPERVISOR_VERSION, TaskPlan, events_after,
+};
+use crate::exec::run_dir::{Claim, SOCKET, SupervisorIdentity, make_run_directory};
+use crate::exec::system::process;
 use crate::secrets::{SecretValues, Secrets};
 use crate::storage::failpoint;
 
@@ -408,7 +411,7 @@ pub(crate) fn spawn_supervisor(
     job: Job,
 ) -> io::Result<(Child, UnixStream)> {
     use std::io::Write as _;
-    protocol::make_run_directory(run_dir)?;
+    make_run_directory(run_dir)?;
     failpoint::pass("the directory of a run is made");
     let (mut agent_end, child_end) = std::os::unix::net::UnixStream::pair()?;
     let mut command = Command::new(&program.path);
@@ -509,7 +512,8 @@ async fn run_detached(work: impl FnOnce() + Send + 'static) -> bool {
 mod tests {
     use super::*;
     use crate::exec::fetch::FilePlan;
-    use crate::exec::runner::protocol::ProcessPlan;
+    use crate::exec::program::Program;
+    use crate::exec::protocol::ProcessPlan;
 
     #[test]
     fn version_1_supervisor_gets_no_plan_that_would_run_as_root() {
@@ -526,7 +530,7 @@ mod tests {
             (None, false, false),
         ] {
             let plan = ProcessPlan {
-                program: protocol::Program::Shell("true".to_owned()),
+                program: Program::Shell("true".to_owned()),
                 environment: std::collections::BTreeMap::new(),
                 directory: used.path().join("new"),
                 user: user.map(str::to_owned),

@@ -2,15 +2,17 @@
 
 use std::fs;
 use std::io::{self, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use tracing::{info, warn};
 
 use super::monitor::connect;
-use super::plan::run_directory;
-use super::process::Backoff;
-use super::protocol::{Claim, JobOrder, encode_frame};
+use crate::exec::frame::encode_frame;
 use crate::exec::isolation::host::Isolation;
+use crate::exec::protocol::JobOrder;
+use crate::exec::run_dir::Claim;
+use crate::exec::run_dir::{live_runs, run_directory};
+use crate::exec::system::process::Backoff;
 
 /// Stops all tasks at the same time, each with its grace period, and waits until they have ended.
 /// The agent reports their end when it runs again.
@@ -44,11 +46,3 @@ pub fn stop_tasks(work_dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Lists the run directories in `runs` whose supervisor is running.
-pub(super) fn live_runs(runs: &Path) -> io::Result<Vec<PathBuf>> {
-    let entries = match fs::read_dir(runs) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries?.collect::<io::Result<Vec<_>>>()?,
-    };
-    Ok(entries.iter().map(fs::DirEntry::path).filter(|it| Claim::running(it).is_some()).collect())
-}

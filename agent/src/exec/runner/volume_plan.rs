@@ -9,10 +9,10 @@ use proto::mesos::v1;
 use proto::mesos::v1::volume::source::{self, sandbox_path};
 use resources::resource::{Resource, VolumeMode};
 
-use super::plan::LaunchContext;
-use super::protocol::VolumePlan;
-use super::volume::group_of;
+use super::context::LaunchContext;
+use crate::exec::isolation::mounts::VolumePlan;
 use crate::exec::isolation::mounts::{MountPlan, Source};
+use crate::exec::volumes::access::group_of;
 
 /// Maximum number of volumes of one process. Each holds a descriptor while it is mounted.
 const VOLUMES_MAX: usize = 256;

@@ -13,8 +13,8 @@ use crate::exec::isolation::disk;
 use crate::exec::isolation::entry::MAIN;
 use crate::exec::isolation::limits::{Allocation, Limitation};
 use crate::exec::isolation::runtime::UPPER;
+use crate::exec::protocol::{EventKind, TASKS};
 use crate::exec::runner::allocation;
-use crate::exec::runner::protocol::{EventKind, TASKS};
 
 /// Time between looks at the cgroups. On v1 the kernel kills only one process of a task that is out
 /// of memory, so the supervisor has to notice and kill the others.

@@ -9,7 +9,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use rustix::fs::FallocateFlags;
 
-use crate::exec::runner::protocol::{EVENT_LOG_FILE, EventKind, Record, encode_frame};
+use crate::exec::frame::encode_frame;
+use crate::exec::protocol::{EventKind, Record};
+use crate::exec::run_dir::EVENT_LOG_FILE;
 
 /// Delay before retrying a failed write.
 const RETRY_DELAY: Duration = Duration::from_secs(1);

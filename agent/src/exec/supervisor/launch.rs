@@ -27,8 +27,12 @@ use crate::exec::isolation::host::{Isolation, needs};
 use crate::exec::isolation::limits::{Allocation, Limitation, Limits};
 use crate::exec::isolation::runtime::{BUNDLES, Container};
 use crate::exec::logs::{self, Logs};
-use crate::exec::runner::protocol::{ContainerPlan, Job, ProcessPlan, Program};
-use crate::exec::runner::{SupervisorCommand, gc, process, script};
+use crate::exec::program::Program;
+use crate::exec::program::SupervisorCommand;
+use crate::exec::protocol::{ContainerPlan, Job, ProcessPlan};
+use crate::exec::runner::gc;
+use crate::exec::script;
+use crate::exec::system::process;
 
 /// Limit for the paths of an image that a status names.
 const WARNINGS_MAX: usize = 8;

@@ -9,7 +9,7 @@
 //! - `stop.rs`: signals and grace periods
 //! - `instance/`: the files, init steps, sidecars and stop command of a service's instance
 //! - `event_log.rs`: the event log
-//! - `prepare.rs`, `sandbox.rs`, `user.rs`: images, URIs, sandbox setup and credentials
+//! - `prepare.rs`, `sandbox.rs`: images, URIs and sandbox setup
 //! - `launch.rs`, `process.rs`, `subreaper.rs`: starting, reaping and killing processes
 //! - `probe.rs`, `port_probe.rs`: checks and health checks
 //! - `exit_text.rs`: exit status messages
@@ -30,7 +30,6 @@ mod start;
 mod stop;
 mod subreaper;
 mod tasks;
-pub(crate) mod user;
 
 use std::io::{self, BufReader};
 use std::os::fd::AsFd as _;
@@ -51,11 +50,11 @@ use self::prepare::{Prepared, Slot};
 use self::probe::Finding;
 use self::process::Exit;
 use self::tasks::ProcessSet;
+use crate::exec::frame::read_frame;
 use crate::exec::isolation::limits::Limitation;
 use crate::exec::isolation::{dns, enter, rlimits};
-use crate::exec::runner::protocol::{
-    Claim, EventKind, Job, JobOrder, SOCKET, SUPERVISOR_VERSION, SupervisorIdentity, read_frame,
-};
+use crate::exec::protocol::{EventKind, Job, JobOrder, SUPERVISOR_VERSION};
+use crate::exec::run_dir::{Claim, SOCKET, SupervisorIdentity};
 
 /// Time between attempts to reap orphaned processes.
 const REAP_INTERVAL: Duration = Duration::from_secs(30);
@@ -178,7 +177,7 @@ fn run_job(
     let identity = SupervisorIdentity {
         version: SUPERVISOR_VERSION,
         pid,
-        started: crate::exec::runner::process::start_time(pid).unwrap_or_default(),
+        started: crate::exec::system::process::start_time(pid).unwrap_or_default(),
         boot_id: job.boot_id.clone(),
     };
     let run = std::env::current_dir()?;

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use reqwest::redirect::Policy;
 
 use super::probe::Finding;
-use crate::exec::runner::protocol::{Probe, ProbeResult};
+use crate::exec::protocol::{Probe, ProbeResult};
 
 /// An HTTP probe fails after this many redirects.
 const REDIRECTS_MAX: usize = 10;

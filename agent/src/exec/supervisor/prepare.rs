@@ -8,13 +8,14 @@ use std::sync::mpsc::Sender;
 use std::thread::{self, JoinHandle};
 
 use super::Input;
-use super::user::User;
-use crate::exec::extras::Companion;
 use crate::exec::fetch::{Cancel, fetch};
 use crate::exec::image::{self, Image};
 use crate::exec::logs;
-use crate::exec::runner::protocol::ProcessPlan;
-use crate::exec::runner::volume::{Owner, PRIVATE, group_of, set_access};
+use crate::exec::protocol::Companion;
+use crate::exec::protocol::ProcessPlan;
+use crate::exec::system::owner::{Owner, PRIVATE, set_access};
+use crate::exec::system::user::User;
+use crate::exec::volumes::access::group_of;
 
 /// The index of a task, or `None` for the custom executor.
 pub(super) type Slot = Option<usize>;

@@ -17,8 +17,9 @@ use super::exit_text::describe_exit;
 use super::port_probe::{Addresses, probe_port};
 use super::process::{Exit, signal_group, watch};
 use crate::exec::isolation::entry::{Confinement, Entry, Exec};
-use crate::exec::runner::SupervisorCommand;
-use crate::exec::runner::protocol::{CheckPlan, Probe, ProbeResult, Program, TaskPlan};
+use crate::exec::program::Program;
+use crate::exec::program::SupervisorCommand;
+use crate::exec::protocol::{CheckPlan, Probe, ProbeResult, TaskPlan};
 
 /// The HTTP status codes that count as healthy by default.
 const HEALTHY_STATUSES: std::ops::Range<u32> = 200..400;
@@ -335,7 +336,7 @@ fn is_success(probe: &Probe, result: &ProbeResult) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::exec::runner::protocol::HealthPlan;
+    use crate::exec::protocol::HealthPlan;
 
     #[test]
     fn health_kills_an_instance_only_after_it_has_been_ready() {

@@ -10,8 +10,8 @@ use rustix::io::Errno;
 use rustix::process::{Signal, WaitId, WaitIdOptions, WaitOptions};
 
 use super::Input;
-use crate::exec::runner::process;
-use crate::exec::runner::process::{Backoff, pid_of};
+use crate::exec::system::process;
+use crate::exec::system::process::{Backoff, pid_of};
 
 /// A process that ended.
 #[derive(Debug, Clone, Copy)]

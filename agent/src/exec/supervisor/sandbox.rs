@@ -14,19 +14,20 @@ use std::path::{Path, PathBuf};
 use rustix::mount::{MountFlags, UnmountFlags, mount_bind, mount_remount};
 
 use super::prepare::Prepared;
-use super::user::User;
 use crate::config::isolation::Isolator;
 use crate::exec::isolation::enter::View;
 use crate::exec::isolation::entry::Confinement;
 use crate::exec::isolation::host::needs;
+use crate::exec::isolation::mounts::VolumePlan;
 use crate::exec::isolation::mounts::{self, MountPlan, Namespace, Source};
-use crate::exec::isolation::paths::{Missing, metadata_in_root, open_beneath};
 use crate::exec::logs;
-use crate::exec::runner::ownership::{OPEN, Recipient, access_of};
-use crate::exec::runner::protocol::{Job, ProcessPlan, TASKS, VolumePlan};
-use crate::exec::runner::volume;
-use crate::exec::runner::volume::{Owner, PRIVATE, set_access};
+use crate::exec::protocol::{Job, ProcessPlan, TASKS};
 use crate::exec::runner::volume_plan::is_single_name;
+use crate::exec::system::owner::{Owner, PRIVATE, set_access};
+use crate::exec::system::paths::{Missing, metadata_in_root, open_beneath};
+use crate::exec::system::user::User;
+use crate::exec::volumes::access;
+use crate::exec::volumes::ownership::{OPEN, Recipient, access_of};
 
 /// The prefix of the directories of tasks whose id was reused.
 pub(super) const ENDED_TASK: &str = "ended-task-";
@@ -114,10 +115,10 @@ impl SandboxBuilder {
         let user = User::resolve(group.user.as_deref(), None)?;
         self.executor_volumes.clone_from(&group.volumes);
         for plan in &group.volumes {
-            volume::grant_access(plan, self.recipient(&user))?;
+            access::grant_access(plan, self.recipient(&user))?;
             if self.hidden.is_some() {
                 // The link is only for those who browse the sandbox.
-                volume::link(plan)?;
+                access::link(plan)?;
             } else {
                 self.link(plan, sandbox, &User::Agent)?;
             }
@@ -176,7 +177,7 @@ impl SandboxBuilder {
                         metadata_in_root(&image.rootfs, path).ok().filter(fs::Metadata::is_dir);
                     found.as_ref().map_or((owner, OPEN), access_of)
                 });
-            volume::grant_access(volume, Recipient { template, ..self.recipient(user) })?;
+            access::grant_access(volume, Recipient { template, ..self.recipient(user) })?;
         }
         let mounts = plan.volumes.iter().map(MountPlan::from).chain(plan.mounts.clone());
         let mut mounts: Vec<MountPlan> = mounts.collect();
@@ -210,7 +211,7 @@ impl SandboxBuilder {
     }
 
     fn link(&mut self, plan: &VolumePlan, directory: &Path, user: &User) -> Result<(), String> {
-        volume::link(plan)?;
+        access::link(plan)?;
         if !plan.is_read_only {
             self.read_write.insert(plan.source.clone());
         } else if !self.make_read_only(&plan.source) {

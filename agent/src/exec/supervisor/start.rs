@@ -11,7 +11,7 @@ use super::launch::Request;
 use super::prepare::{Prepared, Slot};
 use super::tasks::{ProcessSet, Running};
 use crate::exec::isolation::entry::MAIN;
-use crate::exec::runner::protocol::{EventKind, Job, ProcessPlan};
+use crate::exec::protocol::{EventKind, Job, ProcessPlan};
 
 impl ProcessSet {
     /// Starts the job, whose tasks must already be accepted.

@@ -16,7 +16,7 @@ use rustix::process::Signal;
 use super::launch::Process;
 use super::process::signal_group;
 use crate::exec::isolation::entry::Confinement;
-use crate::exec::runner::process;
+use crate::exec::system::process;
 
 /// Bounds of the time between looks at the processes.
 const PAUSE_MIN: Duration = Duration::from_millis(5);

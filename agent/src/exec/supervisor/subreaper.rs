@@ -15,10 +15,11 @@ use rustix::process::{Signal, WaitOptions};
 
 use super::Input;
 use super::process::{Exit, kill_descendants_except, signal_group};
+use crate::exec::frame::{encode_frame, read_frame};
 use crate::exec::isolation::enter::{self, Launch, Streams};
 use crate::exec::isolation::runtime::Container;
-use crate::exec::runner::SupervisorCommand;
-use crate::exec::runner::protocol::{JobOrder, encode_frame, read_frame};
+use crate::exec::program::HelperRole;
+use crate::exec::program::SupervisorCommand;
 
 /// Time for a keeper to start its task. Meanwhile the supervisor takes no orders.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
@@ -38,7 +39,7 @@ pub(super) fn start(
     // The keeper stays in the supervisor's session.
     let program = SupervisorCommand::of_this_process();
     let (keeper, socket) =
-        enter::spawn_helper(&program, &JobOrder::Keep, &(launch, container), streams, false)?;
+        enter::spawn_helper(&program, HelperRole::Keep, &(launch, container), streams, false)?;
     socket.set_read_timeout(Some(START_TIMEOUT))?;
     let mut messages = BufReader::new(socket);
     let started: Option<Started> =

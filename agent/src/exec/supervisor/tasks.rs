@@ -20,7 +20,7 @@ use super::process::{Exit, kill_descendants_except, reap_orphans};
 use super::stop::Stop;
 use crate::exec::isolation::entry::MAIN;
 use crate::exec::isolation::limits::{Allocation, Limitation};
-use crate::exec::runner::protocol::{EventKind, Job, JobOrder, ProcessPlan, TaskPlan};
+use crate::exec::protocol::{EventKind, Job, JobOrder, ProcessPlan, TaskPlan};
 
 /// All processes that one supervisor runs.
 pub(super) struct ProcessSet {

@@ -6,13 +6,15 @@ use proto::holdfast::task::{self as wire, Extras, Restartable, file};
 use proto::mesos::v1;
 use resources::task::TaskInfo;
 
-use super::{Planner, decode, environment, program};
-use crate::exec::extras::{Companion, ConfigFile, Content, ProcessExtras, TaskExtras, log_prefix};
+use super::{Planner, environment, program};
+use crate::exec::extras::{ConfigFile, Content, ProcessExtras, log_prefix};
 use crate::exec::image::parse_signal;
 use crate::exec::isolation::capabilities::Capabilities;
-use crate::exec::runner::protocol::{Probe, ProcessPlan, TaskPlan};
-use crate::exec::runner::script;
+use crate::exec::protocol::{Companion, TaskExtras};
+use crate::exec::protocol::{Probe, ProcessPlan, TaskPlan};
+use crate::exec::runner::context::decode;
 use crate::exec::runner::volume_plan::{Layout, is_single_name, normalized};
+use crate::exec::script;
 
 /// The directory in the sandbox for the files that are mounted into an image.
 const IMAGE_FILES: &str = ".files";

@@ -5,7 +5,6 @@ mod extras;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use proto::convert::task::unsupported::{self, RunBy};
@@ -17,19 +16,17 @@ use resources::task::{Launch, TaskInfo};
 use resources::types::raw_message::RawMessage;
 use resources::types::role::Role;
 
-use super::protocol::{ContainerPlan, GroupPlan, Job, ProcessPlan, Program, TASKS, TaskPlan};
+use super::context::{LaunchContext, decode};
 use super::volume_plan::Layout;
-use super::{allocation, check, script};
-use crate::config::fetcher::FetcherConfig;
-use crate::config::images::ImageConfig;
-use crate::config::logs::LogConfig;
-use crate::config::token::Tokens;
+use super::{allocation, check};
 use crate::core::tasks::event::{ExecutorLaunch, LaunchFacts};
 use crate::core::tasks::row::{ExecutorKind, FrameworkTraits};
-use crate::exec::isolation::host::Isolation;
 use crate::exec::isolation::rlimits::Rlimit;
+use crate::exec::program::Program;
+use crate::exec::protocol::{ContainerPlan, GroupPlan, Job, ProcessPlan, TASKS, TaskPlan};
+use crate::exec::run_dir::run_directory;
+use crate::exec::script;
 use crate::exec::{fetch, image};
-use crate::storage::volumes::Volumes;
 
 /// Mesos' default grace period for a task without a kill policy.
 const KILL_GRACE: Duration = Duration::from_secs(3);
@@ -37,44 +34,6 @@ const KILL_GRACE: Duration = Duration::from_secs(3);
 const RECOVERY_TIMEOUT: &str = "15mins";
 /// The size of a container's `/dev/shm` without `shm_size`, as in Docker.
 const SHM_MEGABYTES: u32 = 64;
-
-/// The agent-wide inputs of all plans.
-#[derive(Debug, Clone)]
-pub(crate) struct LaunchContext {
-    /// Whether the launch is that of a restore command, which may use unfilled volumes.
-    pub(crate) fills_volumes: bool,
-    /// The work directory.
-    pub(crate) work_dir: PathBuf,
-    /// The host's boot id.
-    pub(crate) boot_id: String,
-    /// `host:port` of the executor API.
-    pub(crate) endpoint: String,
-    /// The agent's id.
-    pub(crate) agent_id: String,
-    /// The default shutdown grace period of executors.
-    pub(crate) shutdown_grace: Duration,
-    /// Time for executors to resubscribe after an agent restart.
-    pub(crate) reregistration_timeout: Duration,
-    /// The volume directories.
-    pub(crate) volumes: Volumes,
-    /// Variables that every process starts with.
-    pub(crate) environment: BTreeMap<String, String>,
-    /// Set when custom executors have to authenticate.
-    pub(crate) tokens: Option<Arc<Tokens>>,
-    /// The isolation of new executors.
-    pub(crate) isolation: Isolation,
-    /// The settings for URIs.
-    pub(crate) fetcher: FetcherConfig,
-    /// The settings for images.
-    pub(crate) images: ImageConfig,
-    /// The rotation of `stdout` and `stderr`.
-    pub(crate) logs: LogConfig,
-}
-
-/// Returns the directory that holds a run's claim, event log and socket.
-pub(crate) fn run_directory(work_dir: &Path, container: &str) -> PathBuf {
-    work_dir.join("meta/runs").join(container)
-}
 
 /// Returns the directory that holds the sandboxes of an executor's runs.
 pub(crate) fn runs_directory(
@@ -115,10 +74,6 @@ pub(crate) fn traits(framework: &RawMessage) -> FrameworkTraits {
 
 fn has_capability(info: &v1::FrameworkInfo, capability: Capability) -> bool {
     info.capabilities.iter().any(|declared| declared.r#type() == capability)
-}
-
-pub(super) fn decode<T: prost::Message + Default>(bytes: &RawMessage) -> Result<T, String> {
-    T::decode(bytes.as_bytes()).map_err(|error| format!("undecodable: {error}"))
 }
 
 pub(super) fn duration(info: &v1::DurationInfo) -> Duration {

@@ -16,11 +16,11 @@ use rustix::io::Errno;
 
 use crate::exec::extras::{self, ConfigFile, Content};
 use crate::exec::isolation::mounts::{MountPlan, Source};
-use crate::exec::isolation::paths::{Missing, open_beneath};
-use crate::exec::runner::ownership::access_of;
-use crate::exec::runner::protocol::{Job, ProcessPlan};
-use crate::exec::runner::volume::{Owner, PRIVATE, set_access};
+use crate::exec::protocol::{Job, ProcessPlan};
 use crate::exec::supervisor::sandbox::SEARCH_ONLY;
+use crate::exec::system::owner::{Owner, PRIVATE, set_access};
+use crate::exec::system::paths::{Missing, open_beneath};
+use crate::exec::volumes::ownership::access_of;
 use crate::secrets::SecretValues;
 
 /// The files and secrets of one supervisor.

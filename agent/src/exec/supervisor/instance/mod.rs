@@ -28,10 +28,10 @@ use super::prepare::Prepared;
 use super::probe::start_command;
 use super::process::Exit;
 use super::tasks::{Running, Task};
-use crate::exec::extras::Companion;
 use crate::exec::isolation::limits::Allocation;
 use crate::exec::logs;
-use crate::exec::runner::protocol::EventKind;
+use crate::exec::protocol::Companion;
+use crate::exec::protocol::EventKind;
 
 /// The progress of a task's additional processes.
 #[derive(Default)]

@@ -13,8 +13,8 @@ use resources::types::time::Timestamp;
 
 use super::Instance;
 use crate::core::tasks::row::{Crash, CrashOutcome};
+use crate::exec::protocol::{EventKind, ProcessPlan, TaskPlan};
 use crate::exec::runner::gc::remove_tree;
-use crate::exec::runner::protocol::{EventKind, ProcessPlan, TaskPlan};
 use crate::exec::supervisor::prepare::Prepared;
 use crate::exec::supervisor::tasks::{ProcessSet, Task};
 

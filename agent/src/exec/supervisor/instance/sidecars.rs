@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use resources::task::StatusReason;
 
 use super::{Instance, start};
-use crate::exec::extras::Companion;
-use crate::exec::runner::protocol::EventKind;
+use crate::exec::protocol::Companion;
+use crate::exec::protocol::EventKind;
 use crate::exec::supervisor::enforce::POLL_INTERVAL;
 use crate::exec::supervisor::exit_text::describe_exit;
 use crate::exec::supervisor::prepare::Prepared;

@@ -12,7 +12,7 @@ use rustix::io::Errno;
 use rustix::process::{Gid, Uid};
 
 use super::context;
-use crate::exec::runner::volume::Owner;
+use super::owner::Owner;
 
 const HANDLE: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
 /// Limit for a file that is read from an image.
@@ -29,7 +29,7 @@ pub(crate) enum Missing {
 }
 
 /// Opens a trusted path, following links.
-pub(super) fn open(path: &Path) -> io::Result<OwnedFd> {
+pub(crate) fn open(path: &Path) -> io::Result<OwnedFd> {
     rustix::fs::open(path, HANDLE, Mode::empty()).map_err(context("open", path))
 }
 
@@ -89,11 +89,11 @@ pub(crate) fn read_in_root(root: &Path, path: &Path) -> io::Result<String> {
 }
 
 /// Returns the link in `/proc` to an open file.
-pub(super) fn link_to(file: &OwnedFd) -> PathBuf {
+pub(crate) fn link_to(file: &OwnedFd) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
-pub(super) fn file_type(file: &OwnedFd) -> io::Result<FileType> {
+pub(crate) fn file_type(file: &OwnedFd) -> io::Result<FileType> {
     Ok(FileType::from_raw_mode(rustix::fs::fstat(file)?.st_mode))
 }
 

@@ -1,58 +1,38 @@
-//! The messages and files that the agent shares with a supervisor. The two may be different builds,
+//! The messages that the agent exchanges with a supervisor. The two may be different builds,
 //! so fields may only be added, each with a default.
-//!
-//! Files in `<work dir>/meta/runs/<container>/`:
-//!
-//! - `proof`: the claim. Either the supervisor's identity, written before any task starts, or
-//!   `void`, written by a recovering agent.
-//! - `words`: the event log. Records are numbered from 1, each with a 4-byte big-endian length.
-//! - `s`: a socket. The agent sends orders; the supervisor sends one byte after new events.
-//! - `isolation`, `allocation`, `disk`, `entries/`, `bundles/`: see `exec/isolation/`.
-//!
-//! The claim is created once, by linking a synced file into place, so exactly one of supervisor and
-//! agent wins. A task is therefore never both started and reported as never started. Records and
-//! orders are MessagePack with field names.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::fs::File;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use agent_protocol::message::StopNotice;
 use resources::task::restarts::Restarts;
 use resources::task::{StatusReason, TaskState};
 
-use super::process;
+use super::extras::ProcessExtras;
+use super::fetch::FilePlan;
+use super::frame::read_frame;
+use super::image::ImagePlan;
+use super::isolation::host::Isolation;
+use super::isolation::limits::{Allocation, Limitation};
+use super::isolation::mounts::{MountPlan, Source, VolumePlan};
+use super::isolation::rlimits::Rlimit;
+use super::program::Program;
+use super::run_dir::EVENT_LOG_FILE;
 use crate::config::logs::LogConfig;
 use crate::core::tasks::row::{Crash, CrashOutcome};
-use crate::exec::extras::{ProcessExtras, TaskExtras};
-use crate::exec::fetch::FilePlan;
-use crate::exec::image::ImagePlan;
-use crate::exec::isolation::host::Isolation;
-use crate::exec::isolation::limits::{Allocation, Limitation};
-use crate::exec::isolation::mounts::{MountPlan, Source};
-use crate::exec::isolation::rlimits::Rlimit;
 use crate::secrets::SecretValues;
 
-/// File names in a run directory.
-pub(crate) const CLAIM_FILE: &str = "proof";
-pub(crate) const EVENT_LOG_FILE: &str = "words";
-pub(crate) const SOCKET: &str = "s";
 /// Directory in the sandbox of a DEFAULT executor that holds those of its tasks.
 pub(crate) const TASKS: &str = "tasks";
 /// The version in the supervisor's claim file. Version 1 knows only the users in `/etc/passwd`,
 /// runs the tasks of others as root, and fetches as root. Version 2 has no isolation, and fetches
 /// only local files.
 pub(crate) const SUPERVISOR_VERSION: u32 = 3;
-/// The content of a claim written by the agent.
-const VOID: &str = "void";
-/// Maximum frame size in both directions. The largest frame holds the plans of one task group.
-const FRAME_BYTES_MAX: usize = 64 << 20;
 
 /// A message from the agent to the supervisor.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -188,39 +168,6 @@ pub(crate) struct ContainerPlan {
     pub(crate) shm_megabytes: u32,
 }
 
-/// The forms of a command.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Program {
-    /// A line for the shell.
-    Shell(String),
-    /// An executable and its arguments, including `argv[0]`.
-    Exec(String, Vec<String>),
-    /// The entrypoint of the image with these arguments, or with the image's if there are none.
-    Entrypoint(Vec<String>),
-}
-
-/// A volume and its location in the sandbox.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct VolumePlan {
-    /// The volume's directory.
-    pub(crate) source: PathBuf,
-    /// The path of the link in the sandbox.
-    pub(crate) target: PathBuf,
-    /// Whether it may only be read.
-    pub(crate) is_read_only: bool,
-    /// Whether the directory goes to the user of the process.
-    pub(crate) changes_owner: bool,
-    /// For a shared volume, the group id through which its tasks reach it.
-    #[serde(default)]
-    pub(crate) group: Option<u32>,
-    /// Whether the framework chose the source, which is then not a persistent volume.
-    #[serde(default)]
-    pub(crate) is_host_path: bool,
-    /// Whether a new owner also gets the files inside, as with the volumes of services.
-    #[serde(default)]
-    pub(crate) hands_over_files: bool,
-}
-
 /// A task that the supervisor runs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct TaskPlan {
@@ -243,6 +190,28 @@ pub(crate) struct TaskPlan {
     /// The task's resources.
     #[serde(default)]
     pub(crate) allocation: Allocation,
+}
+
+/// The additional processes of a task.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct TaskExtras {
+    pub(crate) init: Vec<Companion>,
+    pub(crate) sidecars: Vec<Companion>,
+    pub(crate) stop_command: Option<Program>,
+}
+
+impl TaskExtras {
+    /// Returns the init steps, and then the sidecars.
+    pub(crate) fn companions(&self) -> impl Iterator<Item = &Companion> {
+        self.init.iter().chain(&self.sidecars)
+    }
+}
+
+/// An init step or a sidecar.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Companion {
+    pub(crate) name: String,
+    pub(crate) process: ProcessPlan,
 }
 
 /// A periodic check or health check.
@@ -358,141 +327,6 @@ pub(crate) enum EventKind {
     Exceeded(Limitation),
 }
 
-/// The identity of the supervisor that claimed a run.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SupervisorIdentity {
-    /// The supervisor's protocol version.
-    pub(crate) version: u32,
-    /// The supervisor's pid, which is also the session id of its tasks.
-    pub(crate) pid: u32,
-    /// The supervisor's start time in clock ticks since boot, to detect pid reuse.
-    pub(crate) started: u64,
-    /// The host's boot id.
-    pub(crate) boot_id: String,
-}
-
-/// The content of a claim file.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Claim {
-    /// A supervisor was first.
-    Supervisor(SupervisorIdentity),
-    /// An agent was first: nothing was started.
-    Void,
-}
-
-impl Claim {
-    /// Durably claims the run for this supervisor. Returns false if an agent has voided it.
-    pub(crate) fn acquire(run_dir: &Path, identity: &SupervisorIdentity) -> io::Result<bool> {
-        let text = serde_json::to_string(identity).map_err(io::Error::other)?;
-        write_claim(run_dir, &text)
-    }
-
-    /// Reads the claim of a run. If there is none, voids the run so that it can never start.
-    pub(crate) fn read_or_void(run_dir: &Path) -> io::Result<Self> {
-        make_run_directory(run_dir)?;
-        match fs::read_to_string(run_dir.join(CLAIM_FILE)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                if write_claim(run_dir, VOID)? {
-                    return Ok(Self::Void);
-                }
-                Self::parse(&fs::read_to_string(run_dir.join(CLAIM_FILE))?)
-            }
-            text => Self::parse(&text?),
-        }
-    }
-
-    /// Returns the supervisor of a run, if it is running.
-    pub(crate) fn running(run_dir: &Path) -> Option<SupervisorIdentity> {
-        match Self::parse(&fs::read_to_string(run_dir.join(CLAIM_FILE)).ok()?).ok()? {
-            Self::Supervisor(it) if process::start_time(it.pid) == Some(it.started) => {
-                process::is_alive(it.pid).then_some(it)
-            }
-            Self::Supervisor(_) | Self::Void => None,
-        }
-    }
-
-    /// Returns whether a run was claimed, and has no supervisor now.
-    pub(crate) fn has_ended(run_dir: &Path) -> bool {
-        run_dir.join(CLAIM_FILE).exists() && Self::running(run_dir).is_none()
-    }
-
-    fn parse(text: &str) -> io::Result<Self> {
-        if text == VOID {
-            return Ok(Self::Void);
-        }
-        serde_json::from_str(text).map(Self::Supervisor).map_err(io::Error::other)
-    }
-}
-
-/// Makes the directory of a run, closed to other users: its socket takes orders.
-pub(crate) fn make_run_directory(run_dir: &Path) -> io::Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(run_dir)
-}
-
-/// Syncs a temporary file and links it as the claim. Returns false if a claim already exists.
-fn write_claim(run_dir: &Path, text: &str) -> io::Result<bool> {
-    let temp_path = run_dir.join(format!("{CLAIM_FILE}.{}", std::process::id()));
-    let mut file = File::create(&temp_path)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    let linked = fs::hard_link(&temp_path, run_dir.join(CLAIM_FILE));
-    fs::remove_file(&temp_path)?;
-    match linked {
-        Ok(()) => {
-            File::open(run_dir)?.sync_all()?;
-            Ok(true)
-        }
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
-        Err(error) => Err(error),
-    }
-}
-
-/// Serializes a value with a length prefix.
-pub(crate) fn encode_frame<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
-    let mut body = Vec::new();
-    msgpack::try_append(&mut body, value).map_err(io::Error::other)?;
-    let length = u32::try_from(body.len()).map_err(io::Error::other)?;
-    let mut frame = length.to_be_bytes().to_vec();
-    frame.extend_from_slice(&body);
-    Ok(frame)
-}
-
-/// Reads the next frame. Returns `None` at the end of the stream.
-pub(crate) fn read_frame<T: DeserializeOwned>(stream: &mut impl Read) -> io::Result<Option<T>> {
-    let mut length = [0; 4];
-    match stream.read_exact(&mut length) {
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
-        read => read?,
-    }
-    let length = u32::from_be_bytes(length) as usize;
-    if length > FRAME_BYTES_MAX {
-        return Err(io::Error::other(format!("frame of {length} bytes exceeds {FRAME_BYTES_MAX}")));
-    }
-    let mut body = vec![0; length];
-    match stream.read_exact(&mut body) {
-        // The record is still being written.
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
-        read => read?,
-    }
-    msgpack::decode(&body).map(Some).map_err(io::Error::other)
-}
-
-/// Replaces a file in a run directory with one value. It is not synced, because it describes
-/// processes, which do not survive a crash of the host.
-pub(crate) fn write_file<T: Serialize>(path: &Path, value: &T) -> io::Result<()> {
-    let temp_path = path.with_extension("new");
-    fs::write(&temp_path, encode_frame(value)?)?;
-    fs::rename(&temp_path, path)
-}
-
-/// Reads the value that [`write_file`] has stored, if there is one.
-pub(crate) fn read_file<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
-    match File::open(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        file => read_frame(&mut file?),
-    }
-}
-
 /// Returns the complete records with a number above `last_event`.
 pub(crate) fn events_after(run_dir: &Path, last_event: u64) -> io::Result<Vec<Record>> {
     let mut file = match File::open(run_dir.join(EVENT_LOG_FILE)) {
@@ -510,23 +344,17 @@ pub(crate) fn events_after(run_dir: &Path, last_event: u64) -> io::Result<Vec<Re
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
+    use crate::exec::frame::encode_frame;
+    use crate::exec::program::HelperRole;
 
     #[test]
-    fn first_claim_wins() {
-        let identity =
-            SupervisorIdentity { version: 1, pid: 7, started: 8, boot_id: "b".to_owned() };
-        let run_dir = tempfile::tempdir().unwrap();
-        assert!(Claim::acquire(run_dir.path(), &identity).unwrap());
-        assert_eq!(
-            Claim::read_or_void(run_dir.path()).unwrap(),
-            Claim::Supervisor(identity.clone())
-        );
-        let run_dir = tempfile::tempdir().unwrap();
-        assert_eq!(Claim::read_or_void(run_dir.path()).unwrap(), Claim::Void);
-        assert!(!Claim::acquire(run_dir.path(), &identity).unwrap());
-        assert_eq!(Claim::read_or_void(run_dir.path()).unwrap(), Claim::Void);
-        assert_eq!(fs::read_dir(run_dir.path()).unwrap().count(), 1, "no draft stays");
+    fn a_helper_reads_its_role_as_an_order() {
+        let roles = [HelperRole::Keep, HelperRole::Enter, HelperRole::Help];
+        let read = roles.map(|it| read_frame(&mut &encode_frame(&it).unwrap()[..]).unwrap());
+        assert_eq!(read, [JobOrder::Keep, JobOrder::Enter, JobOrder::Help].map(Some));
     }
 
     #[test]

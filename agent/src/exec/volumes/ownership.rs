@@ -12,10 +12,10 @@ use std::path::Path;
 
 use rustix::fs::{AtFlags, Dir, FileType, Gid, Mode, OFlags, Uid, XattrFlags};
 
-use super::protocol::VolumePlan;
-use super::shutdown::live_runs;
-use super::volume::{Owner, PRIVATE, set_access};
 use crate::exec::isolation::host::Isolation;
+use crate::exec::isolation::mounts::VolumePlan;
+use crate::exec::run_dir::live_runs;
+use crate::exec::system::owner::{Owner, PRIVATE, set_access};
 
 /// The mode bits for users other than the owner and the group.
 const OTHERS: u32 = 0o007;
@@ -174,7 +174,7 @@ mod tests {
         let access = |name: &str| access_of(&fs::metadata(volume.join(name)).unwrap());
         let launch = |user, template: Option<(Owner, u32)>| {
             let recipient = Recipient { user, mounting_run: template.map(|_| &*run), template };
-            super::super::volume::grant_access(&plan, recipient).unwrap();
+            super::super::access::grant_access(&plan, recipient).unwrap();
             access(".")
         };
         assert_eq!(launch(root, Some((ann, 0o1777))), (ann, 0o1777));

@@ -9,8 +9,8 @@ use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 use serde::{Deserialize, Serialize};
 
-use crate::exec::isolation::paths::read_in_root;
-use crate::exec::runner::volume::Owner;
+use super::owner::Owner;
+use super::paths::read_in_root;
 
 /// The group of a uid that the host does not know.
 const NO_GROUP: u32 = 65_534;
@@ -47,7 +47,7 @@ impl User {
     }
 
     /// Returns the user with these ids. The error is for the framework.
-    pub(super) fn with_ids(uid: u32, gid: u32, groups: Vec<u32>) -> Result<Self, String> {
+    pub(crate) fn with_ids(uid: u32, gid: u32, groups: Vec<u32>) -> Result<Self, String> {
         // To the kernel this id means "unchanged", which would be root.
         if [uid, gid].iter().chain(&groups).any(|id| *id == u32::MAX) {
             return Err(format!("the user has the invalid id {}", u32::MAX));

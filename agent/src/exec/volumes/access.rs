@@ -4,19 +4,19 @@
 //! with mode 2770, and each task that uses it gets that group as a supplementary group, like Mesos'
 //! `--volume_gid_range`.
 
-use std::fs::{self, Permissions};
+use std::fs;
 use std::io;
 use std::ops::Range;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
+use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::Path;
 
 use ring::digest::{SHA256, digest};
-use serde::{Deserialize, Serialize};
 
 use super::ownership::{self, Recipient};
-use super::protocol::VolumePlan;
 use crate::exec::isolation::entry::Entry;
+use crate::exec::isolation::mounts::VolumePlan;
+use crate::exec::system::owner::{Owner, PRIVATE, set_access};
 
 /// Group ids of shared volumes lie above those that SSSD and systemd allocate, and below 2^31.
 const GROUPS: Range<u32> = 0x7800_0000..0x7c00_0000;
@@ -24,22 +24,6 @@ const GROUPS: Range<u32> = 0x7800_0000..0x7c00_0000;
 const LOW_GROUPS: Range<u32> = 60_706..61_184;
 /// Set-group-id, and all rights for the group.
 const GROUP_ACCESS: u32 = 0o2070;
-/// All rights for the owner, none for anybody else.
-pub(crate) const PRIVATE: u32 = 0o700;
-
-/// The owner of a file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Owner {
-    pub(crate) uid: u32,
-    pub(crate) gid: u32,
-}
-
-impl Owner {
-    /// Returns the user and group of this process.
-    pub(crate) fn agent() -> Self {
-        Self { uid: rustix::process::geteuid().as_raw(), gid: rustix::process::getegid().as_raw() }
-    }
-}
 
 /// The group of a shared volume. It is derived from the path so that supervisors agree on it
 /// without coordination.
@@ -59,18 +43,6 @@ fn group_for_gid_map(gid_map: &str, volume: &Path) -> u32 {
     };
     // A kernel without user namespaces has no map.
     if gid_map.is_empty() || gid_map.lines().any(is_mapped) { high } else { pick(LOW_GROUPS) }
-}
-
-/// Sets the owner and mode of a directory if they differ.
-pub(crate) fn set_access(directory: &Path, owner: Owner, mode: u32) -> io::Result<()> {
-    let found = fs::metadata(directory)?;
-    if (found.uid(), found.gid()) != (owner.uid, owner.gid) {
-        chown(directory, Some(owner.uid), Some(owner.gid))?;
-    }
-    if found.mode() & 0o7777 != mode {
-        fs::set_permissions(directory, Permissions::from_mode(mode))?;
-    }
-    Ok(())
 }
 
 /// Gives a process access to a volume. The error is for the framework.
@@ -117,7 +89,7 @@ pub(crate) fn link(plan: &VolumePlan) -> Result<(), String> {
 
 /// Places a volume for a task of a running custom executor, whose user owns the sandbox. With
 /// an `entry` it is mounted, and otherwise linked.
-pub(super) fn attach_to_sandbox(
+pub(crate) fn attach_to_sandbox(
     run_dir: &Path,
     sandbox: &Path,
     plan: &VolumePlan,

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use proto::mesos::v1;
 
-use super::protocol::Program;
-use crate::exec::isolation::paths::metadata_in_root;
+use super::program::Program;
+use super::system::paths::metadata_in_root;
 
 const BASH: &str = "/bin/bash";
 

@@ -1,0 +1,53 @@
+//! The inputs of plans: the agent's settings, and the framework's encoded messages.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use resources::types::raw_message::RawMessage;
+
+use crate::config::fetcher::FetcherConfig;
+use crate::config::images::ImageConfig;
+use crate::config::logs::LogConfig;
+use crate::config::token::Tokens;
+use crate::exec::isolation::host::Isolation;
+use crate::storage::volumes::Volumes;
+
+/// The agent-wide inputs of all plans.
+#[derive(Debug, Clone)]
+pub(crate) struct LaunchContext {
+    /// Whether the launch is that of a restore command, which may use unfilled volumes.
+    pub(crate) fills_volumes: bool,
+    /// The work directory.
+    pub(crate) work_dir: PathBuf,
+    /// The host's boot id.
+    pub(crate) boot_id: String,
+    /// `host:port` of the executor API.
+    pub(crate) endpoint: String,
+    /// The agent's id.
+    pub(crate) agent_id: String,
+    /// The default shutdown grace period of executors.
+    pub(crate) shutdown_grace: Duration,
+    /// Time for executors to resubscribe after an agent restart.
+    pub(crate) reregistration_timeout: Duration,
+    /// The volume directories.
+    pub(crate) volumes: Volumes,
+    /// Variables that every process starts with.
+    pub(crate) environment: BTreeMap<String, String>,
+    /// Set when custom executors have to authenticate.
+    pub(crate) tokens: Option<Arc<Tokens>>,
+    /// The isolation of new executors.
+    pub(crate) isolation: Isolation,
+    /// The settings for URIs.
+    pub(crate) fetcher: FetcherConfig,
+    /// The settings for images.
+    pub(crate) images: ImageConfig,
+    /// The rotation of `stdout` and `stderr`.
+    pub(crate) logs: LogConfig,
+}
+
+pub(super) fn decode<T: prost::Message + Default>(bytes: &RawMessage) -> Result<T, String> {
+    T::decode(bytes.as_bytes()).map_err(|error| format!("undecodable: {error}"))
+}
+
