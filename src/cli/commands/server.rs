@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use client::Request;
-use schema::{AddMember, Fitness, Member, MemberId, ReplaceMember, TransferLeader, routes};
+use schema::{
+    AddMember, Fitness, FitnessState, Member, MemberId, ReplaceMember, TransferLeader, routes,
+};
 use serde_json::{Value, json};
 
 use super::status;
 use crate::cli::client::{Client, decode};
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{Mutation, show_dry_run};
-use crate::cli::output::{Output, cell, row};
+use crate::cli::output::{Output, cell, escape, row};
 use crate::exit::Failure;
 use crate::progress::Progress;
 
@@ -93,6 +95,11 @@ pub(crate) async fn run(
     output: Output,
     command: Command,
 ) -> Result<(), Failure> {
+    if let Command::Remove { id, .. } | Command::Replace { old: id, .. } = command {
+        for warning in unfit_without(id, &status::fitness(client).await) {
+            eprintln!("warning: {}", escape::line(warning));
+        }
+    }
     let (verb, call, mutation) = match command {
         Command::List(view) => return members(client, output, &view).await,
         Command::Status(view) => {
@@ -126,6 +133,16 @@ pub(crate) async fn run(
     drop(progress);
     // Ask the current leader, since only it knows the state of the other members.
     members(client, output, &ListFlags::default()).await
+}
+
+/// Describes the unfit masters that remain after a removal. The removed one may have what they
+/// lack, such as the last copy of the secrets key.
+fn unfit_without(removed: u64, fitness: &Fitness) -> Vec<String> {
+    let unfit = fitness.masters.iter().filter(|it| it.state == FitnessState::Unfit);
+    let remaining = unfit.filter(|it| it.id != removed);
+    remaining
+        .map(|it| format!("master {} remains, and is unfit: {}", it.id, it.reasons()))
+        .collect()
 }
 
 async fn members(client: &mut Client, output: Output, view: &ListFlags) -> Result<(), Failure> {
@@ -185,6 +202,17 @@ fn cells(it: &Member) -> Vec<String> {
 mod tests {
     use super::*;
     use crate::cli::tests::parsed;
+
+    #[test]
+    fn a_removal_warns_of_the_unfit_masters_that_remain() {
+        let fault = schema::FitnessFault::new(schema::FitnessCause::SecretsKey, "no key");
+        let mut fitness = Fitness::default();
+        for (id, faults) in [(1, vec![fault]), (2, vec![])] {
+            fitness.masters.push(schema::MasterFitness::new(id, None, faults));
+        }
+        assert_eq!(unfit_without(2, &fitness), ["master 1 remains, and is unfit: no key"]);
+        assert!(unfit_without(1, &fitness).is_empty());
+    }
 
     #[test]
     fn members_as_lines() {

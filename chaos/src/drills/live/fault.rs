@@ -75,7 +75,7 @@ impl Fault<'_> {
         length: Duration,
     ) -> anyhow::Result<Succession> {
         let lease = self.lease;
-        let new = until("a new leader is elected", lease.patience(), async || {
+        let new = until("the election of a new leader", lease.patience(), async || {
             let status = self.observe().await?;
             ensure!(status.term > old.term, "master {} still leads", old.leader);
             Ok(status)

@@ -83,6 +83,7 @@ pub async fn run(lease: &Lease, options: Options<'_>, record: &Record) -> anyhow
     let cleaned = Box::pin(drill.clean_up()).await;
     let errors = [result?.err(), cleaned.err()].into_iter().flatten();
     drill.report.violations.extend(errors.map(|error| format!("{error:#}")));
+    drill.report.interrupted = !record.is_running() && drill.report.rounds < drill.options.rounds;
     Ok(drill.report)
 }
 
@@ -192,6 +193,7 @@ impl Drill<'_> {
         let result = tokio::try_join!(async { anyhow::Ok(loads.await) }, framework, inject);
         record.load_ended();
         self.report.acknowledged = record.snapshot().totals().accepted;
+        self.report.has_unmeasured_fault = true;
         let (results, frameworks, (succession, lost)) = result?;
         let results = self.skip_lost(lost, results);
         self.check_succession(&succession);

@@ -20,6 +20,11 @@ pub struct Report {
     pub(super) worst: Gaps,
     pub(super) max_gap_ms: Option<u64>,
     pub(super) violations: Vec<String>,
+    /// Whether a signal ended the drill before its last round.
+    pub(super) interrupted: bool,
+    /// Whether the last fault failed before its gaps were known.
+    #[serde(skip)]
+    pub(super) has_unmeasured_fault: bool,
     pub(super) skipped: BTreeSet<String>,
     pub(super) rounds: usize,
     pub(super) masters: Vec<u64>,
@@ -114,6 +119,13 @@ impl Report {
     /// Adds a failover, and a violation for each gap that is not shown to be within the limit.
     pub(super) fn add(&mut self, failover: Failover) {
         let Failover { round, fault, gaps, .. } = failover;
+        self.has_unmeasured_fault = false;
+        if self.max_gap_ms.is_some() && gaps.writes.and(gaps.agents).is_none() {
+            self.violations.push(format!(
+                "round {round}, {fault}: --max-gap cannot be checked, because a canary's agent \
+                 stopped responding"
+            ));
+        }
         for (name, gap) in gaps.measured() {
             let Some(limit) = self.max_gap_ms else { break };
             let is_bound = failover.ended_with_isolation.contains(&name);
@@ -146,10 +158,18 @@ impl Report {
             format!("masters: {}", masters.join(", ")),
             format!("agents: {agents}, measured on {}", list(measured_agents.iter().cloned())),
         ];
-        let mut headline = Headline { subject, gaps: Vec::new(), warnings: Vec::new() };
+        let is_interrupted = self.interrupted;
+        let mut headline =
+            Headline { subject, gaps: Vec::new(), warnings: Vec::new(), is_interrupted };
+        if self.has_unmeasured_fault {
+            headline.warnings.push(
+                "the last fault has no result, so its gaps are unknown; see `holdfast doctor`"
+                    .to_owned(),
+            );
+        }
         for (name, gap) in self.worst.measured() {
             let is_bound = self.failovers.iter().any(|it| it.ended_with_isolation.contains(&name));
-            let bound = if is_bound { "at least " } else { "" };
+            let bound = if is_bound || self.has_unmeasured_fault { "at least " } else { "" };
             headline.gaps.push((name, format!("{bound}{gap} ms")));
             headline.warnings.extend(is_bound.then(|| {
                 format!(
@@ -172,7 +192,11 @@ impl Report {
         };
         let Self { rounds, acknowledged, instances, .. } = self;
         let verdict = match self.violations.len() {
-            0 if *instances == 0 => "0 violations: no acknowledged call was lost".to_owned(),
+            0 if self.interrupted => "0 violations until the drill was interrupted".to_owned(),
+            // A skipped instance may have restarted.
+            0 if *instances == 0 || !self.skipped.is_empty() => {
+                "0 violations: no acknowledged call was lost".to_owned()
+            }
             0 => "0 violations: no acknowledged call was lost and no instance restarted".to_owned(),
             count => format!("{count} violations"),
         };
@@ -195,7 +219,7 @@ impl Report {
     /// Returns the text report.
     #[must_use]
     pub fn to_text(&self) -> String {
-        let Headline { subject: mut lines, gaps, warnings } = self.headline();
+        let Headline { subject: mut lines, gaps, warnings, .. } = self.headline();
         if !gaps.is_empty() {
             let gaps = gaps.iter().map(|(name, gap)| format!("{name} {gap}"));
             lines.push(format!("worst gaps: {}", list(gaps)));
@@ -274,6 +298,25 @@ mod tests {
         for absent in ["not exercised", "edian outage", "link cut", "<d>"] {
             assert!(!page.contains(absent), "{absent}");
         }
+    }
+
+    #[test]
+    fn an_incomplete_drill_claims_only_what_it_has_checked() {
+        let interrupted = Report { interrupted: true, ..report(450, None) };
+        assert!(interrupted.to_text().contains("until the drill was interrupted"));
+        let page = interrupted.to_html(String::new(), &Record::default());
+        assert!(page.contains("<h1>Interrupted</h1>"), "{page}");
+
+        let failed = Report { has_unmeasured_fault: true, ..report(450, None) };
+        assert!(failed.to_text().contains("writes at least 400 ms"));
+
+        let mut limited = Report { instances: 1, ..report(450, Some(500)) };
+        assert!(limited.to_text().contains("no instance restarted"));
+        limited.skipped.insert("db-0: an operator changed it meanwhile".to_owned());
+        assert!(!limited.to_text().contains("no instance restarted"));
+        let last = limited.failovers.pop().unwrap();
+        limited.add(Failover { gaps: Gaps { writes: None, ..last.gaps }, ..last });
+        assert!(limited.violations[0].contains("--max-gap cannot be checked"));
     }
 
     #[test]

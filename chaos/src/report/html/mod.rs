@@ -40,6 +40,7 @@ pub struct Headline {
     /// The worst gap for each kind of caller.
     pub(crate) gaps: Vec<(&'static str, String)>,
     pub(crate) warnings: Vec<String>,
+    pub(crate) is_interrupted: bool,
 }
 
 /// One drill of a run.
@@ -91,6 +92,9 @@ impl Run {
     fn write(&self, page: &mut String) -> fmt::Result {
         let violations = self.violations();
         let (class, verdict) = match violations.len() {
+            0 if self.headline.as_ref().is_some_and(|it| it.is_interrupted) => {
+                ("bad", "Interrupted".to_owned())
+            }
             0 => ("good", "Nothing was lost".to_owned()),
             1 => ("bad", "1 violation".to_owned()),
             count => ("bad", format!("{count} violations")),
