@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use resources::task::restart_policy::backoff;
 use resources::task::{ExecutorName, TaskState, TaskStatus};
 
 use super::event::{RunnerAction, executor_name};
@@ -18,9 +19,6 @@ use super::{Phase, Task, Tasks, is_live};
 use crate::core::event::VolumeKey;
 use crate::core::{Core, Session};
 
-/// The delay after the second consecutive failure. It doubles, as that of the leader does.
-const BACKOFF_MIN: Duration = Duration::from_millis(250);
-const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// Time between checks of a restart that is due but not possible.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -103,11 +101,6 @@ impl Core {
             && volumes
                 .all(|it| !self.unavailable.contains_key(&it) && self.activity_on(&it).is_none())
     }
-}
-
-fn backoff(failures: u32) -> Duration {
-    let doublings = failures.checked_sub(2).map(|doublings| doublings.min(16));
-    doublings.map_or(Duration::ZERO, |it| (BACKOFF_MIN * (1 << it)).min(BACKOFF_MAX))
 }
 
 /// Drops the statuses from the first crash to the latest status, if the task is ready again. A

@@ -4,6 +4,7 @@
 //! - `framework`, `framework_rules`: `FrameworkInfo` and its validation
 //! - `rules`: validation of task and executor resources
 //! - `status_view`: a borrowed `TaskStatus`
+//! - `restart_policy`: the backoff and the growing grace period of a failed instance
 //! - `restarts`: an agent's restarts of a service's task, in the labels of its statuses
 //! - `header`: encodes the name and ids of a `TaskInfo`
 //! - `kill_policy`: reads the grace period and the executor type from encoded messages
@@ -14,6 +15,7 @@ pub mod framework_rules;
 pub mod header;
 pub mod kill_policy;
 mod protobuf;
+pub mod restart_policy;
 pub mod restarts;
 pub mod rules;
 pub mod status_view;
@@ -336,6 +338,13 @@ impl Launch {
         }
         needed
     }
+    /// Returns the volumes of the tasks and their executor. A shared one may appear repeatedly.
+    pub fn volumes(&self) -> impl Iterator<Item = &Resource> {
+        let own = self.executor.iter().flat_map(|executor| &executor.resources);
+        let tasks = self.tasks.iter().flat_map(|task| &task.resources);
+        own.chain(tasks).filter(|resource| resource.is_persistent_volume())
+    }
+
     /// Returns the executor id, which is the task id for a command task.
     #[must_use]
     pub fn executor_id(&self) -> ExecutorId {
