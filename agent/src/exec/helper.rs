@@ -21,8 +21,7 @@ use super::frame::{encode_frame, read_frame};
 use super::isolation::enter::{Streams, receive, spawn_helper};
 use super::isolation::entry::Entry;
 use super::isolation::freeze::Frozen;
-use super::program::HelperRole;
-use super::program::SupervisorCommand;
+use super::program::{HelperRole, SupervisorCommand};
 
 #[derive(Serialize, Deserialize)]
 enum HelperPlan {

@@ -182,6 +182,9 @@ pub(crate) struct TaskPlan {
     /// Whether the framework has the `TASK_KILLING_STATE` capability.
     #[serde(rename = "says_killing")]
     pub(crate) reports_killing: bool,
+    /// Whether the task is an instance of a service.
+    #[serde(default)]
+    pub(crate) is_service: bool,
     /// The task's check and health check.
     #[serde(default)]
     pub(crate) checks: Vec<CheckPlan>,

@@ -26,9 +26,7 @@ use super::cgroup::Cgroup;
 use super::mounts::{self, Namespace};
 use super::rlimits::Rlimit;
 use crate::exec::frame::{encode_frame, read_frame};
-use crate::exec::program::HelperRole;
-use crate::exec::program::Program;
-use crate::exec::program::SupervisorCommand;
+use crate::exec::program::{HelperRole, Program, SupervisorCommand};
 use crate::exec::system::process;
 use crate::exec::system::user::User;
 

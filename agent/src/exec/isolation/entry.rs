@@ -20,13 +20,11 @@ use super::mounts::VolumePlan;
 use super::rlimits::Rlimit;
 use super::{mounts, on_own_thread};
 use crate::exec::frame::{read_file, write_file};
-use crate::exec::program::Program;
-use crate::exec::program::SupervisorCommand;
+use crate::exec::program::{Program, SupervisorCommand};
 use crate::exec::run_dir::run_directory;
 use crate::exec::script;
-use crate::exec::system::paths;
-use crate::exec::system::process;
 use crate::exec::system::user::User;
+use crate::exec::system::{paths, process};
 
 pub(crate) const ENTRIES: &str = "entries";
 /// The name of a command task or custom executor. A task of a group has its container id as name.

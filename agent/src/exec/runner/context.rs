@@ -17,8 +17,6 @@ use crate::storage::volumes::Volumes;
 /// The agent-wide inputs of all plans.
 #[derive(Debug, Clone)]
 pub(crate) struct LaunchContext {
-    /// Whether the launch is that of a restore command, which may use unfilled volumes.
-    pub(crate) fills_volumes: bool,
     /// The work directory.
     pub(crate) work_dir: PathBuf,
     /// The host's boot id.

@@ -16,8 +16,7 @@ use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
 use crate::config::ExecutorConfig;
-use crate::exec::run_dir::run_directory;
-use crate::exec::run_dir::{Claim, EVENT_LOG_FILE};
+use crate::exec::run_dir::{Claim, EVENT_LOG_FILE, run_directory};
 use crate::exec::system::owner::PRIVATE;
 use crate::storage::mounts::{MOUNTINFO, mount_points};
 use crate::storage::usage::walk;

@@ -10,8 +10,7 @@ use super::monitor::connect;
 use crate::exec::frame::encode_frame;
 use crate::exec::isolation::host::Isolation;
 use crate::exec::protocol::JobOrder;
-use crate::exec::run_dir::Claim;
-use crate::exec::run_dir::{live_runs, run_directory};
+use crate::exec::run_dir::{Claim, live_runs, run_directory};
 use crate::exec::system::process::Backoff;
 
 /// Stops all tasks at the same time, each with its grace period, and waits until they have ended.

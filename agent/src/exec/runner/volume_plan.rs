@@ -10,8 +10,7 @@ use proto::mesos::v1::volume::source::{self, sandbox_path};
 use resources::resource::{Resource, VolumeMode};
 
 use super::context::LaunchContext;
-use crate::exec::isolation::mounts::VolumePlan;
-use crate::exec::isolation::mounts::{MountPlan, Source};
+use crate::exec::isolation::mounts::{MountPlan, Source, VolumePlan};
 use crate::exec::volumes::access::group_of;
 
 /// Maximum number of volumes of one process. Each holds a descriptor while it is mounted.
@@ -174,9 +173,6 @@ pub(super) fn persistent(
     let Some(mount) = resource.disk.as_ref().and_then(|disk| disk.volume.as_ref()) else {
         return Ok(None);
     };
-    if !context.fills_volumes {
-        context.volumes.check_filled(resource)?;
-    }
     let source = context.volumes.path_of(resource)?;
     let name = &mount.container_path;
     if !is_single_name(Path::new(name)) {

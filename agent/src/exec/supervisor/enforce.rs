@@ -5,20 +5,17 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::Input;
+use super::phase::Cause;
 use super::prepare::Slot;
 use super::sandbox::ENDED_TASK;
-use super::tasks::{Cause, Executor, ProcessSet, Task};
+use super::tasks::{Executor, ProcessSet, Task};
+use super::{Input, POLL_INTERVAL};
 use crate::exec::isolation::disk;
 use crate::exec::isolation::entry::MAIN;
 use crate::exec::isolation::limits::{Allocation, Limitation};
 use crate::exec::isolation::runtime::UPPER;
 use crate::exec::protocol::{EventKind, TASKS};
 use crate::exec::runner::allocation;
-
-/// Time between looks at the cgroups. On v1 the kernel kills only one process of a task that is out
-/// of memory, so the supervisor has to notice and kill the others.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 impl ProcessSet {
     pub(super) fn start_watching(&mut self, now: Instant) {
@@ -42,10 +39,10 @@ impl ProcessSet {
     }
 
     fn poll(&mut self, now: Instant) {
-        let executor = self.executor.iter_mut().map(|executor| (&mut executor.running, None));
+        let executor = self.executor.iter_mut().map(|executor| (executor.running.as_mut(), None));
         let tasks = self.tasks.iter_mut().flat_map(|task| {
-            let sidecars = task.instance.sidecars.iter_mut().map(|it| (&mut it.running, None));
-            sidecars.chain([(&mut task.running, Some(&mut task.probes))])
+            let sidecars = task.instance.sidecars.iter_mut().map(|it| (it.running.as_mut(), None));
+            sidecars.chain([(task.phase.running_mut(), Some(&mut task.probes))])
         });
         for (running, probes) in executor.chain(tasks) {
             let Some(running) = running else { continue };
@@ -68,7 +65,8 @@ impl ProcessSet {
         let limit =
             current.as_ref().map_or_else(|| self.total().sandbox_bytes, |it| it.sandbox_bytes);
         let is_enforced = self.launcher.isolation.disk.is_some_and(|disk| disk.is_enforced);
-        let tasks = self.tasks.iter().enumerate().filter(|(_, task)| task.running.is_some());
+        let tasks =
+            self.tasks.iter().enumerate().filter(|(_, task)| task.phase.running().is_some());
         let owners = tasks.map(|(index, task)| (Some(index), task.plan.allocation.clone()));
         let own = current.unwrap_or_else(|| self.allocation.clone());
         let owners: Vec<(Slot, Allocation)> = owners.chain([(None, own)]).collect();
@@ -104,7 +102,7 @@ impl ProcessSet {
             let name = entry.file_name();
             name != TASKS && !name.to_string_lossy().starts_with(ENDED_TASK)
         });
-        let live = self.tasks.iter().filter(|task| !task.has_ended);
+        let live = self.tasks.iter().filter(|task| !task.phase.has_ended());
         let own = live.flat_map(|task| [task.plan.process.directory.clone(), upper(task.name())]);
         shared.map(|entry| entry.path()).chain(own).collect()
     }
@@ -120,7 +118,9 @@ impl ProcessSet {
                 running.stop(*grace, cause.clone());
             }
             for index in 0..self.tasks.len() {
-                if slot.is_none_or(|owner| owner == index) && self.tasks[index].running.is_some() {
+                if slot.is_none_or(|owner| owner == index)
+                    && self.tasks[index].phase.running().is_some()
+                {
                     events.extend(self.stop(index, None, cause.clone()));
                 }
             }

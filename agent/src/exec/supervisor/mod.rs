@@ -6,6 +6,7 @@
 //! supervisor logs a final event and exits.
 //!
 //! - `tasks.rs`, `start.rs`, `enforce.rs`: the task state machine
+//! - `phase.rs`: its states
 //! - `stop.rs`: signals and grace periods
 //! - `instance/`: the files, init steps, sidecars and stop command of a service's instance
 //! - `event_log.rs`: the event log
@@ -21,6 +22,7 @@ mod event_log;
 mod exit_text;
 mod instance;
 mod launch;
+mod phase;
 mod port_probe;
 mod prepare;
 mod probe;
@@ -46,8 +48,8 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use self::event_log::EventLog;
+use self::port_probe::Finding;
 use self::prepare::{Prepared, Slot};
-use self::probe::Finding;
 use self::process::Exit;
 use self::tasks::ProcessSet;
 use crate::exec::frame::read_frame;
@@ -56,6 +58,9 @@ use crate::exec::isolation::{dns, enter, rlimits};
 use crate::exec::protocol::{EventKind, Job, JobOrder, SUPERVISOR_VERSION};
 use crate::exec::run_dir::{Claim, SOCKET, SupervisorIdentity};
 
+/// Time between looks at the cgroups. On v1 the kernel kills only one process of a task that is out
+/// of memory, so the supervisor has to notice and kill the others.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Time between attempts to reap orphaned processes.
 const REAP_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a new supervisor waits for its job.

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use reqwest::redirect::Policy;
 
-use super::probe::Finding;
 use crate::exec::protocol::{Probe, ProbeResult};
 
 /// An HTTP probe fails after this many redirects.
@@ -16,6 +15,12 @@ const REDIRECTS_MAX: usize = 10;
 const STATUS_LINE_BYTES_MAX: u64 = 1_024;
 /// Sockets reject a timeout of zero.
 const TIMEOUT_MIN: Duration = Duration::from_millis(1);
+
+/// The result of a probe, with its description in case it counts as a failure.
+pub(super) struct Finding {
+    pub(super) result: ProbeResult,
+    pub(super) text: String,
+}
 
 /// The addresses on which a task may listen: loopback, and those that its variables name.
 pub(super) struct Addresses {

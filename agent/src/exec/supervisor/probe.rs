@@ -11,26 +11,18 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use super::Input;
-use super::enforce::POLL_INTERVAL;
 use super::exit_text::describe_exit;
-use super::port_probe::{Addresses, probe_port};
+use super::port_probe::{Addresses, Finding, probe_port};
 use super::process::{Exit, signal_group, watch};
+use super::{Input, POLL_INTERVAL};
 use crate::exec::isolation::entry::{Confinement, Entry, Exec};
-use crate::exec::program::Program;
-use crate::exec::program::SupervisorCommand;
+use crate::exec::program::{Program, SupervisorCommand};
 use crate::exec::protocol::{CheckPlan, Probe, ProbeResult, TaskPlan};
 
 /// The HTTP status codes that count as healthy by default.
 const HEALTHY_STATUSES: std::ops::Range<u32> = 200..400;
 /// A service's instance that is not healthy after this time says why, even within its grace period.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(5);
-
-/// The result of a probe, with its description in case it counts as a failure.
-pub(super) struct Finding {
-    pub(super) result: ProbeResult,
-    pub(super) text: String,
-}
 
 /// The checks of one task.
 pub(super) struct Probes {
@@ -71,7 +63,11 @@ pub(super) enum ProbeOutcome {
 }
 
 impl Probes {
-    pub(super) fn new(plans: &[CheckPlan], environment: &BTreeMap<String, String>) -> Self {
+    pub(super) fn of(task: &TaskPlan) -> Self {
+        Self::new(&task.checks, &task.process.environment, task.is_service)
+    }
+
+    fn new(plans: &[CheckPlan], environment: &BTreeMap<String, String>, is_service: bool) -> Self {
         let check = |plan: &CheckPlan| Check {
             plan: plan.clone(),
             due: None,
@@ -84,7 +80,6 @@ impl Probes {
             is_healthy: None,
             failure: None,
         };
-        let is_service = environment.contains_key("HOLDFAST_INSTANCE");
         Self {
             checks: plans.iter().map(check).collect(),
             addresses: Arc::new(Addresses::new(environment)),
@@ -144,7 +139,7 @@ impl Probes {
     /// Returns the checks for the next run. A port probe cannot be interrupted, so the result
     /// of one that still runs is awaited and discarded.
     pub(super) fn renewed(&self, plan: &TaskPlan) -> Self {
-        let mut new = Self::new(&plan.checks, &plan.process.environment);
+        let mut new = Self::of(plan);
         for (new, old) in new.checks.iter_mut().zip(&self.checks) {
             new.is_running = old.is_running && !matches!(old.plan.probe, Probe::Command(..));
             new.is_void = new.is_running;
@@ -344,7 +339,7 @@ mod tests {
         let plans = [Some(HealthPlan { failures_max: 1, grace: zero }), None].map(|health| {
             CheckPlan { probe: Probe::Tcp(1), delay: zero, interval: zero, timeout: zero, health }
         });
-        let mut probes = Probes::new(&plans, &[("HOLDFAST_INSTANCE".into(), "db-0".into())].into());
+        let mut probes = Probes::new(&plans, &BTreeMap::new(), true);
         probes.start(now);
         let mut kills = |check, is_open| {
             let finding = Finding { result: ProbeResult::Tcp(is_open), text: "refused".to_owned() };

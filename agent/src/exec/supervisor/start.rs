@@ -8,8 +8,9 @@ use resources::task::{StatusReason, TaskState};
 
 use super::instance::restart::RestartState;
 use super::launch::Request;
+use super::phase::{Phase, Running};
 use super::prepare::{Prepared, Slot};
-use super::tasks::{ProcessSet, Running};
+use super::tasks::ProcessSet;
 use crate::exec::isolation::entry::MAIN;
 use crate::exec::protocol::{EventKind, Job, ProcessPlan};
 
@@ -38,7 +39,7 @@ impl ProcessSet {
         let resized = if group == 0 { Ok(()) } else { self.launcher.resize(&self.total().limits) };
         for index in self.members(group) {
             let task = &self.tasks[index];
-            if task.has_ended {
+            if task.phase.has_ended() {
                 continue;
             }
             let (plan, launcher) = (task.plan.process.clone(), &mut self.launcher);
@@ -86,9 +87,9 @@ impl ProcessSet {
         };
         let events = match result {
             // It was killed meanwhile.
-            _ if self.tasks[index].has_ended => Vec::new(),
+            _ if self.tasks[index].phase.has_ended() => Vec::new(),
             Ok(prepared) => {
-                self.tasks[index].prepared = Some(prepared);
+                self.tasks[index].phase = Phase::Prepared(prepared);
                 self.start_group(self.tasks[index].group)
             }
             Err(reason) => self.fail(index, reason),
@@ -108,14 +109,14 @@ impl ProcessSet {
     /// Starts the tasks of a group if all are prepared.
     pub(super) fn start_group(&mut self, group: usize) -> Vec<EventKind> {
         let members = self.members(group);
-        if members.iter().any(|index| self.tasks[*index].prepared.is_none()) {
+        if members.iter().any(|index| !self.tasks[*index].phase.is_prepared()) {
             return Vec::new();
         }
         let mut events = Vec::new();
         for index in members {
             let task = &mut self.tasks[index];
             // The failure of an earlier task has ended this one.
-            if task.prepared.is_none() {
+            if !task.phase.is_prepared() {
                 continue;
             }
             events.extend(match task.set_up(&mut self.launcher) {
@@ -132,20 +133,20 @@ impl ProcessSet {
         if let Some(started) = task.start_step(&mut self.launcher) {
             return started.map_or_else(|reason| self.fail(index, reason), |status| vec![status]);
         }
-        let Some(prepared) = task.prepared.take() else { return Vec::new() };
+        let Phase::Prepared(prepared) = &task.phase else { return Vec::new() };
         let request = Request {
             name: task.name(),
             task_id: Some(&task.plan.task_id),
             plan: &task.plan.process,
             allocation: &task.plan.allocation,
-            prepared,
+            prepared: prepared.clone(),
         };
         match self.launcher.start(request) {
             Ok(mut process) => {
                 task.warnings = std::mem::take(&mut process.warnings);
                 let now = Instant::now();
                 let timeout_at = task.plan.time_max.and_then(|max| now.checked_add(max));
-                task.running = Some(Running::new(process, timeout_at));
+                task.phase = Phase::Running(Running::new(process, timeout_at));
                 task.probes.start(now);
                 task.restarts.iter_mut().for_each(|it| it.run.started_at = Some(now));
                 vec![task.running_status(None)]
@@ -176,7 +177,7 @@ impl ProcessSet {
     ) -> EventKind {
         self.preparations.cancel(Some(index));
         let task = &mut self.tasks[index];
-        (task.has_ended, task.prepared) = (true, None);
+        task.phase = Phase::Ended;
         task.status(state, reason, Some(message))
     }
 }

@@ -18,8 +18,7 @@ use super::process::{Exit, kill_descendants_except, signal_group};
 use crate::exec::frame::{encode_frame, read_frame};
 use crate::exec::isolation::enter::{self, Launch, Streams};
 use crate::exec::isolation::runtime::Container;
-use crate::exec::program::HelperRole;
-use crate::exec::program::SupervisorCommand;
+use crate::exec::program::{HelperRole, SupervisorCommand};
 
 /// Time for a keeper to start its task. Meanwhile the supervisor takes no orders.
 const START_TIMEOUT: Duration = Duration::from_secs(120);

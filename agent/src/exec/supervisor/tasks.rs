@@ -13,11 +13,12 @@ use super::event_log::EventLog;
 use super::exit_text::describe_exit;
 use super::instance::Instance;
 use super::instance::restart::RestartState;
-use super::launch::{Launcher, Process};
-use super::prepare::{Preparations, Prepared};
-use super::probe::{Finding, ProbeOutcome, Probes};
+use super::launch::Launcher;
+use super::phase::{Cause, Phase, Running};
+use super::port_probe::Finding;
+use super::prepare::Preparations;
+use super::probe::{ProbeOutcome, Probes};
 use super::process::{Exit, kill_descendants_except, reap_orphans};
-use super::stop::Stop;
 use crate::exec::isolation::entry::MAIN;
 use crate::exec::isolation::limits::{Allocation, Limitation};
 use crate::exec::protocol::{EventKind, Job, JobOrder, ProcessPlan, TaskPlan};
@@ -53,49 +54,19 @@ pub(super) struct Task {
     pub(super) group: usize,
     /// For a task of a DEFAULT executor, its container id within the executor's.
     nested: Option<String>,
-    /// Set while the task waits for the rest of its group, or for its init steps.
-    pub(super) prepared: Option<Prepared>,
-    /// The task's command, or its current init step.
-    pub(super) running: Option<Running>,
+    pub(super) phase: Phase,
     pub(super) probes: Probes,
-    /// Set from the end of the command until that of the sidecars.
-    pub(super) ending: Option<Ending>,
     pub(super) instance: Instance,
     /// Set for an instance that may restart in place.
     pub(super) restarts: Option<RestartState>,
-    pub(super) has_ended: bool,
     /// Likely mistakes, which each `TASK_RUNNING` repeats because the masters keep only the last.
     pub(super) warnings: Vec<String>,
 }
-
-/// The wait status of a command, and the reason for killing it.
-pub(super) struct Ending(i32, Option<Cause>);
 
 pub(super) struct Executor {
     pub(super) plan: ProcessPlan,
     pub(super) grace: Duration,
     pub(super) running: Option<Running>,
-}
-
-pub(super) struct Running {
-    pub(super) process: Process,
-    /// The time at which `max_completion_time` expires.
-    timeout_at: Option<Instant>,
-    pub(super) stop: Option<Stop>,
-    /// The wait status of the main process. During a stop, others may outlive it.
-    status: Option<i32>,
-    /// The reason for killing it.
-    pub(super) cause: Option<Cause>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Cause {
-    Requested,
-    TimedOut,
-    Unhealthy,
-    /// Another task of its group failed or was killed.
-    Group,
-    Exceeded(Limitation),
 }
 
 impl ProcessSet {
@@ -134,13 +105,10 @@ impl ProcessSet {
                 plan: plan.clone(),
                 group: self.group_count,
                 nested: self.runs_groups.then(|| format!("task-{}", self.tasks.len())),
-                prepared: None,
-                running: None,
-                probes: Probes::new(&plan.checks, &plan.process.environment),
-                ending: None,
+                phase: Phase::Preparing,
+                probes: Probes::of(plan),
                 instance: Instance::default(),
                 restarts: None,
-                has_ended: false,
                 warnings: Vec::new(),
             };
             events.push(task.status(TaskState::Starting, None, None));
@@ -157,7 +125,7 @@ impl ProcessSet {
 
     /// Adds up the resources of the executor and its live tasks.
     pub(super) fn total(&self) -> Allocation {
-        let live = self.tasks.iter().filter(|task| !task.has_ended);
+        let live = self.tasks.iter().filter(|task| !task.phase.has_ended());
         Allocation::sum(live.map(|task| &task.plan.allocation).chain([&self.allocation]))
     }
 
@@ -222,20 +190,24 @@ impl ProcessSet {
     ) -> Vec<EventKind> {
         let task = &mut self.tasks[index];
         let grace = grace.unwrap_or(task.plan.kill_grace);
-        if task.has_ended {
-            return Vec::new();
+        if cause == Cause::Requested {
+            task.forbid_restarts();
         }
-        if cause == Cause::Requested
-            && let Some(end) = task.forbid_restarts()
-        {
-            self.end_if_done();
-            return vec![end];
-        }
-        if task.ending.is_some() {
-            task.instance.stop_sidecars(grace);
-            return Vec::new();
-        }
-        let Some(running) = &mut task.running else { return self.abandon(index, &cause) };
+        let running = match &mut task.phase {
+            Phase::Preparing | Phase::Prepared(_) => return self.abandon(index, &cause),
+            Phase::Init(running, _) | Phase::Running(running) => running,
+            Phase::Ending { .. } => {
+                task.instance.stop_sidecars(grace);
+                return Vec::new();
+            }
+            Phase::Crashed { end, .. } => {
+                let end = end.clone();
+                task.phase = Phase::Ended;
+                self.end_if_done();
+                return vec![end];
+            }
+            Phase::Ended => return Vec::new(),
+        };
         let is_repeated = running.cause.is_some();
         task.probes.stop();
         running.stop(grace, cause);
@@ -287,8 +259,8 @@ impl ProcessSet {
     }
 
     fn all_running(&mut self) -> impl Iterator<Item = &mut Running> {
-        let executor = self.executor.iter_mut().map(|executor| &mut executor.running);
-        executor.chain(self.tasks.iter_mut().flat_map(Task::slots)).flatten()
+        let executor = self.executor.iter_mut().flat_map(|executor| &mut executor.running);
+        executor.chain(self.tasks.iter_mut().flat_map(Task::processes_mut))
     }
 
     /// Reports the end of the executor or tasks that have no process left to wait for.
@@ -304,42 +276,46 @@ impl ProcessSet {
         }
         let mut events = Vec::new();
         for index in 0..self.tasks.len() {
-            if let Some((status, running)) = take(&mut self.tasks[index].running) {
-                events.extend(self.end_process(index, running, status));
-            }
+            events.extend(self.collect_process(index).unwrap_or_default());
             events.extend(self.collect_sidecars(index));
-            let task = &mut self.tasks[index];
+            let task = &self.tasks[index];
             if task.processes().next().is_none()
-                && let Some(ending) = task.ending.take()
+                && let Phase::Ending { status, cause } = &task.phase
             {
-                events.extend(self.end_task(index, ending));
+                let (status, cause) = (*status, cause.clone());
+                events.extend(self.end_task(index, status, cause));
             }
         }
         events
     }
 
-    /// Handles the end of a task's command or init step.
-    fn end_process(&mut self, index: usize, running: Running, status: i32) -> Vec<EventKind> {
-        self.tasks[index].probes.stop();
+    /// Handles the end of a task's command or init step. Returns `None` unless one has just ended.
+    fn collect_process(&mut self, index: usize) -> Option<Vec<EventKind>> {
+        let task = &mut self.tasks[index];
+        let status = task.phase.running()?.final_status()?;
+        // The cleanup spares what the phase holds, and only after it is the cause known.
+        let (running, prepared) = task.phase.leave(Phase::Ending { status, cause: None })?;
+        task.probes.stop();
         let kill_at = running.stop.as_ref().and_then(|stop| stop.kill_at);
         let cause = self.retire(running);
         let task = &mut self.tasks[index];
-        if cause.is_none() && status == 0 && task.finish_step() {
+        if let Some(prepared) = prepared.filter(|_| cause.is_none() && status == 0) {
+            task.finish_step(prepared);
             let events = self.start_next(index);
             self.end_if_done();
-            return events;
+            return Some(events);
         }
         task.note_exit();
         let left = kill_at.map(|at| at.saturating_duration_since(Instant::now()));
         task.instance.stop_sidecars(left.unwrap_or(task.plan.kill_grace));
-        task.ending = Some(Ending(status, cause));
+        task.phase = Phase::Ending { status, cause };
         // A crashed instance must not count as running while its sidecars stop.
         let is_delayed = task.processes().next().is_some() && task.plan.reports_killing;
-        is_delayed.then(|| task.status(TaskState::Killing, None, None)).into_iter().collect()
+        Some(is_delayed.then(|| task.status(TaskState::Killing, None, None)).into_iter().collect())
     }
 
-    fn end_task(&mut self, index: usize, Ending(wait_status, cause): Ending) -> Vec<EventKind> {
-        self.tasks[index].has_ended = true;
+    fn end_task(&mut self, index: usize, wait_status: i32, cause: Option<Cause>) -> Vec<EventKind> {
+        self.tasks[index].phase = Phase::Ended;
         let task = &self.tasks[index];
         let mut message = task.describe_end(describe_exit(wait_status));
         if let Some(failure) = task.probes.failure().filter(|_| cause == Some(Cause::Unhealthy)) {
@@ -393,7 +369,7 @@ impl ProcessSet {
         result: Finding,
     ) -> Vec<EventKind> {
         let (task, now) = (&mut self.tasks[index], Instant::now());
-        let Some(running) = task.running.as_ref().filter(|running| running.cause.is_none()) else {
+        let Some(running) = task.phase.running().filter(|running| running.cause.is_none()) else {
             task.probes.discard(check);
             return Vec::new();
         };
@@ -427,7 +403,7 @@ impl ProcessSet {
         for index in 0..self.tasks.len() {
             events.extend(self.start_sidecars(index, now));
             let task = &mut self.tasks[index];
-            let Some(running) = &mut task.running else { continue };
+            let Some(running) = task.phase.running() else { continue };
             let is_timed_out =
                 running.timeout_at.is_some_and(|at| at <= now) && running.cause.is_none();
             task.probes.run_due(index, &running.process.entry, now, &self.inputs);
@@ -441,7 +417,7 @@ impl ProcessSet {
     /// Returns the next time at which [`Self::tick`] has work.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let tasks = self.tasks.iter().filter_map(|task| {
-            let running = task.running.as_ref()?;
+            let running = task.phase.running()?;
             let timeout_at = running.timeout_at.filter(|_| running.cause.is_none());
             [timeout_at, running.stop_deadline(), task.probes.due()].into_iter().flatten().min()
         });
@@ -458,14 +434,14 @@ impl ProcessSet {
             [running.pid()].into_iter().chain(running.process.keeper).chain(stop_command)
         };
         let executor = self.executor.iter().filter_map(|it| it.running.as_ref()).flat_map(own);
-        let running = self.tasks.iter().filter(|task| task.running.is_some());
+        let running = self.tasks.iter().filter(|task| task.phase.running().is_some());
         let probes = running.flat_map(|task| task.probes.pids());
         let tasks = self.tasks.iter().flat_map(Task::processes).flat_map(own);
         executor.chain(tasks).chain(probes).collect()
     }
 
     pub(super) fn end_if_done(&mut self) {
-        if self.executor.is_none() && self.tasks.iter().all(|task| task.has_ended) {
+        if self.executor.is_none() && self.tasks.iter().all(|task| task.phase.has_ended()) {
             let status = if self.is_destroyed { Signal::KILL.as_raw() } else { 0 };
             self.final_event.get_or_insert(EventKind::Ended(status));
         }
@@ -482,9 +458,9 @@ impl ProcessSet {
             events.clear();
         }
         if let Some(final_event) = self.final_event.clone() {
-            let executor = self.executor.iter_mut().map(|executor| &mut executor.running);
-            let all = executor.chain(self.tasks.iter_mut().flat_map(Task::slots));
-            let left: Vec<Running> = all.filter_map(Option::take).collect();
+            let executor = self.executor.iter_mut().filter_map(|it| it.running.take());
+            let tasks = self.tasks.iter_mut().flat_map(Task::take_processes);
+            let left: Vec<Running> = executor.chain(tasks).collect();
             left.iter().for_each(|running| running.process.kill());
             self.launcher.close();
             self.clean_up();
@@ -500,33 +476,6 @@ impl ProcessSet {
         self.preparations.finish();
         kill_descendants_except(&[]);
         self.launcher.finish();
-    }
-}
-
-impl Running {
-    pub(super) fn new(process: Process, timeout_at: Option<Instant>) -> Self {
-        Self { process, timeout_at, stop: None, status: None, cause: None }
-    }
-
-    /// Empties a slot that has no process left to wait for. Returns the wait status too.
-    pub(super) fn take_ended(slot: &mut Option<Self>) -> Option<(i32, Self)> {
-        let running = slot.as_ref().filter(|it| it.stop.as_ref().is_none_or(|it| it.is_over))?;
-        Some((running.status?, slot.take()?))
-    }
-
-    fn pid(&self) -> u32 {
-        self.process.entry.pid
-    }
-
-    /// Begins a stop, or shortens its grace period. The first cause is the one reported.
-    pub(super) fn stop(&mut self, grace: Duration, cause: Cause) {
-        let now = Instant::now();
-        self.cause.get_or_insert(cause);
-        self.stop.get_or_insert_with(|| Stop::new(now)).limit(now, grace);
-    }
-
-    pub(super) fn stop_deadline(&self) -> Option<Instant> {
-        self.stop.as_ref().map(Stop::deadline)
     }
 }
 
@@ -547,7 +496,7 @@ impl Task {
             state,
             reason,
             message,
-            pid: self.running.as_ref().map(Running::pid),
+            pid: self.phase.running().map(Running::pid),
             healthy: self.probes.health(),
             finding: self.probes.finding(),
             is_unchecked: self.probes.is_unchecked(),

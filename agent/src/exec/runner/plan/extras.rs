@@ -1,19 +1,21 @@
 //! Translates the `Extras` of a service's task: files, init steps, sidecars and the way to stop.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use proto::holdfast::task::{self as wire, Extras, Restartable, file};
 use proto::mesos::v1;
+use resources::resource::Resource;
 use resources::task::TaskInfo;
+use resources::types::raw_message::RawMessage;
 
 use super::{Planner, environment, program};
 use crate::exec::extras::{ConfigFile, Content, ProcessExtras, log_prefix};
 use crate::exec::image::parse_signal;
 use crate::exec::isolation::capabilities::Capabilities;
-use crate::exec::protocol::{Companion, TaskExtras};
-use crate::exec::protocol::{Probe, ProcessPlan, TaskPlan};
+use crate::exec::protocol::{Companion, Probe, ProcessPlan, TaskExtras, TaskPlan};
 use crate::exec::runner::context::decode;
-use crate::exec::runner::volume_plan::{Layout, is_single_name, normalized};
+use crate::exec::runner::volume_plan::{Layout, is_of_service, is_single_name, normalized};
 use crate::exec::script;
 
 /// The directory in the sandbox for the files that are mounted into an image.
@@ -75,6 +77,8 @@ impl Planner<'_> {
         let Some(later) = decode::<Restartable>(&task.wire)?.once_ready else { return Ok(None) };
         let wire = if later.is_empty() { task.wire.clone() } else { later.to_vec().into() };
         let mut plan = self.task(&TaskInfo { wire, ..task.clone() }, None)?;
+        // The later task is encoded without the mark.
+        plan.is_service = true;
         let companions = plan.extras.init.iter_mut().chain(&mut plan.extras.sidecars);
         let processes = companions.map(|it| &mut it.process).chain([&mut plan.process]);
         let of_checks = plan.checks.iter_mut().filter_map(|check| match &mut check.probe {
@@ -122,6 +126,17 @@ impl Planner<'_> {
     }
 }
 
+/// Recognizes an instance of a service by the mark that the masters append to its task. Masters
+/// from before restarts in place only label its reservations and set a variable.
+pub(super) fn is_service(
+    task: &RawMessage,
+    resources: &[Resource],
+    environment: &BTreeMap<String, String>,
+) -> bool {
+    decode::<Restartable>(task).is_ok_and(|it| it.once_ready.is_some())
+        || resources.iter().any(is_of_service) && environment.contains_key("HOLDFAST_INSTANCE")
+}
+
 fn config_file(
     file: wire::File,
     layout: &Layout,
@@ -145,4 +160,19 @@ fn config_file(
     });
     let mode = mode.unwrap_or(default_mode) & 0o777;
     Ok(ConfigFile { target, base, beneath, is_in_image, mode, content })
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+
+    #[test]
+    fn a_variable_alone_does_not_make_a_service() {
+        let marked = Restartable { once_ready: Some(Default::default()) }.encode_to_vec();
+        assert!(is_service(&marked.into(), &[], &BTreeMap::new()));
+        let environment = [("HOLDFAST_INSTANCE".to_owned(), "db-0".to_owned())].into();
+        assert!(!is_service(&Vec::new().into(), &[], &environment));
+    }
 }

@@ -25,8 +25,7 @@ use crate::exec::isolation::rlimits::Rlimit;
 use crate::exec::program::Program;
 use crate::exec::protocol::{ContainerPlan, GroupPlan, Job, ProcessPlan, TASKS, TaskPlan};
 use crate::exec::run_dir::run_directory;
-use crate::exec::script;
-use crate::exec::{fetch, image};
+use crate::exec::{fetch, image, script};
 
 /// Mesos' default grace period for a task without a kill policy.
 const KILL_GRACE: Duration = Duration::from_secs(3);
@@ -229,6 +228,7 @@ impl Planner<'_> {
         })?;
         Ok(TaskPlan {
             task_id: task_id.to_owned(),
+            is_service: extras::is_service(&task.wire, &task.resources, &process.environment),
             process,
             kill_grace: grace.as_ref().map_or(KILL_GRACE, duration),
             time_max: wire.max_completion_time.as_ref().map(duration),

@@ -24,14 +24,14 @@ use self::sidecars::Sidecar;
 use super::Input;
 use super::exit_text::describe_exit;
 use super::launch::{Launcher, Request};
+use super::phase::{Phase, Running};
 use super::prepare::Prepared;
 use super::probe::start_command;
 use super::process::Exit;
-use super::tasks::{Running, Task};
+use super::tasks::Task;
 use crate::exec::isolation::limits::Allocation;
 use crate::exec::logs;
-use crate::exec::protocol::Companion;
-use crate::exec::protocol::EventKind;
+use crate::exec::protocol::{Companion, EventKind};
 
 /// The progress of a task's additional processes.
 #[derive(Default)]
@@ -47,16 +47,23 @@ pub(super) struct Instance {
 impl Task {
     /// Returns the running sidecars, and the command or init step.
     pub(super) fn processes(&self) -> impl Iterator<Item = &Running> {
-        self.instance.sidecars.iter().flat_map(|it| &it.running).chain(&self.running)
+        self.instance.sidecars.iter().flat_map(|it| &it.running).chain(self.phase.running())
     }
 
-    pub(super) fn slots(&mut self) -> impl Iterator<Item = &mut Option<Running>> {
-        self.instance.sidecars.iter_mut().map(|it| &mut it.running).chain([&mut self.running])
+    pub(super) fn processes_mut(&mut self) -> impl Iterator<Item = &mut Running> {
+        let sidecars = self.instance.sidecars.iter_mut().flat_map(|it| &mut it.running);
+        sidecars.chain(self.phase.running_mut())
+    }
+
+    /// Ends the task without a status, and returns the processes that are left to kill.
+    pub(super) fn take_processes(&mut self) -> impl Iterator<Item = Running> {
+        let main = self.phase.leave(Phase::Ended).map(|(running, _)| running);
+        self.instance.sidecars.drain(..).filter_map(|it| it.running).chain(main)
     }
 
     /// Does the work that precedes the first process of a prepared task.
     pub(super) fn set_up(&mut self, launcher: &mut Launcher) -> Result<(), String> {
-        let Some(prepared) = &self.prepared else { return Ok(()) };
+        let Phase::Prepared(prepared) = &self.phase else { return Ok(()) };
         let (plan, extras) = (&self.plan.process, &self.plan.extras);
         if let Some(restarts) = &mut self.restarts {
             let reset = restarts.begin_run(plan, prepared);
@@ -84,21 +91,21 @@ impl Task {
         launcher: &mut Launcher,
     ) -> Option<Result<EventKind, String>> {
         let (step, number) = (self.step()?, self.instance.steps_done);
-        let prepared = self.prepared.as_ref()?.companions.get(number)?;
+        let Phase::Prepared(of_task) = &self.phase else { return None };
+        let (prepared, of_task) = (of_task.companions.get(number)?, of_task.clone());
         let message = format!("running the init step '{}'", step.name);
         let started =
             start(launcher, &format!("init-{number}"), &self.plan.task_id, step, prepared);
         Some(started.map_err(|reason| self.describe_end(reason)).map(|running| {
-            self.running = Some(running);
+            self.phase = Phase::Init(running, of_task);
             self.status(TaskState::Starting, None, Some(message))
         }))
     }
 
-    /// Records the success of the current init step. Returns false if there is none.
-    pub(super) fn finish_step(&mut self) -> bool {
-        let is_step = self.step().is_some();
-        self.instance.steps_done += usize::from(is_step);
-        is_step
+    /// Records the success of the current init step.
+    pub(super) fn finish_step(&mut self, prepared: Prepared) {
+        self.instance.steps_done += 1;
+        self.phase = Phase::Prepared(prepared);
     }
 
     /// Completes the message of the final status.
@@ -114,12 +121,10 @@ impl Task {
     pub(super) fn run_stop_command(&mut self, inputs: &Sender<Input>) {
         // The command and the server may need a sidecar in order to stop.
         self.processes().for_each(|it| it.process.entry.break_freeze());
-        let Some(program) =
-            self.plan.extras.stop_command.as_ref().filter(|_| self.step().is_none())
-        else {
+        let Some(program) = &self.plan.extras.stop_command else { return };
+        let Phase::Running(Running { process, stop: Some(stop), .. }) = &mut self.phase else {
             return;
         };
-        let Some(Running { process, stop: Some(stop), .. }) = &mut self.running else { return };
         let notice = self.instance.notice;
         let reason = notice.map(|it| it.reason).unwrap_or_default().as_str();
         let mut environment = BTreeMap::from([("HOLDFAST_STOP".to_owned(), reason.to_owned())]);
@@ -135,7 +140,9 @@ impl Task {
 
     /// Continues the stop if this exit is that of the stop command.
     pub(super) fn on_stop_command_exit(&mut self, exit: &Exit) {
-        let Some(Running { process, stop: Some(stop), .. }) = &mut self.running else { return };
+        let Some(Running { process, stop: Some(stop), .. }) = self.phase.running_mut() else {
+            return;
+        };
         if stop.command.take_if(|pid| *pid == exit.pid).is_none() {
             return;
         }
@@ -157,7 +164,7 @@ impl Task {
 
     fn fail_stop_command(&mut self, reason: &str) {
         let text = format!("the stop command failed: {reason}");
-        if let Some(Running { process, .. }) = &self.running {
+        if let Some(Running { process, .. }) = self.phase.running() {
             let stderr = logs::open(&self.plan.process.directory, "stderr", &process.entry.user);
             // The final status has the text too.
             let _written = stderr.and_then(|mut file| writeln!(file, "holdfast: {text}"));

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use std::{fs, io, mem};
 
 use resources::task::TaskState;
+use resources::task::restart_policy::{UNCHECKED_READY_AFTER, grown_grace, was_stable};
 use resources::task::restarts::Restarts;
 use resources::types::time::Timestamp;
 
@@ -15,15 +16,9 @@ use super::Instance;
 use crate::core::tasks::row::{Crash, CrashOutcome};
 use crate::exec::protocol::{EventKind, ProcessPlan, TaskPlan};
 use crate::exec::runner::gc::remove_tree;
+use crate::exec::supervisor::phase::{Cause, Phase};
 use crate::exec::supervisor::prepare::Prepared;
 use crate::exec::supervisor::tasks::{ProcessSet, Task};
-
-/// As on the masters, an instance without a check is ready once it has run for this long.
-const UNCHECKED_READY_AFTER: Duration = Duration::from_secs(1);
-/// A run of this length resets the backoff, unless its health check ended it.
-const STABLE_AFTER: Duration = Duration::from_secs(10);
-/// The least grace period of a health check that has ended a start.
-const GROWN_GRACE_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(in super::super) struct RestartState {
@@ -33,8 +28,6 @@ pub(in super::super) struct RestartState {
     prepared: Option<(Prepared, BTreeSet<PathBuf>)>,
     is_forbidden: bool,
     failures: u32,
-    /// The crash that waits for the agent's decision, with its terminal status.
-    withheld: Option<(Restarts, EventKind)>,
     pub(in super::super) last: Option<Box<Restarts>>,
     pub(in super::super) run: Run,
 }
@@ -83,7 +76,7 @@ impl Task {
         let Run { started_at, was_ready } = mem::take(&mut restarts.run);
         let ran_for = started_at.map_or(Duration::ZERO, |at| at.elapsed());
         let was_unhealthy = self.probes.health() == Some(false);
-        if ran_for >= STABLE_AFTER && !was_unhealthy {
+        if was_stable(ran_for, was_unhealthy) {
             restarts.failures = 0;
         }
         let was_ready =
@@ -91,9 +84,8 @@ impl Task {
         if let Some(plan) = restarts.once_ready.as_ref().filter(|_| was_ready) {
             self.plan.clone_from(plan);
         } else if was_unhealthy {
-            // A long crash recovery must be able to finish in the end.
             for health in self.plan.checks.iter_mut().flat_map(|it| &mut it.health) {
-                health.grace = health.grace.saturating_mul(2).max(GROWN_GRACE_MIN);
+                health.grace = grown_grace(health.grace, 1);
             }
         }
     }
@@ -114,8 +106,8 @@ impl Task {
             message: message.clone().unwrap_or_default(),
             at,
         };
-        restarts.withheld = Some((past, end.clone()));
-        (self.has_ended, self.instance) = (false, Instance::default());
+        self.phase = Phase::Crashed { crash: past, end: end.clone() };
+        self.instance = Instance::default();
         self.probes = self.probes.renewed(&self.plan);
         let mut status = self.status(TaskState::Killing, None, message.clone());
         if let EventKind::Status { crash, .. } = &mut status {
@@ -124,13 +116,11 @@ impl Task {
         Some(status)
     }
 
-    /// Makes the next exit final. If the task has crashed already, ends it and returns its status.
-    pub(in super::super) fn forbid_restarts(&mut self) -> Option<EventKind> {
-        let restarts = self.restarts.as_mut()?;
-        restarts.is_forbidden = true;
-        let (_, end) = restarts.withheld.take()?;
-        self.has_ended = true;
-        Some(end)
+    /// Makes the next exit final.
+    pub(in super::super) const fn forbid_restarts(&mut self) {
+        if let Some(restarts) = &mut self.restarts {
+            restarts.is_forbidden = true;
+        }
     }
 }
 
@@ -143,17 +133,16 @@ impl ProcessSet {
     ) -> Vec<EventKind> {
         let Some(task) = self.tasks.first_mut() else { return Vec::new() };
         let Some(restarts) = &mut task.restarts else { return Vec::new() };
-        let Some((crash, end)) = restarts.withheld.take_if(|(it, _)| it.count == number) else {
-            return Vec::new();
+        let crash = match &task.phase {
+            Phase::Crashed { crash, .. } if crash.count == number => crash.clone(),
+            _ => return Vec::new(),
         };
-        if outcome == CrashOutcome::End {
-            task.has_ended = true;
-            self.end_if_done();
-            return vec![end];
-        }
+        let (CrashOutcome::Restart, Some((prepared, _))) = (outcome, &restarts.prepared) else {
+            return self.stop(0, None, Cause::Requested);
+        };
         let message = format!("its agent has no leader and restarts it: {}", crash.message);
         restarts.last = Some(Box::new(crash));
-        task.prepared = restarts.prepared.as_ref().map(|(prepared, _)| prepared.clone());
+        task.phase = Phase::Prepared(prepared.clone());
         let mut events = vec![task.status(TaskState::Starting, None, Some(message))];
         // The new processes reuse the names of bundles, secret files and freeze markers.
         self.launcher.finish();

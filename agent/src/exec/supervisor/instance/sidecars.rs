@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use resources::task::StatusReason;
 
 use super::{Instance, start};
-use crate::exec::protocol::Companion;
-use crate::exec::protocol::EventKind;
-use crate::exec::supervisor::enforce::POLL_INTERVAL;
+use crate::exec::protocol::{Companion, EventKind};
+use crate::exec::supervisor::POLL_INTERVAL;
 use crate::exec::supervisor::exit_text::describe_exit;
+use crate::exec::supervisor::phase::{Cause, Phase, Running};
 use crate::exec::supervisor::prepare::Prepared;
-use crate::exec::supervisor::tasks::{Cause, ProcessSet, Running, Task};
+use crate::exec::supervisor::tasks::{ProcessSet, Task};
 
 /// Bounds of the delay before a restart, which doubles each time.
 const DELAY_MIN: Duration = Duration::from_millis(250);
@@ -69,7 +69,7 @@ impl Instance {
 impl Task {
     /// Returns whether the task's command runs and is not being stopped.
     fn wants_sidecars(&self) -> bool {
-        self.step().is_none() && self.running.as_ref().is_some_and(|it| it.cause.is_none())
+        matches!(self.phase, Phase::Running(Running { cause: None, .. }))
     }
 
     pub(in super::super) fn sidecar_deadline(&self) -> Option<Instant> {
@@ -87,7 +87,7 @@ impl ProcessSet {
         now: Instant,
     ) -> Option<EventKind> {
         let task = self.tasks.get_mut(index).filter(|task| task.wants_sidecars())?;
-        let main = &task.running.as_ref()?.process.entry;
+        let main = &task.phase.running()?.process.entry;
         let (mut is_changed, mut has_failed) = (false, false);
         for (number, sidecar) in task.instance.sidecars.iter_mut().enumerate() {
             if sidecar.due.take_if(|due| *due <= now).is_none() {
