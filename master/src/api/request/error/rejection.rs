@@ -5,11 +5,7 @@ use resources::operation::Operation;
 
 use crate::auth::Viewer;
 use crate::state::TaskName;
-use crate::state::cluster::principals::PrincipalRefusal;
-use crate::state::command::backup::JobError;
-use crate::state::command::rejection::{QuotaRefusal, Rejection, list};
-use crate::state::command::service::ServiceRefusal;
-use crate::state::command::service::secret::SecretRefusal;
+use crate::state::command::rejection::{Class, Rejection, list};
 use crate::state::operations::name;
 
 /// A rejection with the context needed to report it.
@@ -48,54 +44,16 @@ impl RejectionError {
     }
 
     pub(super) fn status(&self) -> StatusCode {
-        match self.rejection.root() {
-            Rejection::UnknownAgent { .. }
-            | Rejection::Invalid { .. }
-            | Rejection::VolumeExists { .. }
-            | Rejection::VolumesNotFound { .. }
-            | Rejection::VolumesInUse { .. }
-            | Rejection::Framework { .. }
-            | Rejection::Activation { .. }
-            | Rejection::Maintenance { .. }
-            | Rejection::TransactionSize { .. } => StatusCode::BAD_REQUEST,
-            Rejection::Drill { .. } | Rejection::Token { .. } => StatusCode::CONFLICT,
-            Rejection::Secret { refusal: SecretRefusal::Unknown, .. } => StatusCode::NOT_FOUND,
-            Rejection::Principal { refusal: PrincipalRefusal::Unknown, .. } => {
-                StatusCode::NOT_FOUND
-            }
-            Rejection::Principal { .. } | Rejection::Secret { .. } => StatusCode::CONFLICT,
-            Rejection::Service { refusal, .. } => match refusal {
-                ServiceRefusal::Unknown
-                | ServiceRefusal::UnknownInstance(_)
-                | ServiceRefusal::Job(JobError::UnknownInstance(_))
-                | ServiceRefusal::Job(JobError::UnknownBackup(_)) => StatusCode::NOT_FOUND,
-                ServiceRefusal::Invalid(_) => StatusCode::BAD_REQUEST,
-                _ => StatusCode::CONFLICT,
-            },
-            Rejection::Quota { refusal, .. } => match refusal {
-                QuotaRefusal::Overcommitted { by_old_call: true, .. } => StatusCode::CONFLICT,
-                QuotaRefusal::Invalid { .. }
-                | QuotaRefusal::Exists
-                | QuotaRefusal::Absent
-                | QuotaRefusal::Consumed { .. }
-                | QuotaRefusal::Overcommitted { .. } => StatusCode::BAD_REQUEST,
-            },
-            Rejection::Insufficient { .. }
-            | Rejection::VolumesGuarded { .. }
-            | Rejection::SharesRemain { .. }
-            | Rejection::Regressed { .. }
-            | Rejection::Diverged { .. }
-            | Rejection::Reconcile { .. }
-            | Rejection::DuplicateOperation { .. }
-            | Rejection::ClusterFormed { .. }
-            | Rejection::NeverIssued { .. }
-            | Rejection::Registration(_) => StatusCode::CONFLICT,
-            Rejection::VersionMismatch { .. } => StatusCode::PRECONDITION_FAILED,
-            Rejection::KeyReused { .. } => StatusCode::UNPROCESSABLE_ENTITY,
-            Rejection::KeyTableFull { .. } => StatusCode::TOO_MANY_REQUESTS,
-            Rejection::Overloaded { .. } => StatusCode::SERVICE_UNAVAILABLE,
-            Rejection::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
-            Rejection::Fault { .. } | Rejection::Member { .. } => StatusCode::INTERNAL_SERVER_ERROR,
+        match self.rejection.class() {
+            Class::Invalid => StatusCode::BAD_REQUEST,
+            Class::NotFound => StatusCode::NOT_FOUND,
+            Class::Conflict => StatusCode::CONFLICT,
+            Class::Stale => StatusCode::PRECONDITION_FAILED,
+            Class::KeyReused => StatusCode::UNPROCESSABLE_ENTITY,
+            Class::Throttled => StatusCode::TOO_MANY_REQUESTS,
+            Class::Overloaded => StatusCode::SERVICE_UNAVAILABLE,
+            Class::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            Class::Fault => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
 
@@ -164,31 +122,7 @@ impl RejectionError {
                 )
             }
             Rejection::Framework { refusal, .. } => refusal.to_string(),
-            other @ (Rejection::VolumesGuarded { .. }
-            | Rejection::SharesRemain { .. }
-            | Rejection::Service { .. }
-            | Rejection::Token { .. }
-            | Rejection::Secret { .. }
-            | Rejection::Principal { .. }
-            | Rejection::Drill { .. }
-            | Rejection::Quota { .. }
-            | Rejection::Activation { .. }
-            | Rejection::Reconcile { .. }
-            | Rejection::Maintenance { .. }
-            | Rejection::Overloaded { .. }
-            | Rejection::Regressed { .. }
-            | Rejection::Diverged { .. }
-            | Rejection::VersionMismatch { .. }
-            | Rejection::DuplicateOperation { .. }
-            | Rejection::KeyReused { .. }
-            | Rejection::KeyTableFull { .. }
-            | Rejection::TooLarge { .. }
-            | Rejection::TransactionSize { .. }
-            | Rejection::Member { .. }
-            | Rejection::ClusterFormed { .. }
-            | Rejection::NeverIssued { .. }
-            | Rejection::Registration(_)
-            | Rejection::Fault { .. }) => super::text::capitalize(&other.to_string()),
+            other => super::text::capitalize(&other.to_string()),
         }
     }
 }

@@ -1,11 +1,11 @@
 //! The reasons for which the state rejects a command. A rejection is deterministic and part of the
-//! replicated response; only the API layer maps it to a status code. Each variant carries the
-//! object, the requested and available amounts, and any blockers.
+//! replicated response; only the API layer maps its class to a status code. Each variant carries
+//! the object, the requested and available amounts, and any blockers.
 //!
 //! Some `Display` texts are quoted by `message/frozen.rs`, which explains how to reword them.
 //!
 //! - `refusals.rs`: detailed reasons for agents, frameworks, quota and maintenance
-//! - `subject.rs`: accessors for the agent, resources and tasks involved
+//! - `subject.rs`: the class of each rejection, and the agent, resources and tasks involved
 //! - `details/`: explanations and hints for users
 
 mod details;
@@ -27,6 +27,7 @@ use crate::state::values::{
     DrillRefusal, IdempotencyKey, KeyQuota, PrincipalRefusal, SafeguardKind, TaskName, TokenRefusal,
 };
 
+pub use self::subject::Class;
 pub(crate) use self::subject::{AlarmAction, InUse};
 
 pub use self::refusals::{
@@ -323,84 +324,6 @@ pub enum Rejection {
         /// Description of the violation.
         what: Message,
     },
-}
-
-impl Rejection {
-    /// Returns whether the same call may succeed later.
-    #[must_use]
-    pub const fn is_retryable(&self) -> bool {
-        match self {
-            Self::Overloaded { .. } | Self::Insufficient { .. } | Self::KeyTableFull { .. } => true,
-            Self::SharesRemain { .. } | Self::VolumesInUse { .. } => true,
-            Self::Member { rejection, .. } => rejection.is_retryable(),
-            Self::Quota { refusal, .. } => refusal.is_retryable(),
-            Self::Framework { .. }
-            | Self::Activation { .. }
-            | Self::Reconcile { .. }
-            | Self::Maintenance { .. }
-            | Self::UnknownAgent { .. }
-            | Self::Invalid { .. }
-            | Self::VolumeExists { .. }
-            | Self::VolumesNotFound { .. }
-            | Self::VolumesGuarded { .. }
-            | Self::Regressed { .. }
-            | Self::Diverged { .. }
-            | Self::VersionMismatch { .. }
-            | Self::DuplicateOperation { .. }
-            | Self::KeyReused { .. }
-            | Self::Service { .. }
-            | Self::Token { .. }
-            | Self::Secret { .. }
-            | Self::Principal { .. }
-            | Self::Drill { .. }
-            | Self::TooLarge { .. }
-            | Self::TransactionSize { .. }
-            | Self::ClusterFormed { .. }
-            | Self::NeverIssued { .. }
-            | Self::Registration(_)
-            | Self::Fault { .. } => false,
-        }
-    }
-
-    /// Returns whether this rejection is stored under the idempotency key and repeated on a retry.
-    /// Validation errors, overload and faults are not.
-    #[must_use]
-    pub const fn is_stored_under_key(&self) -> bool {
-        match self {
-            Self::UnknownAgent { .. }
-            | Self::VolumeExists { .. }
-            | Self::VolumesNotFound { .. }
-            | Self::Insufficient { .. }
-            | Self::SharesRemain { .. }
-            | Self::VolumesInUse { .. }
-            | Self::VolumesGuarded { .. }
-            | Self::Regressed { .. }
-            | Self::Diverged { .. }
-            | Self::VersionMismatch { .. }
-            | Self::DuplicateOperation { .. } => true,
-            Self::Member { rejection, .. } => rejection.is_stored_under_key(),
-            Self::Quota { refusal, .. } => refusal.depends_on_state(),
-            Self::Maintenance { refusal } => refusal.depends_on_state(),
-            Self::Framework { .. }
-            | Self::Activation { .. }
-            | Self::Reconcile { .. }
-            | Self::Invalid { .. }
-            | Self::Overloaded { .. }
-            | Self::KeyReused { .. }
-            | Self::Service { .. }
-            | Self::Token { .. }
-            | Self::Secret { .. }
-            | Self::Principal { .. }
-            | Self::Drill { .. }
-            | Self::KeyTableFull { .. }
-            | Self::TooLarge { .. }
-            | Self::TransactionSize { .. }
-            | Self::ClusterFormed { .. }
-            | Self::NeverIssued { .. }
-            | Self::Registration(_)
-            | Self::Fault { .. } => false,
-        }
-    }
 }
 
 fn blocked(operations: &[OperationId]) -> String {
