@@ -27,6 +27,7 @@ pub mod leader;
 pub mod machine;
 pub mod offline;
 mod process;
+mod restore_report;
 
 pub mod api;
 mod metrics;

@@ -28,7 +28,7 @@ pub fn stray_reservations(
             if record.is_none() && part == Part::Amounts {
                 undefined.insert(service.to_owned());
             } else if let (Part::Volume(name), Some((role, _))) = (part, volume_name(resource))
-                && !state.is_given_up(agent, resource)
+                && !state.recorded_state(agent, resource).is_given_up()
                 && !volumes.insert((role, service, index, name))
             {
                 ambiguous.insert(format!("{service}-{index}"));

@@ -2,11 +2,14 @@
 
 use clap::{Args, Subcommand};
 use client::Reply;
-use schema::{CandidateCopy, HeldAgentState, RestoreDecision, RestoreStatus, routes};
+use schema::{
+    Action, CandidateCopy, CopyCondition, CopyEvidence, HeldAgentState, RestoreDecision,
+    RestoreReport, routes,
+};
 
 use crate::cli::client::Client;
 use crate::cli::mutation::{Mutation, confirm};
-use crate::cli::output::{Output, print, print_data, print_line};
+use crate::cli::output::{Output, print, print_data, print_line, time};
 use crate::cli::resolve;
 use crate::exit::{DETAIL_INDENT, Failure};
 
@@ -56,13 +59,19 @@ pub(crate) async fn run(
     command: Command,
 ) -> Result<(), Failure> {
     let (body, question, Flags { mutation, yes }) = match command {
-        Command::Status => return show(output, &client.get(routes::get_restore()).await?),
+        Command::Status => {
+            return show(output, &client.get(routes::get_restore().returning()).await?);
+        }
         Command::Keep { volume, agent, flags } => {
             let usage = || Failure::Usage(format!("expected ROLE/ID, found '{volume}'"));
             let (role, id) = volume.rsplit_once('/').ok_or_else(usage)?;
             let agent_id = resolve::agent::resolve(client, &agent).await?;
             let body = RestoreDecision::Keep { agent_id, role: role.into(), volume_id: id.into() };
-            (body, "The other copies of this volume go to the trash. Continue?", flags)
+            (
+                body,
+                "The other copies go to the trash, and an instance on one stops. Continue?",
+                flags,
+            )
         }
         Command::Finish { force, flags } => {
             let question =
@@ -72,11 +81,12 @@ pub(crate) async fn run(
     };
     if !(yes || mutation.is_dry_run()) {
         if !output.is_data() {
-            show(output, &client.get(routes::get_restore()).await?)?;
+            show(output, &client.get(routes::get_restore().returning()).await?)?;
         }
         confirm(question)?;
     }
-    let status = mutation.execute(client, routes::decide_restore(&body)).await?;
+    let status =
+        mutation.execute(client, routes::decide_restore(&body).extended::<RestoreReport>()).await?;
     if mutation.is_dry_run() && !output.is_data() {
         print("dry run: nothing was changed; the call would leave this:\n")?;
     }
@@ -90,11 +100,11 @@ pub(super) async fn stops(client: &mut Client, agent_id: &str) -> Vec<String> {
     agents.filter(|it| it.agent_id == agent_id).flat_map(|it| it.stops).collect()
 }
 
-fn show(output: Output, status: &Reply<RestoreStatus>) -> Result<(), Failure> {
+fn show(output: Output, report: &Reply<RestoreReport>) -> Result<(), Failure> {
     if output.is_data() {
-        return print_data(output, &status.json());
+        return print_data(output, &report.json());
     }
-    let mut lines = Vec::new();
+    let (status, mut lines) = (&report.value.status, Vec::new());
     let is_awaited = status.agents.iter().any(|it| it.state == HeldAgentState::Awaited);
     if is_awaited && status.agents.iter().any(|it| !it.stops.is_empty()) {
         lines.push(
@@ -111,27 +121,49 @@ fn show(output: Output, status: &Reply<RestoreStatus>) -> Result<(), Failure> {
         });
         lines.extend(agent.stops.iter().map(|it| format!("{DETAIL_INDENT}reconciling stops {it}")));
     }
-    for conflict in &status.conflicts {
-        lines.push("choose the current copy:".to_owned());
-        for CandidateCopy { role, volume_id, agent_id, has_instance, in_trash } in &conflict.copies
-        {
-            let note = match (has_instance, in_trash) {
-                (true, false) => "  # has the instance's CPUs and memory",
-                (true, true) => "  # has the instance's CPUs and memory, but was not in use",
-                (false, true) => "  # was not in use",
-                (false, false) => "",
-            };
-            let command = format!("holdfast restore keep {role}/{volume_id} --agent {agent_id}");
-            lines.push(format!("{DETAIL_INDENT}{command}{note}"));
-        }
-    }
+    lines.extend(copy_lines(report));
     for it in &status.deletions {
         lines.push(format!("held on {}: {}", it.agent_id, it.description));
     }
-    lines.push(String::from(if status.open {
-        "once all agents are back, also those newer than the backup: holdfast restore finish"
-    } else {
-        "no restore is in progress"
-    }));
+    // The choices are listed above, with their evidence.
+    let steps = report.steps.iter().filter(|it| !matches!(it.action, Action::KeepCopy { .. }));
+    lines.extend(
+        steps.enumerate().map(|(n, it)| format!("{} {it}", if n == 0 { "next," } else { "or" })),
+    );
+    if !status.open {
+        lines.push("no restore is in progress".to_owned());
+    } else if !report.steps.iter().any(|it| matches!(it.action, Action::FinishRestore { .. })) {
+        let last = "once all agents are back, also those newer than the backup";
+        lines.push(format!("{last}: holdfast restore finish"));
+    }
     lines.iter().try_for_each(|line| print_line(line))
+}
+
+fn copy_lines(report: &RestoreReport) -> Vec<String> {
+    let line = |head: String, it: &CopyEvidence| {
+        format!("{DETAIL_INDENT}{head}  # {}", it.describe(|seconds| time::date(seconds as f64)))
+    };
+    let choice = |it: &CopyEvidence| {
+        let CandidateCopy { role, volume_id: volume, agent_id: agent, .. } = it.copy.clone();
+        line(Action::KeepCopy { agent, role, volume }.step("").command.unwrap_or_default(), it)
+    };
+    let mut lines = Vec::new();
+    for volume in &report.volumes {
+        if let Some(doubt) = volume.doubt {
+            lines.push(format!("choose the current copy (likeliest first): {}", doubt.reason()));
+            lines.extend(volume.copies.iter().map(choice));
+        } else {
+            lines.push(
+                "by their stamps, the first copy is current and the rest are outdated:".into(),
+            );
+            lines.extend(volume.copies.iter().map(|it| line(it.name(), it)));
+        }
+    }
+    // Masters of release 0.3.0 send no evidence.
+    for conflict in report.status.conflicts.iter().filter(|_| report.volumes.is_empty()) {
+        lines.push("choose the current copy:".to_owned());
+        let copies = conflict.copies.iter().cloned();
+        lines.extend(copies.map(|it| choice(&CopyEvidence::new(it, CopyCondition::StampMissing))));
+    }
+    lines
 }

@@ -1,12 +1,15 @@
 //! Agents, their reconciliation with the masters' state, and their tasks.
 //!
+//! - `restore.rs`: what waits after a restore of the masters
 //! - `tokens.rs`: join tokens
 
+mod restore;
 mod tokens;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+pub use self::restore::*;
 pub use self::tokens::*;
 use crate::outcome::CheckFailure;
 use crate::resource::Resource;
@@ -203,88 +206,4 @@ pub struct KillTask {
     /// Replaces the grace period of the task's kill policy.
     #[schema(examples("30s"))]
     pub grace: Option<String>,
-}
-
-/// What waits after a restore or recovery of the masters.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct RestoreStatus {
-    /// Whether a restore has yet to be finished.
-    pub open: bool,
-    /// The agents that the masters have not caught up with.
-    pub agents: Vec<HeldAgent>,
-    /// The volumes whose current copy an operator must choose.
-    pub conflicts: Vec<CopyConflict>,
-    /// The deletions that resume when the restore is finished.
-    pub deletions: Vec<HeldDeletion>,
-}
-
-string_enum! {
-    /// Whether an agent has yet to connect, or to be reconciled.
-    HeldAgentState {
-        Awaited = "awaited",
-        Unreconciled = "unreconciled",
-    } else Awaited
-}
-
-/// An agent that the restored masters have not caught up with.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct HeldAgent {
-    /// The agent's id.
-    pub agent_id: String,
-    /// The step that is missing.
-    pub state: HeldAgentState,
-    /// The tasks and executors that its reconciliation stops.
-    pub stops: Vec<String>,
-}
-
-/// A volume whose current copy is in doubt.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct CopyConflict {
-    /// The copies that may be current.
-    pub copies: Vec<CandidateCopy>,
-}
-
-/// A copy that may be the current one.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct CandidateCopy {
-    /// The agent that has it.
-    pub agent_id: String,
-    /// Its role.
-    pub role: String,
-    /// Its id.
-    pub volume_id: String,
-    /// Whether the masters have it in the trash, which may be outdated.
-    pub in_trash: bool,
-    /// Whether the agent has the CPUs and memory of the volume's instance.
-    pub has_instance: bool,
-}
-
-/// A deletion that waits.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct HeldDeletion {
-    /// The agent's id.
-    pub agent_id: String,
-    /// What would be deleted, and why.
-    pub description: String,
-}
-
-/// A decision after a restore.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub enum RestoreDecision {
-    /// Make one copy of a volume the current one, and move the others to the trash.
-    Keep {
-        /// The agent that has the copy.
-        agent_id: String,
-        /// The copy's role.
-        role: String,
-        /// The copy's id.
-        volume_id: String,
-    },
-    /// Confirm that all agents are back, and resume the deletions.
-    Finish {
-        /// Go on without absent agents, and keep all volumes outside services that share an id.
-        #[serde(default)]
-        force: bool,
-    },
 }

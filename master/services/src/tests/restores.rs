@@ -1,11 +1,15 @@
 //! Restores an older state, and lets the agents of the newer one register with it.
 
+use agent_protocol::copy::{Contents, CopyReport, CopyStamp, Fill, Generation, Parent};
 use agent_protocol::message::{Fence, Registration};
 use agent_protocol::transfer::Scheme;
+use master_core::state::Agent;
 use master_core::state::agents::reconcile::Choice;
 use master_core::state::command::moves::MoveCommand;
 use master_core::state::command::restore::RestoreCommand;
+use master_core::state::reservations::copies::CopyState;
 use master_core::state::reservations::ownership::purges::Scope;
+use master_core::state::services::holdings::owner;
 use resources::task::TaskReport;
 use resources::types::id::{Incarnation, Term};
 
@@ -18,6 +22,36 @@ fn deployed() -> World {
     world.deploy(&json!({"instances": 1}));
     assert_eq!(world.runs_on(), [agent(0)]);
     world
+}
+
+/// Returns the stamp of a copy, supposing that each switch was followed by a start.
+fn report(lost: &State, holder: &Agent, volume: &Resource) -> CopyReport {
+    let state = lost.copy_state(holder, volume);
+    let all = lost.agents().flat_map(|agent| agent.total.volumes().map(move |it| (agent, it)));
+    let others = all.filter(|(_, it)| state == CopyState::Current && owner(it) == owner(volume));
+    let parents = others.filter_map(|(agent, it)| {
+        let state = lost.copy_state(agent, it);
+        matches!(state, CopyState::Trashed | CopyState::Superseded).then(|| Parent {
+            checkpoint_id: agent.checkpoint_id.clone(),
+            volume_id: it.volume_id().unwrap().clone(),
+            given_up_at: (state == CopyState::Trashed).then_some(agent.confirmed_seq),
+        })
+    });
+    let index = LogIndex(u64::from(state == CopyState::Current));
+    let mut stamp = CopyStamp {
+        parents: parents.collect(),
+        used_seq: holder.confirmed_seq,
+        ..CopyStamp::default()
+    };
+    if state != CopyState::Filling {
+        stamp.generation = Some(Generation { incarnation: Incarnation(1), index });
+    } else if holder.move_of(volume).and_then(|id| lost.find_move(id)).is_some() {
+        stamp.contents = Contents::Filling(Fill::Transfer);
+    } else {
+        stamp.contents = Contents::Abandoned;
+    }
+    let (role, volume_id) = (volume.reservation_role().unwrap(), volume.volume_id().unwrap());
+    CopyReport { role: role.clone(), volume_id: volume_id.clone(), stamp, is_in_use: false }
 }
 
 impl World {
@@ -66,7 +100,17 @@ impl World {
     }
 
     /// Registers an agent with what it has in the lost state, with or without its tasks.
-    fn register(&mut self, lost: &State, number: u32, has_tasks: bool) {
+    pub(super) fn register(&mut self, lost: &State, number: u32, has_tasks: bool) {
+        self.register_with(lost, number, has_tasks, |_| {});
+    }
+
+    pub(super) fn register_with(
+        &mut self,
+        lost: &State,
+        number: u32,
+        has_tasks: bool,
+        edit: impl FnOnce(&mut Registration),
+    ) {
         let real = lost.agent(&agent(number)).unwrap();
         let (cluster_id, applied_seq) = ("c".parse().unwrap(), real.confirmed_seq);
         let tasks = real.tasks.keys().filter(|_| has_tasks).cloned().map(|it| TaskReport {
@@ -74,14 +118,17 @@ impl World {
             task_id: it.task_id,
             state: TaskState::Running,
         });
-        self.apply(CommandKind::RegisterAgent(Box::new(Registration {
+        let mut registration = Registration {
             agent_id: Some(agent(number)),
             fence: Some(Fence { cluster_id, incarnation: Incarnation(1), term: Term(1) }),
             applied_seq,
             resources_digest: real.confirmed().digest(),
             tasks: tasks.collect(),
+            copies: real.confirmed().volumes().map(|it| report(lost, real, it)).collect(),
             ..rig::registration(real.checkpoint_id.as_str(), plain(AGENT))
-        })));
+        };
+        edit(&mut registration);
+        self.apply(CommandKind::RegisterAgent(Box::new(registration)));
         let total: Vec<Resource> = real.confirmed().iter().cloned().collect();
         if let Some(it) = self.state.divergence(&real.id, applied_seq, &total) {
             let (foreign, missing, held) = (it.foreign, it.missing, Some(it.disk_state));
@@ -94,7 +141,7 @@ impl World {
         }
     }
 
-    fn reconcile(&mut self, number: u32) {
+    pub(super) fn reconcile(&mut self, number: u32) {
         let agent_id = agent(number);
         self.disconnected.remove(&agent_id);
         if let Some(it) = self.state.agent(&agent_id).unwrap().status.difference() {
@@ -124,7 +171,7 @@ impl World {
         self.state.agents().map(|it| it.total.volumes().count()).sum()
     }
 
-    fn keep(&mut self, number: u32) -> Result<(), String> {
+    pub(super) fn keep(&mut self, number: u32) -> Result<(), String> {
         let volume = (Role::parse("data").unwrap(), "db-0-data".parse().unwrap());
         self.try_apply(CommandKind::Restore(RestoreCommand::Keep {
             agent_id: agent(number),
@@ -198,7 +245,7 @@ fn both_copies_on_the_agent_of_an_instance_are_marked() {
     world.settle();
     let lost = world.restore(backup);
     world.rejoin(&lost, 0);
-    let copies = world.state.restore_conflicts().remove(0);
+    let copies = world.state.restore_conflicts().remove(0).copies;
     let marks: BTreeSet<_> =
         copies.iter().map(|it| (it.name.1.as_str(), it.has_instance)).collect();
     assert_eq!(marks, BTreeSet::from([("db-0-data", true), ("db-0-data.2", true)]));

@@ -8,10 +8,7 @@ use bytes::Bytes;
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 use resources::types::id::{AgentId, VolumeId};
-use schema::{
-    CandidateCopy, CopyConflict, HeldAgent, HeldAgentState, HeldDeletion, RestoreDecision,
-    RestoreStatus,
-};
+use schema::RestoreDecision;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -23,9 +20,8 @@ use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::{admin, rules};
 use crate::auth::{Action, Forbidden};
 use crate::leader::Consistency;
+use crate::restore_report::report;
 use crate::state::command::restore::RestoreCommand;
-use crate::state::reservations::ownership::holds::Stage;
-use crate::state::restore::VolumeCopy;
 use crate::state::{CommandKind, State};
 
 /// The number of parts buffered ahead of the socket, each at most 1 MiB.
@@ -104,29 +100,7 @@ pub(crate) fn restore_status(
     request: &ApiRequest,
 ) -> Result<Response, ApiError> {
     authorize_restore(app, request)?;
-    let (mut agents, mut deletions) = (Vec::new(), Vec::new());
-    for agent in state.agents() {
-        let held = |description| HeldDeletion { agent_id: agent.id.to_string(), description };
-        deletions.extend(agent.held_deletions().into_iter().map(held));
-        let state = match agent.restore_stage() {
-            Stage::Awaited => HeldAgentState::Awaited,
-            Stage::Unreconciled => HeldAgentState::Unreconciled,
-            Stage::Current => continue,
-        };
-        let stops = agent.spared_processes().map(ToString::to_string).collect();
-        agents.push(HeldAgent { agent_id: agent.id.to_string(), state, stops });
-    }
-    let candidate = |copy: &VolumeCopy| CandidateCopy {
-        agent_id: copy.agent_id.to_string(),
-        role: copy.name.0.to_string(),
-        volume_id: copy.name.1.to_string(),
-        in_trash: copy.is_given_up,
-        has_instance: copy.has_instance,
-    };
-    let conflicts = state.restore_conflicts().into_iter();
-    let conflicts = conflicts.map(|it| CopyConflict { copies: it.iter().map(candidate).collect() });
-    let (open, conflicts) = (state.is_restore_open(), conflicts.collect());
-    respond::json(request, &RestoreStatus { open, agents, conflicts, deletions })
+    respond::json(request, &report(state))
 }
 
 /// Handles `POST /api/v1/restore`, and returns the resulting status.

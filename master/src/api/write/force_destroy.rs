@@ -1,8 +1,6 @@
 //! Requires `?force=true` to destroy a volume whose directory is missing or was replaced. Its data
 //! may still exist elsewhere, and destroying the volume would lose track of it.
 
-use std::collections::BTreeSet;
-
 use resources::operation::Operation;
 
 use super::admission::AgentOperation;
@@ -28,8 +26,7 @@ pub(crate) async fn check(
     for (position, (agent_id, operation)) in operations.iter().enumerate() {
         let Operation::Destroy { volumes } = operation else { continue };
         let Some(agent) = state.agent(agent_id) else { continue };
-        let unavailable: BTreeSet<_> = agent.unavailable.iter().filter_map(volume_name).collect();
-        let is_unavailable = |name| unavailable.contains(&name);
+        let is_unavailable = |name| !agent.is_available(&name);
         let Some(volume) = volumes.iter().find(|it| volume_name(it).is_some_and(is_unavailable))
         else {
             continue;

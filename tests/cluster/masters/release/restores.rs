@@ -172,6 +172,14 @@ impl Pinned {
     async fn assert_masters_restore_finishes(&self) {
         self.fails(&format!("{TEAM} secret list"), "suspended");
         self.fails("restore finish --yes", "choose the current copy");
+        // That release wrote no stamps, so every choice may give up data.
+        let status = self.json("restore status");
+        for at in 0..2 {
+            let (volume, step) = (&status["volumes"][at], &status["steps"][at]);
+            assert!(volume["doubt"].is_string(), "{status}");
+            assert_eq!(step["action"]["agent"], volume["copies"][0]["agent_id"], "{status}");
+            assert_eq!(step["gives_up_data"], true, "{status}");
+        }
         self.run("restore keep db/db-0-data --agent S0 --yes");
         self.run("restore keep db/ledger-0-data --agent S1 --yes");
         self.run("restore finish --yes");

@@ -4,6 +4,7 @@
 use std::iter;
 use std::sync::Arc;
 
+use agent_protocol::copy::CopyReport;
 use agent_protocol::transfer::MoveId;
 use resources::resource::Resource;
 use resources::resource::stack::Stack;
@@ -12,7 +13,7 @@ use resources::types::id::{FrameworkId, Seq};
 use serde::{Deserialize, Serialize};
 
 use crate::state::reservations::ownership::Ownership;
-use crate::state::reservations::ownership::holds::AgentHold;
+use crate::state::reservations::ownership::holds::{AgentHold, Ruling};
 use crate::state::reservations::ownership::leases::Lease;
 use crate::state::reservations::ownership::locks::Lock;
 use crate::state::reservations::ownership::purges::{Claim, PurgeId, Scope};
@@ -29,10 +30,13 @@ pub(super) enum OwnershipRow {
     Hold(AgentHold),
     Changed(VolumeName),
     Withheld(VolumeName),
+    Ruling(VolumeName, Ruling),
+    Report(CopyReport),
 }
 
 pub(super) fn rows(ownership: &Ownership) -> impl Iterator<Item = OwnershipRow> {
-    let Ownership { reservers, creators, leases, claims, locks, holds, safeguards: _ } = ownership;
+    let Ownership { reservers, creators, leases, claims, locks, holds, reports, safeguards: _ } =
+        ownership;
     let reservers = reservers.iter().map(|(it, id)| OwnershipRow::Reserver(it.clone(), id.clone()));
     let creators = creators.iter().map(|(it, id)| OwnershipRow::Creator(it.clone(), id.clone()));
     let leases = leases.iter().map(|(stack, lease)| OwnershipRow::Lease(stack.clone(), *lease));
@@ -45,7 +49,9 @@ pub(super) fn rows(ownership: &Ownership) -> impl Iterator<Item = OwnershipRow> 
     let hold = (holds.agent != AgentHold::default()).then_some(OwnershipRow::Hold(holds.agent));
     let changed = holds.changed.keys().cloned().map(OwnershipRow::Changed);
     let withheld = holds.withheld.keys().cloned().map(OwnershipRow::Withheld);
-    let holds = hold.into_iter().chain(changed).chain(withheld);
+    let rulings = holds.rulings.iter().map(|(name, it)| OwnershipRow::Ruling(name.clone(), *it));
+    let reports = reports.values().cloned().map(OwnershipRow::Report);
+    let holds = hold.into_iter().chain(changed).chain(withheld).chain(rulings).chain(reports);
     reservers.chain(creators).chain(leases).chain(claims).chain(locks).chain(holds)
 }
 
@@ -58,6 +64,10 @@ pub(super) fn read_row(ownership: &mut Ownership, row: OwnershipRow) -> Option<(
         OwnershipRow::Hold(hold) => ownership.holds.agent = hold,
         OwnershipRow::Changed(name) => ownership.holds.changed.insert_mut(name, ()),
         OwnershipRow::Withheld(name) => ownership.holds.withheld.insert_mut(name, ()),
+        OwnershipRow::Ruling(name, ruling) => ownership.holds.rulings.insert_mut(name, ruling),
+        OwnershipRow::Report(it) => {
+            ownership.reports.insert_mut((it.role.clone(), it.volume_id.clone()), it);
+        }
         OwnershipRow::Lock(id, lock) => ownership.locks.insert_mut(id, lock),
         OwnershipRow::Claim { id, scope, last_order } => {
             ownership

@@ -69,7 +69,7 @@ impl Agent {
             Operation::Destroy { volumes } => {
                 let volumes = self.stored_volumes(volumes)?;
                 self.check_no_safeguard(SafeguardKind::Protected, &volumes)?;
-                self.check_not_moving(&volumes)?;
+                self.check_deletable(&volumes)?;
                 self.check_unused(&volumes)?;
                 Operation::Destroy { volumes }
             }

@@ -2,10 +2,12 @@
 //! stack, so a reservation is everything on one agent under one stack, and its stable id is derived
 //! from those two.
 //!
+//! - `copies.rs`: the state of a volume's copy
 //! - `safeguards.rs`: volume protection and the trash
 //! - `owner_guard.rs`: restricts a role's resources to the principal that made them
 //! - `ownership/`: owning frameworks, leases and purges
 
+pub mod copies;
 pub mod owner_guard;
 pub mod ownership;
 pub mod safeguards;

@@ -107,27 +107,26 @@ impl Agent {
         }
     }
 
-    fn apply_safeguard(
+    /// Puts volumes in the trash, in place of any other safeguard. The caller checks that they may
+    /// go there, and bumps the version.
+    pub(crate) fn put_in_trash(
         &mut self,
-        name: VolumeName,
-        action: SafeguardAction,
-        now: Moment,
-        caller: Option<&Principal>,
+        volumes: &[Resource],
+        until: Timestamp,
+        principal: Option<&Principal>,
     ) {
-        let current = self.ownership.safeguards.get(&name).map(Safeguard::kind);
-        match (action, current) {
-            (SafeguardAction::Protect, _) => {
-                self.ownership.safeguards.insert_mut(name, Safeguard::Protected)
-            }
-            (SafeguardAction::Trash { grace }, _) => {
-                let (until, principal) = (now.clock + grace, caller.cloned());
-                self.ownership.safeguards.insert_mut(name, Safeguard::Trashed { until, principal });
-            }
-            (SafeguardAction::Unprotect, Some(SafeguardKind::Protected))
-            | (SafeguardAction::Restore, Some(SafeguardKind::Trashed)) => {
+        for name in volumes.iter().filter_map(volume_name) {
+            let trashed = Safeguard::Trashed { until, principal: principal.cloned() };
+            self.ownership.safeguards.insert_mut(name, trashed);
+        }
+    }
+
+    /// Removes this kind of safeguard from the volumes that have it.
+    pub(crate) fn remove_safeguard(&mut self, kind: SafeguardKind, volumes: &[Resource]) {
+        for name in volumes.iter().filter_map(volume_name) {
+            if self.ownership.safeguards.get(&name).map(Safeguard::kind) == Some(kind) {
                 self.ownership.safeguards.remove_mut(&name);
             }
-            (SafeguardAction::Unprotect | SafeguardAction::Restore, _) => {}
         }
     }
 }
@@ -142,15 +141,27 @@ impl State {
         volumes: &[Resource],
         action: SafeguardAction,
     ) -> Result<(Response, Vec<Effect>), Rejection> {
-        let checked = self.known_agent(agent_id)?.check_safeguard_action(volumes, action);
+        let checked = self.check_safeguard(agent_id, volumes, action);
         let volumes = checked.map_err(|rejection| self.with_blocking_tasks(rejection))?;
-        self.check_safeguard_of_moved(agent_id, &volumes, action)?;
         if action == SafeguardAction::Restore {
             self.unlock_restored(agent_id, &volumes);
         }
         if let Some(agent) = self.agent_mut(agent_id) {
-            for name in volumes.iter().filter_map(volume_name) {
-                agent.apply_safeguard(name, action, now, principal);
+            match action {
+                SafeguardAction::Protect => {
+                    for name in volumes.iter().filter_map(volume_name) {
+                        agent.ownership.safeguards.insert_mut(name, Safeguard::Protected);
+                    }
+                }
+                SafeguardAction::Trash { grace } => {
+                    agent.put_in_trash(&volumes, now.clock + grace, principal);
+                }
+                SafeguardAction::Unprotect => {
+                    agent.remove_safeguard(SafeguardKind::Protected, &volumes)
+                }
+                SafeguardAction::Restore => {
+                    agent.remove_safeguard(SafeguardKind::Trashed, &volumes)
+                }
             }
             if matches!(action, SafeguardAction::Protect | SafeguardAction::Trash { .. }) {
                 agent.unclaim(&volumes);
@@ -193,31 +204,32 @@ impl State {
         let destroy = Operation::Destroy { volumes: vec![volume] };
         self.operate(now, principal.as_ref(), agent_id, operation_id, &destroy)
     }
-}
 
-impl Agent {
     /// Checks that the action is allowed, and returns the volumes in stored form.
-    fn check_safeguard_action(
+    pub(crate) fn check_safeguard(
         &self,
+        agent_id: &AgentId,
         volumes: &[Resource],
         action: SafeguardAction,
     ) -> Result<Vec<Resource>, Rejection> {
+        let agent = self.known_agent(agent_id)?;
         // Only trashing leads to an order. The other actions must also work while the agent is
         // absent.
         if matches!(action, SafeguardAction::Trash { .. }) {
-            self.accepts_operations()?;
+            agent.accepts_operations()?;
         }
-        let volumes = self.stored_volumes(volumes)?;
+        let volumes = agent.stored_volumes(volumes)?;
         match action {
             SafeguardAction::Protect => {
-                self.check_no_safeguard(SafeguardKind::Trashed, &volumes)?
+                agent.check_no_safeguard(SafeguardKind::Trashed, &volumes)?
             }
             SafeguardAction::Trash { .. } => {
-                self.check_no_safeguard(SafeguardKind::Protected, &volumes)?;
-                self.check_unused(&volumes)?;
+                agent.check_no_safeguard(SafeguardKind::Protected, &volumes)?;
+                agent.check_unused(&volumes)?;
             }
             SafeguardAction::Unprotect | SafeguardAction::Restore => {}
         }
+        self.check_safeguard_of_moved(agent_id, &volumes, action)?;
         Ok(volumes)
     }
 }

@@ -2,6 +2,7 @@
 
 use agent_protocol::message::Registration;
 use agent_protocol::transfer::MoveId;
+use resources::containers::persistent::PersistentMap;
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::types::id::{AgentId, Seq};
@@ -36,6 +37,9 @@ impl Agent {
     pub(super) fn await_return(&mut self) {
         self.ownership.holds.agent =
             AgentHold { stage: Stage::Awaited, is_skipped: false, holds_deletions: true };
+        // The backup may date from an earlier restore.
+        self.ownership.holds.rulings = PersistentMap::default();
+        self.ownership.reports = PersistentMap::default();
     }
 
     /// Returns the processes that the restored masters do not know. They run until the agent is
@@ -74,7 +78,7 @@ impl Agent {
         let volumes = self.volumes_of_move(id);
         let kind = self.ownership.locks.get(&id).map(|lock| &lock.kind);
         if matches!(kind, Some(LockKind::Incoming | LockKind::Discarded)) {
-            volumes.iter().filter_map(volume_name).for_each(|name| self.keep_in_trash(now, name));
+            volumes.iter().for_each(|volume| self.keep_in_trash(now, volume));
         }
         self.ownership.locks.remove_mut(&id);
         self.bump_version(now.index);
@@ -88,12 +92,15 @@ impl State {
         let has_history = self.level >= level::RESTORE_HOLDS
             && self.is_from_earlier_incarnation(registration)
             && registration.applied_seq > Seq(0);
-        let id = self.agents_by_checkpoint.get(&registration.checkpoint_id).cloned();
-        if let Some(agent) = id.filter(|_| has_history).and_then(|id| self.agent_mut(&id)) {
-            agent.await_return();
-            if agent.review_reason(registration).is_some() {
-                agent.status = AgentStatus::diverged();
-            }
+        let found = self.agent_by_checkpoint(&registration.checkpoint_id).filter(|_| has_history);
+        let Some(mut agent) = found.cloned() else { return };
+        agent.await_return();
+        if agent.review_reason(registration).is_some() {
+            agent.status = AgentStatus::diverged();
+        }
+        self.store_reports(&mut agent, registration);
+        if let Some(stored) = self.agent_mut(&agent.id) {
+            *stored = agent;
         }
     }
 
@@ -128,7 +135,8 @@ impl State {
             let reason = Code::ChangedSinceBackup(old.id.clone()).into();
             effects.extend(self.abandon_move(now, move_id, Phase::Failed(reason)));
         }
-        let is_given_up = |it: &&Resource| owner(it).is_some() && self.is_given_up(old, it);
+        let is_given_up =
+            |it: &&Resource| owner(it).is_some() && self.recorded_state(old, it).is_given_up();
         let given_up: Vec<&Resource> = old.total.volumes().filter(is_given_up).collect();
         let Some(agent) = self.agent_mut(&old.id) else { return effects };
         given_up.into_iter().for_each(|volume| agent.mark_changed(volume));
@@ -136,7 +144,7 @@ impl State {
         for record in old.pending.values() {
             let Operation::Destroy { volumes } = &record.operation else { continue };
             volumes.iter().for_each(|volume| agent.mark_changed(volume));
-            volumes.iter().filter_map(volume_name).for_each(|name| agent.keep_in_trash(now, name));
+            volumes.iter().for_each(|volume| agent.keep_in_trash(now, volume));
         }
         effects
     }

@@ -1,20 +1,21 @@
-//! An operator chooses the current copy of a volume, or finishes the restore. Neither destroys a
-//! copy at once, so a wrong choice can be undone from the trash.
+//! The stamps or an operator choose the current copy of a volume, and an operator finishes the
+//! restore. No decision destroys a copy at once, so a wrong one can be undone from the trash.
 
 use std::slice;
 use std::sync::Arc;
 
+use resources::containers::persistent::PersistentMap;
 use resources::types::id::{AgentId, LogIndex};
 
-use super::copies::{VolumeCopy, has_rivals};
+use super::copies::{Condition, Conflict, VolumeCopy, has_rivals};
 use crate::state::agents::reconcile::ReconcileRefusal;
 use crate::state::command::restore::RestoreCommand;
-use crate::state::command::{Code, Effect, Rejection, Response};
-use crate::state::reservations::ownership::holds::{Holds, Stage};
+use crate::state::command::{Code, Effect, Rejection, Response, level};
+use crate::state::reservations::ownership::holds::{Doubt, Holds, Ruling, Stage};
 use crate::state::reservations::ownership::locks::LockKind;
 use crate::state::reservations::safeguards::{SafeguardKind, VolumeName, volume_name};
 use crate::state::services::Discarded;
-use crate::state::services::holdings::owner;
+use crate::state::services::holdings::{Holdings, owner};
 use crate::state::{Agent, Moment, State};
 
 fn refusal(agent_id: &AgentId, reason: Code) -> Rejection {
@@ -60,8 +61,13 @@ impl State {
             RestoreCommand::Keep { agent_id, volume } => self.keep_copy(now, agent_id, volume)?,
             RestoreCommand::Finish { .. } if !self.is_restore_open() => Vec::new(),
             RestoreCommand::Finish { is_forced } => {
-                self.check_finish(*is_forced)?;
-                self.finish_restore(now)
+                // Stamps may have waited for an agent that is now skipped.
+                let mut draft = self.clone();
+                let mut effects = draft.settle_copies(now);
+                draft.check_finish(*is_forced)?;
+                effects.extend(draft.finish_restore(now));
+                *self = draft;
+                effects
             }
         };
         Ok((Response::Done, effects))
@@ -84,49 +90,180 @@ impl State {
         agent_id: &AgentId,
         name: &VolumeName,
     ) -> Result<Vec<Effect>, Rejection> {
+        if self.accept_left_copy(agent_id, name).is_some() {
+            return Ok(vec![Effect::CapacityChanged(agent_id.clone())]);
+        }
         let is_kept = |copy: &VolumeCopy| copy.agent_id == *agent_id && copy.name == *name;
-        let copies = self.restore_conflicts().into_iter().find(|it| it.iter().any(is_kept));
-        // Keeping an instance's copy that is in the trash corrects an earlier choice.
-        let corrects =
-            |it: &VolumeCopy| is_kept(it) && it.is_given_up && owner(&it.volume).is_some();
-        let copies = copies.or_else(|| self.copies().find(|it| it.iter().any(corrects)));
-        let copies = copies.ok_or_else(|| {
-            refusal(agent_id, Code::NoCopyInDoubt(name.0.clone(), name.1.clone()))
-        })?;
-        for copy in &copies {
+        let no_choice = || refusal(agent_id, Code::NoCopyInDoubt(name.0.clone(), name.1.clone()));
+        let mut all = self.copies().find(|it| it.iter().any(is_kept)).ok_or_else(no_choice)?;
+        let kept = all.iter().find(|it| is_kept(it)).cloned().expect("found above");
+        let conflict = self.conflict(all.clone()).filter(|it| it.copies.contains(&kept));
+        let is_first_choice = conflict.is_some() || kept.is_settled;
+        if let Some(conflict) = conflict {
+            all = conflict.copies;
+        } else if kept.is_settled {
+            all.retain(|it| it.is_settled || !it.is_given_up());
+        } else if !kept.is_given_up() || owner(&kept.volume).is_none() {
+            // Only an instance's copy in the trash can be kept to correct an earlier choice.
+            return Err(no_choice());
+        }
+        self.check_choice(&all, &kept, is_first_choice)?;
+        Ok(self.choose(now, &all, &kept, None))
+    }
+
+    /// Checks that one of these copies can become the current one. With `may_stop`, an instance
+    /// may be running on another.
+    ///
+    /// # Errors
+    /// Names the first copy that prevents it.
+    pub fn check_choice(
+        &self,
+        copies: &[VolumeCopy],
+        kept: &VolumeCopy,
+        may_stop: bool,
+    ) -> Result<(), Rejection> {
+        if kept.is_half_moved() {
+            let (role, id) = kept.name.clone();
+            return Err(refusal(&kept.agent_id, Code::CopyIncomplete(role, id)));
+        }
+        let may_stop =
+            may_stop && self.level >= level::COPY_STATES && owner(&kept.volume).is_some();
+        for copy in copies {
             let (agent, volume) =
                 (self.known_agent(&copy.agent_id)?, slice::from_ref(&copy.volume));
             if agent.status.difference().is_some() {
                 return Err(refusal(&agent.id, Code::CopyUnreconciled));
             }
             agent.check_not_moving(volume)?;
-            if !is_kept(copy) {
+            if copy != kept {
                 agent.check_no_safeguard(SafeguardKind::Protected, volume)?;
                 // An unknown task is being stopped already, and the trash waits for its end.
-                if agent.used.contains_one(&copy.volume) && !agent.is_awaited() {
+                if copy.is_used && !may_stop {
                     agent.check_unused(volume).map_err(|it| self.with_blocking_tasks(it))?;
                 }
             }
         }
-        for copy in &copies {
-            let Some(agent) = self.agent_mut(&copy.agent_id) else { continue };
-            agent.ownership.holds.changed.remove_mut(&copy.name);
-            if is_kept(copy) {
-                self.reinstate(now, copy);
-            } else {
-                agent.keep_in_trash(now, copy.name.clone());
-                agent.ownership.holds.agent.holds_deletions = true;
+        Ok(())
+    }
+
+    /// Makes every choice that the stamps prove. Visits every volume.
+    pub(super) fn settle_copies(&mut self, now: Moment) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        if self.level < level::COPY_STATES {
+            return effects;
+        }
+        let is_useless = |it: &VolumeCopy| {
+            it.is_half_moved() || it.condition == Condition::Partial && it.is_given_up()
+        };
+        for all in self.copies() {
+            let is_current = |it: &VolumeCopy| {
+                self.agent(&it.agent_id).is_some_and(|it| it.restore_stage() == Stage::Current)
+            };
+            let conflict = self.conflict(all.clone());
+            match conflict.filter(|it| !it.copies.iter().all(is_useless)) {
+                Some(Conflict { doubt, copies }) => {
+                    if doubt == Doubt::Deferred
+                        && copies.iter().all(is_current)
+                        && self.check_choice(&copies, &copies[0], false).is_ok()
+                    {
+                        effects.extend(self.choose(
+                            now,
+                            &copies,
+                            &copies[0],
+                            Some(Ruling::Settled),
+                        ));
+                    }
+                }
+                // There is nothing to choose, and their instance must not wait for them.
+                None => {
+                    let useless = all.iter().filter(|it| it.is_changed && is_useless(it));
+                    for copy in useless.filter(|it| is_current(it)).collect::<Vec<_>>() {
+                        self.close_doubt(copy, None);
+                        self.give_up(now, copy);
+                        effects.push(Effect::CapacityChanged(copy.agent_id.clone()));
+                    }
+                }
             }
         }
-        Ok(copies.into_iter().map(|copy| Effect::CapacityChanged(copy.agent_id)).collect())
+        effects
+    }
+
+    fn choose(
+        &mut self,
+        now: Moment,
+        copies: &[VolumeCopy],
+        kept: &VolumeCopy,
+        ruling: Option<Ruling>,
+    ) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        for copy in copies {
+            self.close_doubt(copy, ruling);
+            if copy == kept {
+                self.reinstate(now, copy);
+            } else {
+                self.give_up(now, copy);
+            }
+            effects.push(Effect::CapacityChanged(copy.agent_id.clone()));
+        }
+        if self.level >= level::COPY_STATES {
+            for copy in copies.iter().filter(|it| *it != kept) {
+                effects.extend(self.stop_users(copy));
+                self.leave_site(copy);
+            }
+        }
+        effects
+    }
+
+    fn close_doubt(&mut self, copy: &VolumeCopy, ruling: Option<Ruling>) {
+        let Some(agent) = self.agent_mut(&copy.agent_id) else { return };
+        let holds = &mut agent.ownership.holds;
+        holds.changed.remove_mut(&copy.name);
+        match ruling {
+            Some(ruling) => holds.rulings.insert_mut(copy.name.clone(), ruling),
+            None => _ = holds.rulings.remove_mut(&copy.name),
+        }
+    }
+
+    fn give_up(&mut self, now: Moment, copy: &VolumeCopy) {
+        let Some(agent) = self.agent_mut(&copy.agent_id) else { return };
+        agent.keep_in_trash(now, &copy.volume);
+        agent.ownership.holds.agent.holds_deletions = true;
+    }
+
+    /// Stops the tasks on a copy that was given up. The budget does not apply, because whatever
+    /// they write from now on is lost.
+    fn stop_users(&mut self, copy: &VolumeCopy) -> Vec<Effect> {
+        let agent = self.agent(&copy.agent_id).filter(|_| copy.is_used);
+        let users = agent.into_iter().flat_map(|it| it.tasks.keys()).filter(|name| {
+            self.task(&name.framework_id, &name.task_id).is_some_and(|task| {
+                task.resources.iter().filter_map(volume_name).any(|it| it == copy.name)
+            })
+        });
+        let users: Vec<_> = users.cloned().collect();
+        users.iter().flat_map(|it| self.kill(&it.framework_id, &it.task_id, None).1).collect()
+    }
+
+    /// Abandons a site that has lost its last volume but still has a task on record, which would
+    /// otherwise count as the instance.
+    fn leave_site(&mut self, copy: &VolumeCopy) {
+        let Some(owner) = owner(&copy.volume) else { return };
+        let Some(service) = self.service(owner.service) else { return };
+        let holdings = Holdings::of(self, owner.service);
+        let mut sites = service.sites(&holdings, owner.index).into_iter();
+        let Some(site) = sites.find(|it| it.agent_id == copy.agent_id) else { return };
+        if !site.is_used(self) || !service.volumes(self, site).is_empty() {
+            return;
+        }
+        // Nothing starts until an awaited agent is back, or an operator goes on without it.
+        let is_forced = self.agent(&copy.agent_id).is_some_and(Agent::is_awaited);
+        let service = self.services.get_mut(owner.service).expect("found above");
+        Arc::make_mut(service).abandon(site, is_forced);
     }
 
     /// Cancels every scheduled deletion of a copy.
     fn reinstate(&mut self, now: Moment, copy: &VolumeCopy) {
         let Some(agent) = self.agent_mut(&copy.agent_id) else { return };
-        if agent.safeguard(&copy.volume).is_some_and(|it| it.kind() == SafeguardKind::Trashed) {
-            agent.ownership.safeguards.remove_mut(&copy.name);
-        }
+        agent.remove_safeguard(SafeguardKind::Trashed, slice::from_ref(&copy.volume));
         let recovery = agent.superseded().find(|(_, it)| **it == copy.volume).map(|(id, _)| id);
         if let Some(id) = recovery {
             agent.remove_lock(now, id);
@@ -158,7 +295,8 @@ impl State {
         let needs_choice = |copies: &Vec<VolumeCopy>| {
             !is_forced || has_rivals(copies) || copies.iter().any(|it| it.has_instance)
         };
-        let mut copies = self.restore_conflicts().into_iter().filter(needs_choice).flatten();
+        let conflicts = self.restore_conflicts().into_iter().map(|it| it.copies);
+        let mut copies = conflicts.filter(needs_choice).flatten();
         let Some(copy) = copies.find(|it| !is_forced || owner(&it.volume).is_some()) else {
             return Ok(());
         };
@@ -172,7 +310,16 @@ impl State {
         self.resume_accounts();
         let has_all_agents = self.agents().all(|it| it.restore_stage() == Stage::Current);
         self.confirm_new_services(now, has_all_agents);
+        self.request_scans();
+        if self.level >= level::COPY_STATES {
+            self.hold_missing_instances(!has_all_agents || !self.gone.is_empty());
+        }
         let (before, mut effects) = (self.snapshot(), Vec::new());
+        let stamped = before.agents().filter(|it| !it.ownership.reports.is_empty());
+        for old in stamped.filter(|it| has_all_agents && !before.needs_reports(it)) {
+            let Some(agent) = self.agent_mut(&old.id) else { continue };
+            agent.ownership.reports = PersistentMap::default();
+        }
         for old in before.agents().filter(|agent| agent.has_holds()) {
             let Some(agent) = self.agent_mut(&old.id) else { continue };
             if old.restore_stage() != Stage::Current {
@@ -184,7 +331,7 @@ impl State {
                 for (id, _) in locks.filter(|(_, lock)| lock.kind == LockKind::Discarded) {
                     agent.remove_lock(now, *id);
                 }
-                old.trashed().filter_map(volume_name).for_each(|it| agent.keep_in_trash(now, it));
+                old.trashed().for_each(|it| agent.keep_in_trash(now, it));
             }
             agent.ownership.holds = Holds::default();
             effects.push(Effect::CapacityChanged(old.id.clone()));

@@ -14,31 +14,34 @@
 //! | pending orders, stops of unknown tasks | `Agent::review_reason` | the agent is reconciled |
 //!
 //! - `agents.rs`: an agent's return and reconciliation
+//! - `stamps.rs`: stores the agents' stamps of their copies
 //! - `copies.rs`: finds the volumes whose current copy is in doubt
+//! - `copy_state.rs`: the state of a copy, by the records and these doubts
 //! - `instances.rs`: the reasons for which an instance waits
-//! - `decisions.rs`: an operator keeps a copy, or finishes the restore
+//! - `decisions.rs`: the stamps or an operator choose a copy, and an operator finishes the restore
 
 mod agents;
 mod copies;
+mod copy_state;
 mod decisions;
 mod instances;
+mod stamps;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use resources::containers::persistent::PersistentMap;
 use resources::operation::Operation;
+use resources::resource::Resource;
 use serde::{Deserialize, Serialize};
 
-pub use self::copies::VolumeCopy;
+pub use self::copies::{Condition, Conflict, VolumeCopy};
+pub use self::instances::StartHold;
 use super::command::{CommandKind, Effect, level};
-use super::reservations::ownership::holds::{Holds, Stage};
+use super::reservations::ownership::holds::{Holds, Ruling, Stage};
 use super::reservations::safeguards::{Safeguard, VolumeName, volume_name};
-use super::services::Lifecycle;
+use super::services::{Lifecycle, TRASH_GRACE};
 use super::{Activation, Agent, AgentStatus, Moment, State};
-
-/// How long a volume stays in the trash, at least, after a decision on it.
-const TRASH_GRACE: Duration = Duration::from_secs(24 * 3_600);
 
 /// The phase of an unfinished restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,15 +66,14 @@ impl Agent {
     }
 
     /// Puts a volume in the trash, unless it is protected or there for longer already.
-    fn keep_in_trash(&mut self, now: Moment, name: VolumeName) {
-        let until = now.clock + TRASH_GRACE;
-        match self.ownership.safeguards.get_mut(&name) {
+    fn keep_in_trash(&mut self, now: Moment, volume: &Resource) {
+        let (volumes, earliest) = (std::slice::from_ref(volume), now.clock + TRASH_GRACE);
+        match self.safeguard(volume).cloned() {
             Some(Safeguard::Protected) => {}
-            Some(Safeguard::Trashed { until: deadline, .. }) => *deadline = until.max(*deadline),
-            None => {
-                let trashed = Safeguard::Trashed { until, principal: None };
-                self.ownership.safeguards.insert_mut(name, trashed);
+            Some(Safeguard::Trashed { until, principal }) => {
+                self.put_in_trash(volumes, until.max(earliest), principal.as_ref());
             }
+            None => self.put_in_trash(volumes, earliest, None),
         }
         self.bump_version(now.index);
     }
@@ -124,7 +126,7 @@ impl State {
     }
 
     /// Brings the holds up to date after a command.
-    pub(super) fn review_restore(&mut self, kind: &CommandKind) -> Vec<Effect> {
+    pub(super) fn review_restore(&mut self, now: Moment, kind: &CommandKind) -> Vec<Effect> {
         let may_change_copies = matches!(
             kind,
             CommandKind::RegisterAgent(_)
@@ -142,11 +144,13 @@ impl State {
                 | CommandKind::Backup(_)
                 | CommandKind::Restore(_)
         );
-        if self.is_restore_open() && may_change_copies {
-            self.update_withheld()
-        } else {
-            Vec::new()
+        if !self.is_restore_open() || !may_change_copies {
+            return Vec::new();
         }
+        let is_collecting = self.agents().any(Agent::is_unreported);
+        let mut effects = if is_collecting { Vec::new() } else { self.settle_copies(now) };
+        effects.extend(self.update_withheld());
+        effects
     }
 
     /// Withholds the volumes that may be outdated, and releases the others. Visits every agent.
@@ -157,15 +161,23 @@ impl State {
             return Vec::new();
         }
         let (before, mut effects) = (self.snapshot(), Vec::new());
-        let mut in_conflict = before.conflicts_by_agent();
+        let mut in_conflict: BTreeMap<_, Vec<(VolumeName, Ruling)>> = BTreeMap::new();
+        for Conflict { doubt, copies } in before.restore_conflicts() {
+            for it in copies {
+                in_conflict.entry(it.agent_id).or_default().push((it.name, Ruling::InDoubt(doubt)));
+            }
+        }
         for old in before.agents() {
-            let names: Vec<VolumeName> = if is_collecting {
-                old.total.volumes().filter_map(volume_name).collect()
+            let doubts = in_conflict.remove(&old.id).unwrap_or_default();
+            let withheld = if is_collecting {
+                old.total.volumes().filter_map(volume_name).map(|name| (name, ())).collect()
             } else {
-                in_conflict.remove(&old.id).unwrap_or_default()
+                doubts.iter().map(|(name, _)| (name.clone(), ())).collect()
             };
-            let withheld = names.into_iter().map(|name| (name, ())).collect();
-            let holds = Holds { withheld, ..old.ownership.holds.clone() };
+            let rulings = old.ownership.holds.rulings.iter().map(|(name, it)| (name.clone(), *it));
+            let doubts = doubts.into_iter().filter(|_| self.level >= level::COPY_STATES);
+            let rulings = rulings.filter(|(_, it)| *it == Ruling::Settled).chain(doubts).collect();
+            let holds = Holds { withheld, rulings, ..old.ownership.holds.clone() };
             if holds != old.ownership.holds
                 && let Some(agent) = self.agent_mut(&old.id)
             {

@@ -12,12 +12,14 @@ use resources::types::id::AgentId;
 
 use super::holdings::{Holdings, Site};
 use super::record::{Abandoned, Discarded, Lifecycle, Service};
-use crate::state::command::{Code, Effect};
+use crate::state::command::{Code, Effect, level};
 use crate::state::reservations::safeguards::SafeguardAction;
 use crate::state::{Moment, State};
 
 /// How long a discarded volume can be restored.
 pub(crate) const TRASH_GRACE: Duration = Duration::from_secs(24 * 3_600);
+
+const TRASH: SafeguardAction = SafeguardAction::Trash { grace: TRASH_GRACE };
 
 /// The cleanup steps that are possible now.
 struct Cleanup {
@@ -85,7 +87,13 @@ impl State {
             let Some(volume) = volume.filter(|it| agent.safeguard(it).is_none()) else {
                 return false;
             };
-            let is_due = agent.accepts_operations().is_ok() && !agent.used.contains_one(volume);
+            // The entry is the only record that the volume is outdated, so it stays until the trash
+            // takes the volume.
+            let is_due = if self.level >= level::COPY_STATES {
+                self.check_safeguard(&agent.id, std::slice::from_ref(volume), TRASH).is_ok()
+            } else {
+                agent.accepts_operations().is_ok() && !agent.used.contains_one(volume)
+            };
             if is_due {
                 trash.push((agent.id.clone(), volume.clone()));
             }
@@ -119,9 +127,7 @@ impl State {
         let Cleanup { trash, record } = self.plan_cleanup(&service, &Holdings::of(self, name));
         let mut effects = Vec::new();
         for (agent_id, volume) in trash {
-            let (principal, grace) = (service.principal.as_ref(), TRASH_GRACE);
-            let action = SafeguardAction::Trash { grace };
-            match self.safeguard(now, principal, &agent_id, &[volume], action) {
+            match self.safeguard(now, service.principal.as_ref(), &agent_id, &[volume], TRASH) {
                 Ok((_, trashed)) => effects.extend(trashed),
                 Err(rejection) => {
                     let text = Code::NotTrashed(name.to_owned(), Box::new(rejection));

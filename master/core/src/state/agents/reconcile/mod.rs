@@ -220,6 +220,7 @@ fn classify(known: &Agent, registration: &Registration, found: Reregistration) -
     let has_same_info = found.agent.info == known.info
         && found.agent.boot_counter == known.boot_counter
         && found.agent.unavailable == known.unavailable
+        && found.agent.ownership.reports == known.ownership.reports
         && found.agent.presence == known.presence
         && (found.agent.adopted.is_none() || found.agent.adopted == known.adopted);
     let is_in_sync = known.status == AgentStatus::Registered && found.agent.status == known.status;
@@ -284,13 +285,14 @@ fn compare_known(
             AgentStatus::Registered | AgentStatus::Regressed(_) => AgentStatus::diverged(),
         }
     };
-    let change = id_change(known, registration);
+    let id_change = id_change(known, registration);
     if *agent.info != registration.info {
         agent.info = Arc::new(registration.info.clone());
     }
     agent.boot_counter = registration.boot_counter;
     agent.presence = Presence::Present;
     agent.unavailable = registration.unavailable.clone();
+    state.store_reports(&mut agent, registration);
     // Raise an alarm only when the status changes, not on every reconnect.
     let is_changed = agent.status != known.status && !found.is_empty();
     let alarm = if is_ahead && !is_diverged && !state.is_from_earlier_incarnation(registration) {
@@ -301,14 +303,7 @@ fn compare_known(
     };
     let old_id = known.id.clone();
     let process_diff = ProcessDiff::new(state, known, registration);
-    Ok(Reregistration {
-        agent: Box::new(agent),
-        old_id,
-        id_change: change,
-        settled,
-        alarm,
-        process_diff,
-    })
+    Ok(Reregistration { agent: Box::new(agent), old_id, id_change, settled, alarm, process_diff })
 }
 
 /// Returns the status of an agent that is behind its confirmed orders. The previous status is kept

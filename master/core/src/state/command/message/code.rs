@@ -88,6 +88,7 @@ pub enum Code {
     RoleChanged(Role, Role),
     VolumeRemoved(String),
     VolumeShrinks(String, Scalar, Scalar),
+    VolumePathChanged(String, String, String),
     Redefined(Arc<Definition>, Arc<Definition>),
     Scaled(u32, u32),
     PrincipalChanged(Option<Principal>, Option<Principal>),
@@ -155,4 +156,5 @@ pub enum Code {
     AgentAwaited,
     AgentUnreconciled,
     CopyUnchosen(Role, VolumeId),
+    CopyIncomplete(Role, VolumeId),
 }

@@ -50,6 +50,10 @@ pub(super) fn sentence(code: &Code) -> String {
         }
         TooManySecrets(count, max) => format!("it uses {count} secrets; the limit is {max}"),
         SecretRollsOut(service, revision) => format!("{service} is updated to revision {revision}"),
+        VolumePathChanged(volume, old, new) => format!(
+            "warning: volume '{volume}' moves from '{old}' to '{new}'; its data moves with it, so \
+             the command must use the new path"
+        ),
         Restored => "the masters were restored from an older state".into(),
         ChangedSinceBackup(agent) => {
             format!("the masters were restored, and {agent} has changed since")
@@ -68,6 +72,7 @@ pub(super) fn sentence(code: &Code) -> String {
         CopyUnchosen(role, id) => {
             format!("choose the current copy of {role}/{id} with `holdfast restore keep`")
         }
+        CopyIncomplete(role, id) => format!("a move left its copy of {role}/{id} incomplete"),
         _ => frozen::sentence(code, Message::to_string).unwrap_or_default(),
     }
 }

@@ -70,11 +70,7 @@ impl OperationRecord {
     /// Returns the order to send to the agent.
     #[must_use]
     pub fn order(&self) -> Order {
-        Order {
-            seq: self.seq,
-            operation_id: self.operation_id.clone(),
-            operation: self.operation.clone(),
-        }
+        Order::new(self.seq, self.operation_id.clone(), self.operation.clone())
     }
     /// Returns whether this is a launch. Launches are orders too, but are not listed as operations.
     #[must_use]

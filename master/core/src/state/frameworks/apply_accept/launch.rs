@@ -120,6 +120,7 @@ impl AcceptApplier<'_> {
         self.shared.add_all(&needed.filter(|resource| resource.shared));
         let order_id = self.next_order_id();
         let record = self.issue_order(&order_id, None, operation)?;
+        self.state.note_launch(Arc::make_mut(&mut self.agent), &record);
         self.record_launch(launch, record.seq);
         Ok(())
     }
@@ -129,12 +130,29 @@ impl AcceptApplier<'_> {
         if let Err(overloaded) = self.agent.check_pending_limit() {
             return Some(overloaded.to_string());
         }
+        if let Some(reason) = self.unusable_volume(launch) {
+            return Some(reason);
+        }
         if self.agent.stopping.is_empty() {
             return None;
         }
         // The agent's reports for two processes with the same id would be ambiguous.
         let process = launched_processes(launch).find(|process| self.agent.is_stopping(process))?;
         Some(format!("{process} is still stopping on this agent; launch again when it has ended"))
+    }
+
+    /// Describes a volume of a launch that has ceased to be current since it was offered.
+    fn unusable_volume(&self, launch: &Launch) -> Option<String> {
+        if self.state.level < level::COPY_STATES {
+            return None;
+        }
+        let executor = launch.executor.iter().flat_map(|it| it.resources.iter());
+        let mut all = launch.tasks.iter().flat_map(|it| it.resources.iter()).chain(executor);
+        all.find_map(|resource| {
+            let id = resource.volume_id()?;
+            let obstacle = self.state.copy_state(&self.agent, resource).start_obstacle()?;
+            Some(format!("volume {id} {obstacle}"))
+        })
     }
 
     /// Checks task ids, the executor, and that the remaining offers cover the launch.

@@ -1,11 +1,13 @@
 //! The holds on one agent after a restore of the masters. `state/restore/` sets and lifts them.
 
+use agent_protocol::copy::Flaw;
 use resources::containers::persistent::PersistentMap;
+use resources::resource::Resource;
 use resources::set::Resources;
 use serde::{Deserialize, Serialize};
 
 use crate::state::agents::Agent;
-use crate::state::reservations::safeguards::VolumeName;
+use crate::state::reservations::safeguards::{VolumeName, volume_name};
 
 /// How far the masters have caught up with an agent since they were restored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +31,31 @@ pub(crate) struct AgentHold {
     pub(crate) holds_deletions: bool,
 }
 
+/// Why restored masters take none of a volume's copies for the current one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Doubt {
+    /// An agent that may have a newer copy has not reported its volumes.
+    Unreported,
+    /// No copy descends from all others, or one was used after it had been replaced.
+    Diverged,
+    /// The stamp of a copy proves nothing.
+    Flawed(Flaw),
+    /// The newest copy is incomplete or unavailable.
+    Unusable,
+    /// The records say that every copy was given up.
+    Leftover,
+    /// The stamps show the current copy, but the others cannot go to the trash yet.
+    Deferred,
+}
+
+/// The result of comparing a copy with its rivals.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Ruling {
+    InDoubt(Doubt),
+    /// The stamps have decided, and an operator may still confirm or overrule that.
+    Settled,
+}
+
 /// The holds on an agent and its volumes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Holds {
@@ -37,6 +64,8 @@ pub(crate) struct Holds {
     pub(crate) changed: PersistentMap<VolumeName, ()>,
     /// Volumes that may be outdated, on which no task may start.
     pub(crate) withheld: PersistentMap<VolumeName, ()>,
+    /// Empty below `level::COPY_STATES`, and so the rules that read it need no gate.
+    pub(crate) rulings: PersistentMap<VolumeName, Ruling>,
 }
 
 impl Agent {
@@ -65,6 +94,20 @@ impl Agent {
     /// Returns whether a restore holds back anything on the agent.
     pub(crate) fn has_holds(&self) -> bool {
         self.ownership.holds != Holds::default()
+    }
+
+    /// Returns why a copy may be outdated. Those of a skipped agent count as recorded until it
+    /// returns, so that their instances can be recovered.
+    pub(crate) fn doubt(&self, volume: &Resource) -> Option<Doubt> {
+        let Holds { agent, withheld, rulings, .. } = &self.ownership.holds;
+        if withheld.is_empty() || agent.is_skipped {
+            return None;
+        }
+        let name = volume_name(volume).filter(|name| withheld.contains_key(name))?;
+        Some(match rulings.get(&name) {
+            Some(Ruling::InDoubt(doubt)) => *doubt,
+            Some(Ruling::Settled) | None => Doubt::Unreported,
+        })
     }
 
     /// Returns the volumes of which another agent may have a newer copy.

@@ -16,6 +16,7 @@ mod reclaim;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use agent_protocol::copy::CopyReport;
 use agent_protocol::transfer::MoveId;
 use resources::containers::persistent::PersistentMap;
 use resources::operation::Operation;
@@ -43,6 +44,8 @@ pub(crate) struct Ownership {
     pub(crate) claims: PersistentMap<PurgeId, Claim>,
     pub(crate) locks: PersistentMap<MoveId, Lock>,
     pub(crate) holds: Holds,
+    /// The stamps of the volumes, while a restore of the masters needs them.
+    pub(crate) reports: PersistentMap<VolumeName, CopyReport>,
     /// Protected and trashed volumes. Snapshots store them in the agent's own row.
     pub(crate) safeguards: PersistentMap<VolumeName, Safeguard>,
 }
@@ -121,6 +124,7 @@ impl Agent {
     ) {
         self.update_claims(order);
         self.update_locks(order);
+        self.drop_reports(order);
         let owner = context.framework.map(|(id, _)| id);
         match order {
             Operation::Reserve { resources, source } => {

@@ -99,9 +99,7 @@ impl Agent {
         if let Some(safeguard) = self.safeguard(resource) {
             return Some(SkipReason::Guarded(safeguard.kind()));
         }
-        let name = volume_name(resource)?;
-        let mut unavailable = self.unavailable.iter().filter_map(volume_name);
-        unavailable.any(|other| other == name).then_some(SkipReason::Unavailable)
+        (!self.is_available(&volume_name(resource)?)).then_some(SkipReason::Unavailable)
     }
 
     /// Returns the purges running on this agent, each with the resources that it has yet to remove.
