@@ -36,6 +36,8 @@ pub(crate) struct Error {
     pub(crate) status: StatusCode,
     pub(crate) message: String,
     pub(crate) details: Vec<String>,
+    /// The API's error, if it sent one as JSON.
+    pub(crate) body: Option<Box<ErrorBody>>,
     /// The form field that is wrong, or empty.
     pub(crate) field: &'static str,
     /// The `WWW-Authenticate` header of a master's 401.
@@ -45,7 +47,7 @@ pub(crate) struct Error {
 impl Error {
     pub(crate) fn new(status: StatusCode, message: impl ToString) -> Self {
         let message = message.to_string();
-        Self { status, message, details: Vec::new(), field: "", challenge: None }
+        Self { status, message, details: Vec::new(), body: None, field: "", challenge: None }
     }
 
     pub(crate) fn invalid(message: impl ToString) -> Self {
@@ -62,12 +64,14 @@ impl Error {
     }
 
     pub(crate) fn of_body(status: StatusCode, body: ErrorBody) -> Self {
+        let original = Some(Box::new(body.clone()));
         let lists =
             [("Wanted", body.wanted), ("Available", body.available), ("Held by", body.blocked_by)];
         let lines = lists.into_iter().filter_map(|(label, items)| {
             Some(format!("{label}: {}", items.filter(|it| !it.is_empty())?.join(", ")))
         });
-        Self { details: lines.chain([body.hint]).collect(), ..Self::new(status, body.message) }
+        let details = lines.chain([body.hint]).collect();
+        Self { details, body: original, ..Self::new(status, body.message) }
     }
 
     fn of_response(response: &Response) -> Self {

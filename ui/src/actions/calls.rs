@@ -182,7 +182,7 @@ async fn agent_id(cx: &Context, name: &str) -> Result<String, Error> {
     Err(Error::invalid(format!("No agent matches '{name}'.")))
 }
 
-async fn volume(cx: &Context, form: &Params) -> Result<Volume, Error> {
+pub(super) async fn volume(cx: &Context, form: &Params) -> Result<Volume, Error> {
     let key = [("id", form.get("id")), ("agent_id", form.get("agent")), ("role", form.get("role"))];
     cx.volume(&key).await
 }

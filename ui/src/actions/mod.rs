@@ -12,6 +12,10 @@ mod edit;
 
 use axum::response::{IntoResponse as _, Redirect};
 use http::StatusCode;
+use resources::format::parse::resources_text;
+use resources::operation::rules::is_file_name;
+use resources::types::id::VolumeId;
+use resources::types::role::Role;
 use schema::*;
 use serde_json::{Value, json};
 
@@ -137,7 +141,12 @@ async fn preview(cx: &Context, action: Action, params: &mut Params) -> Result<()
     // A refused form keeps the values as they were typed.
     let mut normalized = params.clone();
     let mut body = Box::pin(calls::body(cx, action, &mut normalized)).await?;
-    let refused = |error| locate(cx, action, &body, error);
+    let is_taken = action == Action::Create && calls::volume(cx, &normalized).await.is_ok();
+    let refused = |mut error: Error| {
+        error.field = locate(action, &normalized, is_taken, &error).unwrap_or_default();
+        cx.translate(error.details.iter_mut().chain([&mut error.message]));
+        error
+    };
     let request = match action {
         // A cancellation only needs the drain to exist.
         Action::CancelDrain => routes::get_drain(params.get("agent")).into(),
@@ -164,32 +173,30 @@ async fn preview(cx: &Context, action: Action, params: &mut Params) -> Result<()
     Ok(())
 }
 
-/// Assigns the API's refusal to the input that it names. Other refusals appear below all inputs.
-fn locate(cx: &Context, action: Action, body: &Value, mut error: Error) -> Error {
-    let message = error.message.to_lowercase();
-    let index = message.split_once("resources[").and_then(|it| it.1.split(']').next());
-    let reserved = decode(&body["reserve_resources"]).map(|it: ResourceList| it.resources);
-    let resource = match index.and_then(|index| index.parse::<usize>().ok()) {
-        Some(index) => Some(reserved.iter().flatten().nth(index).map_or("disk", |it| &it.name)),
-        None => error
-            .details
-            .iter()
-            .find_map(|it| it.strip_prefix("Wanted: ")?.split([':', '(']).next()),
-    };
-    error.field = match (action, resource) {
-        _ if !matches!(error.status.as_u16(), 400 | 409) => "",
-        (Action::Resize | Action::Scale | Action::Unreserve, _) => action.spec().fields[0].name,
-        _ if message.contains("invalid role") || message.contains("cannot be reserved") => "role",
-        _ if message.contains("persistence id") => "id",
-        _ if message.contains("container path") => "path",
-        (Action::Create, Some("disk")) => "size",
-        (_, Some(name)) if !message.contains("label") => {
-            ["cpus", "mem", "disk"].into_iter().find(|it| *it == name).unwrap_or_default()
+/// Finds the input that caused the API's refusal. Other refusals appear below all inputs.
+fn locate(action: Action, form: &Params, is_taken: bool, error: &Error) -> Option<&'static str> {
+    // The entries of `wanted` are resources in Mesos' notation, which begins with the name.
+    let wanted = error.body.iter().flat_map(|it| it.wanted.iter().flatten());
+    let lacks =
+        |name: &str| wanted.clone().any(|it| it.split([':', '(', '[']).next() == Some(name));
+    let is_invalid = |name: &str| match (name, form.get(name)) {
+        ("role", role) => !Role::parse(role).is_ok_and(|it| it != Role::star()),
+        ("id", id) => is_taken || VolumeId::parse(id).is_err(),
+        ("path", path) => !is_file_name(path),
+        ("cpus" | "mem" | "disk", "" | "0") => false,
+        ("cpus" | "mem" | "disk" | "size", amount) => {
+            !resources_text(&format!("x:{amount}"), &Role::star()).is_ok_and(|it| !it.is_empty())
         }
-        _ => "",
+        _ => false,
     };
-    cx.translate(error.details.iter_mut().chain([&mut error.message]));
-    error
+    let mut names = action.spec().fields.iter().map(|field| field.name);
+    match (action, error.status.as_u16()) {
+        (Action::Resize | Action::Scale | Action::Unreserve, 400 | 409) => names.next(),
+        (Action::Create, 409) => lacks("disk").then_some("size"),
+        (Action::Reserve, 409) => names.find(|name| lacks(name)),
+        (Action::Create | Action::Reserve, 400) => names.find(|name| is_invalid(name)),
+        _ => None,
+    }
 }
 
 fn confirmation(action: Action, params: &Params) -> Form {
@@ -285,4 +292,34 @@ pub(crate) async fn outcome(cx: &Context) -> Option<Notice> {
         _ => Notice::new("bad", "The operation failed on the agent").line(operation.message.text()),
     };
     Some(notice.link("View operation", url::page(&["operations", &operation.operation_id])))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_input_at_fault_does_not_depend_on_the_message() {
+        for (action, status, change, wanted, expected) in [
+            (Action::Reserve, 400, ("role", "a b"), "", Some("role")),
+            (Action::Reserve, 400, ("role", "*"), "", Some("role")),
+            (Action::Reserve, 400, ("mem", "-1"), "", Some("mem")),
+            (Action::Reserve, 400, ("labels", "="), "", None),
+            (Action::Reserve, 409, ("mem", "9"), "mem:9", Some("mem")),
+            (Action::Reserve, 403, ("role", "*"), "", None),
+            (Action::Create, 400, ("id", "a/b"), "", Some("id")),
+            (Action::Create, 400, ("id", "taken"), "", Some("id")),
+            (Action::Create, 400, ("path", "a/b"), "", Some("path")),
+            (Action::Create, 400, ("size", "0"), "", Some("size")),
+            (Action::Create, 409, ("size", "9"), "disk[PATH:/p]:9", Some("size")),
+        ] {
+            let pairs = [("role", "ads"), ("id", "v"), ("path", "data"), ("size", "1"), change];
+            let form = Params(pairs.iter().map(|it| (it.0.into(), it.1.into())).collect());
+            let body =
+                json!({"code": "", "message": "invalid role", "hint": "", "wanted": [wanted]});
+            let error =
+                Error::of_body(StatusCode::from_u16(status).unwrap(), decode(&body).unwrap());
+            assert_eq!(locate(action, &form, change.1 == "taken", &error), expected, "{change:?}");
+        }
+    }
 }

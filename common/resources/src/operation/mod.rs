@@ -7,7 +7,7 @@
 
 pub mod conflict;
 pub mod conversion;
-pub(crate) mod rules;
+pub mod rules;
 pub mod validate;
 
 use serde::{Deserialize, Serialize};

@@ -226,10 +226,19 @@ fn check_create(volumes: &[Resource], caller: Caller<'_>) -> Result<(), InvalidO
 pub(crate) fn check_container_path(volume: &Resource) -> Result<(), InvalidOperation> {
     let mount = volume.disk.as_ref().and_then(|disk| disk.volume.as_ref());
     let path = mount.map(|mount| mount.container_path.as_str()).unwrap_or_default();
-    let is_name = !matches!(path, "" | "." | "..")
+    if is_file_name(path) {
+        Ok(())
+    } else {
+        Err(InvalidOperation::ContainerPath { path: path.to_owned() })
+    }
+}
+
+/// Returns whether a text can be the container path of a new volume.
+#[must_use]
+pub fn is_file_name(path: &str) -> bool {
+    !matches!(path, "" | "." | "..")
         && path.len() <= ID_BYTES_MAX
-        && !path.contains(|c: char| c == '/' || c.is_control());
-    if is_name { Ok(()) } else { Err(InvalidOperation::ContainerPath { path: path.to_owned() }) }
+        && !path.contains(|c: char| c == '/' || c.is_control())
 }
 
 fn check_destroy(volumes: &[Resource], caller: Caller<'_>) -> Result<(), InvalidOperation> {
