@@ -1,8 +1,8 @@
 //! Collects the faults that only the leader can see, for `/api/v1/diagnostics` and the metrics.
-//! Thresholds and advice are left to `holdfast doctor` and the alert rules.
+//! Thresholds are left to `holdfast doctor` and the alert rules.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use resources::operation::Operation;
@@ -14,13 +14,13 @@ use schema::{
 
 use crate::auth::{Action, Authorizer, Viewer};
 use crate::leader::View;
-use crate::services::strays::stray_reservations;
-use crate::state::State;
 use crate::state::operations::OperationState;
+use crate::state::reservations::copies::CopyState;
 use crate::state::reservations::safeguards::volume_name;
 use crate::state::services::definition::Definition;
 use crate::state::services::holdings::{Owner, Part, owner};
 use crate::state::services::{Lifecycle, Service};
+use crate::state::{Agent, State};
 
 /// Maximum number of entries of one kind.
 const ENTRIES_MAX: usize = 100;
@@ -88,6 +88,16 @@ pub(crate) fn collect(view: &View, acls: &Authorizer, viewer: Option<&Viewer<'_>
     found.unauthorized_services.truncate(ENTRIES_MAX);
     found.crashing_instances.truncate(ENTRIES_MAX);
     found
+}
+
+/// Returns the unavailable volumes of an agent, except those that were given up.
+pub(crate) fn lost_volumes<'a>(
+    state: &'a State,
+    agent: &'a Agent,
+) -> impl Iterator<Item = &'a Resource> {
+    let names = agent.unavailable.iter().filter_map(volume_name);
+    let volumes = names.filter_map(|(role, id)| agent.total.find_volume(&role, &id));
+    volumes.filter(|volume| state.recorded_state(agent, volume) == CopyState::Lost)
 }
 
 /// Returns the instances that are backed up or have volumes from before a recovery, by name.

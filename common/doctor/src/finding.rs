@@ -1,5 +1,6 @@
 //! The results of the checks. Their serialized form is the output of `holdfast doctor -o json`.
 
+use schema::Steps;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -75,6 +76,12 @@ pub enum Kind {
     BackupJobBlocked,
     /// An agent has volumes of an instance from before its recovery.
     VolumeSuperseded,
+    /// Restored masters cannot tell which copy of a volume is current.
+    VolumeInDoubt,
+    /// An instance runs, but would stay down after a crash.
+    InstanceAtRisk,
+    /// A repository may have backups that the masters do not list.
+    BackupsUnscanned,
 }
 
 /// The part of the cluster that a finding is about.
@@ -106,8 +113,8 @@ pub struct Finding {
     pub subject: Subject,
     /// The observation.
     pub message: String,
-    /// The next step. If a step loses data, the text says so.
-    pub advice: String,
+    /// The ways to end it.
+    pub steps: Steps,
 }
 
 impl Finding {
@@ -116,17 +123,17 @@ impl Finding {
         kind: Kind,
         subject: Subject,
         message: String,
-        advice: impl Into<String>,
+        steps: impl Into<Steps>,
     ) -> Self {
-        Self { severity, kind, subject, message, advice: advice.into() }
+        Self { severity, kind, subject, message, steps: steps.into() }
     }
 
     /// Returns the JSON form. Scripts rely on `weight` having only two values.
     #[must_use]
     pub fn json(&self) -> Value {
-        let Self { severity, kind, subject, message, advice } = self;
+        let Self { severity, kind, subject, message, steps } = self;
         let weight = if *severity == Severity::Problem { "wrong" } else { "note" };
-        json!({"weight": weight, "what": message, "advice": advice,
+        json!({"weight": weight, "what": message, "advice": steps.to_string(), "steps": steps,
             "severity": severity, "kind": kind, "subject": subject})
     }
 }

@@ -2,6 +2,8 @@
 //! queries the masters, completes the [`Survey`] through its own [`Source`], and passes it to
 //! [`examine`]. A read that fails becomes a finding, so missing data never looks healthy.
 //!
+//! Steps that decide about data come from the leader, which can try their commands.
+//!
 //! - `finding.rs`: the results
 //! - `survey.rs`: the input, and the reads that gather it
 //! - `checks/`: pure functions from the input to findings

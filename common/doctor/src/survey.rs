@@ -7,8 +7,9 @@ use futures::future::join_all;
 use schema::mesos::Raw;
 use schema::routes::{self, Endpoint};
 use schema::{
-    AgentPresence, AgentRow, BackupHealth, BackupJob, Certificate, Diagnostics, DrainStatus,
-    Fitness, Found, Leader, Member, MoveStatus, Row, SecretKeys, Server, ServiceStatus, VolumeRow,
+    AgentPresence, AgentRow, BackupHealth, BackupJob, Certificate, Diagnostics, DiagnosticsReport,
+    DrainStatus, Fitness, Found, InstanceCause, Leader, Member, MoveStatus, Remedy, RemedyTopic,
+    Row, SecretKeys, Server, ServiceStatus, Steps, VolumeRow,
 };
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -97,6 +98,9 @@ pub struct Survey {
     /// Each master's view of the fitness of all, by its id.
     pub(crate) fitness: BTreeMap<u64, Fitness>,
     pub(crate) diagnostics: Diagnostics,
+    /// `None` if the leader's release has neither these nor `causes`.
+    pub(crate) remedies: Option<Vec<Remedy>>,
+    pub(crate) causes: BTreeMap<String, InstanceCause>,
     /// `None` if they could not be read.
     pub(crate) services: Option<Vec<ServiceStatus>>,
     pub(crate) moves: Vec<MoveStatus>,
@@ -111,6 +115,15 @@ impl Survey {
     /// The answers of the masters that gave one.
     pub(crate) fn servers(&self) -> impl Iterator<Item = &Server> {
         self.masters.iter().filter_map(|master| master.response.as_deref().ok())
+    }
+
+    pub(crate) fn remedies(&self, topic: RemedyTopic) -> impl Iterator<Item = &Remedy> {
+        self.remedies.iter().flatten().filter(move |it| it.topic == topic)
+    }
+
+    /// Returns the leader's steps for some subjects, if it has any.
+    pub(crate) fn steps(&self, topic: RemedyTopic, subjects: &[&str]) -> Option<Steps> {
+        merged(self.remedies(topic).filter(|it| subjects.contains(&it.subject.as_str())))
     }
 
     /// Returns the leader reported with the highest term.
@@ -167,7 +180,7 @@ impl Survey {
         let (agents, volumes, diagnostics, services, moves, drains) = futures::join!(
             agents(source),
             search(source, &[("sort", "-used_percent"), ("limit", "100")]),
-            get(source, None, routes::get_diagnostics()),
+            get(source, None, routes::get_diagnostics().returning::<DiagnosticsReport>()),
             get(source, None, routes::list_services()),
             get(source, None, routes::list_moves()),
             get(source, None, routes::list_drains()),
@@ -179,7 +192,9 @@ impl Survey {
         let volumes = self.take(Subject::Volumes, "the usage of volumes", volumes);
         self.volumes = volumes.map(|page| page.items).unwrap_or_default();
         let what = "the agents' disks and certificates, resizes and the permissions of services";
-        self.diagnostics = self.take(Subject::Agents, what, diagnostics).unwrap_or_default();
+        let report = self.take(Subject::Agents, what, diagnostics).unwrap_or_default();
+        (self.diagnostics, self.remedies, self.causes) =
+            (report.basic, report.remedies, report.causes);
         let services = or_none(services.map(|list| list.services));
         self.services = self.take(Subject::Services, "the services", services);
         self.moves = self.take(Subject::Volumes, "the moves", or_none(moves)).unwrap_or_default();
@@ -190,7 +205,8 @@ impl Survey {
             let query = [("healthy", "false"), ("connected", "false"), ("limit", "1000")];
             self.absent_agents = search(source, &query).await.map_or(Vec::new(), |it| it.items);
         }
-        if self.agents.iter().any(|agent| agent.unavailable_volumes > 0) {
+        if self.remedies.is_none() && self.agents.iter().any(|agent| agent.unavailable_volumes > 0)
+        {
             // This only adds names to the agents' finding, so a failure hides nothing.
             let found = search(source, &[("state", "unavailable")]).await;
             self.unavailable_volumes = found.map(|page| page.items).unwrap_or_default();
@@ -212,6 +228,17 @@ impl Survey {
     fn take<T>(&mut self, subject: Subject, what: &str, read: Result<T, ReadError>) -> Option<T> {
         read.map_err(|error| self.gaps.push((subject, what.to_owned(), error))).ok()
     }
+}
+
+/// Joins the steps of several remedies, without repeating any.
+pub(crate) fn merged<'a>(remedies: impl Iterator<Item = &'a Remedy>) -> Option<Steps> {
+    let mut steps = Vec::new();
+    for step in remedies.flat_map(|it| it.steps.iter()) {
+        if !steps.contains(step) {
+            steps.push(step.clone());
+        }
+    }
+    (!steps.is_empty()).then(|| steps.into())
 }
 
 /// A leader that lacks the route for a kind of object has no such objects.

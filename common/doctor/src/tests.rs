@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::executor::block_on;
+use schema::{Action, Remedy, RemedyTopic};
 use serde_json::{Value, json};
 
 use crate::Severity::{Problem, Warning};
@@ -94,7 +95,7 @@ fn check(change: Change, severity: Severity, kind: Kind, text: &str) {
     let all = findings(&[change]);
     let [found] = all.as_slice() else { panic!("{all:#?}") };
     assert_eq!((found.severity, found.kind), (severity, kind), "{found:#?}");
-    assert!(found.message.contains(text) || found.advice.contains(text), "{found:#?}");
+    assert!(found.message.contains(text) || found.steps.to_string().contains(text), "{found:#?}");
 }
 
 #[test]
@@ -106,7 +107,17 @@ fn fitness() {
     };
     check(master("peer_path"), Problem, Kind::FailoverPath, "master 1 is unfit to lead: why");
     check(master("path_from_agent"), Problem, Kind::FailoverPath, "restart no master");
-    check(master("secrets_key"), Problem, Kind::SecretsKey, "from a master that is fit");
+    check(master("secrets_key"), Problem, Kind::SecretsKey, "a saved copy");
+    let pair = |first: Value, second: Value| {
+        let result =
+            |id: u64, faults: Value| json!({"id": id, "state": "unknown", "faults": faults});
+        ("fitness", json!({"masters": [result(1, first), result(2, second)], "agent_faults": []}))
+    };
+    check(pair(json!([]), faults("secrets_key")), Problem, Kind::SecretsKey, "that has the key");
+    let untested = || faults("agents_untested");
+    check(pair(untested(), untested()), Warning, Kind::Unchecked, "any follower");
+    check(pair(untested(), json!([])), Severity::Note, Kind::Unchecked, "whether master 1");
+    check(master("agents_untested"), Severity::Note, Kind::Unchecked, "do not hang");
     check(master("disk_full"), Problem, Kind::Master, "free space");
     check(master("pending"), Severity::Note, Kind::Unchecked, "unknown whether master 1");
     check(master("no_report"), Warning, Kind::Unchecked, "unknown whether master 1");
@@ -141,7 +152,12 @@ fn backups() {
     check(health(json!({"unverifiable": [3, 5]})), Problem, Kind::BackupDamaged, "3, 5");
     check(health(json!({"prune_error": "locked"})), Warning, Kind::BackupPruneFailed, "locked");
     let returned = health(json!({"returned_agents": ["c-S1"]}));
-    check(returned, Warning, Kind::VolumeSuperseded, "service recover db-0 --keep returned");
+    check(
+        returned,
+        Warning,
+        Kind::VolumeSuperseded,
+        "service recover db-0 --keep` (gives up data)",
+    );
     let job = json!({"job_id": 4, "kind": "restore", "state": "STOPPING", "service": "db",
         "role": "ads", "volumes": {}, "bytes": 0, "reason": "r", "blocked": true, "started_at": 0});
     check(("backup-jobs", json!([job])), Warning, Kind::BackupJobBlocked, "backup cancel 4");
@@ -203,12 +219,67 @@ fn many_findings_are_summarized() {
 }
 
 #[test]
-fn advice_that_loses_data_says_so() {
+fn only_earlier_masters_are_judged_by_their_words() {
     let waiting = json!({"state": "degraded", "reason": "use `holdfast service replace db-0`"});
-    check(service(&waiting, &json!({})), Problem, Kind::ServiceNotReady, "loses its data");
-    check(agents(1, &json!({"connected": false})), Problem, Kind::AgentAbsent, "loses the data");
-    let inconsistent = agents(1, &json!({"state": "inconsistent"}));
-    check(inconsistent, Problem, Kind::AgentInconsistent, "gives up its data");
+    let waiting = service(&waiting, &json!({}));
+    check(waiting.clone(), Problem, Kind::ServiceNotReady, "(gives up data)");
+    let current = diagnostics(&json!({"remedies": []}));
+    assert!(findings(&[waiting, current.clone()])[0].steps.iter().all(|it| !it.gives_up_data));
+    let instance = json!({"healthy": false, "reason": schema::InstanceStatus::RECONNECTING});
+    let down = service(&json!({"state": "deploying", "ready": 0}), &instance);
+    assert_eq!(findings(&[down, current])[0].kind, Kind::ServiceDown);
+}
+
+#[test]
+fn the_cause_decides_whether_a_service_is_down() {
+    for (cause, state, severity, kind, text) in [
+        ("restarting", "deploying", Warning, Kind::ServiceNotReady, "db is restarting"),
+        ("restarting", "updating", Warning, Kind::ServiceNotReady, "db is restarting"),
+        ("restarting", "halted", Problem, Kind::ServiceDown, "db is down"),
+        ("of_a_later_release", "deploying", Problem, Kind::ServiceDown, "db is down"),
+        ("agent_reconnecting", "deploying", Warning, Kind::Unchecked, "cannot be checked"),
+        ("cannot_restart", "ready", Warning, Kind::InstanceAtRisk, "deactivated: db-0"),
+    ] {
+        let all = findings(&[
+            service(&json!({"state": state, "ready": 0}), &json!({"healthy": state == "ready"})),
+            diagnostics(&json!({"remedies": [], "causes": {"db-0": cause}})),
+        ]);
+        let [found] = all.as_slice() else { panic!("{all:#?}") };
+        assert_eq!((found.severity, found.kind), (severity, kind), "{cause}");
+        assert!(found.message.contains(text), "{found:#?}");
+    }
+}
+
+#[test]
+fn safe_steps_come_first_whatever_the_leader_sends() {
+    let recover = Action::Recover { instance: "db-0".into() }.step("recover");
+    let start = Action::StartAgent { agent: "c-S0".into() }.step("start");
+    let later = with(json!(start), &json!({"action": {"type": "new", "x": 1}, "text": "new"}));
+    let remedy = json!({"topic": "instance", "subject": "db-0", "detail": "",
+        "steps": [recover, start, start, later]});
+    let down = service(&json!({"state": "degraded", "ready": 0}), &json!({"healthy": false}));
+    let found = findings(&[down, diagnostics(&json!({"remedies": [remedy]}))])[0].json();
+    let advice = "start; new; see each instance: holdfast service inspect db; \
+                  recover (gives up data): holdfast service recover db-0";
+    assert_eq!(found["advice"], advice);
+    let last = json!({"kind": "change", "action": {"type": "recover", "instance": "db-0"},
+        "text": "recover", "command": "holdfast service recover db-0",
+        "argv": ["service", "recover", "db-0", "--yes"], "gives_up_data": true});
+    assert_eq!(found["steps"][3], last);
+}
+
+#[test]
+fn findings_about_copies_give_the_evidence() {
+    for (topic, severity, kind) in [
+        (RemedyTopic::Doubt, Problem, Kind::VolumeInDoubt),
+        (RemedyTopic::Duplicate, Warning, Kind::VolumeAmbiguous),
+        (RemedyTopic::Scan, Warning, Kind::BackupsUnscanned),
+    ] {
+        let remedy = Remedy::new(topic, "db-0", Action::Wait.step("wait")).because("why".into());
+        let twice = Vec::from_iter((topic == RemedyTopic::Duplicate).then_some("db-0"));
+        let change = diagnostics(&json!({"remedies": [remedy], "ambiguous_instances": twice}));
+        check(change, severity, kind, "why");
+    }
 }
 
 #[test]

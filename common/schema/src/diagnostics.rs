@@ -1,7 +1,11 @@
 //! The facts that `holdfast doctor` needs and that no list has.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+
+use crate::advice::{Step, Steps};
 
 /// The certificate that a process presents.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -72,4 +76,90 @@ pub struct FailedResize {
     pub id: String,
     /// The agent's error.
     pub reason: String,
+}
+
+/// [`Diagnostics`] with the keys that were added after release 0.3.0.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct DiagnosticsReport {
+    /// The keys of all releases.
+    #[serde(flatten)]
+    pub basic: Diagnostics,
+    /// The steps against faults that concern data. Absent in earlier releases.
+    pub remedies: Option<Vec<Remedy>>,
+    /// The instances whose health is misleading, by their names. At most 1,000.
+    #[serde(default)]
+    pub causes: BTreeMap<String, InstanceCause>,
+}
+
+/// The steps against one fault. The leader has checked that the state accepts their commands.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct Remedy {
+    /// The kind of fault.
+    pub topic: RemedyTopic,
+    /// The id or name of what it affects.
+    pub subject: String,
+    /// The evidence, for people. It may be empty.
+    pub detail: String,
+    /// Alternatives, of which those that keep all data come first.
+    #[schema(value_type = Vec<Step>)]
+    pub steps: Steps,
+}
+
+impl Remedy {
+    /// Creates a remedy without a detail.
+    pub fn new(topic: RemedyTopic, subject: impl ToString, steps: impl Into<Steps>) -> Self {
+        Self { topic, subject: subject.to_string(), detail: String::new(), steps: steps.into() }
+    }
+
+    /// Adds the evidence.
+    #[must_use]
+    pub fn because(self, detail: String) -> Self {
+        Self { detail, ..self }
+    }
+}
+
+string_enum! {
+    /// The fault that a remedy is for.
+    RemedyTopic {
+        /// An instance cannot start, or could not restart.
+        Instance = "instance",
+        /// An agent is not connected.
+        AbsentAgent = "absent_agent",
+        /// An agent differs from the masters' state.
+        DifferingAgent = "differing_agent",
+        /// A volume, given as `AGENT/ROLE/ID`, is unavailable and was not given up.
+        LostVolume = "lost_volume",
+        /// An instance has volumes from before its recovery.
+        Superseded = "superseded",
+        /// An instance has two usable copies of a volume.
+        Duplicate = "duplicate",
+        /// The current copy of a volume, given as `ROLE/ID`, is in doubt.
+        Doubt = "doubt",
+        /// A restore of the masters is unfinished. The subject is empty.
+        Restore = "restore",
+        /// An instance's backup has failed or is overdue.
+        Backup = "backup",
+        /// A service's list of backups may be outdated.
+        Scan = "scan",
+        /// A move or a backup job waits.
+        Job = "job",
+        /// The drain of an agent waits.
+        Drain = "drain",
+        Other = "other",
+    } else Other
+}
+
+string_enum! {
+    /// A condition in which an instance's health is misleading. New versions add values.
+    InstanceCause {
+        /// Its agent has yet to find a new leader.
+        AgentReconnecting = "agent_reconnecting",
+        /// A requested restart or update is under way, and nothing has failed.
+        Restarting = "restarting",
+        /// It runs on a deactivated agent, and would stay down after a crash.
+        CannotRestart = "cannot_restart",
+        Other = "other",
+    } else Other
 }

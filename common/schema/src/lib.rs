@@ -2,6 +2,7 @@
 //! the OpenAPI document is derived from them, with their doc comments as its descriptions.
 //!
 //! - `outcome.rs`: errors and dry runs, which many routes share
+//! - `advice.rs`: the steps that end a fault
 //! - `servers/`, `agents/`, `inventory.rs`, `operations.rs`, `jobs/`, `services/`,
 //!   `security.rs`, `overview.rs`, `search.rs`, `diagnostics.rs`: one group of routes each
 //! - `mesos/`: the responses of Mesos' endpoints, as far as clients read them
@@ -32,6 +33,7 @@ macro_rules! views {
     )+};
 }
 
+mod advice;
 mod agents;
 mod calls;
 mod diagnostics;
@@ -50,6 +52,7 @@ mod services;
 
 use forms::resource;
 
+pub use crate::advice::*;
 pub use crate::agents::*;
 pub use crate::calls::*;
 pub use crate::diagnostics::*;

@@ -11,6 +11,7 @@
 //! - `search/`: search, sorting and paging
 //! - `services/`: the endpoints of services and drains
 //! - `moves.rs`: moves of volumes and of the instances of services
+//! - `diagnostics/`: faults and their remedies, for `holdfast doctor`
 //! - `join/`: join tokens, and the certificates of joined agents
 //! - `drills.rs`: the lease and the faults of a live drill
 //! - `grpc/`: agent sessions and the operator stream
@@ -27,6 +28,7 @@
 //! Above them, `server/` has the listener, connections and the choice of runtime.
 
 mod app;
+mod diagnostics;
 pub(crate) mod dns;
 mod drills;
 mod extension;
@@ -206,7 +208,7 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
             all.extend(join::issuer::describe(&app.config.identities).await);
             respond::json(request, &all)
         }
-        Route::GetDiagnostics => reader.state(&|it| overview::diagnostics(app, it, request)).await,
+        Route::GetDiagnostics => reader.state(&|it| diagnostics::read(app, it, request)).await,
         Route::ListElections => respond::json(request, &app.elections.list()),
         Route::GetFitness => servers::fitness(app, request).await,
         Route::ListServers => servers::list(app, request),

@@ -72,12 +72,9 @@ pub(crate) fn of_instances(
     view: &View,
     is_selected: impl Fn(&Service) -> bool,
 ) -> Vec<InstanceUsage> {
-    let services: Vec<&Service> = view.state.services().filter(|it| is_selected(it)).collect();
-    let (mut holdings, mut all) = (Holdings::default(), Vec::new());
-    if !services.is_empty() {
-        holdings.refresh(&view.state);
-    }
-    for service in services {
+    let mut all = Vec::new();
+    for service in view.state.services().filter(|it| is_selected(it)) {
+        let holdings = Holdings::of(&view.state, service.name());
         let tasks = view.state.live_tasks(service);
         for index in 0..service.desired() {
             all.push(measure(view, &holdings, (service, index), tasks.get(&index).copied()));

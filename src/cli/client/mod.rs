@@ -257,8 +257,17 @@ impl Client {
 
     /// Like `get_at`, but returns the raw body.
     pub(crate) async fn read_at(&self, address: &str, path: &str) -> Result<Vec<u8>, String> {
+        self.ask(address, path).await.and_then(Self::body)
+    }
+
+    /// Like `get_at`, but returns the response, whatever its status.
+    pub(crate) async fn ask(&self, address: &str, path: &str) -> Result<Response, String> {
         let response = self.api.transport().probe(address, &Request::get(path)).await;
-        let response = response.map_err(|error| error.to_string())?;
+        response.map_err(|error| error.to_string())
+    }
+
+    /// Returns the complete body of a successful response.
+    pub(crate) fn body(response: Response) -> Result<Vec<u8>, String> {
         if response.status != StatusCode::OK {
             return Err(error::of_response(&response));
         }

@@ -4,7 +4,8 @@
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use doctor::{Finding, Master, Severity, Survey};
-use schema::routes;
+use schema::mesos::Raw;
+use schema::{Server, routes};
 use serde_json::{Value, json};
 
 use crate::cli::client::Client;
@@ -67,12 +68,10 @@ fn report(cluster: &Survey, findings: &[Finding]) -> Value {
 /// Queries the configured masters, the members that they report, and the leader's lists.
 async fn gather(client: &mut Client) -> Result<Survey, Failure> {
     let mut cluster = Survey::default();
-    probe_all(client, &mut cluster, client.masters().to_vec()).await;
+    let refusal = probe_all(client, &mut cluster, client.masters().to_vec()).await;
     // A refusal must not be reported as an unreachable master.
-    let is_refusal = |reason: &&String| ["(401)", "(403)"].iter().any(|it| reason.contains(it));
-    let mut errors = cluster.masters.iter().filter_map(|master| master.response.as_ref().err());
-    if let Some(refusal) = errors.find(is_refusal) {
-        return Err(Failure::Refused(refusal.to_owned()));
+    if let Some(refusal) = refusal {
+        return Err(Failure::Refused(refusal));
     }
     let leader = cluster.leader().map(|leader| leader.advertise.clone());
     probe_all(client, &mut cluster, leader.into_iter().collect()).await;
@@ -90,8 +89,13 @@ async fn gather(client: &mut Client) -> Result<Survey, Failure> {
     Ok(cluster)
 }
 
-/// Queries those of `addresses` that have not been queried yet.
-async fn probe_all(client: &Client, cluster: &mut Survey, addresses: Vec<String>) {
+/// Queries those of `addresses` that have not been queried yet. Returns the first denial of access.
+async fn probe_all(
+    client: &Client,
+    cluster: &mut Survey,
+    addresses: Vec<String>,
+) -> Option<String> {
+    let mut refusal = None;
     for address in addresses {
         // A master may be configured under a name other than its advertised address.
         let is_known = |master: &Master| {
@@ -100,20 +104,26 @@ async fn probe_all(client: &Client, cluster: &mut Survey, addresses: Vec<String>
             advertises || master.address == address
         };
         if !cluster.masters.iter().any(is_known) {
-            let master = probe(client, address).await;
+            let (master, denial) = probe(client, address).await;
             cluster.masters.push(master);
+            refusal = refusal.or(denial);
         }
     }
+    refusal
 }
 
 /// Queries one master several times. The fastest round trip gives the best clock estimate.
-async fn probe(client: &Client, address: String) -> Master {
+async fn probe(client: &Client, address: String) -> (Master, Option<String>) {
     let mut round_trips = Vec::new();
     let mut response = Err(String::new());
-    let mut clock_ahead = None;
+    let (mut clock_ahead, mut is_denied) = (None, false);
     for _ in 0..ROUNDS {
         let (begin, begin_wall) = (Instant::now(), now());
-        response = client.probe(&address, routes::get_server()).await;
+        let answer = client.ask(&address, &routes::get_server().path).await;
+        is_denied = answer.as_ref().is_ok_and(|it| matches!(it.status.as_u16(), 401 | 403));
+        response = answer.and_then(Client::body).and_then(|body| {
+            serde_json::from_slice::<Raw<Server>>(&body).map_err(|error| error.to_string())
+        });
         let rtt = begin.elapsed();
         let Ok(server) = &response else { break };
         if round_trips.iter().all(|other| rtt < *other) {
@@ -123,12 +133,9 @@ async fn probe(client: &Client, address: String) -> Master {
         round_trips.push(rtt);
     }
     round_trips.sort_unstable();
-    Master {
-        address,
-        response,
-        round_trip: round_trips.get(round_trips.len() / 2).copied(),
-        clock_ahead,
-    }
+    let round_trip = round_trips.get(round_trips.len() / 2).copied();
+    let denial = response.as_ref().err().filter(|_| is_denied).cloned();
+    (Master { address, response, round_trip, clock_ahead }, denial)
 }
 
 /// This machine's clock, in Unix time.
@@ -176,16 +183,20 @@ fn json(master: &Master) -> Value {
     })
 }
 
-/// Formats a finding, with its advice below it.
+/// Formats a finding, with its steps below it.
 fn text(finding: &Finding) -> String {
     let begin = match finding.severity {
         Severity::Problem => "error: ",
         Severity::Warning => "warn:  ",
         Severity::Note => "note:  ",
     };
-    let (message, advice) =
-        (escape::line(human::translate(&finding.message)), escape::line(&finding.advice));
-    format!("{}{}", wrapped(begin, &message), wrapped("       ", &advice))
+    let mut text = wrapped(begin, &escape::line(human::translate(&finding.message)));
+    for step in finding.steps.iter() {
+        text += &wrapped("       - ", &escape::line(step.label()));
+        // A command stays on one line, so that it can be pasted.
+        text.extend(step.command.iter().map(|it| format!("           {}\n", escape::line(it))));
+    }
+    text
 }
 
 /// Wraps `text` after a prefix, with a hanging indent.
@@ -207,6 +218,45 @@ fn wrapped(begin: &str, text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Takes the variants from the source, so that a new one cannot be left out.
+    fn all_actions() -> Vec<schema::Action> {
+        let source = include_str!("../../../common/schema/src/advice.rs");
+        let body = source.split_once("pub enum Action {").unwrap().1.split_once("\n}").unwrap().0;
+        let names = regex::Regex::new(r"(?m)^    ([A-Z]\w+)").unwrap();
+        let boundary = regex::Regex::new("([a-z])([A-Z])").unwrap();
+        let mut all = Vec::new();
+        for name in names.captures_iter(body) {
+            let tag = boundary.replace_all(&name[1], "${1}_$2").to_lowercase();
+            for flag in [false, true] {
+                let fields = json!({"type": tag, "agent": "c-S0", "role": "ads/dev", "id": 7,
+                    "volume": "it's $x", "service": "db", "instance": "db-0",
+                    "task": "db-0.1", "force": flag, "accept": flag});
+                let action: schema::Action = serde_json::from_value(fields).unwrap();
+                assert_eq!(json!(action)["type"], tag);
+                all.push(action);
+            }
+        }
+        all
+    }
+
+    #[test]
+    fn every_advised_command_parses() {
+        let steps = all_actions().into_iter().map(|action| action.step(""));
+        let steps: Vec<_> = steps.filter(|step| step.command.is_some()).collect();
+        assert!(steps.len() > 40, "{steps:?}");
+        let mut parser = crate::cli::definition().no_binary_name(true);
+        for schema::Step { command, mut argv, .. } in steps {
+            parser.try_get_matches_from_mut(&argv).unwrap_or_else(|it| panic!("{argv:?}: {it}"));
+            // A shell must split the displayed line into the same arguments.
+            let script = format!("printf '%s\\n' {}", command.unwrap());
+            let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
+            argv.retain(|it| it != "--yes");
+            let words = String::from_utf8(output.stdout).unwrap();
+            assert_eq!(words.lines().skip(1).collect::<Vec<_>>(), argv);
+            parser.try_get_matches_from_mut(&argv).unwrap();
+        }
+    }
 
     #[test]
     fn lines_fit_a_terminal() {

@@ -5,7 +5,7 @@ use std::process::Output;
 
 use chaos::client::wait;
 use chaos::cluster::Member;
-use chaos::cluster::process::Signal;
+use chaos::cluster::process::{Signal, kill_all_in};
 use serde_json::{Value, json};
 use test_support::authority::{Authority, Validity};
 
@@ -67,6 +67,62 @@ async fn expect_finding(dev: &DevCluster, flags: &str, kind: &str, text: &str) {
     wait::until(kind, DEADLINE, probe).await.unwrap();
     let text = String::from_utf8(run(dev, &format!("{flags} doctor")).stdout).unwrap();
     assert!(!text.contains("all is well"), "{text}");
+}
+
+/// Waits until doctor advises exactly these changes, and runs the first as it is given.
+async fn follow(dev: &DevCluster, expected: &[&str]) {
+    let probe = async || {
+        let report: Value = serde_json::from_slice(&run(dev, "-o json doctor").stdout).unwrap();
+        let mut findings = report["findings"].as_array().unwrap().clone();
+        findings.retain(|it| it["subject"]["type"] != "masters" && it["kind"] != "agent_disk_full");
+        let steps = findings.iter().flat_map(|it| it["steps"].as_array().unwrap());
+        let mut changes: Vec<&Value> = steps.filter(|it| it["kind"] == "change").collect();
+        changes.dedup();
+        let types: Vec<_> = changes.iter().filter_map(|it| it["action"]["type"].as_str()).collect();
+        let is_expected = types == expected && findings.is_empty() == expected.is_empty();
+        let argv = changes.first().map(|it| it["argv"].clone());
+        is_expected.then_some(argv).ok_or_else(|| json!(findings).to_string())
+    };
+    if let Some(argv) = wait::until("the advice", DEADLINE, probe).await.unwrap() {
+        assert_success(&run(dev, &serde_json::from_value::<Vec<String>>(argv).unwrap().join(" ")));
+    }
+}
+
+#[tokio::test]
+async fn the_advised_commands_end_the_findings() {
+    let dev = DevCluster::start(1, 2);
+    let service = json!({"name": "db", "role": "ads", "command": "exec sleep 600",
+        "resources": {"cpus": 0.1}, "volumes": [{"name": "data", "size": "16MiB"}]});
+    dev.post("/api/v1/services", &[], &service).await.expect("apply", 200, "created");
+    let instance = async || {
+        follow(&dev, &[]).await;
+        let output = run(&dev, "-o json service inspect db").stdout;
+        let found = &serde_json::from_slice::<Value>(&output).unwrap()["instances"][0];
+        [&found["agent_id"], &found["volumes"][0]].map(|it| it.as_str().unwrap().to_owned())
+    };
+    let [agent, first] = instance().await;
+    assert_success(&run(&dev, &format!("agent deactivate {agent}")));
+    follow(&dev, &["reactivate_agent"]).await;
+
+    assert_success(&run(&dev, "service replace db-0 --wait"));
+    let restore = format!("volume restore {agent}/ads/{first}");
+    let is_restored =
+        async || run(&dev, &restore).status.success().then_some(()).ok_or(String::new());
+    wait::until("the old copy is back", DEADLINE, is_restored).await.unwrap();
+    expect_finding(&dev, "", "volume_ambiguous", &format!("{agent}/ads/{first} is outdated")).await;
+    follow(&dev, &["trash_volume"]).await;
+    assert_success(&run(&dev, &format!("volume destroy {agent}/ads/{first} --yes --wait")));
+
+    // The agent is removed only once its instance no longer needs it.
+    let [_, second] = instance().await;
+    let has_volume =
+        |it: &usize| dev.work_dir(*it).join("volumes/roles/ads").join(&second).exists();
+    let lost = (0..2).find(has_volume).unwrap();
+    dev.cluster.signal(Member::Agent(lost), Signal::KILL).unwrap();
+    kill_all_in(&dev.work_dir(lost).canonicalize().unwrap(), DEADLINE).await.unwrap();
+    follow(&dev, &["replace"]).await;
+    follow(&dev, &["mark_gone"]).await;
+    follow(&dev, &[]).await;
 }
 
 #[tokio::test]

@@ -92,5 +92,5 @@ pub(super) fn unlinked(finding: &Finding) -> Notice {
         Severity::Note => "info",
     };
     let notice = Notice::new(tone, &format::capitalize(&finding.message));
-    notice.line(format::capitalize(&finding.advice))
+    Notice { steps: finding.steps.clone(), ..notice }
 }

@@ -134,13 +134,14 @@ pub(crate) struct Notice {
     pub(crate) tone: &'static str,
     pub(crate) title: String,
     pub(crate) lines: Vec<String>,
+    pub(crate) steps: schema::Steps,
     pub(crate) links: Vec<Link>,
 }
 
 impl Notice {
     pub(crate) fn new(tone: &'static str, title: &str) -> Self {
         let title = format::shorten(title, MESSAGE_CHARS_MAX);
-        Self { tone, title, lines: Vec::new(), links: Vec::new() }
+        Self { tone, title, lines: Vec::new(), steps: schema::Steps::default(), links: Vec::new() }
     }
 
     pub(crate) fn line(mut self, text: impl AsRef<str>) -> Self {

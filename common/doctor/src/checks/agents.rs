@@ -2,66 +2,74 @@
 
 use std::collections::BTreeMap;
 
-use schema::{AgentRow, Diagnostics, DrainState, DrainStatus};
+use schema::{Action, AgentRow, Diagnostics, DrainState, DrainStatus, RemedyTopic, Steps};
 
-use super::{NAMED_MAX, fullness, listed, short, volumes};
+use super::{NAMED_MAX, fullness, listed, manual, short, volumes};
 use crate::finding::{Finding, Kind, Severity, Subject};
-use crate::survey::Survey;
+use crate::survey::{Survey, merged};
 
 pub(super) fn all(survey: &Survey) -> Vec<Finding> {
     let mut findings = states(survey);
     findings.extend(disks(&survey.diagnostics));
-    findings.extend(survey.drains.iter().filter_map(drain));
+    findings.extend(survey.drains.iter().filter_map(|it| drain(survey, it)));
     findings
+}
+
+fn problem(kind: Kind, message: String, steps: impl Into<Steps>) -> Finding {
+    Finding::new(Severity::Problem, kind, Subject::Agents, message, steps)
 }
 
 fn states(survey: &Survey) -> Vec<Finding> {
     let absent = survey.absent_agents.iter();
     let displaced: BTreeMap<_, _> =
-        absent.filter_map(|it| Some((&it.id, it.displaced_by.as_ref()?))).collect();
+        absent.filter_map(|it| Some((it.id.as_str(), it.displaced_by.as_ref()?))).collect();
     let pairs = displaced.iter().map(|(old, new)| format!("{} (now {})", short(old), short(new)));
     let named = |matches: fn(&AgentRow) -> bool| {
-        let matching =
-            survey.agents.iter().filter(|it| matches(it) && !displaced.contains_key(&it.id));
-        let ids: Vec<&str> = matching.map(|agent| short(&agent.id)).collect();
-        let names = listed(ids.iter().take(NAMED_MAX))?;
-        let more = ids.len().saturating_sub(NAMED_MAX);
-        Some(if more > 0 { format!("{names} and {more} more") } else { names })
+        let ids = survey.agents.iter().filter(|it| matches(it)).map(|it| it.id.as_str());
+        let mut ids: Vec<&str> = ids.filter(|id| !displaced.contains_key(id)).collect();
+        let more = ids.split_off(ids.len().min(NAMED_MAX)).len();
+        let names = listed(ids.iter().map(|id| short(id)))?;
+        Some((if more > 0 { format!("{names} and {more} more") } else { names }, ids))
     };
-    let problem = |kind, message, advice: &str| {
-        Finding::new(Severity::Problem, kind, Subject::Agents, message, advice)
+    // Without the leader's knowledge, only the step that cannot lose data is advised.
+    let each = |ids: &[&str], action: fn(String) -> Action, text: &str| -> Steps {
+        ids.iter()
+            .map(|id| action((*id).to_owned()).step(format!("{text} {}", short(id))))
+            .collect()
     };
+    let mount = |ids: &[&str]| each(ids, |agent| Action::MountDisk { agent }, "mount the disk of");
     let found = [
         listed(pairs).map(|names| {
             let message =
                 format!("agents whose host started with an empty work directory: {names}");
-            let advice = "its data disk may not be mounted: stop the agent there, mount the disk \
-                          of its --work-dir, and start it again; if that disk is lost, see \"An \
-                          empty work directory\" in docs/agents.md";
-            problem(Kind::AgentAbsent, message, advice)
+            let ids: Vec<&str> = displaced.keys().copied().take(NAMED_MAX).collect();
+            let steps = survey.steps(RemedyTopic::AbsentAgent, &ids);
+            problem(Kind::AgentAbsent, message, steps.unwrap_or_else(|| mount(&ids)))
         }),
-        named(|it| !it.connected && it.state != "unregistered").map(|names| {
-            let advice = "start them; to remove one permanently, which loses the data of all its \
-                          volumes: holdfast agent gone";
-            problem(Kind::AgentAbsent, format!("agents that are not connected: {names}"), advice)
+        named(|it| !it.connected && it.state != "unregistered").map(|(names, ids)| {
+            let start = || each(&ids, |agent| Action::StartAgent { agent }, "start agent");
+            let steps = survey.steps(RemedyTopic::AbsentAgent, &ids).unwrap_or_else(start);
+            problem(Kind::AgentAbsent, format!("agents that are not connected: {names}"), steps)
         }),
-        named(|it| it.state == "inconsistent").map(|names| {
+        named(|it| it.state == "inconsistent").map(|(names, ids)| {
             let message = format!("agents whose disks differ from the masters' state: {names}");
-            let advice = "inspect and resolve the differences: holdfast agent reconcile; \
-                          forgetting or recreating a missing volume gives up its data";
-            problem(Kind::AgentInconsistent, message, advice)
+            let see = || each(&ids, |agent| Action::InspectAgent { agent }, "see the choices for");
+            let steps = survey.steps(RemedyTopic::DifferingAgent, &ids).unwrap_or_else(see);
+            problem(Kind::AgentInconsistent, message, steps)
         }),
-        named(|it| it.unavailable_volumes > 0).map(|names| {
-            let which = listed(survey.unavailable_volumes.iter().map(volumes::name));
+        named(|it| it.unavailable_volumes > 0).map(|(names, ids)| {
+            let lost = || survey.remedies(RemedyTopic::LostVolume);
+            let which = lost().filter_map(|it| it.subject.split_once('/'));
+            let which = which.map(|(agent, volume)| format!("{}/{volume}", short(agent)));
+            let which = listed(which.chain(survey.unavailable_volumes.iter().map(volumes::name)));
             let which = which.map(|it| format!(" ({it})")).unwrap_or_default();
             let message = format!("agents that cannot use some of their volumes: {names}{which}");
-            let advice = "mount the missing disk or repair the damaged image; the agent's log has \
-                          the cause; see which volumes: holdfast agent inspect";
-            problem(Kind::VolumeUnavailable, message, advice)
+            let steps = merged(lost().take(NAMED_MAX)).unwrap_or_else(|| mount(&ids));
+            problem(Kind::VolumeUnavailable, message, steps)
         }),
         (survey.agents_omitted > 0).then(|| {
             let message = format!("{} further agents need attention", survey.agents_omitted);
-            problem(Kind::Unchecked, message, "see all: holdfast agent list")
+            problem(Kind::Unchecked, message, Action::ListAgents.step("see all"))
         }),
     ];
     found.into_iter().flatten().collect()
@@ -78,12 +86,12 @@ fn disks(found: &Diagnostics) -> Vec<Finding> {
             let message = format!("agents whose disks are {state}: {names}");
             let advice = "a full disk fails writes and new tasks: enlarge it, or look for large \
                           sandboxes and for volumes over their size";
-            Finding::new(severity, Kind::AgentDiskFull, Subject::Agents, message, advice)
+            Finding::new(severity, Kind::AgentDiskFull, Subject::Agents, message, manual(advice))
         }));
     }
     let unchecked = |what: String, advice: &str| {
         let message = format!("could not check {what}");
-        Finding::new(Severity::Warning, Kind::Unchecked, Subject::Agents, message, advice)
+        Finding::new(Severity::Warning, Kind::Unchecked, Subject::Agents, message, manual(advice))
     };
     let unmeasured = found.disks.iter().filter(|disk| disk.used_percent.is_none());
     let unmeasured = listed(unmeasured.map(|it| format!("{} {}", short(&it.agent_id), it.path)));
@@ -97,18 +105,24 @@ fn disks(found: &Diagnostics) -> Vec<Finding> {
     findings
 }
 
-fn drain(drain: &DrainStatus) -> Option<Finding> {
-    let (state, advice) = match drain.state {
+fn drain(survey: &Survey, drain: &DrainStatus) -> Option<Finding> {
+    let (state, steps) = match drain.state {
         DrainState::Moving | DrainState::Stopping if drain.blocked => {
-            ("is blocked", "keep the agent running; the drain continues once the cause is removed")
+            let text = "keep the agent running; the drain continues once the cause is removed";
+            let steps = survey.steps(RemedyTopic::Drain, &[&drain.agent_id]);
+            ("is blocked", steps.unwrap_or_else(|| manual(text).into()))
         }
         DrainState::Failed => {
-            ("has failed", "keep the agent running; remove the cause and drain it again")
+            let again = manual("keep the agent running, remove the cause and drain it again");
+            let dismiss = Action::CancelDrain { agent: drain.agent_id.clone() }.step("dismiss it");
+            // Earlier releases keep a failed drain.
+            let dismiss = survey.remedies.is_some().then_some(dismiss);
+            ("has failed", [again].into_iter().chain(dismiss).collect())
         }
         _ => return None,
     };
     let reason = drain.reason.as_ref().map(|it| format!(": {it}")).unwrap_or_default();
     let message = format!("the drain of agent {} {state}{reason}", short(&drain.agent_id));
     let subject = Subject::Agent(drain.agent_id.clone());
-    Some(Finding::new(Severity::Warning, Kind::DrainBlocked, subject, message, advice))
+    Some(Finding::new(Severity::Warning, Kind::DrainBlocked, subject, message, steps))
 }

@@ -1,22 +1,30 @@
 //! Checks backups, their jobs, and the volumes that recoveries have left.
 
-use schema::{BackupHealth, BackupJob};
+use schema::{Action, BackupHealth, BackupJob, Remedy, RemedyTopic, Step, Steps};
 
-use super::{listed, short};
+use super::{listed, manual, short};
 use crate::finding::{Finding, Kind, Severity, Subject};
-use crate::survey::Survey;
+use crate::survey::{Survey, merged};
 
 /// Maximum number of findings about single instances and jobs.
 const FINDINGS_MAX: usize = 20;
 
 pub(super) fn all(survey: &Survey, now: f64) -> Vec<Finding> {
-    let mut findings: Vec<_> = survey.backups.iter().flat_map(|it| of_instance(it, now)).collect();
-    findings.extend(survey.backup_jobs.iter().filter_map(blocked));
+    let remedies = survey.remedies.as_deref().unwrap_or_default();
+    let mut findings: Vec<_> =
+        survey.backups.iter().flat_map(|it| of_instance(it, remedies, now)).collect();
+    findings.extend(survey.backup_jobs.iter().filter_map(|job| blocked(survey, job)));
+    findings.extend(survey.remedies(RemedyTopic::Scan).map(|it| {
+        let message =
+            format!("the list of backups of {} may be outdated: {}", it.subject, it.detail);
+        let (kind, subject) = (Kind::BackupsUnscanned, Subject::Service(it.subject.clone()));
+        Finding::new(Severity::Warning, kind, subject, message, it.steps.clone())
+    }));
     findings.sort_by_key(|finding| finding.severity);
     let rest = findings.split_off(findings.len().min(FINDINGS_MAX));
     findings.extend(rest.first().map(|worst| {
         let message = format!("{} further findings about backups", rest.len());
-        let advice = "see the errors: holdfast backup jobs";
+        let advice = Action::ListBackupJobs.step("see the errors");
         Finding::new(worst.severity, worst.kind, Subject::Services, message, advice)
     }));
     findings
@@ -24,17 +32,16 @@ pub(super) fn all(survey: &Survey, now: f64) -> Vec<Finding> {
 
 /// Returns the findings about the backups of one instance at the Unix time `now`.
 #[must_use]
-pub fn of_instance(health: &BackupHealth, now: f64) -> Vec<Finding> {
+pub fn of_instance(health: &BackupHealth, remedies: &[Remedy], now: f64) -> Vec<Finding> {
     let BackupHealth { service, instance, .. } = health;
     let mut findings = Vec::new();
-    let mut add = |severity, kind, message, advice: String| {
-        findings.push(Finding::new(
-            severity,
-            kind,
-            Subject::Service(service.clone()),
-            message,
-            advice,
-        ));
+    let mut add = |severity, kind, message, steps: Steps| {
+        let subject = Subject::Service(service.clone());
+        findings.push(Finding::new(severity, kind, subject, message, steps));
+    };
+    let steps = |topic: RemedyTopic, otherwise: Step| {
+        let own = remedies.iter().filter(|it| it.topic == topic && it.subject == *instance);
+        merged(own).unwrap_or_else(|| otherwise.into())
     };
     let newest = match health.captured_at.map(|at| (now - at).max(0.0)) {
         None => "it has no backup".to_owned(),
@@ -42,31 +49,24 @@ pub fn of_instance(health: &BackupHealth, now: f64) -> Vec<Finding> {
         Some(age @ ..7200.0) => format!("its newest is {:.0} minutes old", age / 60.0),
         Some(age) => format!("its newest is {:.0} hours old", age / 3600.0),
     };
-    let create = format!("holdfast backup create {instance} --wait");
+    let create = || steps(RemedyTopic::Backup, Action::ListBackupJobs.step("see its jobs"));
     if let Some(error) = &health.error {
         let message = format!("the last backup of {instance} failed, and {newest}: {error}");
-        add(
-            Severity::Problem,
-            Kind::BackupFailed,
-            message,
-            format!("remove the cause, then: {create}"),
-        );
+        add(Severity::Problem, Kind::BackupFailed, message, create());
     } else if health.overdue {
         let message = format!("the backup of {instance} is overdue, and {newest}");
-        let advice = format!("see `holdfast backup jobs {instance}`, or start one: {create}");
-        add(Severity::Problem, Kind::BackupOverdue, message, advice);
+        add(Severity::Problem, Kind::BackupOverdue, message, create());
     }
     if let Some(ids) = listed(health.unverifiable.iter()) {
         let message = format!("backups of {instance} that could not be read back: {ids}");
-        let advice = format!(
-            "see the error in `holdfast backup list {instance} -o yaml`, repair the repository, \
-             and verify them or a later backup; until then, `keep` removes nothing"
-        );
-        add(Severity::Problem, Kind::BackupDamaged, message, advice);
+        let repair = "repair the repository, and verify them or a later backup; until then, \
+                      `keep` removes nothing";
+        let see = Action::ListBackups { instance: instance.clone() }.step("see the error");
+        add(Severity::Problem, Kind::BackupDamaged, message, vec![see, manual(repair)].into());
     }
     if let Some(error) = &health.prune_error {
         let message = format!("expired backups of {instance} could not be removed: {error}");
-        let advice = "remove the cause; the next backup tries again".to_owned();
+        let advice = manual("remove the cause; the next backup tries again").into();
         add(Severity::Warning, Kind::BackupPruneFailed, message, advice);
     }
     if let Some(agents) = listed(health.returned_agents.iter().map(|id| short(id))) {
@@ -74,22 +74,21 @@ pub fn of_instance(health: &BackupHealth, now: f64) -> Vec<Finding> {
             "agent {agents} has volumes of {instance} from before its recovery, which may be newer \
              than the backup"
         );
-        let advice = format!(
-            "give them up with `holdfast service recover {instance} --keep recovered`, or go back \
-             to them and lose the writes since the recovery with `holdfast service recover \
-             {instance} --keep returned`; `holdfast volume export` reads them"
-        );
+        let choose = format!("choose a copy with `holdfast service recover {instance} --keep`");
+        let advice = steps(RemedyTopic::Superseded, manual(choose).giving_up_data(true));
         add(Severity::Warning, Kind::VolumeSuperseded, message, advice);
     }
     findings
 }
 
-fn blocked(job: &BackupJob) -> Option<Finding> {
+fn blocked(survey: &Survey, job: &BackupJob) -> Option<Finding> {
     let BackupJob { job_id, kind, service, .. } = job;
     let reason = job.reason.as_ref().filter(|_| job.blocked)?;
     let name = job.instance.as_ref().unwrap_or(service);
     let message = format!("job {job_id} ({kind} {name}) is blocked: {reason}");
-    let advice = format!("remove the cause, or cancel it: holdfast backup cancel {job_id}");
+    let advice = survey.steps(RemedyTopic::Job, &[&job_id.to_string()]).unwrap_or_else(|| {
+        vec![manual("remove the cause"), Action::CancelJob { id: *job_id }.step("cancel it")].into()
+    });
     let subject = Subject::Service(service.clone());
     Some(Finding::new(Severity::Warning, Kind::BackupJobBlocked, subject, message, advice))
 }

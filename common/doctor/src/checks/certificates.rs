@@ -2,7 +2,7 @@
 
 use schema::Certificate;
 
-use super::{listed, short};
+use super::{listed, manual, short};
 use crate::finding::{Finding, Kind, Severity, Subject};
 use crate::survey::Survey;
 
@@ -34,7 +34,7 @@ fn missing_issuers(survey: &Survey) -> Option<Finding> {
         Kind::CertificateExpiry,
         Subject::Masters,
         message,
-        advice,
+        manual(advice),
     ))
 }
 
@@ -58,7 +58,13 @@ fn check(
         let message = format!("certificates of {owners} that expire: {names}");
         let advice = "renew them, or their CA if it expires first, and copy them to the hosts: \
                       holdfast init renew; a joined agent logs why its renewal fails";
-        Finding::new(Severity::Problem, Kind::CertificateExpiry, subject.clone(), message, advice)
+        Finding::new(
+            Severity::Problem,
+            Kind::CertificateExpiry,
+            subject.clone(),
+            message,
+            manual(advice),
+        )
     });
     let misnamed = all.iter().filter_map(|(name, certificate)| {
         Some(format!("{name} (not valid for {})", certificate.uncertified_host.as_ref()?))
@@ -67,7 +73,13 @@ fn check(
         let message = format!("certificates of {owners} that name the wrong host: {names}");
         let advice = "connections to them fail: install certificates that name these hosts, or \
                       advertise the hosts that they name";
-        Finding::new(Severity::Problem, Kind::CertificateHost, subject.clone(), message, advice)
+        Finding::new(
+            Severity::Problem,
+            Kind::CertificateHost,
+            subject.clone(),
+            message,
+            manual(advice),
+        )
     });
     expiring.into_iter().chain(misnamed).collect()
 }

@@ -4,17 +4,30 @@ use std::collections::BTreeMap;
 
 use schema::{FitnessCause as Cause, FitnessFault, FitnessState, MasterFitness};
 
+use super::manual;
 use crate::finding::{Finding, Kind, Severity, Subject};
 use crate::survey::Survey;
 
 pub(super) fn all(survey: &Survey) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for (id, faults) in faults(survey) {
-        findings.extend(faults.iter().filter_map(|fault| finding(id, fault)));
+    let (mut findings, all) = (Vec::new(), faults(survey));
+    let has = |faults: &[FitnessFault], cause| faults.iter().any(|it| it.cause == cause);
+    let is_key_lost = all.values().all(|it| has(it, Cause::SecretsKey));
+    let followers = || all.iter().filter(|(id, _)| survey.leader().is_none_or(|it| it.id != **id));
+    let is_untested = all.len() > 1
+        && followers().all(|(_, it)| !it.is_empty())
+        && followers().any(|(_, it)| has(it, Cause::AgentsUntested));
+    for (id, faults) in &all {
+        let faults = faults.iter().filter(|it| !is_untested || it.cause != Cause::AgentsUntested);
+        findings.extend(faults.filter_map(|fault| finding(*id, fault, is_key_lost)));
     }
+    findings.extend(is_untested.then(|| {
+        let message = "it is unknown whether any follower could lead: no agent could test the path";
+        let (kind, step) = (Kind::Unchecked, manual(advice(Cause::AgentsUntested)));
+        Finding::new(Severity::Warning, kind, Subject::Masters, message.to_owned(), step)
+    }));
     let shared = survey.fitness.values().map(|it| &it.agent_faults).max_by_key(|it| it.len());
     findings.extend(shared.into_iter().flatten().map(|fault| {
-        let (message, advice) = (fault.message.clone(), advice(fault.cause));
+        let (message, advice) = (fault.message.clone(), manual(advice(fault.cause)));
         Finding::new(Severity::Warning, Kind::FailoverPath, Subject::Agents, message, advice)
     }));
     findings
@@ -40,7 +53,7 @@ fn faults(survey: &Survey) -> BTreeMap<u64, Vec<FitnessFault>> {
     faults
 }
 
-fn finding(id: u64, fault: &FitnessFault) -> Option<Finding> {
+fn finding(id: u64, fault: &FitnessFault, is_key_lost: bool) -> Option<Finding> {
     let (severity, kind) = match fault.cause {
         Cause::PeerPath | Cause::PathToAgent | Cause::PathFromAgent => {
             (Severity::Problem, Kind::FailoverPath)
@@ -58,7 +71,15 @@ fn finding(id: u64, fault: &FitnessFault) -> Option<Finding> {
         Severity::Problem => format!("master {id} is unfit to lead: {}", fault.message),
         _ => format!("it is unknown whether master {id} could lead: {}", fault.message),
     };
-    Some(Finding::new(severity, kind, Subject::Masters, message, advice(fault.cause)))
+    let steps = if fault.cause == Cause::SecretsKey && is_key_lost {
+        let renew = "if the key is lost, give all masters one new key, and set each secret again \
+                     with `holdfast secret set --force`";
+        let saved = manual("install a saved copy of the file of --secrets-key");
+        vec![saved, manual(renew).giving_up_data(true)]
+    } else {
+        vec![manual(advice(fault.cause))]
+    };
+    Some(Finding::new(severity, kind, Subject::Masters, message, steps))
 }
 
 const fn advice(cause: Cause) -> &'static str {
@@ -71,13 +92,16 @@ const fn advice(cause: Cause) -> &'static str {
             "if the agent runs, open its port to all masters and check its certificate; otherwise \
              it needs up to 15 s to leave a silent leader"
         }
-        Cause::SecretsKey => "copy the file of --secrets-key from a master that is fit",
+        Cause::SecretsKey => "copy the file of --secrets-key from a master that has the key",
         Cause::DiskFull => "free space on the disk of its --work-dir",
         Cause::DiskStalled => "check the kernel log and the storage device",
         Cause::Diverged => "test the memory and the disk of its machine",
         Cause::Clock => "synchronize all clocks with chrony or ntpd",
         Cause::Pending => "retry in a few seconds",
-        Cause::AgentsUntested => "if this lasts, upgrade the agents and open their port to masters",
+        Cause::AgentsUntested => {
+            "if this lasts, check that the agents do not hang, upgrade them, and open their port \
+             to masters"
+        }
         Cause::NoReport | Cause::NoContact | Cause::Certificate => "check its log and its load",
     }
 }

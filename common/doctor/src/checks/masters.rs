@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use schema::{Member, MemberRole};
+use schema::{Action, Member, MemberRole};
 
+use super::manual;
 use crate::finding::{Finding, Kind, Severity, Subject};
 use crate::survey::{Master, Survey};
 
@@ -17,7 +18,7 @@ const ROUND_TRIP_MAX: f64 = 0.05;
 const CLOCK_SKEW_MAX: f64 = 1.0;
 
 fn problem(message: String, advice: impl Into<String>) -> Finding {
-    Finding::new(Severity::Problem, Kind::Master, Subject::Masters, message, advice)
+    Finding::new(Severity::Problem, Kind::Master, Subject::Masters, message, manual(advice))
 }
 
 fn note(message: String, advice: impl Into<String>) -> Finding {
@@ -47,14 +48,16 @@ fn check_master(master: &Master, cluster: &Survey) -> Vec<Finding> {
         }
         Err(reason) => {
             let message = format!("{} does not answer: {reason}", master.address);
-            let advice = if reason.contains("certificate") {
-                "install a valid certificate that names this host: holdfast init renew"
-            } else if cluster.leader().is_none() {
-                "start it; a master cannot be replaced while there is no leader"
-            } else {
-                "start it; if it is lost, replace it: holdfast server replace"
-            };
-            return vec![problem(message, advice)];
+            let mut steps = vec![manual(
+                "start it, or remove the cause of this error; `holdfast init renew` renews its \
+                 TLS files",
+            )];
+            // Without a leader, no member can be replaced.
+            steps.extend(cluster.leader().map(|_| {
+                manual("if it is lost, start a new master and use `holdfast server replace`")
+            }));
+            let (kind, subject) = (Kind::Master, Subject::Masters);
+            return vec![Finding::new(Severity::Problem, kind, subject, message, steps)];
         }
     };
     let name = format!("master {}", server.id);
@@ -80,14 +83,13 @@ fn is_non_member(address: &str, members: &[Member]) -> bool {
 
 fn leadership(cluster: &Survey) -> Option<Finding> {
     let Some(leader) = cluster.leader() else {
-        let advice = "a majority of the masters has to run and to reach each other at their peer \
-                      addresses; only if a majority is permanently lost, stop all masters \
-                      and continue from the most current one, which may lose the latest changes: \
-                      holdfast recover --work-dir DIR --dry-run";
-        return Some(Finding {
-            kind: Kind::NoLeader,
-            ..problem("there is no leader".to_owned(), advice)
-        });
+        let start = "start a majority of the masters, and let them reach each other at their peer \
+                     addresses";
+        let recover = "only if a majority is permanently lost, stop all masters and continue from \
+                       the most current one with `holdfast recover --work-dir DIR --dry-run`";
+        let steps = vec![manual(start), manual(recover).giving_up_data(true)];
+        let (kind, message) = (Kind::NoLeader, "there is no leader".to_owned());
+        return Some(Finding::new(Severity::Problem, kind, Subject::Masters, message, steps));
     };
     let other =
         cluster.servers().find(|it| it.leader.as_ref().is_none_or(|it| it.id != leader.id))?;
@@ -109,7 +111,8 @@ fn check_member(member: &Member) -> Option<Finding> {
     }
     (member.role == MemberRole::Learner).then(|| {
         let message = format!("master {id} is a learner and has no vote");
-        note(message, format!("make it a voter: holdfast server promote {id}"))
+        let step = Action::PromoteMaster { id: *id }.step("make it a voter");
+        Finding::new(Severity::Note, Kind::Master, Subject::Masters, message, step)
     })
 }
 
@@ -220,7 +223,7 @@ mod tests {
         let [finding] = findings.as_slice() else { panic!("{findings:#?}") };
         assert!(finding.message.contains(message), "{finding:#?}");
         assert_eq!(finding.severity, severity, "{finding:#?}");
-        assert!(!finding.advice.is_empty());
+        assert!(!finding.steps.is_empty());
     }
 
     fn with(cluster: &mut Survey, key: &str, value: Value) {
@@ -263,7 +266,7 @@ mod tests {
         cluster.masters[0].response = Err("refused".to_owned());
         let advised = |cluster: &Survey| {
             ["server replace", "holdfast recover"]
-                .map(|command| all(cluster).iter().any(|it| it.advice.contains(command)))
+                .map(|command| all(cluster).iter().any(|it| it.steps.to_string().contains(command)))
         };
         assert_eq!(advised(&cluster), [true, false]);
         cluster.masters[2].response = Err("refused".to_owned());

@@ -18,6 +18,8 @@ mod secrets;
 mod services;
 mod volumes;
 
+use schema::{Action, RemedyTopic, Step};
+
 use crate::finding::{Finding, Kind, Severity, Subject};
 use crate::survey::{ReadError, Survey};
 
@@ -35,22 +37,23 @@ pub fn examine(survey: &Survey, now: f64) -> Vec<Finding> {
     findings.extend(volumes::all(survey));
     findings.extend(services::all(survey));
     findings.extend(backups::all(survey, now));
-    findings.extend(survey.diagnostics.restore_open.then(unfinished_restore));
+    findings.extend(survey.diagnostics.restore_open.then(|| unfinished_restore(survey)));
     findings.extend(survey.gaps.iter().map(gap));
     findings.sort_by_key(|finding| finding.severity);
     findings
 }
 
-fn unfinished_restore() -> Finding {
+fn unfinished_restore(survey: &Survey) -> Finding {
     let message = "the restore of the masters is not finished, so deletions and some starts wait";
-    let advice = "follow `holdfast restore status`";
-    Finding::new(
-        Severity::Warning,
-        Kind::RestoreUnfinished,
-        Subject::Masters,
-        message.to_owned(),
-        advice,
-    )
+    let steps = survey.steps(RemedyTopic::Restore, &[""]);
+    let steps = steps.unwrap_or_else(|| Action::RestoreStatus.step("see what waits").into());
+    let (kind, message) = (Kind::RestoreUnfinished, message.to_owned());
+    Finding::new(Severity::Warning, kind, Subject::Masters, message, steps)
+}
+
+/// Returns a step that has no exact command.
+fn manual(text: impl Into<String>) -> Step {
+    Action::Manual.step(text)
 }
 
 fn gap((subject, what, error): &(Subject, String, ReadError)) -> Finding {
@@ -66,7 +69,7 @@ fn gap((subject, what, error): &(Subject, String, ReadError)) -> Finding {
         }
     };
     let message = format!("could not check {what}: {reason}");
-    Finding::new(severity, Kind::Unchecked, subject.clone(), message, advice)
+    Finding::new(severity, Kind::Unchecked, subject.clone(), message, manual(advice))
 }
 
 /// Rates the usage of a volume or disk. ext4 refuses large writes a few percent before 100.

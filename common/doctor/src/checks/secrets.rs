@@ -1,5 +1,6 @@
 //! Checks that every master has the keys with which the others would encrypt secrets.
 
+use super::manual;
 use crate::finding::{Finding, Kind, Severity, Subject};
 use crate::survey::Survey;
 
@@ -12,7 +13,13 @@ pub(super) fn all(survey: &Survey) -> Vec<Finding> {
         let message =
             format!("master {address} lacks the key {id}, with which {other} encrypts secrets");
         let advice = "give all masters the same file as --secrets-key";
-        Some(Finding::new(Severity::Warning, Kind::SecretsKey, Subject::Masters, message, advice))
+        Some(Finding::new(
+            Severity::Warning,
+            Kind::SecretsKey,
+            Subject::Masters,
+            message,
+            manual(advice),
+        ))
     });
     findings.collect()
 }

@@ -1,8 +1,11 @@
 //! Checks services and their instances.
 
-use schema::{InstanceState, InstanceStatus, ServiceState, ServiceStatus, UnauthorizedService};
+use schema::{
+    Action, InstanceCause, InstanceState, InstanceStatus, RemedyTopic, ServiceState, ServiceStatus,
+    Steps, UnauthorizedService,
+};
 
-use super::listed;
+use super::{listed, manual};
 use crate::finding::{Finding, Kind, Severity, Subject};
 use crate::survey::Survey;
 
@@ -13,28 +16,29 @@ const FAILURES_MIN: u32 = 3;
 
 pub(super) fn all(survey: &Survey) -> Vec<Finding> {
     let (services, found) = (survey.services.as_deref().unwrap_or_default(), &survey.diagnostics);
-    let mut findings: Vec<Finding> = services.iter().filter_map(availability).collect();
+    let mut findings: Vec<Finding> =
+        services.iter().filter_map(|it| availability(survey, it)).collect();
+    findings.extend(services.iter().filter_map(|it| at_risk(survey, it)));
     findings.extend(services.iter().filter_map(|it| crash_loop(it, &found.crashing_instances)));
     findings.extend(found.unauthorized_services.iter().map(unauthorized));
     findings.sort_by_key(|finding| (finding.severity, finding.kind != Kind::ServiceDown));
     let rest = findings.split_off(findings.len().min(FINDINGS_MAX));
     findings.extend(rest.first().map(|worst| {
         let message = format!("{} further findings about services", rest.len());
-        let advice = "see all: holdfast service list";
+        let advice = Action::ListServices.step("see all");
         Finding::new(worst.severity, worst.kind, Subject::Services, message, advice)
     }));
     findings.extend(listed(found.undefined_services.iter()).map(|names| {
         let message = format!("services that have reservations but no definition: {names}");
         let advice =
             "they may be newer than a restored backup; apply their files: holdfast service apply";
-        Finding::new(Severity::Problem, Kind::ServiceUndefined, Subject::Services, message, advice)
-    }));
-    // During a restore, `restore status` lists the copies.
-    let ambiguous = listed(found.ambiguous_instances.iter()).filter(|_| !found.restore_open);
-    findings.extend(ambiguous.map(|names| {
-        let message = format!("instances with two copies of a volume: {names}");
-        let advice = "put the outdated copy in the trash: holdfast volume destroy --grace 24h";
-        Finding::new(Severity::Warning, Kind::VolumeAmbiguous, Subject::Volumes, message, advice)
+        Finding::new(
+            Severity::Problem,
+            Kind::ServiceUndefined,
+            Subject::Services,
+            message,
+            manual(advice),
+        )
     }));
     findings.extend(hidden(survey));
     findings
@@ -44,14 +48,43 @@ const fn is_down(service: &ServiceStatus) -> bool {
     service.desired > 0 && service.ready == 0 && !service.stopped
 }
 
-/// A new leader does not know the health of an instance until its agent has registered.
-fn is_reconnecting(instance: &InstanceStatus) -> bool {
-    instance.state == InstanceState::Running
-        && instance.reason.as_ref().is_some_and(|it| it.ends_with(InstanceStatus::RECONNECTING))
+fn cause(survey: &Survey, instance: &InstanceStatus) -> Option<InstanceCause> {
+    if survey.remedies.is_some() {
+        return survey.causes.get(&instance.name).copied();
+    }
+    // Masters up to release 0.3.0 give the cause only in words.
+    let is_reconnecting = instance.reason.as_ref()?.ends_with(InstanceStatus::RECONNECTING);
+    is_reconnecting.then_some(InstanceCause::AgentReconnecting)
 }
 
-fn availability(service: &ServiceStatus) -> Option<Finding> {
+/// Returns the leader's steps for some instances of a service, and the command that shows them.
+fn steps(survey: &Survey, service: &ServiceStatus, instances: &[&str]) -> Steps {
+    let see = Action::InspectService { service: service.name.clone() }.step("see each instance");
+    let known = survey.steps(RemedyTopic::Instance, instances).unwrap_or_default();
+    known.iter().cloned().chain([see]).collect()
+}
+
+fn at_risk(survey: &Survey, service: &ServiceStatus) -> Option<Finding> {
+    let all = service.instances.iter();
+    let all = all.filter(|it| cause(survey, it) == Some(InstanceCause::CannotRestart));
+    let all: Vec<&str> = all.map(|it| it.name.as_str()).collect();
+    let names = listed(all.iter())?;
+    let message =
+        format!("instances that would not restart, because their agent is deactivated: {names}");
+    let (subject, steps) = (Subject::Service(service.name.clone()), steps(survey, service, &all));
+    Some(Finding::new(Severity::Warning, Kind::InstanceAtRisk, subject, message, steps))
+}
+
+fn availability(survey: &Survey, service: &ServiceStatus) -> Option<Finding> {
     let ServiceStatus { name, ready, desired, instances, .. } = service;
+    // A new leader does not know the health of an instance until its agent has registered.
+    let is_reconnecting = |it: &InstanceStatus| {
+        it.state == InstanceState::Running
+            && cause(survey, it) == Some(InstanceCause::AgentReconnecting)
+    };
+    let unhealthy: Vec<&InstanceStatus> = instances.iter().filter(|it| !it.healthy).collect();
+    let is_restarting = !unhealthy.is_empty()
+        && unhealthy.iter().all(|it| cause(survey, it) == Some(InstanceCause::Restarting));
     let (severity, kind, state) = match service.state {
         _ if service.stopped => (Severity::Note, Kind::ServiceNotReady, "is stopped"),
         ServiceState::Ready => return None,
@@ -62,6 +95,9 @@ fn availability(service: &ServiceStatus) -> Option<Finding> {
             if instances.iter().any(is_reconnecting) =>
         {
             (Severity::Warning, Kind::Unchecked, "cannot be checked yet")
+        }
+        ServiceState::Deploying | ServiceState::Updating if is_restarting => {
+            (Severity::Warning, Kind::ServiceNotReady, "is restarting")
         }
         _ if is_down(service) => (Severity::Problem, Kind::ServiceDown, "is down"),
         ServiceState::Degraded => (Severity::Problem, Kind::ServiceNotReady, "is degraded"),
@@ -76,10 +112,12 @@ fn availability(service: &ServiceStatus) -> Option<Finding> {
     };
     let reason = service.reason.as_ref().map(|it| format!(": {it}")).unwrap_or_default();
     let message = format!("service {name} {state} ({ready} of {desired} healthy){reason}");
-    let mut advice = format!("see each instance: holdfast service inspect {name}");
+    let names: Vec<&str> = unhealthy.iter().map(|it| it.name.as_str()).collect();
+    let mut advice = steps(survey, service, &names).to_vec();
     // Masters of earlier releases suggest this command without a warning.
-    if reason.contains("service replace") && !service.definition.volumes.is_empty() {
-        advice.push_str("; replacing an instance loses its data, as it starts with empty volumes");
+    if survey.remedies.is_none() && reason.contains("service replace") {
+        let has_volumes = !service.definition.volumes.is_empty();
+        advice.push(manual("replace the instance as a last resort").giving_up_data(has_volumes));
     }
     Some(Finding::new(severity, kind, Subject::Service(name.clone()), message, advice))
 }
@@ -94,7 +132,7 @@ fn crash_loop(service: &ServiceStatus, known: &[String]) -> Option<Finding> {
     let message =
         format!("service {} has instances that keep exiting: {names}{cause}", service.name);
     let task = exit.map_or(&first.name, |it| &it.task_id);
-    let advice = format!("read the output of the last run: holdfast task logs {task}");
+    let advice = Action::TaskLogs { task: task.clone() }.step("read the output of the last run");
     let subject = Subject::Service(service.name.clone());
     Some(Finding::new(Severity::Problem, Kind::CrashLoop, subject, message, advice))
 }
@@ -104,7 +142,7 @@ fn unauthorized(UnauthorizedService { name, reason }: &UnauthorizedService) -> F
     let advice = "restore that rule, or apply the service's file as a principal who may run it: \
                   holdfast service apply";
     let subject = Subject::Service(name.clone());
-    Finding::new(Severity::Problem, Kind::ServiceUnauthorized, subject, message, advice)
+    Finding::new(Severity::Problem, Kind::ServiceUnauthorized, subject, message, manual(advice))
 }
 
 /// Reports on the services that the caller cannot read, of which the leader gives only counts.
@@ -121,6 +159,6 @@ fn hidden(survey: &Survey) -> Option<Finding> {
     } else {
         return None;
     };
-    let advice = "use a principal who may view them";
+    let advice = manual("use a principal who may view them");
     Some(Finding::new(severity, kind, Subject::Services, message, advice))
 }

@@ -1,12 +1,12 @@
-//! Checks volumes, their resizes and their moves.
+//! Checks volumes, their copies, their resizes and their moves.
 
 use std::collections::BTreeMap;
 
-use schema::{FailedResize, MoveStatus, VolumeRow};
+use schema::{Action, FailedResize, MoveStatus, RemedyTopic, VolumeRow};
 
-use super::{fullness, listed, short};
+use super::{NAMED_MAX, fullness, listed, manual, short};
 use crate::finding::{Finding, Kind, Severity, Subject};
-use crate::survey::Survey;
+use crate::survey::{Survey, merged};
 
 pub(super) fn all(survey: &Survey) -> Vec<Finding> {
     let mut findings = full(&survey.volumes);
@@ -14,8 +14,26 @@ pub(super) fn all(survey: &Survey) -> Vec<Finding> {
     // A blocked drain has a finding of its own.
     let is_reported = |id| survey.drains.iter().any(|it| it.blocked && it.moves.contains(&id));
     let moves = survey.moves.iter().filter(|job| !is_reported(job.move_id));
-    findings.extend(moves.filter_map(blocked_move));
+    findings.extend(moves.filter_map(|job| blocked_move(survey, job)));
+    findings.extend(survey.remedies(RemedyTopic::Doubt).take(NAMED_MAX).map(|it| {
+        let message = format!("the current copy of {} is in doubt: {}", it.subject, it.detail);
+        let steps = it.steps.clone();
+        Finding::new(Severity::Problem, Kind::VolumeInDoubt, Subject::Volumes, message, steps)
+    }));
+    findings.extend(duplicates(survey));
     findings
+}
+
+fn duplicates(survey: &Survey) -> Option<Finding> {
+    // During a restore, the copies are in doubt instead.
+    let found = Some(&survey.diagnostics).filter(|it| !it.restore_open)?;
+    let names = listed(found.ambiguous_instances.iter())?;
+    let remedies = || survey.remedies(RemedyTopic::Duplicate).take(NAMED_MAX);
+    let message = format!("instances with two copies of a volume: {names}");
+    let message = remedies().fold(message, |text, it| format!("{text}; {}", it.detail));
+    let text = "find the outdated copy, and use `holdfast volume destroy --grace 24h` on it";
+    let steps = merged(remedies()).unwrap_or_else(|| manual(text).giving_up_data(true).into());
+    Some(Finding::new(Severity::Warning, Kind::VolumeAmbiguous, Subject::Volumes, message, steps))
 }
 
 pub(super) fn name(volume: &VolumeRow) -> String {
@@ -43,12 +61,12 @@ fn full(volumes: &[VolumeRow]) -> Vec<Finding> {
                  restarts the instances in turn and keeps their data: holdfast service apply"
             ),
             None => "delete data that you no longer need, or stop their tasks, add disk to their \
-                     reservations and grow them: holdfast volume grow; see all: holdfast volume \
-                     list --sort-by use%"
+                     reservations and grow them: holdfast volume grow"
                 .to_owned(),
         };
         let subject = service.map_or(Subject::Volumes, |name| Subject::Service(name.to_owned()));
-        Some(Finding::new(severity, Kind::VolumeFull, subject, message, advice))
+        let steps = vec![manual(advice), Action::ListVolumes.step("see all")];
+        Some(Finding::new(severity, Kind::VolumeFull, subject, message, steps))
     });
     findings.collect()
 }
@@ -58,17 +76,18 @@ fn failed_resize(FailedResize { agent_id, role, id, reason }: &FailedResize) -> 
     let advice =
         "it keeps its size and data; remove the cause on the agent, or choose another size";
     let subject = Subject::Agent(agent_id.clone());
-    Finding::new(Severity::Warning, Kind::ResizeFailed, subject, message, advice)
+    Finding::new(Severity::Warning, Kind::ResizeFailed, subject, message, manual(advice))
 }
 
-fn blocked_move(job: &MoveStatus) -> Option<Finding> {
+fn blocked_move(survey: &Survey, job: &MoveStatus) -> Option<Finding> {
     let reason = job.reason.as_ref().filter(|_| job.ended_at.is_none())?;
     let (id, what) = (job.move_id, job.instance.clone().unwrap_or_else(|| job.volumes.join(", ")));
     let message = format!("move {id} of {what} to agent {} is blocked: {reason}", short(&job.to));
-    let advice =
-        format!("remove the cause, or cancel it, which keeps the data: holdfast move cancel {id}");
+    let steps = survey.steps(RemedyTopic::Job, &[&id.to_string()]).unwrap_or_else(|| {
+        vec![manual("remove the cause"), Action::CancelMove { id }.step("cancel it")].into()
+    });
     // A stopped instance stays down until the move ends.
     let severity = if job.stopped_at.is_some() { Severity::Problem } else { Severity::Warning };
     let subject = Subject::Agent(job.from.clone());
-    Some(Finding::new(severity, Kind::MoveBlocked, subject, message, advice))
+    Some(Finding::new(severity, Kind::MoveBlocked, subject, message, steps))
 }

@@ -8,8 +8,10 @@ pub(crate) mod operation;
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use utoipa::ToSchema;
 
 use crate::routes::Route;
+use crate::{Diagnostics, DiagnosticsReport, RestoreReport, RestoreStatus};
 
 const DESCRIPTION: &str = "The routes that Holdfast adds to the HTTP APIs of a Mesos master. Each \
     also works with the prefix `/master`, and each GET route accepts HEAD. A follower answers 307 \
@@ -27,6 +29,8 @@ pub fn document() -> Value {
         schemas.extend(built.schemas.into_iter().map(|(name, schema)| (name, json!(schema))));
     }
     tags.dedup();
+    extend::<Diagnostics, DiagnosticsReport>(&mut schemas);
+    extend::<RestoreStatus, RestoreReport>(&mut schemas);
     let schemas: BTreeMap<_, _> =
         schemas.iter().map(|(name, schema)| (name, flatten(schema, &schemas))).collect();
     let mut document = json!({
@@ -49,6 +53,16 @@ pub fn document() -> Value {
     });
     mark_unsigned(&mut document);
     document
+}
+
+/// Adds the keys of `Full` to the schema of `Released`, a struct that cannot get another field.
+/// They are optional, because earlier masters do not send them.
+fn extend<Released: ToSchema, Full: ToSchema>(schemas: &mut BTreeMap<String, Value>) {
+    let mut parts = Vec::new();
+    Full::schemas(&mut parts);
+    schemas.extend(parts.into_iter().map(|(name, schema)| (name, json!(schema))));
+    let properties = flatten(&json!(Full::schema()), schemas)["properties"].take();
+    schemas.entry(Released::name().into_owned()).or_default()["properties"] = properties;
 }
 
 /// Merges the objects of an `allOf` or `oneOf` into one, because generators mishandle both. An enum

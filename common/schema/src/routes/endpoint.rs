@@ -58,6 +58,11 @@ impl<T, P> Endpoint<T, P> {
         self.query(is_set.then_some((name, "true")))
     }
 
+    /// Decodes the result and the dry run as a type that has further keys.
+    pub fn extended<U>(self) -> Endpoint<U, U> {
+        Endpoint { route: self.route, path: self.path, body: self.body, types: PhantomData }
+    }
+
     /// Changes the response type, for a route whose response depends on the request.
     pub fn returning<U>(self) -> Endpoint<U, P> {
         Endpoint { route: self.route, path: self.path, body: self.body, types: PhantomData }

@@ -1,6 +1,6 @@
 //! `GET /api/v1/overview`: the leader, replication progress, agent counts, reservations by role,
 //! the fullest volumes and recent events. The response size does not grow with the cluster, so it
-//! suits frequent polling. The same holds for `GET /api/v1/diagnostics`.
+//! suits frequent polling.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use axum::response::Response;
 use resources::resource::value::Scalar;
 use resources::types::role::Role;
-use schema::{AgentCounts, Diagnostics, Overview, RoleReservations, VolumeSummary};
+use schema::{AgentCounts, Overview, RoleReservations, VolumeSummary};
 
 use super::inventory::{megabytes, usage_fields};
 use super::servers;
@@ -18,7 +18,6 @@ use crate::api::render::read_context::ReadContext;
 use crate::api::render::respond;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
-use crate::diagnostics;
 use crate::state::Agent;
 use crate::state::agents::presence::Presence;
 
@@ -77,30 +76,6 @@ pub(crate) fn read(
         events: recent::latest(&app.handle, &viewer, EVENTS_MAX),
     };
     respond::json(request, &overview)
-}
-
-/// Handles `GET /api/v1/diagnostics`.
-pub(crate) fn diagnostics(
-    app: &App,
-    context: &ReadContext<'_>,
-    request: &ApiRequest,
-) -> Result<Response, ApiError> {
-    let (view, viewer) = (context.view, context.viewer);
-    let services_down = app.services.counts.lock().down;
-    let (undefined_services, ambiguous_instances) =
-        diagnostics::stray_reservations(&view.state, |it| viewer.can_view(it));
-    let mut found = Diagnostics {
-        undefined_services,
-        ambiguous_instances,
-        services_down,
-        failed_resizes: diagnostics::failed_resizes(&view.state, &viewer),
-        ..diagnostics::collect(view, &app.config.authorizer, Some(&viewer))
-    };
-    // A team would otherwise always be warned about the services of other teams.
-    if viewer.is_confined() {
-        (found.services_down, found.services_hidden) = (0, 0);
-    }
-    respond::json(request, &found)
 }
 
 fn count(counts: &mut AgentCounts, agent: &Agent, is_connected: bool) {

@@ -8,7 +8,9 @@ use axum::response::Response;
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::types::id::AgentId;
-use schema::{CheckFailure, DifferingObject, Discrepancy, ReconcileRequest, ReconcileResponse};
+use schema::{
+    Action, CheckFailure, DifferingObject, Discrepancy, ReconcileRequest, ReconcileResponse, Step,
+};
 
 use crate::api::app::App;
 use crate::api::render::respond;
@@ -19,6 +21,7 @@ use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::admin;
 use crate::auth::Viewer;
 use crate::leader::Consistency;
+use crate::state::State;
 use crate::state::agents::Agent;
 use crate::state::agents::reconcile::{Choice, Difference, DiskState, ReconcileRefusal};
 use crate::state::command::rejection::Rejection;
@@ -80,6 +83,35 @@ pub(super) fn discrepancy(agent: &Agent, viewer: &Viewer<'_>) -> Option<Discrepa
         is_truncated,
         next_step: consequences(agent) + &next_step,
     })
+}
+
+/// Returns the ways to reconcile an agent, outside a restore of the masters.
+pub(crate) fn steps(state: &State, agent: &Agent) -> Vec<Step> {
+    let Some(found) = agent.status.difference() else {
+        return vec![Action::Wait.step(format!("wait until {} reports its resources", agent.id))];
+    };
+    let recreates =
+        |it: &Resource, all| keep_recreates(&found, agent.status.sync_status(), it, all);
+    let lacks_volumes = found.missing.iter().any(|it| recreates(it, false));
+    let is_truncated = agent.is_difference_truncated(&found);
+    let step = |accept: bool, text: &str| {
+        let body = ReconcileRequest { accept, keep: !accept, ..ReconcileRequest::default() };
+        let plan = choices(&body, &found, |it| !accept && recreates(it, false)).ok()?;
+        state.try_reconcile(&agent.id, found.disk_state, &plan).ok()?;
+        let step = Action::Reconcile { agent: agent.id.to_string(), accept }.step(text);
+        Some(step.giving_up_data(lacks_volumes))
+    };
+    let mut steps =
+        vec![Action::InspectAgent { agent: agent.id.to_string() }.step("see what differs")];
+    if lacks_volumes {
+        let text = format!("if the disk of {} was restored, put back the newer one", agent.id);
+        steps.push(Action::MountDisk { agent: agent.id.to_string() }.step(text));
+    }
+    if !is_truncated && found.missing.iter().any(|it| recreates(it, true)) {
+        steps.extend(step(false, "recreate what the agent lacks, with the files that are left"));
+    }
+    steps.extend(step(true, "follow the agent, and forget what it lacks"));
+    steps
 }
 
 /// Describes what reconciling an agent ends after a restore of the masters.

@@ -12,6 +12,7 @@ use schema::SearchPage;
 use super::query::{Field, Query, Row};
 use crate::api::render::read_context::ReadContext;
 use crate::api::request::error::ApiError;
+use crate::diagnostics::lost_volumes;
 use crate::leader::Leadership;
 use crate::state::agents::activation::Activation;
 use crate::state::agents::presence::Presence;
@@ -110,7 +111,8 @@ impl Row for AgentRow<'_, '_> {
 
     fn get(&self, name: &str) -> Field<'_> {
         let (agent, viewer) = (self.agent, self.context.viewer);
-        let unavailable = || agent.unavailable.iter().filter(|it| viewer.can_view(it)).count();
+        let state = &self.context.view.state;
+        let unavailable = || lost_volumes(state, agent).filter(|it| viewer.can_view(it)).count();
         match name {
             "id" => Field::text(agent.id.as_str()),
             "hostname" => Field::text(&agent.info.hostname),

@@ -1,6 +1,9 @@
-//! The backups of a service, their jobs, and the command that recovers a lost instance.
+//! The backups of a service, their jobs, and the steps that bring back a lost instance.
 
-use schema::{Backup, BackupHealth, BackupJob, BackupJobState, ServiceStatus, routes};
+use schema::{
+    Backup, BackupHealth, BackupJob, BackupJobState, DiagnosticsReport, InstanceState, Remedy,
+    RemedyTopic, ServiceStatus, routes,
+};
 use serde_json::json;
 
 use crate::actions::Action;
@@ -87,16 +90,22 @@ pub(in crate::pages) async fn list(cx: &Context, name: &str) -> Result<Page, Err
     Ok(page.section("", BACKUPS.local(cx, all, |it| json!(it.0))?))
 }
 
-/// Shows the command for each instance whose recovery the leader suggests.
-pub(super) fn recovery(service: &ServiceStatus) -> Option<Section> {
-    let notices = service.instances.iter().filter_map(|it| {
-        let command = format!("holdfast service recover {}", it.name);
-        it.reason.as_ref().filter(|reason| reason.contains(&command))?;
-        Some(Notice::new("warn", &format!("{command} --wait")).line(
-            "This starts the instance on its newest backup, without the writes since then. If its \
-             agent is lost, first make sure that the machine is off.",
-        ))
-    });
+/// Reads the leader's steps. That examines the whole cluster, so it is done only for a fault.
+async fn remedies(cx: &Context, has_fault: bool) -> Vec<Remedy> {
+    if !has_fault {
+        return Vec::new();
+    }
+    let report = cx.api.optional::<DiagnosticsReport>(routes::get_diagnostics().into()).await;
+    report.ok().and_then(|it| it.remedies).unwrap_or_default()
+}
+
+/// Shows the leader's steps for each instance that waits.
+pub(super) async fn recovery(cx: &Context, service: &ServiceStatus) -> Option<Section> {
+    let waiting = service.instances.iter().filter(|it| it.state == InstanceState::Waiting);
+    let names: Vec<&String> = waiting.filter(|it| !it.stopped).map(|it| &it.name).collect();
+    let all = remedies(cx, !names.is_empty()).await.into_iter();
+    let own = all.filter(|it| it.topic == RemedyTopic::Instance && names.contains(&&it.subject));
+    let notices = own.map(|it| Notice { steps: it.steps, ..Notice::new("warn", &it.subject) });
     section_of("Recovery", notices)
 }
 
@@ -124,7 +133,10 @@ pub(super) async fn of_service(
         // A leader of an earlier release has no backups.
         Err(_) => return (None, Vec::new()),
     };
-    let findings = health.iter().flat_map(|it| doctor::examine_backups(it, format::now()));
+    let now = format::now();
+    let has_fault = health.iter().any(|it| !doctor::examine_backups(it, &[], now).is_empty());
+    let remedies = remedies(cx, has_fault).await;
+    let findings = health.iter().flat_map(|it| doctor::examine_backups(it, &remedies, now));
     let (mut jobs, ended): (Vec<_>, Vec<_>) =
         jobs.into_iter().rev().partition(|it| it.ended_at.is_none());
     jobs.extend(ended.into_iter().take(ENDED_JOBS_MAX));

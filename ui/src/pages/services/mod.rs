@@ -145,10 +145,11 @@ fn subpage(service: &str, title: &str) -> Page {
 
 pub(super) async fn detail(cx: &Context, name: &str) -> Result<Page, Error> {
     let service = cx.api.get(routes::get_service(name)).await?;
-    let (file, used, events, (problems, backups), history) = futures::join!(
+    let (file, used, events, recovery, (problems, backups), history) = futures::join!(
         cx.api.optional::<ServiceText>(routes::get_service_file(name).into()),
         usage::read(cx, name),
         activity::recent_events(cx, name),
+        Box::pin(backups::recovery(cx, &service)),
         Box::pin(backups::of_service(cx, &service)),
         activity::history(cx, &service),
     );
@@ -177,7 +178,7 @@ pub(super) async fn detail(cx: &Context, name: &str) -> Result<Page, Error> {
     let shown: Vec<_> = shown.map(|it| [it.clone()]).collect();
     page = page
         .with(why_not_ready(&service))
-        .with(backups::recovery(&service))
+        .with(recovery)
         .with(problems)
         .section("", facts(&service))
         .section("Instances", INSTANCES.paged(cx, &instances)?)

@@ -1,0 +1,322 @@
+//! Advice as data: the steps that `holdfast doctor` and `holdfast restore status` propose.
+
+use std::fmt;
+use std::ops::Deref;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// Something that an operator can do. Agents are given by their full ids, and instances by names
+/// such as `db-0`. New versions add variants.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+#[expect(missing_docs, reason = "`Action::form` has the command of each variant")]
+pub enum Action {
+    ListAgents,
+    ListServices,
+    ListVolumes,
+    ListBackupJobs,
+    ListBackups {
+        instance: String,
+    },
+    InspectAgent {
+        agent: String,
+    },
+    InspectService {
+        service: String,
+    },
+    TaskLogs {
+        task: String,
+    },
+    RestoreStatus,
+    PromoteMaster {
+        id: u64,
+    },
+    ReactivateAgent {
+        agent: String,
+    },
+    CancelDrain {
+        agent: String,
+    },
+    /// With `accept`, forgets the volumes that the agent lacks. Otherwise it recreates them.
+    Reconcile {
+        agent: String,
+        accept: bool,
+    },
+    MarkGone {
+        agent: String,
+    },
+    KeepCopy {
+        agent: String,
+        role: String,
+        volume: String,
+    },
+    FinishRestore {
+        force: bool,
+    },
+    /// Puts a volume in the trash for a day.
+    TrashVolume {
+        agent: String,
+        role: String,
+        volume: String,
+    },
+    /// Destroys an unavailable volume.
+    ForgetVolume {
+        agent: String,
+        role: String,
+        volume: String,
+    },
+    /// Fills new volumes from the newest backup.
+    Restore {
+        instance: String,
+    },
+    Recover {
+        instance: String,
+    },
+    KeepRecovered {
+        instance: String,
+    },
+    KeepReturned {
+        instance: String,
+    },
+    Replace {
+        instance: String,
+        force: bool,
+    },
+    CreateBackup {
+        instance: String,
+    },
+    ScanBackups {
+        service: String,
+    },
+    CancelJob {
+        id: u64,
+    },
+    CancelMove {
+        id: u64,
+    },
+    /// The cause ends without an operator.
+    Wait,
+    /// Bring back the machine of an agent, and start the agent.
+    StartAgent {
+        agent: String,
+    },
+    /// Mount or repair a disk of an agent.
+    MountDisk {
+        agent: String,
+    },
+    /// Other work, which only the step's text describes.
+    #[serde(other)]
+    Manual,
+}
+
+string_enum! {
+    /// The way to take a step.
+    StepKind {
+        /// A command that changes the cluster.
+        Change = "change",
+        /// A command that only shows more.
+        Inspect = "inspect",
+        /// Work outside Holdfast, or a command whose arguments only the operator knows.
+        Manual = "manual",
+        /// The cause ends without an operator.
+        Wait = "wait",
+    } else Manual
+}
+
+impl Action {
+    /// Returns the kind, and the arguments of `holdfast` if there is a command.
+    fn form(&self) -> (StepKind, Vec<String>) {
+        // Values are arguments of their own, so that no name can add a flag.
+        let fill = |pattern: &str, values: &[&str]| {
+            let mut values = values.iter().copied();
+            let words = pattern.split(' ');
+            let words = words.filter_map(|it| if it == "_" { values.next() } else { Some(it) });
+            words.map(str::to_owned).collect::<Vec<_>>()
+        };
+        let read = |pattern: &str, values: &[&str]| (StepKind::Inspect, fill(pattern, values));
+        let run = |pattern: &str, values: &[&str]| (StepKind::Change, fill(pattern, values));
+        match self {
+            Self::ListAgents => read("agent list", &[]),
+            Self::ListServices => read("service list", &[]),
+            Self::ListVolumes => read("volume list --sort-by use%", &[]),
+            Self::ListBackupJobs => read("backup jobs", &[]),
+            Self::ListBackups { instance } => read("backup list _ -o yaml", &[instance]),
+            Self::InspectAgent { agent } => read("agent inspect _", &[agent]),
+            Self::InspectService { service } => read("service inspect _", &[service]),
+            Self::TaskLogs { task } => read("task logs _", &[task]),
+            Self::RestoreStatus => read("restore status", &[]),
+            Self::PromoteMaster { id } => run("server promote _", &[&id.to_string()]),
+            Self::ReactivateAgent { agent } => run("agent reactivate _", &[agent]),
+            Self::CancelDrain { agent } => run("agent drain _ --cancel", &[agent]),
+            Self::Reconcile { agent, accept } => run(
+                "agent reconcile _ _ --yes",
+                &[agent, if *accept { "--accept" } else { "--keep" }],
+            ),
+            Self::MarkGone { agent } => run("agent gone _ --yes", &[agent]),
+            Self::KeepCopy { agent, role, volume } => {
+                run("restore keep _ --agent _ --yes", &[&format!("{role}/{volume}"), agent])
+            }
+            Self::FinishRestore { force: false } => run("restore finish --yes", &[]),
+            Self::FinishRestore { force: true } => run("restore finish --force --yes", &[]),
+            Self::TrashVolume { agent, role, volume } => {
+                run("volume destroy _ --grace 24h --yes", &[&format!("{agent}/{role}/{volume}")])
+            }
+            Self::ForgetVolume { agent, role, volume } => {
+                run("volume destroy _ --force --yes", &[&format!("{agent}/{role}/{volume}")])
+            }
+            Self::Restore { instance } => run("service restore _ --yes", &[instance]),
+            Self::Recover { instance } => run("service recover _ --yes", &[instance]),
+            Self::KeepRecovered { instance } => {
+                run("service recover _ --keep recovered --yes", &[instance])
+            }
+            Self::KeepReturned { instance } => {
+                run("service recover _ --keep returned --yes", &[instance])
+            }
+            Self::Replace { instance, force: false } => run("service replace _", &[instance]),
+            Self::Replace { instance, force: true } => {
+                run("service replace _ --force", &[instance])
+            }
+            Self::CreateBackup { instance } => run("backup create _ --wait", &[instance]),
+            Self::ScanBackups { service } => run("backup scan _", &[service]),
+            Self::CancelJob { id } => run("backup cancel _", &[&id.to_string()]),
+            Self::CancelMove { id } => run("move cancel _", &[&id.to_string()]),
+            Self::Wait => (StepKind::Wait, Vec::new()),
+            Self::StartAgent { .. } | Self::MountDisk { .. } | Self::Manual => {
+                (StepKind::Manual, Vec::new())
+            }
+        }
+    }
+
+    /// Returns whether the action gives up data, if nothing is known about that data.
+    const fn gives_up_data(&self) -> bool {
+        match self {
+            Self::FinishRestore { force } => *force,
+            Self::Reconcile { .. }
+            | Self::MarkGone { .. }
+            | Self::KeepCopy { .. }
+            | Self::TrashVolume { .. }
+            | Self::ForgetVolume { .. }
+            | Self::Restore { .. }
+            | Self::Recover { .. }
+            | Self::KeepRecovered { .. }
+            | Self::KeepReturned { .. }
+            | Self::Replace { .. } => true,
+            Self::ListAgents
+            | Self::ListServices
+            | Self::ListVolumes
+            | Self::ListBackupJobs
+            | Self::ListBackups { .. }
+            | Self::InspectAgent { .. }
+            | Self::InspectService { .. }
+            | Self::TaskLogs { .. }
+            | Self::RestoreStatus
+            | Self::PromoteMaster { .. }
+            | Self::ReactivateAgent { .. }
+            | Self::CancelDrain { .. }
+            | Self::CreateBackup { .. }
+            | Self::ScanBackups { .. }
+            | Self::CancelJob { .. }
+            | Self::CancelMove { .. }
+            | Self::Wait
+            | Self::StartAgent { .. }
+            | Self::MountDisk { .. }
+            | Self::Manual => false,
+        }
+    }
+
+    /// Makes a step of the action. `text` says what it achieves, without the command.
+    #[must_use]
+    pub fn step(self, text: impl Into<String>) -> Step {
+        let ((kind, argv), gives_up_data) = (self.form(), self.gives_up_data());
+        // A person who pastes the line should still get the confirmation prompt.
+        let words: Vec<_> = argv.iter().filter(|it| *it != "--yes").map(|it| quoted(it)).collect();
+        let command = (!words.is_empty()).then(|| format!("holdfast {}", words.join(" ")));
+        Step { kind, action: self, text: text.into(), command, argv, gives_up_data }
+    }
+}
+
+/// Quotes a word for a POSIX shell. Roles and volume ids may contain its special characters.
+fn quoted(word: &str) -> String {
+    let is_plain = word.chars().all(|it| it.is_ascii_alphanumeric() || "-_./:%@+,".contains(it));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
+
+/// One way to deal with a fault.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct Step {
+    /// The way to take it.
+    pub kind: StepKind,
+    /// The action's `type`, with its arguments.
+    #[schema(value_type = Object)]
+    pub action: Action,
+    /// Its purpose, for people.
+    pub text: String,
+    /// Its command line for a shell, which may ask for confirmation.
+    pub command: Option<String>,
+    /// The arguments of `holdfast` that run the command without a prompt.
+    pub argv: Vec<String>,
+    /// Whether it may give up writes that no other copy has.
+    pub gives_up_data: bool,
+}
+
+impl Step {
+    /// Replaces the action's default with what is known, such as that a copy is outdated.
+    #[must_use]
+    pub fn giving_up_data(self, gives_up_data: bool) -> Self {
+        Self { gives_up_data, ..self }
+    }
+
+    /// Returns the text, with a warning if the step gives up data.
+    #[must_use]
+    pub fn label(&self) -> String {
+        format!("{}{}", self.text, if self.gives_up_data { " (gives up data)" } else { "" })
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.label())?;
+        self.command.iter().try_for_each(|command| write!(f, ": {command}"))
+    }
+}
+
+/// Alternatives, best first: take the first one that is possible, and then look again. Those that
+/// keep all data always precede the others.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Vec<Step>")]
+pub struct Steps(Vec<Step>);
+
+impl From<Vec<Step>> for Steps {
+    fn from(mut steps: Vec<Step>) -> Self {
+        steps.sort_by_key(|step| step.gives_up_data);
+        Self(steps)
+    }
+}
+
+impl From<Step> for Steps {
+    fn from(step: Step) -> Self {
+        Self(vec![step])
+    }
+}
+
+impl FromIterator<Step> for Steps {
+    fn from_iter<I: IntoIterator<Item = Step>>(steps: I) -> Self {
+        Vec::from_iter(steps).into()
+    }
+}
+
+impl Deref for Steps {
+    type Target = [Step];
+
+    fn deref(&self) -> &[Step] {
+        &self.0
+    }
+}
+
+impl fmt::Display for Steps {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.iter().map(Step::to_string).collect::<Vec<_>>().join("; "))
+    }
+}

@@ -1,0 +1,179 @@
+//! The steps for copies of volumes that are lost, superseded, duplicate or in doubt.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use resources::operation::Operation;
+use resources::resource::Resource;
+use resources::types::id::OperationId;
+use resources::types::time::Timestamp;
+use schema::{Action, Remedy, RemedyTopic, Step};
+
+use super::adviser::{Adviser, REMEDIES_MAX, mount_disk};
+use super::instances::{follow_restore, rescue};
+use crate::auth::Action::ManageServers;
+use crate::state::command::CommandKind;
+use crate::state::command::backup::JobAction;
+use crate::state::reservations::copies::CopyState;
+use crate::state::reservations::safeguards::{SafeguardAction, volume_name};
+use crate::state::services::Service;
+use crate::state::services::holdings::{Part, owner};
+use crate::state::{Agent, State};
+
+/// The grace period of `Action::TrashVolume`.
+const GRACE: Duration = Duration::from_secs(24 * 3_600);
+
+/// A volume with its agent.
+type Located<'a> = (&'a Agent, &'a Resource);
+
+pub(super) fn all(adviser: &Adviser<'_>, ambiguous: &[String]) -> Vec<Remedy> {
+    let (state, viewer) = (&*adviser.view.state, adviser.viewer);
+    let lost = state.agents().flat_map(|agent| {
+        crate::diagnostics::lost_volumes(state, agent).map(move |volume| (agent, volume))
+    });
+    let lost = lost.filter(|(_, volume)| viewer.can_view(volume)).take(REMEDIES_MAX);
+    let mut all: Vec<_> = lost.map(|copy| lost_volume(adviser, copy)).collect();
+    if !state.is_restore_open() {
+        all.extend(ambiguous.iter().take(REMEDIES_MAX).filter_map(|it| duplicate(adviser, it)));
+    } else if viewer.may(ManageServers, None) {
+        let report = crate::restore_report::report(state);
+        let doubts = report.volumes.into_iter().filter_map(|volume| {
+            let (doubt, first) = (volume.doubt?, volume.copies.first()?);
+            let detail = volume.copies.iter().fold(doubt.reason().to_owned(), |text, it| {
+                format!("{text}; {}: {}", it.name(), it.describe(ago))
+            });
+            let subject = format!("{}/{}", first.copy.role, first.copy.volume_id);
+            let steps: Vec<_> =
+                [follow_restore()].into_iter().chain(volume.steps.to_vec()).collect();
+            Some(Remedy::new(RemedyTopic::Doubt, subject, steps).because(detail))
+        });
+        all.extend(doubts.take(REMEDIES_MAX));
+        all.push(Remedy::new(RemedyTopic::Restore, "", report.steps));
+    }
+    all
+}
+
+fn ago(unix_seconds: u64) -> String {
+    let time = Timestamp::default() + Duration::from_secs(unix_seconds);
+    format!("{} s ago", crate::diagnostics::age(time).as_secs())
+}
+
+/// Returns the agent, role and id.
+fn names((agent, volume): Located<'_>) -> [String; 3] {
+    let name = volume_name(volume).map(|(role, id)| (role.to_string(), id.to_string()));
+    let (role, id) = name.unwrap_or_default();
+    [agent.id.to_string(), role, id]
+}
+
+/// Returns the copies that an instance has not given up, by the names of its volumes.
+fn copies_of<'a>(
+    state: &'a State,
+    service: &Service,
+    index: u32,
+) -> BTreeMap<String, Vec<Located<'a>>> {
+    let mut all: BTreeMap<String, Vec<Located<'a>>> = BTreeMap::new();
+    for agent in state.agents_of_instance(service.name(), index) {
+        for volume in agent.total.volumes() {
+            let own = owner(volume).filter(|it| it.service == service.name() && it.index == index);
+            if let Some(Part::Volume(name)) = own.map(|it| it.part)
+                && volume.reservation_role() == Some(&service.definition.role)
+                && !state.recorded_state(agent, volume).is_given_up()
+            {
+                all.entry(name).or_default().push((agent, volume));
+            }
+        }
+    }
+    all
+}
+
+fn lost_volume(adviser: &Adviser<'_>, copy: Located<'_>) -> Remedy {
+    let (state, (agent, volume)) = (&*adviser.view.state, copy);
+    // Destroying the only copy of an instance would start it empty, although it may have a backup.
+    let user = owner(volume).and_then(|it| {
+        let (service, Part::Volume(name)) = (state.service(it.service)?, it.part) else {
+            return None;
+        };
+        let is_only = copies_of(state, service, it.index).get(&name)?.len() == 1;
+        let is_wanted = it.index < service.desired() && service.definition.volume(&name).is_some();
+        (is_only && is_wanted).then_some((service, it.index))
+    });
+    let mut steps = vec![mount_disk(&agent.id)];
+    if state.is_restore_open() {
+        steps.push(follow_restore());
+    } else if let Some((service, index)) = user {
+        steps.extend(rescue(adviser, service, index));
+    } else {
+        let rejection = adviser.rejection(CommandKind::Operate {
+            agent_id: agent.id.clone(),
+            operation_id: OperationId::parse("trial").expect("the id is valid"),
+            operation: Operation::Destroy { volumes: vec![volume.clone()] },
+        });
+        let [agent, role, volume] = names(copy);
+        let text = format!("remove volume {volume}, if its disk is lost");
+        let step = Action::ForgetVolume { agent, role, volume }.step(text);
+        steps.push(adviser.explained(rejection, step));
+    }
+    Remedy::new(RemedyTopic::LostVolume, names(copy).join("/"), steps)
+}
+
+fn duplicate(adviser: &Adviser<'_>, instance: &str) -> Option<Remedy> {
+    let state = &*adviser.view.state;
+    let service = state.service(instance.rsplit_once('-')?.0)?;
+    let mut volumes = copies_of(state, service, service.index_of(instance)?).into_values();
+    let mut copies = volumes.find(|copies| copies.len() > 1)?;
+    let list = |copies: &[Located<'_>]| {
+        copies.iter().map(|it| names(*it).join("/")).collect::<Vec<_>>().join(" and ")
+    };
+    let mut steps = Vec::new();
+    let detail = if let Some(at) = copies.iter().position(|(agent, it)| agent.used.contains_one(it))
+    {
+        let used = list(&[copies.remove(at)]);
+        format!("{instance} runs on {used}, so {} is outdated", list(&copies))
+    } else {
+        steps.push(Action::Manual.step("compare the copies, which `holdfast volume export` reads"));
+        format!("{instance} runs on neither of {}", list(&copies))
+    };
+    // An unavailable copy has its own remedy, and must not become the only one.
+    if copies.iter().all(|(agent, it)| state.copy_state(agent, it) == CopyState::Current) {
+        steps.extend(copies.into_iter().map(|copy| trash(adviser, copy)));
+    }
+    Some(Remedy::new(RemedyTopic::Duplicate, instance, steps).because(detail))
+}
+
+fn trash(adviser: &Adviser<'_>, copy: Located<'_>) -> Step {
+    let (agent_id, volumes) = (copy.0.id.clone(), vec![copy.1.clone()]);
+    let action = SafeguardAction::Trash { grace: GRACE };
+    let rejection = adviser.rejection(CommandKind::Safeguard { agent_id, volumes, action });
+    let [agent, role, volume] = names(copy);
+    let text = format!("put {volume} of agent {agent} in the trash");
+    adviser.explained(rejection, Action::TrashVolume { agent, role, volume }.step(text))
+}
+
+/// Returns the choices between an instance's recovered volumes and those from before.
+pub(super) fn superseded(adviser: &Adviser<'_>, service: &Service, index: u32) -> Vec<Step> {
+    let (view, instance) = (adviser.view, service.definition.instance_name(index));
+    if view.state.is_restore_open() {
+        return vec![follow_restore()];
+    }
+    let recovered: Vec<_> =
+        copies_of(&view.state, service, index).into_values().flatten().collect();
+    // The earlier volumes may be all that is left, and no switch can stop a task that is cut off.
+    if recovered.iter().any(|(agent, _)| !view.is_connected(&agent.id)) {
+        return vec![Action::Wait.step(format!("keep them until {instance} runs again"))];
+    }
+    let is_current =
+        |(agent, it): &Located<'_>| view.state.copy_state(agent, it) == CopyState::Current;
+    let is_intact = !recovered.is_empty() && recovered.iter().all(is_current);
+    let is_busy = view.state.restore_of(service, index).is_some();
+    let mut steps = vec![Action::Manual.step("save what you need with `holdfast volume export`")];
+    if !is_busy && (is_intact || index >= service.desired()) {
+        let rejection = adviser.rejection(adviser.job(service, JobAction::KeepRecovered(index)));
+        let action = Action::KeepRecovered { instance: instance.clone() };
+        steps.push(adviser.explained(rejection, action.step("put them in the trash")));
+    }
+    let job = adviser.job(service, JobAction::KeepReturned { index, overrides_budget: false });
+    let text = "go back to them, without the writes since the recovery";
+    let step = Action::KeepReturned { instance }.step(text);
+    steps.extend(adviser.checked(job, step).filter(|_| !is_busy));
+    steps
+}

@@ -1,0 +1,241 @@
+//! The steps for instances that cannot start, and for agents that are absent or out of sync.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use resources::types::id::AgentId;
+use resources::types::time::Timestamp;
+use schema::{Action, Remedy, RemedyTopic, Step};
+
+use super::adviser::{Adviser, Affected, REMEDIES_MAX, is_new_leader, mount_disk, start_agent};
+use crate::api::extension::reconcile;
+use crate::api::services::write::check_stopped;
+use crate::services::reason::{AgentFault, Reason};
+use crate::state::command::backup::{DataSource, JobAction, JobError, RestoreRequest};
+use crate::state::command::restore::RestoreCommand;
+use crate::state::command::service::{ServiceAction, ServiceCommand, ServiceRefusal};
+use crate::state::command::{CommandKind, Rejection};
+use crate::state::jobs::backups::Backup;
+use crate::state::reservations::copies::CopyState;
+use crate::state::reservations::safeguards::VolumeName;
+use crate::state::restore::StartHold;
+use crate::state::services::Service;
+use crate::state::services::holdings::{Holdings, owner};
+use crate::state::{Agent, AgentStatus};
+
+pub(super) fn all(adviser: &Adviser<'_>) -> Vec<Remedy> {
+    let view = adviser.view;
+    let instances = adviser
+        .visible()
+        .map(|it| Remedy::new(RemedyTopic::Instance, it.name(), steps(adviser, it)));
+    let mut all: Vec<_> = instances.filter(|it| !it.steps.is_empty()).take(REMEDIES_MAX).collect();
+    for agent in view.state.agents().filter(|it| !view.is_connected(&it.id)).take(REMEDIES_MAX) {
+        all.push(Remedy::new(RemedyTopic::AbsentAgent, &agent.id, absent(adviser, agent)));
+    }
+    let differing = view.state.agents().filter(|it| it.status != AgentStatus::Registered);
+    for agent in differing.take(REMEDIES_MAX) {
+        let steps = if view.state.is_restore_open() {
+            vec![follow_restore()]
+        } else {
+            reconcile::steps(&view.state, agent)
+        };
+        all.push(Remedy::new(RemedyTopic::DifferingAgent, &agent.id, steps));
+    }
+    all
+}
+
+pub(super) fn follow_restore() -> Step {
+    Action::RestoreStatus.step("finish the restore of the masters")
+}
+
+fn steps(adviser: &Adviser<'_>, instance: &Affected<'_>) -> Vec<Step> {
+    use AgentFault::{Deactivated, Disconnected, Drained};
+
+    let Affected { service, index, reason } = instance;
+    let or_rescue = |first: Option<Step>| -> Vec<Step> {
+        first.into_iter().chain(rescue(adviser, service, *index)).collect()
+    };
+    match reason {
+        _ if *index >= service.desired() => Vec::new(),
+        Reason::Agent(id, Disconnected) | Reason::MayStillRun(id) => {
+            or_rescue(Some(start_agent(id)))
+        }
+        Reason::InUse(id) if !adviser.view.is_connected(id) => {
+            [start_agent(id)].into_iter().chain(confirm_stop(adviser, instance, id)).collect()
+        }
+        Reason::Displaced(id, _) => or_rescue(Some(mount_work_dir(id))),
+        Reason::Copy(id, _, CopyState::Lost) => or_rescue(Some(mount_disk(id))),
+        Reason::AgentGone(_) | Reason::Held(StartHold::Unfilled(_)) => or_rescue(None),
+        Reason::Agent(id, Drained | Deactivated)
+        | Reason::WouldStayDown(_, id, Drained | Deactivated)
+        | Reason::CannotRestart(id) => {
+            let action = Action::ReactivateAgent { agent: id.to_string() };
+            let kind = CommandKind::Reactivate { agent_id: id.clone() };
+            let reactivate = adviser.checked(kind, action.step("put the agent back in service"));
+            let text = format!("move it with `holdfast service move {}`", instance.name());
+            reactivate.into_iter().chain([Action::Manual.step(text)]).collect()
+        }
+        Reason::Held(_) if adviser.view.state.is_restore_open() => vec![follow_restore()],
+        Reason::Held(StartHold::LeftCopy(_, id, volume)) => {
+            left_copy(adviser, instance, id, volume)
+        }
+        // The others end by themselves, have a remedy of another topic, or concern no data.
+        _ => Vec::new(),
+    }
+}
+
+fn mount_work_dir(id: &AgentId) -> Step {
+    let text =
+        format!("on the host of {id}, stop the agent, mount its --work-dir and start it again");
+    Action::MountDisk { agent: id.to_string() }.step(text)
+}
+
+/// Returns the ways to start an instance without its volumes, the smallest loss first.
+pub(super) fn rescue(adviser: &Adviser<'_>, service: &Service, index: u32) -> Vec<Step> {
+    // Restored masters may not know the instance's current copy yet.
+    if adviser.view.state.is_restore_open() {
+        return vec![follow_restore()];
+    }
+    let backup = from_backup(adviser, service, index);
+    let empty = (!is_delayed(backup.as_ref())).then(|| replace(adviser, service, index));
+    [trashed_copy(adviser, service, index), backup, empty].into_iter().flatten().collect()
+}
+
+/// While a backup only cannot be used yet, nothing that may lose more is advised.
+fn is_delayed(backup: Option<&Step>) -> bool {
+    backup.is_some_and(|step| step.command.is_none())
+}
+
+/// Returns the step that starts an instance on its newest backup, unless it has none.
+fn from_backup(adviser: &Adviser<'_>, service: &Service, index: u32) -> Option<Step> {
+    fn error(rejection: Option<&Rejection>) -> Option<&JobError> {
+        match rejection? {
+            Rejection::Service { refusal: ServiceRefusal::Job(error), .. } => Some(error),
+            _ => None,
+        }
+    }
+
+    let instance = service.definition.instance_name(index);
+    let text = format!("start {instance} on its newest backup, without the writes since");
+    let request = || RestoreRequest {
+        index,
+        source: DataSource::Newest,
+        target: None,
+        overrides_budget: false,
+    };
+    let attempt = |action| adviser.rejection(adviser.job(service, action));
+    let rejection = attempt(JobAction::Recover { restore: request(), is_confirmed: true });
+    let (rejection, action) = match error(rejection.as_ref()) {
+        Some(JobError::NoBackup(_) | JobError::OnlyAbandoned(_)) => return None,
+        Some(JobError::NotLost(_)) => {
+            (attempt(JobAction::Restore(request())), Action::Restore { instance })
+        }
+        _ => (rejection, Action::Recover { instance }),
+    };
+    Some(adviser.explained(rejection, action.step(text)))
+}
+
+/// Returns the choices of an instance whose only known copy is one that it had moved away from.
+fn left_copy(
+    adviser: &Adviser<'_>,
+    it: &Affected<'_>,
+    id: &AgentId,
+    name: &VolumeName,
+) -> Vec<Step> {
+    let backup = from_backup(adviser, it.service, it.index);
+    let (agent, role, volume) = (id.to_string(), name.0.to_string(), name.1.to_string());
+    let text =
+        format!("start {} on the copy that it had left, without the writes since", it.name());
+    let command = RestoreCommand::Keep { agent_id: id.clone(), volume: name.clone() };
+    let keep = Action::KeepCopy { agent, role, volume }.step(text);
+    let keep = adviser.checked(CommandKind::Restore(command), keep);
+    let mut steps = [keep.filter(|_| !is_delayed(backup.as_ref())), backup];
+    let state = &adviser.view.state;
+    let is_newer = |backup: &Arc<Backup>| match state.agent(id).and_then(|it| it.last_use(name)) {
+        Some(at) => {
+            Timestamp::default() + Duration::from_millis(backup.snapshot.captured_at_ms) > at
+        }
+        // Only a backup that the restored masters have found by a scan can be newer.
+        None => backup.framework_id.is_none(),
+    };
+    let catalog = state.catalog(&name.0, it.service.name(), it.index);
+    if catalog.and_then(|it| it.newest_current()).is_some_and(is_newer) {
+        steps.reverse();
+    }
+    steps.into_iter().flatten().collect()
+}
+
+/// Names a copy that a move or restore has left. Only an operator can tell what it is worth.
+fn trashed_copy(adviser: &Adviser<'_>, service: &Service, index: u32) -> Option<Step> {
+    let (view, name) = (adviser.view, service.name());
+    let mut agents = view.state.agents_of_instance(name, index);
+    let agent = agents.find(|agent| {
+        let mut volumes = agent.total.volumes().filter(|_| view.is_connected(&agent.id));
+        volumes.any(|volume| {
+            owner(volume).is_some_and(|it| it.service == name && it.index == index)
+                && view.state.copy_state(agent, volume) == CopyState::Trashed
+        })
+    })?;
+    let text = format!(
+        "save the earlier copy in the trash of agent {}, if it is newer than the last backup",
+        agent.id
+    );
+    Some(Action::Manual.step(text))
+}
+
+fn replace(adviser: &Adviser<'_>, service: &Service, index: u32) -> Step {
+    let instance = service.definition.instance_name(index);
+    let command = |is_forced| ServiceCommand {
+        name: service.name().to_owned(),
+        authorized_role: Some(service.definition.role.clone()),
+        action: ServiceAction::Replace { instance: instance.clone(), is_forced },
+        overrides_budget: false,
+    };
+    let force = check_stopped(adviser.view, &command(false)).is_err();
+    let rejection = adviser.rejection(CommandKind::Service(Box::new(command(force))));
+    let has_volumes = !service.target(index).1.volumes.is_empty();
+    let place = if has_volumes { "on empty volumes" } else { "elsewhere" };
+    let condition = if force { ", once you are sure that it no longer runs" } else { "" };
+    let text = format!("start {instance} {place}{condition}");
+    let step = Action::Replace { instance, force }.step(text).giving_up_data(has_volumes);
+    adviser.explained(rejection, step)
+}
+
+/// Returns the step that ends the wait for a task on a site that the instance has left. Only then
+/// does a forced replacement spare its new volumes.
+fn confirm_stop(adviser: &Adviser<'_>, it: &Affected<'_>, id: &AgentId) -> Option<Step> {
+    let (state, service) = (&adviser.view.state, it.service);
+    let holdings = Holdings::of(state, service.name());
+    let site = service.sites(&holdings, it.index).into_iter().find(|site| site.agent_id == *id)?;
+    service.abandonment(site).filter(|left| !left.is_forced && !state.is_restore_open())?;
+    let mut step = replace(adviser, service, it.index);
+    step.text = format!("confirm that {} no longer runs on {id}", it.name());
+    step.command.is_some().then_some(step)
+}
+
+fn absent(adviser: &Adviser<'_>, agent: &Agent) -> Vec<Step> {
+    let (view, id) = (adviser.view, &agent.id);
+    let is_displaced =
+        view.state.agents().any(|it| it.displaces(agent) && view.is_connected(&it.id));
+    let mut steps = vec![if is_displaced { mount_work_dir(id) } else { start_agent(id) }];
+    // Removal is the only step that cannot be undone if the machine returns, so it is the last.
+    let is_needed = |it: &Affected<'_>| match &it.reason {
+        Reason::Agent(own, _) | Reason::MayStillRun(own) | Reason::Displaced(own, _) => {
+            own == id && it.index < it.service.desired()
+        }
+        Reason::InUse(own) => own == id && confirm_stop(adviser, it, id).is_some(),
+        Reason::Job(_) => {
+            view.state.agents_of_instance(it.service.name(), it.index).any(|own| own.id == *id)
+        }
+        _ => false,
+    };
+    let is_reconnecting =
+        !view.has_registered(id) && agent.presence.is_present() && is_new_leader(view);
+    if !(is_reconnecting || view.state.is_restore_open() || adviser.affected.iter().any(is_needed))
+    {
+        let text = "if its machine is lost, remove it permanently, with all its volumes";
+        let step = Action::MarkGone { agent: id.to_string() }.step(text);
+        steps.extend(adviser.checked(CommandKind::MarkGone { agent_id: id.clone() }, step));
+    }
+    steps
+}

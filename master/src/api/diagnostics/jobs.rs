@@ -1,0 +1,91 @@
+//! The steps for late backups, for the choice after a recovery, and for jobs that wait.
+
+use agent_protocol::transfer::MoveId;
+use resources::types::id::AgentId;
+use schema::{Action, Remedy, RemedyTopic, Step};
+
+use super::adviser::{Adviser, REMEDIES_MAX, start_agent};
+use super::copies::superseded;
+use crate::api::moves::WaitCause;
+use crate::api::services::waits::{JobRef, JobWait, waits};
+use crate::diagnostics;
+use crate::state::command::CommandKind;
+use crate::state::command::backup::{BackupCommand, JobAction};
+use crate::state::command::moves::{DrainAction, MoveCommand};
+
+pub(super) fn all(adviser: &Adviser<'_>) -> Vec<Remedy> {
+    let (view, viewer) = (adviser.view, &adviser.viewer);
+    let waiting = waits(view, viewer).into_iter().take(REMEDIES_MAX);
+    let mut all: Vec<_> = waiting.filter_map(|it| of_wait(adviser, it)).collect();
+    let health = diagnostics::backups(view, Some(viewer));
+    let health = health.iter().filter_map(|it| {
+        let service = view.state.service(&it.service)?;
+        Some((it, service, service.index_of(&it.instance)?))
+    });
+    let late = health.clone().filter(|(it, ..)| it.error.is_some() || it.overdue);
+    for (it, service, index) in late.take(REMEDIES_MAX) {
+        let rejection = adviser.rejection(adviser.job(service, JobAction::Backup(index)));
+        let create = Action::CreateBackup { instance: it.instance.clone() }.step("back it up");
+        let see = Action::ListBackupJobs.step("find the cause, and remove it");
+        // The state accepts a backup that could only wait.
+        let home = view.state.locate_instance(&it.instance);
+        let would_wait = home.is_some_and(|(_, id)| !view.is_connected(&id))
+            || view.state.running_jobs().any(|job| job.service == it.service && job.index == index);
+        let steps =
+            if would_wait { vec![see] } else { vec![see, adviser.explained(rejection, create)] };
+        all.push(Remedy::new(RemedyTopic::Backup, &it.instance, steps));
+    }
+    let returned = health.filter(|(it, ..)| !it.returned_agents.is_empty());
+    for (it, service, index) in returned.take(REMEDIES_MAX) {
+        let steps = superseded(adviser, service, index);
+        all.push(Remedy::new(RemedyTopic::Superseded, &it.instance, steps));
+    }
+    all
+}
+
+fn of_wait(adviser: &Adviser<'_>, wait: JobWait) -> Option<Remedy> {
+    let (topic, subject, action, kind) = match wait.job {
+        JobRef::Move { move_id: id } => {
+            let kind = CommandKind::Move(MoveCommand::Cancel(MoveId(id)));
+            (RemedyTopic::Job, id.to_string(), Action::CancelMove { id }, kind)
+        }
+        JobRef::Backup { job_id: id } => {
+            let kind = CommandKind::Backup(BackupCommand::Cancel(MoveId(id)));
+            (RemedyTopic::Job, id.to_string(), Action::CancelJob { id }, kind)
+        }
+        JobRef::Drain { agent_id: agent } => {
+            let command = MoveCommand::Drain(AgentId::parse(&agent).ok()?, DrainAction::Cancel);
+            let kind = CommandKind::Move(command);
+            (RemedyTopic::Drain, agent.clone(), Action::CancelDrain { agent }, kind)
+        }
+        JobRef::Scan { service } => {
+            let scan = Action::ScanBackups { service: service.clone() };
+            let scan = scan.step("remove the cause, and read the repository again");
+            return Some(Remedy::new(RemedyTopic::Scan, service, scan).because(wait.reason));
+        }
+    };
+    let mut cancel = "cancel it".to_owned();
+    let unblock = match wait.cause {
+        WaitCause::VolumesReturned { agent_id } => {
+            cancel = format!("cancel it, so that the instance starts on its volumes on {agent_id}");
+            None
+        }
+        WaitCause::AgentAway { agent_id } => Some(start_agent(&agent_id)),
+        WaitCause::AgentUnreconciled { agent_id: agent } => {
+            Some(Action::InspectAgent { agent }.step("see how to reconcile the agent"))
+        }
+        WaitCause::Budget { service } => {
+            Some(Action::InspectService { service }.step("bring back the instances that are down"))
+        }
+        WaitCause::Unhealthy { instance: task } => {
+            Some(Action::TaskLogs { task }.step("see why the instance is not healthy"))
+        }
+        WaitCause::NoTarget => Some(Action::Manual.step("add an agent, or make room on one")),
+        WaitCause::Retrying | WaitCause::ScanFailed => {
+            Some(Action::Manual.step("remove the cause, after which it continues"))
+        }
+    };
+    let steps: Vec<Step> =
+        unblock.into_iter().chain(adviser.checked(kind, action.step(cancel))).collect();
+    Some(Remedy::new(topic, subject, steps))
+}
