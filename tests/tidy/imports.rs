@@ -14,19 +14,19 @@ const LAYERS: [(&str, &str); 15] = [
     ("master/core/src/leader", "constraints types core"),
     (
         "master/src",
-        "keyring history machine leader config diagnostics fitness metrics api process \
-         offline",
+        "keyring history machine leader config restore_report diagnostics fitness metrics api \
+         process offline",
     ),
     (
         "master/src/api",
         "dns request render app write join drills scheduler unversioned extension moves services \
-         operator search grpc zk server",
+         diagnostics operator search grpc zk server",
     ),
     ("master/src/leader", "runtime handle"),
     (
         "master/core/src/state",
-        "values command agents operations frameworks reservations cluster services jobs restore \
-         events queries codec",
+        "table values command agents operations frameworks reservations cluster services jobs \
+         restore events queries codec",
     ),
     (
         "raft/src",
@@ -36,8 +36,8 @@ const LAYERS: [(&str, &str); 15] = [
     ("common/resources/src", "containers types resource set operation task cluster format"),
     (
         "agent/src",
-        "core config secrets names storage transfer exec backup startup driver session metrics \
-         http emulated",
+        "core config secrets names jobs storage transfer exec backup startup driver session \
+         metrics http emulated",
     ),
     (
         "agent/src/exec",
