@@ -209,7 +209,7 @@ fn reserved(name: &str, role: &str, milli: i64) -> Resource {
 }
 
 fn order(seq: u64, operation: Operation) -> Order {
-    Order { seq: Seq(seq), operation_id: OperationId::parse(format!("o{seq}")).unwrap(), operation }
+    Order::new(Seq(seq), OperationId::parse(format!("o{seq}")).unwrap(), operation)
 }
 
 /// A reservation that merges with no other.

@@ -13,6 +13,7 @@
 //! - `secrets`: fetches the values of secrets from the leader
 //! - `storage`: the checkpoint, and the volumes with their limits, usage and archives
 //! - `exec`: the supervisor process of each executor, and the agent's side of it
+//! - `jobs`: runs the steps of moves and backups that the leader assigns
 //! - `transfer`: copies volumes from and to other agents, for moves
 //! - `names`: the DNS server for the names of services
 //! - `backup`: stores and restores backups with restic
@@ -27,6 +28,7 @@ mod driver;
 mod emulated;
 mod exec;
 mod http;
+mod jobs;
 mod metrics;
 mod names;
 pub mod secrets;
@@ -63,7 +65,7 @@ pub use crate::emulated::{
     SimulatedMachine, emulate,
 };
 pub use crate::exec::nested::keep_nested;
-use crate::exec::runner::SupervisorCommand;
+use crate::exec::program::SupervisorCommand;
 pub use crate::exec::runner::shutdown::stop_tasks;
 pub use crate::exec::supervisor::supervise;
 use crate::session::Stop;

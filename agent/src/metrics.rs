@@ -14,7 +14,7 @@ use crate::core::tasks::Phase;
 use crate::driver::{Counters, View};
 use crate::exec::isolation::runtime::BUNDLES;
 use crate::exec::isolation::usage::Usage as ContainerUsage;
-use crate::exec::runner::process::usage;
+use crate::exec::system::process::usage;
 use crate::startup::progress::Progress;
 use crate::storage::usage::VolumeUsage;
 

@@ -11,6 +11,7 @@ use super::display::MessageDisplay;
 use super::tasks::DurableTasks;
 use super::tasks::event::{RunnerAction, TaskEvent, TaskWrite};
 use agent_protocol::backup::{BackupReport, BackupWork};
+use agent_protocol::copy::{CopyStamp, Flaw};
 use agent_protocol::message::{
     AgentInfo, AgentMessage, Fence, MasterMessage, Order, OrderResult, Outcome, Retry,
 };
@@ -39,6 +40,8 @@ pub(crate) enum Event {
     VolumeResized(Seq, Result<(), String>),
     /// The result of a periodic volume check.
     VolumesChecked(Vec<VolumeCheck>),
+    /// An archive is durably extracted into this locked volume.
+    VolumeImported(VolumeKey),
     /// The progress of a transfer, for the leader.
     Transfer(TransferReport),
     /// The progress of backup work, for the leader.
@@ -151,7 +154,9 @@ pub(crate) enum Write {
     },
     /// The record of a newly created volume directory.
     Volume(VolumeKey, VolumeRecord),
-    /// Deletes the record of a destroyed volume.
+    /// The history of a volume.
+    Stamp(VolumeKey, CopyStamp),
+    /// Deletes the record and the stamp of a destroyed volume.
     RemoveVolume(VolumeKey),
     /// A framework, executor or task row.
     Tasks(TaskWrite),
@@ -184,6 +189,8 @@ pub(crate) struct VolumeCheck {
     pub(crate) record: VolumeRecord,
     /// The reason why the volume is unavailable, if it is.
     pub(crate) problem: Option<String>,
+    /// What is wrong with the stamp of an available directory.
+    pub(crate) flaw: Option<Flaw>,
 }
 
 /// Identifies a volume on one agent.
@@ -311,6 +318,8 @@ pub(crate) struct DurableState {
     pub(crate) intents: Vec<Order>,
     /// The records of all volume directories.
     pub(crate) volumes: BTreeMap<VolumeKey, VolumeRecord>,
+    /// The history of each volume.
+    pub(crate) stamps: BTreeMap<VolumeKey, CopyStamp>,
     /// Executors and tasks.
     pub(crate) tasks: DurableTasks,
 }
@@ -409,6 +418,9 @@ impl fmt::Display for Write {
             Self::Forget(upto) => write!(f, "forget up to {upto}"),
             Self::Applied { seq, failed } => write!(f, "applied {seq}, last failed {failed}"),
             Self::Volume(key, record) => write!(f, "volume {key} {record}"),
+            Self::Stamp(key, stamp) => {
+                write!(f, "stamp {key} {:?}, used by {}", stamp.contents, stamp.used_seq)
+            }
             Self::RemoveVolume(key) => write!(f, "volume {key} removed"),
             Self::Tasks(row) => row.fmt(f),
         }

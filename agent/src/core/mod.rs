@@ -10,6 +10,7 @@
 //! - `orders.rs`: executes batches of orders
 //! - `requests.rs`: unnumbered instructions from the leader, and task output
 //! - `volume_status.rs`: volumes that become unavailable or return
+//! - `copies.rs`: the stamps that tell the copies of a volume apart
 //! - `volume_locks.rs`: volumes whose data is being copied
 //! - `shutdown.rs`: graceful shutdown, removal and adoption
 //! - `display.rs`: one-line rendering of messages
@@ -24,6 +25,7 @@
     clippy::match_wildcard_for_single_variants
 )]
 
+mod copies;
 mod display;
 pub(crate) mod event;
 mod orders;
@@ -43,6 +45,7 @@ use resources::cluster::capability::Features;
 use resources::set::Resources;
 use resources::types::id::{AgentId, ClusterId, Seq};
 
+use self::copies::Copies;
 use self::event::{
     Action, CompletedOrder, DurableState, Event, Identity, Pause, UnavailableVolume, VolumeKey,
     VolumeRecord, Write, pause,
@@ -79,6 +82,7 @@ pub(crate) struct Core {
     forget_upto: Option<Seq>,
     volumes: BTreeMap<VolumeKey, VolumeRecord>,
     unavailable: BTreeMap<VolumeKey, UnavailableVolume>,
+    copies: Copies,
     /// The locked volumes, each with the sequence number of its CREATE.
     locks: BTreeMap<VolumeKey, (Seq, volume_locks::Activity)>,
     /// While set, new tasks and volumes are rejected.
@@ -138,6 +142,7 @@ impl Core {
             forget_upto: None,
             volumes: durable.volumes,
             unavailable,
+            copies: Copies::new(durable.stamps),
             locks: BTreeMap::new(),
             is_disk_full: false,
             intents: durable.intents,
@@ -169,8 +174,12 @@ impl Core {
             Event::Received(fence, message) => {
                 let is_open = self.session != Session::Closed;
                 if is_open && self.check_fence(&fence, &mut actions) {
+                    let unavailable = self.unavailable.len();
                     self.advance_fence(fence, &message, &mut actions);
                     self.receive(message, &mut actions);
+                    if self.unavailable.len() > unavailable {
+                        self.report_volumes(&mut actions);
+                    }
                 }
             }
             Event::Closed => self.reset_session(),
@@ -180,12 +189,17 @@ impl Core {
             Event::VolumeResized(seq, result) => self.on_volume_resized(seq, result, &mut actions),
             Event::VolumesRemoved(seq) => self.on_volumes_removed(seq, &mut actions),
             Event::VolumesChecked(checks) => self.on_volumes_checked(checks, &mut actions),
+            Event::VolumeImported(key) => {
+                actions.extend(self.copies.on_import(key, self.applied_seq.next()));
+            }
             Event::Transfer(report) => {
+                actions.extend(self.copies.on_transfer(&report));
                 if matches!(self.session, Session::Registered(_)) {
                     actions.push(Action::Send(AgentMessage::Transfer(report)));
                 }
             }
             Event::Backup(report) => {
+                actions.extend(self.copies.on_work(&report));
                 if matches!(self.session, Session::Registered(_)) {
                     actions.push(Action::Send(AgentMessage::Backup(report)));
                 }
@@ -236,6 +250,7 @@ impl Core {
 
     fn start(&mut self, actions: &mut Vec<Action>) {
         self.tasks.start();
+        self.withhold_abandoned();
         if !self.masters.is_empty() {
             actions.push(Action::Masters(self.masters.clone()));
         }
@@ -302,6 +317,8 @@ impl Core {
             // These are stored before the fence, so that a crash in between cannot skip them.
             self.tasks.repeat_last_statuses();
             self.flush_tasks(actions);
+            actions.extend(self.copies.abandon_restores());
+            self.withhold_abandoned();
         }
         actions.push(Action::Checkpoint(vec![Write::Fence(fence.clone())]));
         self.fence = Some(fence);
@@ -343,8 +360,14 @@ impl Core {
             }
             MasterMessage::Orders(orders) => self.enqueue_orders(orders, actions),
             MasterMessage::Acknowledge { upto } => self.acknowledge(upto),
-            MasterMessage::Backups(work) => actions.push(Action::Backups(work)),
-            MasterMessage::Transfers(transfers) => actions.push(Action::Transfers(transfers)),
+            MasterMessage::Backups(work) => {
+                actions.extend(self.copies.assign_work(&work, &self.tasks.used_volumes()));
+                actions.push(Action::Backups(work));
+            }
+            MasterMessage::Transfers(transfers) => {
+                actions.extend(self.copies.assign_transfers(&transfers));
+                actions.push(Action::Transfers(transfers));
+            }
             MasterMessage::SendTotal => {
                 self.is_total_requested = true;
                 self.send_deferred(actions);
@@ -471,6 +494,7 @@ impl Core {
             resources_digest: self.total.reported_digest(),
             settled: self.completed.values().map(|completed| completed.result.clone()).collect(),
             unavailable: self.unavailable.values().map(|entry| entry.volume.clone()).collect(),
+            copies: self.copies.report(&self.tasks.used_volumes()),
             tasks: self.tasks.report(),
             executors: self.tasks.named_executors(),
             imported: is_import.then(|| self.total.checkpointed().iter().cloned().collect()),

@@ -251,7 +251,9 @@ impl Core {
                 let unavailable = unavailable.map(|entry| {
                     format!("volume {} is unavailable: {}", entry.volume, entry.reason)
                 });
-                unavailable.or_else(|| self.tasks.rejection_reason(launch))
+                unavailable
+                    .or_else(|| self.copies.rejection_reason(launch))
+                    .or_else(|| self.tasks.rejection_reason(launch))
             }
             // The master normally rejects this before it becomes an order.
             Operation::Destroy { volumes } => {
@@ -338,6 +340,7 @@ impl Core {
                 batch.touched.extend(conversion.consumed.into_iter().chain(conversion.converted));
             }
         }
+        self.copies.apply(&order, self.tasks.wall_time());
         self.complete_order(order, Outcome::Finished);
     }
 
@@ -350,7 +353,7 @@ impl Core {
     }
 
     fn complete_order(&mut self, order: Order, outcome: Outcome) {
-        let Order { seq, operation_id, operation } = order;
+        let Order { seq, operation_id, operation, stamping: _ } = order;
         let result = OrderResult { seq, operation_id, outcome };
         let completed = CompletedOrder { result, operation: Some(strip_payload(operation)) };
         self.completed.insert(seq, completed.clone());
@@ -363,6 +366,7 @@ impl Core {
     fn finish_batch(&mut self, actions: &mut Vec<Action>) {
         let Some(mut batch) = self.batch.take() else { return };
         self.applied_seq = batch.upto;
+        batch.writes.extend(self.copies.release());
         if batch.origin != Origin::NoDirectories {
             batch.writes.push(Write::Intents(Vec::new()));
         }

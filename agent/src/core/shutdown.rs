@@ -80,6 +80,9 @@ impl Core {
             self.close(reason, Pause::Long, actions);
             return;
         }
+        if self.applied_seq < applied_seq {
+            actions.extend(self.copies.skip_to(applied_seq));
+        }
         if self.applied_seq < applied_seq || self.failed_seq < applied_seq {
             self.applied_seq = applied_seq;
             // Orders issued before the adoption may no longer fit, and must be allowed to fail.

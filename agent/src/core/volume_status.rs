@@ -1,17 +1,18 @@
 //! Tracks volumes that become unavailable or return. The agent reports a change by registering
-//! again, because the registration lists the unavailable volumes.
+//! again, because the registration lists the unavailable volumes and the flaws of stamps.
 
+use agent_protocol::copy::Contents;
 use resources::resource::Resource;
 
 use super::event::{Action, Pause, UnavailableVolume, VolumeCheck, VolumeKey, VolumeRecord};
 use super::{Core, Session};
 
 impl Core {
-    /// Returns all volumes with their checkpoint records.
+    /// Returns the volumes with their checkpoint records, except abandoned ones.
     pub(crate) fn recorded_volumes(&self) -> Vec<(Resource, VolumeRecord)> {
         let recorded = self.volumes.iter().filter_map(|(key, record)| {
             let volume = self.total.find_volume(&key.role, &key.id)?;
-            Some((volume.clone(), *record))
+            (self.copies.contents(key) != Contents::Abandoned).then(|| (volume.clone(), *record))
         });
         recorded.collect()
     }
@@ -39,10 +40,17 @@ impl Core {
         if self.batch.is_some() {
             return;
         }
+        actions.extend(self.copies.on_use(self.tasks.used_volumes(), self.tasks.wall_time()));
         let mut has_changed = false;
-        for VolumeCheck { key, record, problem } in checks {
-            if self.volumes.get(&key) != Some(&record) {
+        for VolumeCheck { key, record, problem, flaw } in checks {
+            if self.volumes.get(&key) != Some(&record)
+                || self.copies.contents(&key) == Contents::Abandoned
+            {
                 continue;
+            }
+            if let Some(checkpoint) = flaw.and_then(|flaw| self.copies.on_flaw(&key, flaw)) {
+                actions.push(checkpoint);
+                has_changed = true;
             }
             let Some(volume) = self.total.find_volume(&key.role, &key.id).cloned() else {
                 continue;
@@ -54,7 +62,13 @@ impl Core {
             };
             has_changed |= previous.is_none();
         }
-        if has_changed && matches!(self.session, Session::Registered(_)) {
+        if has_changed {
+            self.report_volumes(actions);
+        }
+    }
+
+    pub(super) fn report_volumes(&mut self, actions: &mut Vec<Action>) {
+        if matches!(self.session, Session::Registered(_)) {
             let reason = "reregistering to report a change in volume availability".to_owned();
             self.close(reason, Pause::Short, actions);
         }

@@ -133,12 +133,10 @@ impl EventLoop {
     }
 
     fn receive(&mut self, fence: Fence, message: MasterMessage) {
-        let abandoned = self.abandon_unfilled(&fence);
+        let before = self.unavailable_volumes();
         self.decode_for_core(&message);
         self.step(Event::Received(fence, message));
-        if !abandoned.is_empty() {
-            self.note_volumes(Event::VolumesChecked(abandoned));
-        }
+        volume_monitor::log_changes(&before, &self.unavailable_volumes());
     }
 
     fn note_volumes(&mut self, checked: Event) {
@@ -270,9 +268,6 @@ impl EventLoop {
         match action {
             Action::Checkpoint(writes) => self.commit(&writes),
             Action::Volumes(step) => {
-                if let Err(error) = self.mark_volumes(&step) {
-                    abort(&format!("cannot record which volumes are unfilled: {error}"));
-                }
                 if self.steps.send(step).is_err() {
                     abort("the thread that changes volumes has ended");
                 }

@@ -191,6 +191,12 @@ impl Handle {
         self.send(Input::Lock(key, activity, reply)).await;
         lock.await.unwrap_or_else(|_| Err("the agent is stopping".to_owned()))
     }
+    /// Records an import in the volume's stamp, durably unless the agent is stopping.
+    pub(crate) async fn record_import(&self, key: VolumeKey) -> std::io::Result<()> {
+        self.send(Input::Event(Event::VolumeImported(key))).await;
+        // The loop answers only after it has handled all earlier inputs.
+        self.view().await.map(drop).ok_or_else(|| std::io::Error::other("the agent is stopping"))
+    }
     /// Shuts down all executors. The state becomes `Retired` when none is left.
     pub(crate) async fn retire(&self) {
         self.send(Input::Tasks(TaskEvent::Retire)).await;

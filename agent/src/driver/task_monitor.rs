@@ -15,9 +15,9 @@ use tokio::sync::{mpsc, watch};
 use super::event_loop::EventLoop;
 use super::handle::Input;
 use crate::exec::isolation::usage::Usage;
-use crate::exec::runner::process::{self, Entry};
-use crate::exec::runner::protocol::Claim;
+use crate::exec::run_dir::Claim;
 use crate::exec::runner::volume_plan::is_of_service;
+use crate::exec::system::process::{self, Entry};
 
 /// Time between measurements.
 const INTERVAL: Duration = Duration::from_secs(5);

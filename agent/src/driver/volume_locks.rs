@@ -1,5 +1,5 @@
-//! Hands out the core's volume locks as guards, rolls back the imports that a crash has
-//! interrupted, and marks the volumes that jobs have yet to fill.
+//! Hands out the core's volume locks as guards, and rolls back the imports that a crash has
+//! interrupted.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,14 +7,11 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
-use agent_protocol::backup::FILL_PREFIX;
-use agent_protocol::message::Fence;
 use resources::resource::Resource;
 use tracing::{error, info, warn};
 
 use super::event_loop::EventLoop;
-use super::volume_monitor::check_volume;
-use crate::core::event::{CreateSource, VolumeCheck, VolumeKey, VolumeRecord, VolumeStep};
+use crate::core::event::{VolumeKey, VolumeRecord};
 use crate::core::volume_locks::{Activity, LockedVolume};
 use crate::storage::archive::import::{self, ImportMarker};
 use crate::storage::volumes::Volumes;
@@ -36,11 +33,6 @@ impl VolumeLock {
     /// Opens the volume's directory.
     pub(crate) fn open(&self) -> io::Result<OwnedFd> {
         open_verified(&self.volumes, &self.volume, &self.record)
-    }
-
-    /// Lets tasks use a volume that a job has created for an import.
-    pub(crate) fn clear_unfilled(&self) -> io::Result<()> {
-        self.volumes.clear_unfilled(&self.volume)
     }
 }
 
@@ -86,43 +78,6 @@ impl EventLoop {
         for (key, (_, marker)) in dropped {
             self.core.set_volume_lock(&key, marker.exists().then_some(Activity::FailedImport));
         }
-    }
-
-    /// Updates the markers before a step, so that a job's volume never exists without one.
-    pub(super) fn mark_volumes(&self, step: &VolumeStep) -> io::Result<()> {
-        let order = self.core.pending().next();
-        let is_to_fill = order.is_some_and(|it| it.operation_id.as_str().starts_with(FILL_PREFIX));
-        match step {
-            VolumeStep::Create { source: CreateSource::Recreated, .. }
-            | VolumeStep::Resize { .. } => Ok(()),
-            VolumeStep::Create { volumes, .. } if is_to_fill => {
-                volumes.iter().try_for_each(|it| self.volumes.mark_unfilled(it))
-            }
-            VolumeStep::Create { volumes, .. } => {
-                volumes.iter().try_for_each(|it| self.volumes.clear_unfilled(it))
-            }
-            VolumeStep::Destroy { volumes, .. } => {
-                volumes.iter().try_for_each(|(it, _)| self.volumes.clear_unfilled(it))
-            }
-        }
-    }
-
-    /// Makes the unfilled volumes unavailable if the masters of this fence run no job for them.
-    pub(super) fn abandon_unfilled(&self, fence: &Fence) -> Vec<VolumeCheck> {
-        // An agent that joins another cluster starts there with incarnation 0.
-        let is_earlier =
-            |own: &Fence| own.cluster_id == fence.cluster_id && own.incarnation < fence.incarnation;
-        if !self.core.fence().is_none_or(is_earlier) {
-            return Vec::new();
-        }
-        let mut unfilled = self.core.recorded_volumes();
-        unfilled.retain(|(volume, _)| self.volumes.check_filled(volume).is_err());
-        for (volume, _) in &unfilled {
-            if let Err(error) = self.volumes.abandon_unfilled(volume) {
-                warn!(volume = %volume.human(), %error, "cannot mark a volume as unavailable");
-            }
-        }
-        unfilled.iter().filter_map(|it| check_volume(&self.volumes, it)).collect()
     }
 
     /// Empties the volumes with unfinished imports. Must run before any order is executed.

@@ -65,7 +65,8 @@ pub(super) fn start(
 pub(crate) fn check_volume(volumes: &Volumes, recorded: &RecordedVolume) -> Option<VolumeCheck> {
     let (volume, record) = recorded;
     let problem = volumes.verify(volume, record).err();
-    Some(VolumeCheck { key: VolumeKey::of(volume)?, record: *record, problem })
+    let flaw = volumes.find_flaw(volume, record);
+    Some(VolumeCheck { key: VolumeKey::of(volume)?, record: *record, problem, flaw })
 }
 
 /// Unavailable volumes with the reason.

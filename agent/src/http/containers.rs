@@ -12,8 +12,8 @@ use super::{frameworks, render};
 use crate::core::event::VolumeKey;
 use crate::driver::{ExecutorView, View};
 use crate::exec::isolation::usage::Usage;
-use crate::exec::runner::process;
-use crate::exec::runner::process::ProcessUsage;
+use crate::exec::system::process;
+use crate::exec::system::process::ProcessUsage;
 
 /// Bytes of one MB of a resource.
 const MEGABYTE: f64 = 1_048_576.0;

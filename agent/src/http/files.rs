@@ -13,7 +13,7 @@ use super::{Server, api, current_view, json_response, plain, recovering};
 use crate::core::tasks::row::ExecutorKind;
 use crate::driver::{ExecutorView, View};
 use crate::exec::isolation::host::Isolation;
-use crate::exec::runner::protocol::TASKS;
+use crate::exec::protocol::TASKS;
 use crate::storage::volumes::enforcement::possible_paths;
 
 /// The virtual path of the log in Mesos.

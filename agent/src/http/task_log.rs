@@ -32,8 +32,8 @@ use crate::core::tasks::row::TaskName;
 use crate::driver::{Handle, View};
 use crate::exec::extras::log_prefix;
 use crate::exec::logs;
+use crate::exec::protocol::TASKS;
 use crate::exec::runner::plan::runs_directory;
-use crate::exec::runner::protocol::TASKS;
 
 /// The response header with the position of the first byte, as `FILE:OFFSET`.
 const POSITION: HeaderName = HeaderName::from_static("holdfast-log-position");

@@ -199,7 +199,7 @@ fn reserve(seq: u64) -> MasterMessage {
     });
     let operation = Operation::Reserve { resources: vec![reserved], source: Vec::new() };
     let operation_id = OperationId::parse(format!("o{seq}")).unwrap();
-    MasterMessage::Orders(vec![Order { seq: Seq(seq), operation_id, operation }])
+    MasterMessage::Orders(vec![Order::new(Seq(seq), operation_id, operation)])
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 //! and only then records the new start, so a refused start leaves the checkpoint unchanged.
 //!
 //! - `recovery.rs`: the startup sequence
+//! - `copies.rs`: stamps the volumes of older releases
 //! - `detect.rs`: resource and boot id detection
 //! - `disks.rs`: validation of PATH and MOUNT disks
 //! - `reconfiguration.rs`: the flag changes allowed between starts
@@ -12,6 +13,7 @@
 //!
 //! A damaged checkpoint is never repaired or replaced automatically.
 
+mod copies;
 mod detect;
 pub(crate) mod disks;
 pub(crate) mod duplicate;

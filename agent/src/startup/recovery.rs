@@ -26,12 +26,12 @@ use crate::core::event::{
 use crate::core::tasks::event::Settings;
 use crate::core::{Core, is_unregistered_import};
 use crate::exec::isolation::host::Isolation;
+use crate::exec::runner::context::LaunchContext;
 use crate::exec::runner::gc::GcPolicy;
 use crate::exec::runner::plan;
-use crate::exec::runner::plan::LaunchContext;
 use crate::names::Listeners;
 use crate::startup::progress::Progress;
-use crate::startup::{detect, disks, duplicate, mesos, reconfiguration};
+use crate::startup::{copies, detect, disks, duplicate, mesos, reconfiguration};
 use crate::storage::checkpoint;
 use crate::storage::checkpoint::{Checkpoint, StartRecord, Stored};
 use crate::storage::volumes::{Volumes, enforcement, root_of};
@@ -116,21 +116,15 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
              one and check that its data disk is mounted"
         );
     }
-    if forgets_agent_id {
-        durable.agent_id = None;
-    }
+    durable.agent_id.take_if(|_| forgets_agent_id);
     if let Some(cluster_id) = &config.join_cluster {
         join_cluster(cluster_id, &mut durable, &checkpoint)?;
     }
     let volumes =
         Volumes::new(work_dir, &checkpoint_id, &*info.resources, |root| unmounted.contains(root))
             .with_enforcement(config.volume_enforcement.clone());
-    let is_stale = |volume: &Resource, seq| volumes.is_created_after(volume, seq);
-    drop_stale_intents(is_stale, &mut durable, &checkpoint)?;
-    refresh_records(&volumes, &total, &mut durable, &checkpoint)?;
-    volumes.count_leftovers();
-    let check = |volume: &Resource, record: &VolumeRecord| volumes.verify(volume, record);
-    let unavailable = find_unavailable(check, &durable, &total, progress);
+    let unavailable =
+        check_volumes(work_dir, &volumes, &total, &mut durable, &checkpoint, progress)?;
     info!(
         %checkpoint_id, boot_counter, applied_seq = %durable.applied_seq,
         volumes = durable.volumes.len(), unavailable = unavailable.len(), "checkpoint read"
@@ -154,6 +148,24 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
         dns,
         started_at,
     })
+}
+
+/// Brings the records of the volumes up to date, and returns those that are unavailable.
+fn check_volumes(
+    work_dir: &Path,
+    volumes: &Volumes,
+    total: &Resources,
+    durable: &mut DurableState,
+    checkpoint: &Checkpoint,
+    progress: &Progress,
+) -> Result<BTreeMap<VolumeKey, UnavailableVolume>, RunError> {
+    let is_stale = |volume: &Resource, seq| volumes.is_created_after(volume, seq);
+    drop_stale_intents(is_stale, durable, checkpoint)?;
+    copies::stamp(work_dir, volumes, total, durable, checkpoint)?;
+    refresh_records(volumes, total, durable, checkpoint)?;
+    volumes.count_leftovers();
+    let check = |volume: &Resource, record: &VolumeRecord| volumes.verify(volume, record);
+    Ok(find_unavailable(check, durable, total, progress))
 }
 
 /// Creates or imports the work directory, and returns its canonical path.
@@ -281,7 +293,6 @@ fn launch_context(
     isolation: Isolation,
 ) -> LaunchContext {
     LaunchContext {
-        fills_volumes: false,
         work_dir: work_dir.to_owned(),
         boot_id,
         endpoint: config.advertise.to_string(),

@@ -10,7 +10,7 @@ use rustix::process::Signal;
 
 use super::harness::{DiskKind, Fixture};
 use super::live_agent::{LiveAgent, Task, default_executor, launch, sandbox, wait_for, wait_until};
-use crate::exec::runner::process;
+use crate::exec::system::process;
 
 /// A server that outlives its shell after SIGTERM, and logs before it saves.
 const SERVER: &str = r#"sh -c 'trap "sleep 0.1; echo saving; touch saved; exit" TERM

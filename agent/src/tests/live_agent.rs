@@ -268,5 +268,5 @@ pub(crate) fn launch(
         is_group,
     };
     let operation = Operation::Launch(Box::new(launch));
-    Order { seq: Seq(seq), operation_id: OperationId::parse(format!("o{seq}")).unwrap(), operation }
+    Order::new(Seq(seq), OperationId::parse(format!("o{seq}")).unwrap(), operation)
 }

@@ -6,6 +6,7 @@
 //! - `crash.rs`, `crash_tasks.rs`: a crash at every step
 //! - `bad_input.rs`, `restart.rs`, `restored_checkpoint.rs`: damaged or changed environments
 //! - `supervised.rs`, `custom_executors.rs`, `task_termination.rs`, `task_users.rs`: real tasks
+//! - `copies.rs`: the stamps of volumes
 //! - `clean_stops.rs`: signals and grace periods
 //! - `field_reports.rs`, `volume_reports.rs`: failures known from other clusters
 //!
@@ -13,6 +14,7 @@
 
 mod bad_input;
 mod clean_stops;
+mod copies;
 mod crash;
 mod crash_tasks;
 mod custom_executors;

@@ -220,14 +220,14 @@ async fn task_is_killed_when_its_supervisor_dies() {
     let ready = sandbox(&fixture, "t1").join("ready");
     wait_for(&ready).await;
     let task: u32 = fs::read_to_string(&ready).unwrap().trim().parse().unwrap();
-    let supervisor = crate::exec::runner::process::session(task).unwrap();
+    let supervisor = crate::exec::system::process::session(task).unwrap();
     let pid = rustix::process::Pid::from_raw(i32::try_from(supervisor).unwrap()).unwrap();
     rustix::process::kill_process(pid, rustix::process::Signal::KILL).unwrap();
     live.until_state("t1", TaskState::Failed).await;
     assert_eq!(live.statuses.last().unwrap().status.reason, {
         Some(StatusReason::CommandExecutorFailed)
     });
-    assert!(!crate::exec::runner::process::is_alive(task));
+    assert!(!crate::exec::system::process::is_alive(task));
     live.stop().await;
 }
 
@@ -321,13 +321,13 @@ async fn cleanup_recovery_kills_old_executors() {
     wait_for(&file).await;
     let pid: u32 = fs::read_to_string(&file).unwrap().trim().parse().unwrap();
     live.stop_keeping_tasks().await;
-    assert!(crate::exec::runner::process::is_alive(pid), "it outlives its agent");
+    assert!(crate::exec::system::process::is_alive(pid), "it outlives its agent");
     let recovered =
         recover(&fixture.config(&["--recover", "cleanup"]), &Progress::default()).unwrap();
     let driver = Driver::start(recovered, harness::supervisor_command()).unwrap();
     let mut state = driver.handle().state();
     state.wait_for(|state| *state == State::Retired).await.unwrap();
-    assert!(!crate::exec::runner::process::is_alive(pid));
+    assert!(!crate::exec::system::process::is_alive(pid));
     driver.stop().await;
     // The terminal status is reported at the next start.
     let live = LiveAgent::start(&fixture, &[]).await;

@@ -9,7 +9,7 @@ use resources::task::TaskState;
 
 use super::harness::{DiskKind, Fixture};
 use super::live_agent::{LiveAgent, Task, default_executor, launch, sandbox, wait_for};
-use crate::exec::runner::process;
+use crate::exec::system::process;
 
 const UNTIL_GO: &str = "until test -e go; do sleep 0.01; done";
 

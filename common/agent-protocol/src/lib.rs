@@ -3,6 +3,7 @@
 //!
 //! - `account`: the principals that are created at run time
 //! - `backup`: messages about the backups that agents store and restore
+//! - `copy`: the stamps that tell the copies of a volume apart
 //! - `message`: messages between master and agent
 //! - `transfer`: messages about the volumes that agents copy for a move
 //! - `usage`: the measured usage of volumes
@@ -16,6 +17,7 @@
 
 pub mod account;
 pub mod backup;
+pub mod copy;
 pub mod message;
 pub mod transfer;
 pub mod usage;

@@ -19,6 +19,7 @@ use resources::types::raw_message::RawMessage;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::{BackupReport, BackupWork};
+use crate::copy::{CopyReport, Stamping};
 use crate::transfer::{Scheme, Transfer, TransferReport};
 use crate::usage::UsageReport;
 
@@ -49,6 +50,17 @@ pub struct Order {
     pub operation_id: OperationId,
     /// The operation to execute.
     pub operation: Operation,
+    /// What to record about its volumes. Older masters send none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stamping: Option<Box<Stamping>>,
+}
+
+impl Order {
+    /// Creates an order without a stamping.
+    #[must_use]
+    pub const fn new(seq: Seq, operation_id: OperationId, operation: Operation) -> Self {
+        Self { seq, operation_id, operation, stamping: None }
+    }
 }
 
 /// The result of an order. An order can fail on the agent, for example a CREATE or a launch.
@@ -135,6 +147,9 @@ pub struct Registration {
     /// admitted it. `agent_id` is then its id in Mesos.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub imported: Option<Vec<Resource>>,
+    /// The stamps of all volumes, sorted by role and id. Older agents send none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub copies: Vec<CopyReport>,
     /// A random number that distinguishes this process from one started on a copy of its work
     /// directory. Only the leader needs it, so it is not logged. Older agents send none.
     #[serde(skip)]

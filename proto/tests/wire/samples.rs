@@ -128,6 +128,7 @@ pub(super) fn registration() -> Registration {
     Registration {
         checkpoint_id: CheckpointId::parse("cp").unwrap(),
         boot_counter: 3,
+        copies: Vec::new(),
         process_nonce: None,
         transfer_scheme: None,
         features: Default::default(),

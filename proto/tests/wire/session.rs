@@ -32,6 +32,7 @@ fn agent_messages() -> Vec<AgentMessage> {
 
 fn master_messages() -> Vec<MasterMessage> {
     let orders = operations().into_iter().zip(1..).map(|(operation, seq)| Order {
+        stamping: None,
         seq: Seq(seq),
         operation_id: OperationId::parse(format!("7-{seq}")).unwrap(),
         operation,

@@ -1,10 +1,11 @@
 //! Read access to executors and tasks, for registration, the HTTP API and conflict checks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use resources::resource::Resource;
 use resources::task::{ExecutorName, TaskReport};
 use resources::types::id::FrameworkId;
+use resources::types::time::Timestamp;
 
 use super::row::{ExecutorKind, ExecutorRow, FrameworkRow, StatusRow, TaskName, TaskRow};
 use super::{CompletedTask, Executor, Phase, Task, Tasks};
@@ -52,6 +53,18 @@ impl Tasks {
     /// Names the task or executor that uses a volume, if any.
     pub(in crate::core) fn user_of(&self, volume: &VolumeKey) -> Option<String> {
         self.find_user(|resource| VolumeKey::of(resource).as_ref() == Some(volume))
+    }
+
+    /// Returns the volumes that a live task or an executor holds.
+    pub(in crate::core) fn used_volumes(&self) -> BTreeSet<VolumeKey> {
+        let tasks = self.tasks.values().filter(|task| !task.status.state.is_terminal());
+        let executors = self.executors.values().filter_map(|executor| executor.row.info.as_ref());
+        let held = tasks.flat_map(|task| &task.row.info.resources);
+        held.chain(executors.flat_map(|info| &info.resources)).filter_map(VolumeKey::of).collect()
+    }
+
+    pub(in crate::core) fn wall_time(&self) -> Timestamp {
+        self.clock.wall
     }
 
     /// Names a live task or an executor that holds a resource matching `predicate`.

@@ -13,8 +13,9 @@ use super::{Caller, Outcome, Request, invalid, not_found};
 use crate::driver::principals::ExecRecord;
 use crate::exec::isolation::entry::Entry;
 use crate::exec::nested::{Context, Launch, LaunchError, WindowSize};
+use crate::exec::program::Program;
+use crate::exec::protocol::TASKS;
 use crate::exec::runner::plan;
-use crate::exec::runner::protocol::{Program, TASKS};
 use crate::http::access::{self, Users};
 use crate::http::{current_view, plain, ready_driver, recovering};
 

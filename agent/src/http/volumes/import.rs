@@ -6,6 +6,7 @@ use axum::body::BodyDataStream;
 use axum::http::StatusCode;
 use axum::response::Response;
 use serde_json::json;
+use tokio::runtime::Handle as Runtime;
 use tracing::{info, warn};
 
 use super::{Admitted, discard, plain, status_of};
@@ -13,7 +14,7 @@ use crate::http::json_response;
 use crate::storage::archive::{Limits, pipe};
 
 pub(super) async fn respond(admitted: Admitted, mut body: BodyDataStream) -> Response {
-    let Admitted { key, lock, has_option: allows_external_links, .. } = admitted;
+    let Admitted { driver, key, lock, has_option: allows_external_links, .. } = admitted;
     if let Some(user) = &lock.user {
         discard(body);
         return plain(StatusCode::CONFLICT, format!("Volume {key} is in use by {user}; stop it"));
@@ -25,7 +26,8 @@ pub(super) async fn respond(admitted: Admitted, mut body: BodyDataStream) -> Res
         let limits = Limits { bytes_max, allows_external_links };
         let import = |root| lock.import_marker.import(&root, pipe::reader(&mut body), limits);
         let imported = lock.open().and_then(import);
-        let imported = imported.and_then(|summary| lock.clear_unfilled().map(|()| summary));
+        let record = || Runtime::current().block_on(driver.record_import(key.clone()));
+        let imported = imported.and_then(|summary| record().map(|()| summary));
         drop(lock);
         match imported {
             Ok(summary) => {

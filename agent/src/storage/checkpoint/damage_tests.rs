@@ -26,11 +26,11 @@ fn order() -> Order {
     let operation_id = OperationId::parse("7-1").unwrap();
     let resources = resources.iter().cloned().collect();
     let operation = Operation::Reserve { resources, source: Vec::new() };
-    Order { seq: Seq(4), operation_id, operation }
+    Order::new(Seq(4), operation_id, operation)
 }
 
 fn rows() -> Vec<Vec<u8>> {
-    let Order { seq, operation_id, operation } = order();
+    let Order { seq, operation_id, operation, .. } = order();
     let result = OrderResult {
         seq,
         operation_id,

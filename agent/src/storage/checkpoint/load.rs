@@ -14,7 +14,7 @@ use resources::types::role::Role;
 use super::row::{SettledRow, VolumeRow};
 use super::{
     EXECUTORS, FORMAT_VERSION, FRAMEWORKS, INTENTS, JOURNAL, LAST_EVENTS, META, RESOURCES, SETTLED,
-    STATUSES, Stored, TASKS, VOLUMES,
+    STAMPS, STATUSES, Stored, TASKS, VOLUMES,
 };
 use crate::core::event::{CompletedOrder, DurableState, VolumeKey};
 use crate::core::tasks::DurableTasks;
@@ -74,6 +74,16 @@ pub(super) fn load(database: &Database) -> Result<Stored, LoadError> {
         let id = VolumeId::parse(id).map_err(|error| invalid(error.to_string()))?;
         let row: VolumeRow = decode("volumes", value.value())?;
         durable.volumes.insert(VolumeKey { role, id }, row.into());
+    }
+    // An older release that has run since has used volumes without updating their stamps.
+    let stamped_boot = row("stamped_boot")?;
+    if stamped_boot.is_some() && stamped_boot == row("boot_counter")? {
+        let table = transaction.open_table(STAMPS)?;
+        for key in durable.volumes.keys() {
+            if let Some(row) = table.get((key.role.as_str(), key.id.as_str()))? {
+                durable.stamps.insert(key.clone(), decode("stamps", row.value())?);
+            }
+        }
     }
     if version > VERSION_WITHOUT_TASKS {
         durable.tasks = tasks(&transaction)?;

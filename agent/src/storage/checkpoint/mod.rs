@@ -15,10 +15,12 @@
 //! | `meta` | `version`, `checkpoint_id`, `boot_counter`, `boot_id`, `info` | one each |
 //! | `meta` | `agent_id`, `fence`, `masters`, `applied`, `failed` | one each |
 //! | `meta` | `mesos` | the state that was imported from Mesos, if any |
+//! | `meta` | `stamped_boot` | the last start of a release that keeps `stamps` |
 //! | `resources` | resource without amount, mount and creator | (resource, shares) |
 //! | `intents` | seq | order that is started but not settled |
 //! | `settled` | seq | unacknowledged outcome, with its operation |
 //! | `volumes` | role, volume id | creating order; device, inode and birth of the directory |
+//! | `stamps` | role, volume id | contents, generation, parents, last use |
 //! | `frameworks` | framework id | info, traits, whether it was removed |
 //! | `executors` | framework id, executor id | info, container id |
 //! | `heard` | framework id, executor id | number of the last processed supervisor event |
@@ -78,6 +80,7 @@ const JOURNAL: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("journal")
 const INTENTS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("intents");
 const SETTLED: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("settled");
 const VOLUMES: TableDefinition<'_, (&str, &str), &[u8]> = TableDefinition::new("volumes");
+const STAMPS: TableDefinition<'_, (&str, &str), &[u8]> = TableDefinition::new("stamps");
 const FRAMEWORKS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("frameworks");
 const EXECUTORS: TableDefinition<'_, (&str, &str), &[u8]> = TableDefinition::new("executors");
 const LAST_EVENTS: TableDefinition<'_, (&str, &str), u64> = TableDefinition::new("heard");
@@ -230,6 +233,7 @@ impl Checkpoint {
         {
             let mut meta = transaction.open_table(META)?;
             meta.insert("boot_counter", encode(&start.boot_counter).as_slice())?;
+            meta.insert("stamped_boot", encode(&start.boot_counter).as_slice())?;
             meta.insert("boot_id", encode(&start.boot_id).as_slice())?;
             meta.insert("info", encode(start.info).as_slice())?;
             if start.forgets_agent_id {
@@ -247,7 +251,11 @@ impl Checkpoint {
             let mut meta = transaction.open_table(META)?;
             meta.insert("version", encode(&FORMAT_VERSION).as_slice())?;
         }
-        for table in [EXECUTORS, TASKS, STATUSES] {
+        // Rows that were not loaded are outdated, and `stamped_boot` would now vouch for them.
+        if start.stored.durable.stamps.is_empty() {
+            transaction.delete_table(STAMPS)?;
+        }
+        for table in [EXECUTORS, TASKS, STATUSES, STAMPS] {
             transaction.open_table(table)?;
         }
         transaction.open_table(FRAMEWORKS)?;

@@ -13,7 +13,7 @@ use resources::resource::value::{ItemSet, Ranges, Scalar, Value};
 use resources::types::id::{OperationId, Seq};
 
 use super::{
-    EXECUTORS, FRAMEWORKS, INTENTS, LAST_EVENTS, META, RESOURCES, SETTLED, STATUSES,
+    EXECUTORS, FRAMEWORKS, INTENTS, LAST_EVENTS, META, RESOURCES, SETTLED, STAMPS, STATUSES,
     StorageFailure, TASKS, VOLUMES,
 };
 use crate::core::event::{CompletedOrder, Marker, VolumeRecord, Write};
@@ -138,7 +138,12 @@ fn write_row(
             let row = encode(&VolumeRow::from(record));
             table.insert((key.role.as_str(), key.id.as_str()), row.as_slice())?;
         }
+        Write::Stamp(key, stamp) => {
+            let mut table = transaction.open_table(STAMPS)?;
+            table.insert((key.role.as_str(), key.id.as_str()), encode(stamp).as_slice())?;
+        }
         Write::RemoveVolume(key) => {
+            transaction.open_table(STAMPS)?.remove((key.role.as_str(), key.id.as_str()))?;
             let mut table = transaction.open_table(VOLUMES)?;
             table.remove((key.role.as_str(), key.id.as_str()))?;
         }

@@ -120,6 +120,7 @@ fn version_1_is_read_and_the_next_start_writes_version_3() {
     let transaction = database.begin_write().unwrap();
     let total: Resources = parse::resources_text("cpus:4", &Role::star()).unwrap();
     let order = Order {
+        stamping: None,
         seq: Seq(1),
         operation_id: OperationId::parse("o1").unwrap(),
         operation: Operation::Reserve { resources: vec![reservation(3)], source: Vec::new() },
@@ -385,4 +386,13 @@ fn lost_and_exchanged_files_are_refused() {
     fs::create_dir_all(folder.path().join("volumes/roles/ads")).unwrap();
     let error = open(folder.path(), "k3").unwrap_err();
     assert!(error.to_string().contains("holds volumes"), "{error}");
+}
+
+impl Checkpoint {
+    /// Counts a start without vouching for the stamps.
+    pub(crate) fn start_as_older_release(&self) {
+        let (transaction, boot) = (self.database.begin_write().unwrap(), encode(&99_u64));
+        transaction.open_table(META).unwrap().insert("boot_counter", boot.as_slice()).unwrap();
+        transaction.commit().unwrap();
+    }
 }

@@ -10,7 +10,6 @@
 //! - `enforcement.rs`: hard limits, and where the data of a volume is
 //! - `staging.rs`: btrfs subvolumes, and the places for the copies of backups
 //! - `stamp.rs`: identifies directories across reboots and restores
-//! - `unfilled.rs`: marks the volumes that a job has yet to fill
 //! - `trash.rs`: moves directories to the trash and empties it
 //! - `directory.rs`, `removal.rs`: directory operations on file descriptors
 //!
@@ -25,7 +24,6 @@ mod removal;
 pub(crate) mod staging;
 pub(crate) mod stamp;
 mod trash;
-mod unfilled;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -38,6 +36,7 @@ use rustix::io::Errno;
 use thiserror::Error;
 use tracing::{error, info, warn};
 
+use agent_protocol::copy::Flaw;
 use resources::resource::volume_path::volume_path;
 use resources::resource::{DiskSource, DiskSourceKind, Resource};
 use resources::types::id::{CheckpointId, Seq};
@@ -200,7 +199,6 @@ impl Volumes {
     /// Checks that the volume's directory exists and matches its record, and mounts its image if it
     /// has one. The error is the reason.
     pub(crate) fn verify(&self, volume: &Resource, record: &VolumeRecord) -> Result<(), String> {
-        self.check_not_abandoned(volume)?;
         let location = self.locate(volume)?;
         let found = location
             .open()
@@ -226,6 +224,15 @@ impl Volumes {
             Err(errno) => io::Error::from(errno).to_string(),
         };
         Err(format!("{}: {problem}", location.path().display()))
+    }
+
+    /// Returns what is wrong with the stamps of a directory that still counts as the volume.
+    pub(crate) fn find_flaw(&self, volume: &Resource, record: &VolumeRecord) -> Option<Flaw> {
+        let location = self.locate(volume).ok()?;
+        let directory = location.open().ok()?;
+        let (found, verdict) = self.identify(volume, record, &location, &directory).ok()?;
+        let expected = self.stamp(&name_of(volume), record.create_seq, found.marker);
+        found.flaw(&location, &expected).filter(|_| verdict == Verdict::Same)
     }
 
     /// Renews outdated stamps of an available volume and returns its current marker. Also restricts

@@ -9,6 +9,9 @@
 //!   backup tools without extended attributes. That file records its own inode, which shows whether
 //!   the whole disk was restored or only the volume's directory was replaced.
 //!
+//! The owner and the order tie the directory to the volume's history, which is in the checkpoint
+//! (`core/copies.rs`).
+//!
 //! Older agents wrote only the attribute, as `<device>:<inode>/<checkpoint id>/<order>`.
 
 use std::fs::File;
@@ -21,6 +24,7 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
+use agent_protocol::copy::Flaw;
 use resources::types::id::{CheckpointId, Seq};
 
 use super::VolumeLocation;
@@ -82,18 +86,22 @@ pub(super) struct StampedDirectory {
     file: Option<(Stamp, bool)>,
     /// Whether there is a stamp at all, readable or not.
     pub(super) is_stamped: bool,
+    /// Whether either stamp exists and cannot be parsed.
+    is_unreadable: bool,
 }
 
 impl StampedDirectory {
     pub(super) fn read(location: &VolumeLocation, directory: &OwnedFd) -> rustix::io::Result<Self> {
         let mut value = [0; BYTES_MAX];
         let length = rustix::fs::fgetxattr(directory, attribute_name(), &mut value[..]).ok();
-        let file = open_file(location, OFlags::RDONLY, IfMissing::Fail).ok();
+        let attribute = length.map(|length| parse(&value[..length]));
+        let file = open_file(location, OFlags::RDONLY, IfMissing::Fail).ok().map(read_file);
         Ok(Self {
             marker: marker_of(directory)?,
-            is_stamped: length.is_some() || file.is_some(),
-            attribute: length.and_then(|length| parse(&value[..length])),
-            file: file.and_then(read_file),
+            is_stamped: attribute.is_some() || file.is_some(),
+            is_unreadable: attribute == Some(None) || file == Some(None),
+            attribute: attribute.flatten(),
+            file: file.flatten(),
         })
     }
 
@@ -138,6 +146,25 @@ impl StampedDirectory {
         }
     }
 
+    /// Compares both stamps with the one that the directory should have.
+    pub(super) fn flaw(&self, location: &VolumeLocation, expected: &Stamp) -> Option<Flaw> {
+        let is_changed = |stamp: &Stamp| {
+            (&stamp.owner, stamp.seq) != (&expected.owner, expected.seq)
+                || (stamp.volume.is_some() && stamp.volume != expected.volume)
+        };
+        let is_missing = match location {
+            VolumeLocation::Mount(_) => self.attribute.is_none(),
+            VolumeLocation::Directory { .. } => self.file.is_none(),
+        };
+        if self.stamps().any(|stamp| !stamp.directory.is_same(self.marker)) {
+            Some(Flaw::Duplicated)
+        } else if self.is_unreadable || self.stamps().any(is_changed) {
+            Some(Flaw::Damaged)
+        } else {
+            is_missing.then_some(Flaw::Missing)
+        }
+    }
+
     /// Returns whether writing `stamp` would change nothing.
     pub(super) fn is_current(&self, location: &VolumeLocation, stamp: &Stamp) -> bool {
         let matches_stamp =
@@ -147,7 +174,9 @@ impl StampedDirectory {
         match location {
             VolumeLocation::Mount(_) => self.attribute.as_ref().is_some_and(matches_stamp),
             VolumeLocation::Directory { .. } => {
-                is_file_current && self.attribute.as_ref().is_none_or(matches_stamp)
+                is_file_current
+                    && !self.is_unreadable
+                    && self.attribute.as_ref().is_none_or(matches_stamp)
             }
         }
     }

@@ -25,8 +25,8 @@ use crate::config::{Config, Flags};
 use crate::core::event::{Action, Event, VolumeStep};
 use crate::core::tasks::event::{ExecutorLaunch, ExecutorRecovery, RunnerAction, TaskEvent};
 use crate::driver::volume_monitor;
-use crate::exec::runner::SupervisorCommand;
-use crate::exec::runner::protocol::{Claim, SupervisorIdentity};
+use crate::exec::program::SupervisorCommand;
+use crate::exec::run_dir::{Claim, SupervisorIdentity};
 use crate::startup::progress::Progress;
 use crate::startup::recovery::{Recovered, recover};
 use crate::storage::failpoint;
@@ -229,8 +229,7 @@ impl Agent {
                     Action::Run(RunnerAction::Launch(launch)) => self.fake_launch(&launch),
                     Action::Run(RunnerAction::Recover(name, row, _)) => {
                         let work_dir = &self.recovered.launch_context.work_dir;
-                        let run =
-                            crate::exec::runner::plan::run_directory(work_dir, &row.container);
+                        let run = crate::exec::run_dir::run_directory(work_dir, &row.container);
                         let found = match Claim::read_or_void(&run).unwrap() {
                             Claim::Supervisor(_) => ExecutorRecovery::Alive,
                             Claim::Void => ExecutorRecovery::NeverStarted,
@@ -250,7 +249,7 @@ impl Agent {
             return;
         }
         let work_dir = &self.recovered.launch_context.work_dir;
-        let run = crate::exec::runner::plan::run_directory(work_dir, &launch.row.container);
+        let run = crate::exec::run_dir::run_directory(work_dir, &launch.row.container);
         std::fs::create_dir_all(&run).unwrap();
         failpoint::pass("the directory of a run is made");
         let identity =

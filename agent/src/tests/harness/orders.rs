@@ -41,7 +41,7 @@ impl Fixture {
     pub(crate) fn order(&mut self, operation: Operation) -> Order {
         let seq = Seq(self.next_seq);
         self.next_seq += 1;
-        Order { seq, operation_id: OperationId::parse(format!("o{seq}")).unwrap(), operation }
+        Order::new(seq, OperationId::parse(format!("o{seq}")).unwrap(), operation)
     }
     pub(crate) fn reserve(&mut self, mb: i64) -> Order {
         let resources = vec![self.reserved(mb)];

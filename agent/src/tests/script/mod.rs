@@ -70,7 +70,9 @@ impl Model {
             }
             Write::RemoveVolume(key) => {
                 durable.volumes.remove(&key);
+                durable.stamps.remove(&key);
             }
+            Write::Stamp(key, stamp) => drop(durable.stamps.insert(key, stamp)),
             Write::Tasks(row) => tasks::write(&mut durable.tasks, row),
         }
     }
@@ -267,7 +269,7 @@ fn order(text: &str) -> (Order, Option<LaunchFacts>) {
     let operation_id = OperationId::parse(id).unwrap();
     if words[1] == "launch" {
         let (operation, facts) = tasks::launch(&words[2..]);
-        return (Order { seq, operation_id, operation }, Some(facts));
+        return (Order::new(seq, operation_id, operation), Some(facts));
     }
     let role = Role::parse(words[2]).unwrap();
     let reservation = Reservation {
@@ -288,7 +290,7 @@ fn order(text: &str) -> (Order, Option<LaunchFacts>) {
         "destroy" => Operation::Destroy { volumes: volume() },
         other => panic!("unknown operation {other}"),
     };
-    (Order { seq, operation_id, operation }, None)
+    (Order::new(seq, operation_id, operation), None)
 }
 
 /// A volume on disk that `ads` has reserved.

@@ -4,9 +4,11 @@
 //!
 //! - `delta`: the entries that one operation changes
 //! - `reverse_diff`: an earlier state of a set, stored as differences
+//! - `diff`: the entries in which two versions of a set differ
 //! - `digest`: hashes by which master and agent compare sets
 
 pub(crate) mod delta;
+mod diff;
 pub mod digest;
 pub mod reverse_diff;
 

@@ -64,6 +64,7 @@ pub(crate) fn registration(directory: &str, declared: Vec<Resource>) -> Registra
     Registration {
         checkpoint_id: CheckpointId::parse(directory).unwrap(),
         boot_counter: 1,
+        copies: Vec::new(),
         process_nonce: None,
         transfer_scheme: None,
         features: Default::default(),

@@ -196,6 +196,7 @@ impl Simulation {
         let registration = Registration {
             checkpoint_id: CheckpointId::parse("w1").unwrap(),
             boot_counter: 1,
+            copies: Vec::new(),
             process_nonce: None,
             transfer_scheme: None,
             features: Default::default(),

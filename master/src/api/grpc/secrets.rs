@@ -103,8 +103,7 @@ fn restore_inputs(
     let state = &*view.state;
     let job = state.find_job(MoveId(id)).filter(|job| job.runs_restore_command())?;
     let service = state.service(&job.service)?;
-    let mut holdings = Holdings::default();
-    holdings.refresh(state);
+    let holdings = Holdings::of(state, service.name());
     let context = Context {
         state,
         holdings: &holdings,

@@ -195,6 +195,7 @@ impl Agent {
         let registration = Registration {
             checkpoint_id: CheckpointId::parse(format!("checkpoint-{name}")).unwrap(),
             boot_counter: 1,
+            copies: Vec::new(),
             process_nonce: None,
             transfer_scheme: None,
             features: Default::default(),

@@ -267,6 +267,8 @@ impl From<&Registration> for wire::Register {
             unavailable: list_to_wire(&registration.unavailable, Format::Post),
             tasks: registration.tasks.iter().map(Into::into).collect(),
             executors: registration.executors.iter().map(Into::into).collect(),
+            copies: (!registration.copies.is_empty())
+                .then(|| transfers::to_json(&registration.copies)),
             process_nonce: registration.process_nonce,
             features: registration.features.0,
             transfers_use_https: registration.transfer_scheme.map(|it| it == Scheme::Https),
@@ -286,6 +288,7 @@ impl TryFrom<wire::Register> for Registration {
         Ok(Self {
             checkpoint_id: id("checkpoint_id", CheckpointId::parse(register.checkpoint_id))?,
             boot_counter: register.boot_counter,
+            copies: transfers::from_json("copies", register.copies.as_deref().unwrap_or("[]"))?,
             process_nonce: register.process_nonce,
             features: Features(register.features),
             transfer_scheme: register.transfers_use_https.map(transfers::scheme),
@@ -385,7 +388,8 @@ impl From<&Order> for wire::Order {
             | Operation::Grow { .. }
             | Operation::Shrink { .. } => None,
         };
-        Self { seq: order.seq.0, operation: Some(operation), launch }
+        let stamping = order.stamping.as_ref().map(transfers::to_json);
+        Self { seq: order.seq.0, operation: Some(operation), launch, stamping }
     }
 }
 
@@ -396,6 +400,7 @@ impl TryFrom<wire::Order> for Order {
         let operation = order.operation.ok_or(InvalidWire::Absent("operation"))?;
         Ok(Self {
             seq: Seq(order.seq),
+            stamping: order.stamping.map(|it| transfers::from_json("stamping", &it)).transpose()?,
             operation_id: operation::id_from_wire(&operation)?.ok_or(InvalidWire::Absent("id"))?,
             operation: match order.launch {
                 Some(launch) => tasks::launch_from_wire(launch, &operation)?,

@@ -126,6 +126,7 @@ fn registration_checks_static_and_unreserved_roles() {
         Registration {
             checkpoint_id: CheckpointId::parse("k").unwrap(),
             boot_counter: 1,
+            copies: Vec::new(),
             process_nonce: None,
             transfer_scheme: None,
             features: Default::default(),

@@ -10,6 +10,7 @@
 //! within its 0.43 s, and with `rpds` would make it twice, for lack of [`Trie::split`].
 
 mod branch;
+mod diff;
 
 use std::fmt;
 use std::slice;

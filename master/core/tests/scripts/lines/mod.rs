@@ -330,6 +330,7 @@ pub(crate) fn registration(work_dir: &str, line: &Line<'_>) -> Registration {
         boot_counter: line.number("boot", 1),
         transfer_scheme: line.named.get("transfers").map(|_| Scheme::Http),
         features: Default::default(),
+        copies: Vec::new(),
         process_nonce: line.named.get("nonce").map(|text| text.parse().unwrap()),
         agent_id: line.named.get("id").map(|id| AgentId::parse(*id).unwrap()),
         fence,

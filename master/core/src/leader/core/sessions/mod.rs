@@ -6,12 +6,14 @@
 //! - `backoff.rs`: retry delays for rejected registrations
 //! - `pings.rs`: health checks
 //! - `reports.rs`: batches order confirmations for the log
+//! - `stamping.rs`: tells agents which copies of a volume a launch replaces
 
 mod backoff;
 mod duplicates;
 mod pings;
 mod registration;
 mod reports;
+mod stamping;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +30,7 @@ use self::backoff::{RetryAdvice, RetrySchedule};
 use self::duplicates::{Peer, Probe};
 pub use self::pings::Pings;
 use self::reports::Reports;
-use super::order_batches::order_messages;
+use self::stamping::stamped_messages;
 use crate::leader::types::event::{Action, Origin, Proposal, SessionId, SessionViews};
 use crate::state::State;
 use crate::state::agents::reconcile::Difference;
@@ -288,7 +290,7 @@ impl Sessions {
             }
             AgentMessage::Resend { from } => match state.agent(&agent_id) {
                 Some(agent) if from > agent.confirmed_seq => {
-                    let orders = order_messages(agent.outstanding(from).collect());
+                    let orders = stamped_messages(state, agent, agent.outstanding(from).collect());
                     orders.map(|message| Action::Send(id, Box::new(message))).collect()
                 }
                 // The agent lacks orders that it confirmed, so its disk changed. It must
@@ -341,15 +343,16 @@ impl Sessions {
             };
             orders.retain(|order| order.seq > live.sent_upto);
             let Some(first) = orders.first() else { continue };
-            if first.seq > live.sent_upto.next()
-                && let Some(agent) = state.agent(&agent_id)
-            {
+            let Some(agent) = state.agent(&agent_id) else { continue };
+            if first.seq > live.sent_upto.next() {
                 // There is a gap. Effects are only a hint, so read the outstanding orders from the
                 // state.
                 orders = agent.outstanding(live.sent_upto.next()).collect();
             }
             live.sent_upto = orders.last().map_or(live.sent_upto, |order| order.seq);
-            actions.extend(order_messages(orders).map(|m| Action::Send(id, Box::new(m))));
+            actions.extend(
+                stamped_messages(state, agent, orders).map(|m| Action::Send(id, Box::new(m))),
+            );
         }
         actions
     }

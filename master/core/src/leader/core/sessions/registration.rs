@@ -10,9 +10,9 @@ use resources::types::id::{AgentId, Seq, Term};
 use resources::types::time::Timestamp;
 
 use super::backoff::{REGISTRATIONS_IN_FLIGHT_MAX, RetryAdvice};
+use super::stamping::stamped_messages;
 use super::{LiveSession, Peer, Sessions};
 use crate::leader::core::RETRY_AFTER;
-use crate::leader::core::order_batches::order_messages;
 use crate::leader::types::event::{Action, Origin, Proposal, SessionId, SessionView};
 use crate::state::agents::reconcile::{Comparison, compare, with_compatible_digest};
 use crate::state::codec::encoded_bytes;
@@ -22,6 +22,8 @@ use crate::state::{Agent, State};
 
 /// Maximum encoded size of the imported reservations and volumes in a registration.
 const IMPORTED_BYTES_MAX: u64 = 512 << 10;
+/// Maximum encoded size of the stamps in a logged registration. Others count as missing.
+const STAMPS_BYTES_MAX: u64 = 512 << 10;
 
 impl Sessions {
     pub(crate) fn register(
@@ -63,6 +65,7 @@ impl Sessions {
             let reason = "--domain can be recorded once every master has answered and is upgraded";
             return self.reject(id, reason.to_owned(), RetryAdvice::LATER);
         }
+        drop_needless_stamps(state, &mut registration);
         let peer = Peer::new(&registration);
         let mut actions = match self.resolve_duplicate(state, id, &peer, now) {
             ControlFlow::Break(actions) => return actions,
@@ -211,7 +214,7 @@ impl Sessions {
             SyncStatus::InSync => {
                 messages.extend(adoption(agent));
                 messages.push(MasterMessage::Acknowledge { upto: agent.confirmed_seq });
-                messages.extend(order_messages(orders));
+                messages.extend(stamped_messages(state, agent, orders));
             }
             SyncStatus::Diverged | SyncStatus::Regressed => messages.push(MasterMessage::SendTotal),
         }
@@ -290,10 +293,29 @@ impl Sessions {
                 live.sent_upto = orders.last().map_or(agent.last_issued(), |order| order.seq);
                 messages.extend(adoption(agent));
                 messages.push(MasterMessage::Acknowledge { upto: agent.confirmed_seq });
-                messages.extend(order_messages(orders));
+                messages.extend(stamped_messages(state, agent, orders));
             }
             SyncStatus::Diverged | SyncStatus::Regressed => messages.push(MasterMessage::SendTotal),
         }
         messages.into_iter().map(|message| Action::Send(id, Box::new(message))).collect()
     }
+}
+
+/// Keeps the stamps out of the log unless a restore needs them. They change with each launch.
+fn drop_needless_stamps(state: &State, registration: &mut Registration) {
+    let is_needed = || {
+        state.is_restore_open()
+            || state.is_from_earlier_incarnation(registration)
+            || state
+                .agent_by_checkpoint(&registration.checkpoint_id)
+                .is_some_and(|agent| agent.has_holds() || state.needs_reports(agent))
+    };
+    if state.level() < level::COPY_STATES || !is_needed() {
+        registration.copies = Vec::new();
+    }
+    let mut bytes = 0;
+    registration.copies.retain(|copy| {
+        bytes += encoded_bytes(copy);
+        bytes <= STAMPS_BYTES_MAX
+    });
 }

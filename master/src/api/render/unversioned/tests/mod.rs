@@ -69,6 +69,7 @@ fn state() -> State {
     let registration = Registration {
         checkpoint_id: CheckpointId::parse("k").unwrap(),
         boot_counter: 1,
+        copies: Vec::new(),
         process_nonce: None,
         transfer_scheme: None,
         features: Default::default(),
