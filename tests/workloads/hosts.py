@@ -102,15 +102,65 @@ def boot(host):
     output(*enter, "sh", "-ec", script, env={"PATH": "/usr/local/sbin:/usr/sbin:/usr/bin"})
 
 
+def processes(host):
+    return output("ip", "netns", "pids", host).split()
+
+
+def thaw(pid):
+    """With cgroups v1, a process that a backup has frozen does not even die."""
+    with suppress(OSError):
+        for line in Path("/proc", pid, "cgroup").read_text().splitlines():
+            group = Path(line.partition(":freezer:/")[2])
+            while "workloads-" in str(group):
+                Path("/sys/fs/cgroup/freezer", group, "freezer.state").write_text("THAWED")
+                group = group.parent
+
+
 def crash(hosts):
     """Kills every process of these hosts. All are stopped first, so that none sees another end."""
-    while pids := [pid for host in hosts for pid in output("ip", "netns", "pids", host).split()]:
+    while pids := [pid for host in hosts for pid in processes(host)]:
         for number in signal.SIGSTOP, signal.SIGKILL:
             for pid in pids:
                 with suppress(ProcessLookupError):
                     os.kill(int(pid), number)
+        for pid in pids:
+            thaw(pid)
         # A process leaves its namespace before it releases its ports and locks.
         until(lambda: require(not any(Path("/proc", pid).exists() for pid in pids), "processes remain"))
+
+
+def unplug(host):
+    shell(f"ip link set v{host} nomaster")
+
+
+def plug(host):
+    shell(f"ip link set v{host} master br0")
+
+
+def power_off(host):
+    """Unlike after `crash` alone, no peer sees its connections close."""
+    unplug(host)
+    crash([host])
+
+
+def power_on(host):
+    plug(host)
+    boot(host)
+
+
+def agent_pid(host):
+    for pid in processes(host):
+        with suppress(OSError):
+            if Path("/proc", pid, "cmdline").read_text().startswith("./holdfast\0agent\0"):
+                return pid
+    raise Failed(f"no agent runs on {host}")
+
+
+def kill_agent(host):
+    """Kills only the agent's process. Its tasks keep running."""
+    pid = until(lambda: agent_pid(host))
+    os.kill(int(pid), signal.SIGKILL)
+    until(lambda: require(not Path("/proc", pid).exists(), "the agent remains"))
 
 
 def leader():
@@ -126,6 +176,15 @@ def kill_leader():
     boot(old)
 
 
+def replace_masters(snapshot):
+    crash(MASTERS)
+    peers = ",".join(f"{number}={host}:6050" for number, host in enumerate(MASTERS, 1))
+    for number, host in enumerate(MASTERS, 1):
+        shell(f"rm -r cluster/data/{host}/master")
+        holdfast(f"snapshot restore {snapshot} --id {number} --peers {peers} --work-dir cluster/data/{host}/master")
+        boot(host)
+
+
 def restore_masters(snapshot=None, current=None):
     """Replaces all masters by a snapshot, by default a new one, and accepts what the agents have.
 
@@ -134,12 +193,7 @@ def restore_masters(snapshot=None, current=None):
     if not snapshot:
         snapshot = "masters.snap"
         holdfast(f"snapshot save {snapshot}")
-    crash(MASTERS)
-    peers = ",".join(f"{number}={host}:6050" for number, host in enumerate(MASTERS, 1))
-    for number, host in enumerate(MASTERS, 1):
-        shell(f"rm -r cluster/data/{host}/master")
-        holdfast(f"snapshot restore {snapshot} --id {number} --peers {peers} --work-dir cluster/data/{host}/master")
-        boot(host)
+    replace_masters(snapshot)
 
     def reconcile():
         held = query("restore status")["agents"]

@@ -1,0 +1,44 @@
+"""Shows that the journal notices each kind of violation. Every soak run begins with this."""
+
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from journal import ROLLBACK, WIPE, Journal, Violation
+
+BEGINNING = """started 1-a db-0 t0 h1 9 0 0@none
+started 2-b db-1 t1 h2 9 0 0@none
+wrote 1-a 1
+wrote 1-a 2
+"""
+AGAIN = "started 3-c db-0 t2 h3 9"
+# The next lines, the loss that is allowed once, and a part of the verdict.
+CASES = [
+    (f"{AGAIN} 2 2@1-a", None, "safe"),
+    (f"{AGAIN} 3 3@1-a", None, "safe"),
+    (f"{AGAIN} 1 1@1-a", None, "lost data"),
+    (f"{AGAIN} 1 1@1-a", ROLLBACK, "safe"),
+    (f"{AGAIN} 0 0@none", ROLLBACK, "lost data"),
+    (f"{AGAIN} 0 0@none\nwrote 3-c 1\n{AGAIN} 0 0@none", WIPE, "lost data"),
+    (f"{AGAIN} 1 2@1-a", ROLLBACK, "has 1 rows"),
+    (f"{AGAIN} 1 1@2-b", ROLLBACK, "data of db-1"),
+    (f"{AGAIN} 2 2@1-a\nwrote 1-a 3", None, "runs twice"),
+    ("signalled 1-a\nsignalled 2-b", None, "before db-0 was back"),
+    (f"signalled 1-a\n{AGAIN} 2 2@1-a\nsignalled 2-b", None, "safe"),
+]
+
+
+def test_verdicts():
+    for lines, loss, expected in CASES:
+        with TemporaryDirectory() as folder:
+            journal, verdict = Journal(Path(folder, "journal")), "safe"
+            journal.path.write_text(BEGINNING)
+            journal.read()
+            for run in journal.runs.values():
+                run.was_available = True
+            journal.allowed_losses["db-0", loss] = 1
+            journal.path.write_text(f"{BEGINNING}{lines}\n")
+            try:
+                journal.read()
+            except Violation as violation:
+                verdict = str(violation)
+            assert expected in verdict, (lines, verdict)

@@ -1,0 +1,28 @@
+#!/bin/bash
+# The command of each instance. It appends rows to its volumes, and reports each to the journal.
+[ "$RELEASE" != broken ] || exit 3
+id=$$-$SRANDOM
+report() { echo "$1 $id ${*:2}" >>"$JOURNAL"; }
+
+: >>main/rows
+mapfile -t rows <main/rows
+count=${#rows[@]} newest=0@none
+((count == 0)) || newest=${rows[-1]}
+
+# A stop takes a few more rows, so a copy that is made too early lacks them.
+final=
+trap '[ -n "$final" ] || { report signalled; final=$((count + 4)); }' TERM
+report started "$HOLDFAST_INSTANCE" "$MESOS_TASK_ID" "$HOLDFAST_HOST" $PPID "$count" "$newest" \
+  "$RELEASE" "$TOKEN"
+# This gives a throttled move something to copy.
+head -c 131072 /dev/urandom >main/padding
+# A read from this pipe pauses without a child process.
+mkfifo serving
+while [ -z "$final" ] || ((count < final)); do
+  count=$((count + 1))
+  for volume in main extra; do
+    [ ! -d $volume ] || echo "$count@$id" >>$volume/rows || exit 4
+  done
+  report wrote $count
+  read -rt 0.2 <>serving || true
+done
