@@ -9,6 +9,7 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt, SeedableRng};
 
 use crate::routine;
+use crate::routine::losses::LOSSES_MAX;
 
 /// The longest round trip time between masters that the default flags support.
 const ROUND_TRIP_MAX_MS: u64 = 250;
@@ -232,13 +233,14 @@ impl FaultProfile {
     /// Its restart discards the leader's memory, as a failover does.
     fn for_routine(random: &mut StdRng, seed: u64) -> Self {
         let has_backups = seed >= routine::FIRST_BACKUP_SEED;
+        let has_losses = seed >= routine::FIRST_LOSS_SEED;
         let members = random.random_range(2..=3);
         let max_unavailable = if members == 3 && random.random_ratio(1, 5) { 2 } else { 1 };
-        let has_restore = random.random_ratio(if has_backups { 1 } else { 2 }, 3);
+        let has_restore = random.random_ratio(if has_backups && !has_losses { 1 } else { 2 }, 3);
         Self {
             size: ClusterSize {
                 masters: if random.random_ratio(1, 16) { 3 } else { 1 },
-                agents: members + random.random_range(1..=2),
+                agents: members + if has_losses { LOSSES_MAX } else { random.random_range(1..=2) },
                 operators: 0,
                 schedulers: 0,
                 has_services: false,
@@ -262,7 +264,8 @@ impl FaultProfile {
                 max_unavailable,
                 has_restore,
                 has_backups,
-                has_stops: seed >= routine::FIRST_STOP_SEED,
+                has_stops: seed >= routine::FIRST_STOP_SEED && !has_losses,
+                has_losses,
             }),
         }
     }

@@ -6,7 +6,8 @@
 //! seeds. `SIM_JOBS=2` runs two at a time, and `SIM_FIRST=5000` sets the first seed. A failing seed
 //! prints the command that replays it; add that seed to `corpus.txt`. `SIM_SERVICES=1` adds
 //! services to every seed instead of one in three, and `SIM_MOVES=1` adds moves too. Seeds from
-//! 1,000,000 on run the scenario of routine operations instead, with backups from 2,000,000 on.
+//! 1,000,000 on run the scenario of routine operations instead, with backups from 2,000,000 on,
+//! and with lost machines and disks from 4,000,000 on.
 //!
 //! - `fault_profile.rs`: the cluster size and the faults that a seed selects
 //! - `world/`: the simulation loop and fault injection
@@ -100,7 +101,8 @@ fn corpus() {
 #[test]
 fn same_seed_same_trace() {
     let first = env_number("SIM_FIRST", 1);
-    for seed in (first..first + env_number("SIM_SEEDS", 1)).chain([routine::FIRST_SEED]) {
+    let scenarios = [routine::FIRST_SEED, routine::FIRST_LOSS_SEED];
+    for seed in (first..first + env_number("SIM_SEEDS", 1)).chain(scenarios) {
         let result = seeds::run([seed, seed], 2);
         let (one, two) = (result[0].trace(), result[1].trace());
         assert!(one.len() > 10, "seed {seed} left no trace");

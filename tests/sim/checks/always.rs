@@ -10,6 +10,8 @@ use resources::types::id::{LogIndex, OperationId};
 use resources::types::time::Timestamp;
 
 use super::Violation;
+use super::moves::machine_number;
+use crate::nodes::agent::volume_name;
 use crate::nodes::master::{Masters, RunningMaster};
 use crate::observations::Observations;
 
@@ -73,7 +75,7 @@ impl InvariantChecker {
             self.cluster_time_agrees(id, index, state.clock())?;
             cluster_time_ignores_wall_clocks(state, elapsed)?;
             confirmed_orders_are_stored(state, observations)?;
-            self.volumes_are_available(state)?;
+            self.volumes_are_available(state, observations)?;
             totals_are_conserved(state)?;
             totals_match_orders(state)?;
             orders_have_no_gaps(state)?;
@@ -164,14 +166,17 @@ impl InvariantChecker {
         }
     }
 
-    /// Checks that no volume is unavailable. Only agents touch the directories, so only an old disk
-    /// copy can cause that.
-    fn volumes_are_available(&self, state: &State) -> Result<(), Violation> {
-        let mut unavailable = state.agents().flat_map(|agent| &agent.unavailable);
-        match unavailable.next().filter(|_| !self.disks_are_restored) {
-            Some(volume) => Err(format!("{volume} is unavailable")),
-            None => Ok(()),
+    /// Checks that no volume is unavailable, unless the simulation has caused that.
+    fn volumes_are_available(&self, state: &State, seen: &Observations) -> Result<(), Violation> {
+        for agent in state.agents().filter(|_| !self.disks_are_restored) {
+            for volume in &agent.unavailable {
+                let directory = (machine_number(&agent.info.hostname), volume_name(volume));
+                if !seen.routine.as_ref().is_some_and(|it| it.may_be_unavailable(&directory)) {
+                    return Err(format!("{volume} is unavailable"));
+                }
+            }
         }
+        Ok(())
     }
 
     /// Returns the leader of each term.

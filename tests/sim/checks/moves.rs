@@ -53,7 +53,7 @@ impl MoveObservations {
 }
 
 impl ServiceObservations {
-    fn is_in_use(&self, (machine, volume): &Directory) -> bool {
+    pub(crate) fn is_in_use(&self, (machine, volume): &Directory) -> bool {
         let mut tables = self.machines.iter().filter_map(Weak::upgrade);
         tables.any(|table| table.has_user(*machine, volume))
     }

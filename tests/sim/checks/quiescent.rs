@@ -146,6 +146,10 @@ fn checkpoints_match_the_log(run: &FinalState<'_>) -> Result<(), Violation> {
 fn volumes_have_their_directories(run: &FinalState<'_>) -> Result<(), Violation> {
     for (machine, (checkpoint, directories)) in run.disks {
         let mut volumes: Vec<String> = checkpoint.total.volumes().map(volume_name).collect();
+        if let Some(routine) = &run.observations.routine {
+            let was_erased = |it: &String| routine.copies.was_erased(&(*machine, it.clone()));
+            volumes.retain(|it| directories.contains(it) || !was_erased(it));
+        }
         volumes.sort();
         if volumes != *directories {
             return Err(format!(

@@ -12,6 +12,7 @@ use hyper::{Method, Request, Response, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use proto::recordio::Decoder;
 use serde_json::Value;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use turmoil::net::TcpStream;
@@ -97,15 +98,21 @@ pub(crate) async fn send_with(
     let Ok(Ok(stream)) = timeout(time_limit, TcpStream::connect(target)).await else {
         return SendResult::NotSent;
     };
-    let exchange = async {
-        let (response, _connection) =
-            start_request(stream, target, http_request, stream_id).await?;
-        read_response(response).await
-    };
-    match timeout(time_limit, exchange).await {
+    match timeout(time_limit, exchange(stream, target, http_request, stream_id)).await {
         Ok(Ok(answer)) => SendResult::Response(answer),
         Ok(Err(_)) | Err(_) => SendResult::NoResponse,
     }
+}
+
+/// Sends a request on an open connection, and reads the response.
+pub(crate) async fn exchange(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    target: &str,
+    http_request: &HttpRequest,
+    stream_id: Option<&str>,
+) -> io::Result<HttpResponse> {
+    let (response, _connection) = start_request(stream, target, http_request, stream_id).await?;
+    read_response(response).await
 }
 
 /// The event stream of a subscribed scheduler. Dropping it closes the connection.
@@ -152,7 +159,7 @@ impl Events {
 type Connection = JoinSet<hyper::Result<()>>;
 
 async fn start_request(
-    stream: TcpStream,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     target: &str,
     http_request: &HttpRequest,
     stream_id: Option<&str>,

@@ -194,6 +194,11 @@ impl VolumeDirs {
         self.state.lock().random.random()
     }
 
+    /// Replaces the disk with an empty one.
+    pub(crate) fn erase(&self) {
+        self.state.lock().dirs.clear();
+    }
+
     /// Returns the names of the volumes that have a directory, excluding strays.
     pub(crate) fn list(&self) -> Vec<String> {
         let state = self.state.lock();

@@ -25,8 +25,9 @@ use crate::world::delayed_acks::{Gate, GatedNetwork};
 /// Public port of masters.
 pub(crate) const PORT: u16 = 5050;
 const PEER_PORT: u16 = 6050;
-/// Wall time at the start of every simulation.
-const EPOCH: Duration = Duration::from_secs(1_800_000_000);
+/// Wall time at the start of every simulation. Diagnostics measure ages by the real clock, so this
+/// lies far ahead: they are then zero on whatever day a seed runs.
+const EPOCH: Duration = Duration::from_secs(4_000_000_000);
 
 /// A running master and the runtime of its machine.
 #[derive(Clone)]
@@ -53,6 +54,8 @@ pub(crate) struct Machine {
     pub(crate) masters: Arc<Mutex<Masters>>,
     /// Whether the machine runs a master. False for the spare machine until it is needed.
     pub(crate) is_enabled: Arc<AtomicBool>,
+    /// Whether agents may stay away. A new leader's default wait for them would outlast the run.
+    pub(crate) has_losses: bool,
 }
 
 pub(crate) fn name(id: u64) -> String {
@@ -138,7 +141,11 @@ impl Machine {
         let skew = self.skew.clone();
         let wall = WallClock::new(move || wall_time(skew.load(Ordering::Relaxed)));
         let world = World { environment, limits: limits(), wall };
-        match Box::pin(Master::start_in(config(self.id, size), world)).await {
+        let mut config = config(self.id, size);
+        if self.has_losses {
+            config.agent_reregister_timeout = Duration::from_secs(4);
+        }
+        match Box::pin(Master::start_in(config, world)).await {
             Ok(master) => self.serve(Arc::new(master), network).await,
             // The power failed during startup.
             Err(_) if self.disk.is_off() => std::future::pending().await,

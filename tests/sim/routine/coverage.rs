@@ -11,7 +11,7 @@ use resources::types::id::TaskId;
 use super::{Parameters, SERVICE, index_of, revision_of};
 
 /// The counters that the seeds of the corpus must reach together.
-pub(crate) const REQUIRED: [&str; 21] = [
+pub(crate) const REQUIRED: [&str; 29] = [
     "stops within the budget",
     "starts after a move",
     "starts after an update",
@@ -26,13 +26,21 @@ pub(crate) const REQUIRED: [&str; 21] = [
     "overlaps of move and move",
     "overlaps of move and update",
     "restores",
-    "reconciliations",
-    "choices of a copy",
+    "steps reconcile",
+    "steps keep_copy",
     "restore jobs FINISHED",
     "recover jobs FINISHED",
     "removals of backups",
     "overlaps of move and backup",
     "overlaps of update and switching job",
+    "lost disks",
+    "repaired machines",
+    "choices against a task on a broken machine",
+    "steps finish_restore by force",
+    "steps recover",
+    "steps keep_recovered",
+    "steps replace by force",
+    "steps mark_gone",
 ];
 
 #[derive(Debug)]

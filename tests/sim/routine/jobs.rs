@@ -30,7 +30,7 @@ fn role() -> Role {
 }
 
 impl RoutineOperator {
-    async fn leader_view(&mut self) -> (RunningMaster, View) {
+    pub(super) async fn leader_view(&mut self) -> (RunningMaster, View) {
         loop {
             if let Some(running) = self.any_master() {
                 let handle = running.master.handle().clone();
@@ -44,7 +44,7 @@ impl RoutineOperator {
     }
 
     /// Returns whether a command is known to have succeeded.
-    async fn propose(&self, leader: &RunningMaster, kind: CommandKind) -> bool {
+    pub(super) async fn propose(&self, leader: &RunningMaster, kind: CommandKind) -> bool {
         let (handle, call) = (leader.master.handle().clone(), kind.to_string());
         let request = async move { handle.execute(Request::internal(kind)).await };
         let outcome = leader.runtime.spawn(request).await.ok();
@@ -70,10 +70,19 @@ impl RoutineOperator {
             json!({"to": "/backups", "password": {"secret": "key"}, "every": "3s", "keep": keep});
     }
 
-    async fn start_job(&self, (leader, view): &(RunningMaster, View), action: JobAction) {
+    pub(super) async fn start_job(
+        &self,
+        (leader, view): &(RunningMaster, View),
+        action: JobAction,
+    ) -> bool {
         let (service, unusable) = (SERVICE.to_owned(), view.unusable_agents());
         let request = Box::new(JobRequest { service, role: role(), action, unusable });
-        self.propose(leader, CommandKind::Backup(BackupCommand::Start(request))).await;
+        self.propose(leader, CommandKind::Backup(BackupCommand::Start(request))).await
+    }
+
+    pub(super) async fn back_up(&mut self, index: u64) {
+        let leader = self.leader_view().await;
+        self.start_job(&leader, JobAction::Backup(u32::try_from(index).unwrap())).await;
     }
 
     /// Starts or cancels a random job, or deletes the service.
@@ -86,8 +95,8 @@ impl RoutineOperator {
             RestoreRequest { index, source, target: None, overrides_budget: false }
         });
         let superseded = state.agents().flat_map(|it| it.superseded()).find_map(|it| owner(it.1));
-        // The runbook of the masters' restore expects the service and all its machines.
-        let may_lose = !self.parameters.has_restore;
+        // `losses.rs` combines lost machines with a restore of the masters.
+        let may_lose = !self.parameters.has_restore && !self.parameters.has_losses;
         let action = match (self.random.random_range(0..16), backup.zip(restore), superseded) {
             (0 | 9, _, Some(it)) => JobAction::KeepRecovered(it.index),
             (1 | 6 | 7 | 8, _, Some(it)) => {

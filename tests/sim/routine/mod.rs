@@ -5,20 +5,27 @@
 //! - `operator.rs`: the operator
 //! - `runbook.rs`: the operator's backup and restore
 //! - `jobs.rs`: the operator's backups, restores and recoveries of instances
-//! - `repositories.rs`: checks their snapshots and switches
+//! - `losses.rs`: the variant in which machines and disks are lost
+//! - `survey.rs`, `advice.rs`: the operator runs `doctor`, and takes advised steps
+//! - `consent.rs`: checks those steps
+//! - `repositories.rs`: checks the snapshots and switches of jobs
 //! - `budget.rs`: checks the disruption budget
 //! - `copies.rs`: checks that the newest copy of a volume is neither lost nor passed over
 //! - `coverage.rs`: counts the operations that took effect, and their overlaps
 //!
 //! `nodes/processes.rs` checks `spread`, and `world/routine.rs` has the scenario's loop.
 
+mod advice;
 mod budget;
+mod consent;
 mod copies;
 pub(crate) mod coverage;
 mod jobs;
+pub(crate) mod losses;
 pub(crate) mod operator;
 mod repositories;
 mod runbook;
+mod survey;
 
 use resources::types::id::{LogIndex, TaskId};
 
@@ -27,6 +34,7 @@ use self::copies::Copies;
 use self::coverage::Coverage;
 use self::repositories::Repositories;
 use crate::checks::Violation;
+use crate::checks::moves::Directory;
 use crate::nodes::master::Masters;
 
 /// This seed and all higher ones run the scenario.
@@ -38,6 +46,8 @@ pub(crate) const FIRST_STOP_SEED: u64 = 1_000_450;
 pub(crate) const FIRST_BACKUP_SEED: u64 = 2_000_000;
 /// From this seed on, instances crash often, and their agents may restart them.
 pub(crate) const FIRST_CRASH_SEED: u64 = 3_000_000;
+/// From this seed on, machines and disks are lost instead, and the operator follows `doctor`.
+pub(crate) const FIRST_LOSS_SEED: u64 = 4_000_000;
 const SERVICE: &str = "db";
 
 /// The parameters that a seed selects.
@@ -49,6 +59,16 @@ pub(crate) struct Parameters {
     pub(crate) has_restore: bool,
     pub(crate) has_backups: bool,
     pub(crate) has_stops: bool,
+    pub(crate) has_losses: bool,
+}
+
+/// A lasting change to an agent's machine.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Hardware {
+    Breaks,
+    Returns,
+    /// It restarts with its checkpoint, but without its volumes.
+    LosesDisk,
 }
 
 /// The observations of the scenario.
@@ -59,10 +79,12 @@ pub(crate) struct Routine {
     pub(crate) coverage: Coverage,
     /// Set by the operator, and taken by the simulation loop.
     pub(crate) backup_to_restore: Option<Vec<u8>>,
+    pub(crate) hardware: Vec<(u64, Hardware)>,
     pub(crate) machine_to_lose: Option<u64>,
     /// The last such machine, if its power was cut.
     pub(crate) lost_machine: Option<u64>,
     repositories: Repositories,
+    listed: Vec<consent::Listed>,
     checked: LogIndex,
 }
 
@@ -73,9 +95,11 @@ impl Routine {
             copies: Copies::default(),
             coverage: Coverage::new(parameters),
             backup_to_restore: None,
+            hardware: Vec::new(),
             machine_to_lose: None,
             lost_machine: None,
             repositories: Repositories::default(),
+            listed: Vec::new(),
             checked: LogIndex(0),
         }
     }
@@ -88,12 +112,22 @@ impl Routine {
                     self.checked = applied;
                     self.budget.record_reports(applied, replica.state());
                     self.coverage.record_jobs(replica.state());
+                    self.record_listed(replica.state());
                     self.check_backups(replica.state())?;
                 }
                 Ok::<(), Violation>(())
             })?;
         }
         self.copies.newest_exist()
+    }
+
+    /// Returns whether a volume has a reason to be unavailable: its disk was lost, or the masters
+    /// were restored before it was filled.
+    pub(crate) fn may_be_unavailable(&self, directory: &Directory) -> bool {
+        let version = self.copies.version(directory);
+        let is_unused =
+            version == copies::EMPTY || self.repositories.origins.contains_key(&version);
+        self.copies.was_erased(directory) || self.copies.are_masters_restored && is_unused
     }
 
     pub(crate) fn record_restore(&mut self) {

@@ -15,6 +15,7 @@ use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use super::losses::{Losses, Repair};
 use super::{Parameters, Routine, SERVICE};
 use crate::checks::Violation;
 use crate::checks::moves::machine_number;
@@ -28,7 +29,9 @@ pub(crate) struct RoutineOperator {
     pub(super) masters: Arc<Mutex<Masters>>,
     /// The agent id of each machine.
     pub(super) agents: BTreeMap<u64, String>,
-    shared: ClientContext,
+    /// The machines that are off until they are repaired.
+    pub(super) broken: BTreeMap<u64, Repair>,
+    pub(super) shared: ClientContext,
     pub(super) parameters: Parameters,
     leader: LeaderClient,
     /// The service's current file.
@@ -67,6 +70,7 @@ impl RoutineOperator {
             random,
             masters,
             agents: BTreeMap::new(),
+            broken: BTreeMap::new(),
             shared,
             parameters,
             definition,
@@ -86,6 +90,9 @@ impl RoutineOperator {
             self.enable_backups().await;
         }
         self.apply().await?;
+        if self.parameters.has_losses {
+            return Ok(Box::pin(Losses::new(&mut self).run()).await?);
+        }
         self.operate(2..10).await?;
         if self.parameters.has_restore {
             // A move back after the backup leaves the newest copy in the backup's trash.
@@ -105,8 +112,16 @@ impl RoutineOperator {
             self.operate(4..8).await?;
         }
         self.operate(0..6).await?;
-        self.shared.should_stop.store(true, Ordering::Relaxed);
+        self.end_faults();
         Ok(self.await_recovery().await?)
+    }
+
+    pub(super) fn end_faults(&self) {
+        self.shared.should_stop.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn have_faults_ended(&self) -> bool {
+        self.shared.should_stop.load(Ordering::Relaxed)
     }
 
     /// Starts a number of random operations.
@@ -151,7 +166,7 @@ impl RoutineOperator {
     }
 
     /// Moves an instance. Moves back are frequent, because they reuse the name of a trashed copy.
-    async fn start_move(&mut self, index: u64) -> Result<bool, Violation> {
+    pub(super) async fn start_move(&mut self, index: u64) -> Result<bool, Violation> {
         let origins = self.origins.clone().into_iter();
         let moved: Vec<_> = origins.filter(|it| self.machine_of(it.0) != Some(it.1)).collect();
         let back = moved.into_iter().choose(&mut self.random);

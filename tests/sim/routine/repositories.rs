@@ -3,27 +3,96 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use agent_protocol::backup::{BackupWork, Method, NamedVolumes, Snapshot, WorkKind, WorkStatus};
+use agent_protocol::backup::{
+    BackupWork, Capture, FoundRepository, Method, NamedVolumes, Snapshot, WorkKind, WorkStatus,
+};
 use master::state::State;
 use master::state::jobs::backups::{Job, JobKind, JobPhase};
 use resources::types::time::Timestamp;
 
 use super::Routine;
+use super::copies::EMPTY;
 use crate::checks::Violation;
 use crate::checks::moves::{Directory, machine_number};
+use crate::nodes::master::wall_time;
+
+/// A snapshot in a repository.
+#[derive(Debug)]
+struct Stored {
+    path: String,
+    snapshot: Snapshot,
+    capture: Capture,
+    version: u64,
+    /// Whether its directory had been replaced at the capture.
+    is_stale: bool,
+    was_scanned: bool,
+    /// Whether the masters have ever listed it.
+    was_listed: bool,
+}
 
 /// The contents of all repositories.
 #[derive(Debug, Default)]
 pub(super) struct Repositories {
-    /// Whether each snapshot has captured the newest data, by its repository's path and its id.
-    snapshots: BTreeMap<(String, String), bool>,
+    /// By id. Later snapshots have higher ids.
+    snapshots: BTreeMap<u64, Stored>,
     stored_count: u64,
+    /// The snapshots that were removed only because another attempt of their job was.
+    removed_attempts: BTreeSet<String>,
     /// The snapshot that each version of a directory was filled from.
-    origins: BTreeMap<u64, String>,
+    pub(super) origins: BTreeMap<u64, String>,
     /// The jobs that were seen to end. Restored masters reuse ids, so each has its start too.
     ended: BTreeSet<(u64, Timestamp)>,
     /// The instances that have had a backup.
     backed_up: BTreeSet<u32>,
+    /// For each instance, the oldest snapshot that its advised recovery may use.
+    pub(super) expected: BTreeMap<u64, u64>,
+}
+
+impl Repositories {
+    fn find(&mut self, path: &str, id: &str) -> Option<&mut Stored> {
+        self.snapshots.get_mut(&id.parse().unwrap()).filter(|it| it.path == path)
+    }
+
+    /// Removes snapshots together with the other attempts of their jobs, as an agent does.
+    fn forget(&mut self, path: &str, ids: &[String]) {
+        let named = ids.iter().filter_map(|id| Some(self.find(path, id)?.capture.token.clone()));
+        let tokens: Vec<String> = named.collect();
+        let removed = self
+            .snapshots
+            .extract_if(.., |_, it| it.path == path && tokens.contains(&it.capture.token));
+        let removed = removed.map(|(_, it)| it.snapshot.id);
+        self.removed_attempts.extend(removed.filter(|id| !ids.contains(id)));
+    }
+
+    /// Returns whether the masters must not list a snapshot. They discard a pass that a switch has
+    /// overtaken, but a scan cannot recognize one. It must then not hide a backup of newer data.
+    fn is_misleading(&self, id: u64) -> bool {
+        self.snapshots.get(&id).is_some_and(|own| {
+            let mut earlier = self.snapshots.range(..id).map(|(_, it)| it);
+            let is_newer = |it: &Stored| {
+                it.capture.instance == own.capture.instance && it.version > own.version
+            };
+            own.is_stale && (!own.was_scanned || earlier.any(is_newer))
+        })
+    }
+
+    /// Lists the last attempt of each job.
+    fn scan(&mut self) -> Vec<FoundRepository> {
+        self.snapshots.values_mut().for_each(|it| it.was_scanned = true);
+        let (all, mut jobs) = (self.snapshots.values().rev(), BTreeSet::new());
+        let last: Vec<_> = all.filter(|&it| jobs.insert((&it.path, &it.capture.token))).collect();
+        let mut found: BTreeMap<&String, FoundRepository> = BTreeMap::new();
+        for Stored { path, snapshot, capture, .. } in last.into_iter().rev() {
+            let mut snapshots = found.remove(path).map(|it| it.snapshots).unwrap_or_default();
+            snapshots.push(snapshot.clone());
+            let Capture { instance, manifest, .. } = capture.clone();
+            found.insert(
+                path,
+                FoundRepository { path: path.clone(), instance, manifest, snapshots },
+            );
+        }
+        found.into_values().collect()
+    }
 }
 
 fn directory(machine: u64, volumes: &NamedVolumes) -> Directory {
@@ -33,42 +102,63 @@ fn directory(machine: u64, volumes: &NamedVolumes) -> Directory {
 impl Routine {
     /// Does an agent's work at once.
     pub(crate) fn work(&mut self, machine: u64, work: &BackupWork) -> WorkStatus {
-        let Repositories { snapshots, stored_count, origins, .. } = &mut self.repositories;
-        let key = |id: &String| (work.repository.path.clone(), id.clone());
+        let (repositories, path) = (&mut self.repositories, &work.repository.path);
         match &work.kind {
+            WorkKind::Backup(Capture { volumes, .. }) | WorkKind::Restore { volumes, .. }
+                if !self.copies.exists(&directory(machine, volumes)) =>
+            {
+                return WorkStatus::Failed("no such volume".to_owned());
+            }
             WorkKind::Backup(capture) => {
-                *stored_count += 1;
-                let (id, method) = (stored_count.to_string(), Method::Copy);
-                snapshots
-                    .insert(key(&id), self.copies.is_newest(&directory(machine, &capture.volumes)));
+                repositories.stored_count += 1;
+                let (id, source) =
+                    (repositories.stored_count, directory(machine, &capture.volumes));
+                let now = wall_time(0).since(Timestamp::default());
                 let snapshot = Snapshot {
-                    id,
-                    captured_at_ms: 0,
-                    method,
+                    id: id.to_string(),
+                    captured_at_ms: u64::try_from(now.as_millis()).unwrap(),
+                    method: Method::Copy,
                     pause_ms: 0,
                     bytes: 0,
                     added_bytes: 0,
                 };
+                let stored = Stored {
+                    path: path.clone(),
+                    snapshot: snapshot.clone(),
+                    capture: capture.clone(),
+                    version: self.copies.version(&source),
+                    is_stale: !self.copies.is_permitted(&source),
+                    was_scanned: false,
+                    was_listed: false,
+                };
+                repositories.snapshots.insert(id, stored);
                 return WorkStatus::Stored(snapshot);
             }
             WorkKind::Forget { snapshots: ids } => {
-                ids.iter().for_each(|id| _ = snapshots.remove(&key(id)));
+                repositories.forget(path, ids);
                 self.coverage.count("removals of backups");
             }
-            WorkKind::Verify { snapshot } | WorkKind::Restore { snapshot, .. }
-                if !snapshots.contains_key(&key(snapshot)) =>
-            {
-                return WorkStatus::Failed("no such snapshot".to_owned());
+            WorkKind::Verify { snapshot } | WorkKind::Restore { snapshot, .. } => {
+                let Some(stored) = repositories.find(path, snapshot) else {
+                    return WorkStatus::Failed("no such snapshot".to_owned());
+                };
+                if let WorkKind::Restore { volumes, .. } = &work.kind {
+                    let version = self.copies.derive(&directory(machine, volumes), stored.version);
+                    repositories.origins.insert(version, snapshot.clone());
+                }
             }
-            WorkKind::Restore { snapshot, volumes, .. } => {
-                // No number of starts leads from one of these versions to the next.
-                let version = (origins.len() as u64 + 1) << 32;
-                origins.insert(version, snapshot.clone());
-                self.copies.fill(&directory(machine, volumes), version);
-            }
-            WorkKind::Verify { .. } | WorkKind::Scan => {}
+            WorkKind::Scan => return WorkStatus::Scanned(repositories.scan()),
         }
         WorkStatus::Done
+    }
+
+    /// Returns the id and version of the last backup of the data that an instance has now.
+    pub(super) fn newest_backup(&mut self, index: u64) -> Option<(u64, u64)> {
+        let newest = self.copies.history(index).newest;
+        self.copies.lineage(newest).filter(|it| *it != EMPTY).find_map(|version| {
+            let mut all = self.repositories.snapshots.iter();
+            all.rfind(|(_, it)| it.was_listed && it.version == version).map(|it| (*it.0, version))
+        })
     }
 
     /// Checks a new state. No agent has learned of it yet.
@@ -78,29 +168,36 @@ impl Routine {
                 self.coverage.count(&format!("{} jobs {}", job.kind.name(), job.phase.name()));
                 if job.phase == JobPhase::Finished {
                     self.record_finished(state, job)?;
+                } else if job.kind.switches() {
+                    self.repositories.expected.remove(&job.index.into());
                 }
             }
         }
-        let Repositories { snapshots, backed_up, .. } = &mut self.repositories;
         // Restored masters list removed backups, and lack newer ones.
         let is_current = !self.copies.are_masters_restored;
         let used = state.running_jobs().filter_map(|job| job.backup.as_ref());
         for backup in state.catalogs().flat_map(|it| it.backups()).chain(used) {
-            match snapshots.get(&(backup.repository.path.clone(), backup.snapshot.id.clone())) {
-                Some(false) => return Err(format!("backup {} has stale data", backup.id)),
-                None if is_current => return Err(format!("backup {} was removed", backup.id)),
-                Some(true) | None => _ = backed_up.insert(backup.index),
+            let id = &backup.snapshot.id;
+            if self.repositories.is_misleading(id.parse().unwrap()) {
+                return Err(format!("backup {} has stale data", backup.id));
             }
+            let must_exist = is_current || self.repositories.removed_attempts.contains(id);
+            match self.repositories.find(&backup.repository.path, id) {
+                None if must_exist => return Err(format!("backup {} was removed", backup.id)),
+                Some(it) => it.was_listed = true,
+                None => {}
+            }
+            self.repositories.backed_up.insert(backup.index);
         }
         let mut emptied = state.catalogs().filter(|it| is_current && it.newest().is_none());
-        let emptied = emptied.find(|it| backed_up.contains(&it.index));
+        let emptied = emptied.find(|it| self.repositories.backed_up.contains(&it.index));
         emptied.map_or(Ok(()), |it| Err(format!("instance {} lost its last backup", it.index)))
     }
 
     fn record_finished(&mut self, state: &State, job: &Job) -> Result<(), Violation> {
         let index = u64::from(job.index);
         if job.kind == JobKind::KeepRecovered {
-            self.copies.superseded.remove(&index);
+            self.copies.history(index).superseded.clear();
         }
         if !job.kind.switches() {
             return Ok(());
@@ -109,9 +206,18 @@ impl Routine {
         let version = self.copies.version(&directory(machine, &job.volumes));
         let is_right = match &job.backup {
             Some(backup) => self.repositories.origins.get(&version) == Some(&backup.snapshot.id),
-            None => self.copies.superseded.get_mut(&index).and_then(Vec::pop) == Some(version),
+            None if self.copies.are_masters_restored => {
+                self.copies.history(index).diverged.contains(&version)
+            }
+            None => self.copies.history(index).superseded.pop() == Some(version),
         };
-        self.copies.switch(index, version, job.kind == JobKind::Recover);
+        let expected = self.repositories.expected.remove(&index);
+        if let Some((backup, newest)) = job.backup.as_ref().zip(expected)
+            && backup.snapshot.id.parse::<u64>().unwrap() < newest
+        {
+            return Err(format!("{job}, but snapshot {newest} is newer than its backup"));
+        }
+        self.copies.switch(index, version, job.kind == JobKind::Recover || expected.is_some());
         if is_right { Ok(()) } else { Err(format!("{job}, but its volume has other data")) }
     }
 }

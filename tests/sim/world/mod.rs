@@ -55,7 +55,7 @@ use crate::nodes::threads::DelayedThreadPool;
 use crate::nodes::{agent, master};
 use crate::observations::Observations;
 use crate::routine::operator::RoutineOperator;
-use crate::routine::{FIRST_CRASH_SEED, FIRST_SEED, Routine};
+use crate::routine::{FIRST_CRASH_SEED, FIRST_LOSS_SEED, FIRST_SEED, Routine};
 
 /// Simulated time within which the cluster must become quiescent after the last fault.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -86,7 +86,7 @@ pub(crate) struct World {
     previous: PreviousStep,
     late_acks: Option<LateAcks>,
     replacement: Option<Replacement>,
-    /// Machines that have been replaced.
+    /// Machines that have been replaced, or are broken.
     retired: BTreeSet<String>,
     _seed_guard: SeedGuard,
 }
@@ -112,11 +112,13 @@ impl World {
                 refused_addresses: refused_addresses.clone(),
                 masters: running.clone(),
                 is_enabled: Arc::new((id <= size.masters).into()),
+                has_losses: seed >= FIRST_LOSS_SEED,
             };
             masters.insert(id, machine.clone());
             sim.host(master::name(id), move || machine.clone().run(size.masters));
         }
-        observations.lock().services.has_restarts = !(FIRST_SEED..FIRST_CRASH_SEED).contains(&seed);
+        observations.lock().services.has_restarts =
+            seed < FIRST_SEED || (FIRST_CRASH_SEED..FIRST_LOSS_SEED).contains(&seed);
         let agents = agents(&mut sim, &mut random, &profile, &refused_addresses, &observations);
         let shared = ClientContext {
             observations: observations.clone(),
@@ -249,7 +251,9 @@ impl World {
     }
 
     fn is_quiescent(&self) -> bool {
-        self.is_membership_stable() && checks::is_quiescent(&self.running.lock(), self.profile.size)
+        let working = self.agents.keys().filter(|id| !self.retired.contains(&agent::name(**id)));
+        let size = ClusterSize { agents: working.count() as u64, ..self.profile.size };
+        self.is_membership_stable() && checks::is_quiescent(&self.running.lock(), size)
     }
 
     /// Once the schedulers are gone, every task must end and the masters must free what it used.
@@ -289,6 +293,9 @@ impl World {
             .state_snapshot();
         let mut disks = BTreeMap::new();
         for (id, machine) in &self.agents {
+            if self.retired.contains(&agent::name(*id)) {
+                continue;
+            }
             // Cut the power first, so that only durable state counts.
             machine.disk.cut_power(self.random.random());
             self.sim.crash(agent::name(*id));

@@ -14,6 +14,7 @@ use resources::types::id::MasterId;
 use super::{SETTLE_TIMEOUT, World};
 use crate::checks::{InvariantChecker, Violation};
 use crate::nodes::{agent, master};
+use crate::routine::Hardware;
 
 impl World {
     /// Injects faults while the operator makes changes, and runs until the service has recovered.
@@ -34,6 +35,7 @@ impl World {
                 self.restore_masters(&backup);
             }
             self.lose_machine();
+            self.change_hardware();
             self.recover(self.elapsed());
             if self.elapsed() > SETTLE_TIMEOUT {
                 return Err(format!("the service has not recovered after {SETTLE_TIMEOUT:?}"));
@@ -51,6 +53,39 @@ impl World {
         // A machine that has another fault takes no power cut.
         let is_off = self.agents[&id].processes.running().is_empty();
         self.observations.lock().routine.as_mut().unwrap().lost_machine = wanted.filter(|_| is_off);
+    }
+
+    fn change_hardware(&mut self) {
+        let events =
+            std::mem::take(&mut self.observations.lock().routine.as_mut().unwrap().hardware);
+        for (id, event) in events {
+            let name = agent::name(id);
+            self.trace_event(&format!("{name} {event:?}"));
+            // This takes the place of any other outage, in which tasks may still run.
+            self.down.remove(&name);
+            self.retired.remove(&name);
+            self.power_off(&name, self.elapsed());
+            let mut observations = self.observations.lock();
+            let routine = observations.routine.as_mut().unwrap();
+            match event {
+                Hardware::Breaks => {
+                    self.down.remove(&name);
+                    self.retired.insert(name);
+                    routine.copies.broken.insert(id);
+                    routine.copies.transfers.remove(&id);
+                    routine.coverage.count("broken machines");
+                }
+                Hardware::Returns => {
+                    routine.copies.broken.remove(&id);
+                    routine.coverage.count("repaired machines");
+                }
+                Hardware::LosesDisk => {
+                    self.agents[&id].volume_dirs.erase();
+                    routine.copies.erase(id);
+                    routine.coverage.count("lost disks");
+                }
+            }
+        }
     }
 
     fn restore_masters(&mut self, backup: &[u8]) {
