@@ -107,7 +107,7 @@ async fn copy_with_retries(
         if !steps.replace(steps.get() + 1).is_multiple_of(STEPS_PER_CHECK) {
             return Ok(());
         }
-        job.check_cancelled().and_then(|()| space.check())
+        job.control.cancellation.check().and_then(|()| space.check())
     };
     let (mut pauses, mut disturbed_since) = (0, None);
     loop {
@@ -122,7 +122,7 @@ async fn copy_with_retries(
         for copy in copies.iter().filter(|it| it.method().is_some_and(|it| it < Method::Copy)) {
             rustix::fs::syncfs(&copy.volume.root)?;
         }
-        job.check_cancelled()?;
+        job.control.cancellation.check()?;
         let at = Timestamp::now();
         let (reason, delay) = match attempt(job, copies, limit, &check)? {
             Ok(pause) => return Ok((at, pause)),

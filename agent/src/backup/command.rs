@@ -32,13 +32,15 @@ use super::{Host, fail};
 use crate::core::tasks::event::ExecutorLaunch;
 use crate::core::tasks::row::{ExecutorKind, ExecutorRow};
 use crate::exec::extras::remove_secrets;
+use crate::exec::frame::encode_frame;
 use crate::exec::isolation::entry::{Entry, MAIN};
 use crate::exec::isolation::limits::UNLIMITED;
 use crate::exec::nested;
+use crate::exec::protocol::{EventKind, JobOrder, events_after};
+use crate::exec::run_dir::{Claim, run_directory};
 use crate::exec::runner::monitor::{connect, spawn_supervisor};
-use crate::exec::runner::plan::{self, run_directory};
-use crate::exec::runner::process::{self, Backoff};
-use crate::exec::runner::protocol::{Claim, EventKind, JobOrder, encode_frame, events_after};
+use crate::exec::runner::plan;
+use crate::exec::system::process::{self, Backoff};
 use crate::secrets::JobInputs;
 
 /// The framework and task id of a sandbox, and the start of its container id.
@@ -160,7 +162,7 @@ impl Sandbox {
             tasks: vec![task],
         };
         // The context is from before the registration, so it may lack the agent's id.
-        let mut context = plan::LaunchContext { fills_volumes: true, ..host.context.clone() };
+        let mut context = host.context.clone();
         NAME.clone_into(&mut context.agent_id);
         let mut job = plan::job(&context, &launch).or_else(fail)?;
         job.secrets = inputs.secrets.clone();

@@ -1,39 +1,30 @@
-//! One step of a backup job on this agent: its volumes, its status and its cancellation.
+//! One step of a backup job on this agent: its volumes and its progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use agent_protocol::backup::{BackupReport, BackupWork, Capture, WorkKind, WorkStatus};
 use parking_lot::Mutex;
 use resources::resource::Resource;
-use tokio::sync::watch;
 
 use super::{Host, Inventory, Shared, fail};
 use crate::core::event::{VolumeKey, VolumeRecord};
+use crate::jobs::{Control, Pass};
 use crate::storage::volumes::directory::open_root;
-
-/// Time between reports while the status does not change.
-const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct Job {
     pub(super) work: BackupWork,
     pub(super) shared: Arc<Shared>,
-    /// Set once its processes and files are gone.
-    pub(super) ended: OnceLock<()>,
+    pub(super) control: Control<WorkStatus>,
     /// The volumes that it still needs, by name.
     keys: Mutex<BTreeMap<String, VolumeKey>>,
     /// The containers that have used those volumes since the assignment.
     seen_users: Mutex<BTreeSet<String>>,
-    bytes: AtomicU64,
     total_bytes: AtomicU64,
-    status: watch::Sender<WorkStatus>,
-    is_assigned: AtomicBool,
-    cancellation: watch::Sender<Option<String>>,
 }
 
 /// An open volume.
@@ -58,15 +49,11 @@ impl Job {
         }
         let job = Self {
             work,
+            control: Control::new(shared.runtime.clone(), WorkStatus::Running),
             shared,
-            ended: OnceLock::new(),
             keys: Mutex::new(keys),
             seen_users: Mutex::default(),
-            bytes: AtomicU64::new(0),
             total_bytes: AtomicU64::new(0),
-            status: watch::Sender::new(WorkStatus::Running),
-            is_assigned: AtomicBool::new(true),
-            cancellation: watch::Sender::new(None),
         };
         job.note_users();
         job
@@ -78,15 +65,6 @@ impl Job {
 
     pub(super) fn inventory(&self) -> Arc<Inventory> {
         Arc::clone(&self.shared.inventory.lock())
-    }
-
-    pub(super) fn needs(&self, key: &VolumeKey) -> bool {
-        self.keys.lock().values().any(|own| own == key)
-    }
-
-    pub(super) fn overlaps(&self, other: &Self) -> bool {
-        let keys = self.keys.lock().clone();
-        self.work.repository == other.work.repository || keys.values().any(|key| other.needs(key))
     }
 
     /// Opens the volumes, if their directories are the ones that this agent created.
@@ -138,32 +116,9 @@ impl Job {
         self.seen_users.lock().len()
     }
 
-    pub(super) fn is_assigned(&self) -> bool {
-        self.is_assigned.load(Ordering::SeqCst)
-    }
-
-    pub(super) fn withdraw(&self) {
-        self.is_assigned.store(false, Ordering::SeqCst);
-        self.cancel("cancelled".to_owned());
-    }
-
-    pub(super) fn cancel(&self, reason: String) {
-        self.cancellation.send_replace(Some(reason));
-    }
-
-    pub(super) fn check_cancelled(&self) -> io::Result<()> {
-        self.cancellation.borrow().clone().map_or(Ok(()), fail)
-    }
-
-    pub(super) async fn cancelled(&self) -> io::Error {
-        let mut changes = self.cancellation.subscribe();
-        let reason = changes.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
-        io::Error::other(reason.unwrap_or_default())
-    }
-
     /// Starts to count the progress of a phase.
     pub(super) fn begin(&self, status: WorkStatus, total_bytes: u64) {
-        self.bytes.store(0, Ordering::Relaxed);
+        self.control.bytes.store(0, Ordering::Relaxed);
         self.set_total(total_bytes);
         self.set_status(status);
     }
@@ -173,36 +128,51 @@ impl Job {
     }
 
     pub(super) fn advance(&self, bytes: u64) {
-        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.control.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        self.bytes.load(Ordering::Relaxed)
+        self.control.bytes.load(Ordering::Relaxed)
     }
 
     pub(super) fn set_status(&self, status: WorkStatus) {
-        self.status.send_if_modified(|old| std::mem::replace(old, status) != *old);
+        self.control.status.send_if_modified(|old| std::mem::replace(old, status) != *old);
+    }
+}
+
+impl Pass for Job {
+    type Work = BackupWork;
+    type Status = WorkStatus;
+
+    fn work(&self) -> &BackupWork {
+        &self.work
     }
 
-    pub(super) fn finish(&self, status: WorkStatus) {
-        self.ended.get_or_init(|| ());
-        self.set_status(status);
+    fn control(&self) -> &Control<WorkStatus> {
+        &self.control
     }
 
-    /// Reports the status when it changes and at intervals, until the step is withdrawn.
-    pub(super) async fn repeat_reports(self: Arc<Self>) {
-        let mut changes = self.status.subscribe();
-        loop {
-            let status = changes.borrow_and_update().clone();
-            // Checked second, so that the failure that a withdrawal causes is never reported.
-            if !self.is_assigned() {
-                return;
-            }
-            let BackupWork { job, pass, .. } = self.work;
-            let total_bytes = self.total_bytes.load(Ordering::Relaxed);
-            let bytes = if total_bytes == 0 { self.bytes() } else { self.bytes().min(total_bytes) };
-            (self.host().report)(BackupReport { job, pass, bytes, total_bytes, status });
-            let _elapsed = tokio::time::timeout(REPORT_INTERVAL, changes.changed()).await;
-        }
+    fn needs(&self, key: &VolumeKey) -> bool {
+        self.keys.lock().values().any(|own| own == key)
+    }
+
+    fn overlaps(&self, other: &Self) -> bool {
+        let keys = self.keys.lock().clone();
+        self.work.repository == other.work.repository || keys.values().any(|key| other.needs(key))
+    }
+
+    fn run(&self) {
+        super::run(self);
+    }
+
+    fn fail(&self, reason: String) {
+        self.set_status(WorkStatus::Failed(reason));
+    }
+
+    fn report(&self, status: WorkStatus) {
+        let BackupWork { job, pass, .. } = self.work;
+        let total_bytes = self.total_bytes.load(Ordering::Relaxed);
+        let bytes = if total_bytes == 0 { self.bytes() } else { self.bytes().min(total_bytes) };
+        (self.host().report)(BackupReport { job, pass, bytes, total_bytes, status });
     }
 }

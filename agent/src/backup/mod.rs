@@ -5,7 +5,7 @@
 //! Nothing here is checkpointed. A restarted agent removes what the previous one has left, and the
 //! leader assigns the step again.
 //!
-//! - `job.rs`: one assigned step, its status and its cancellation
+//! - `job.rs`: one assigned step, its volumes and its progress
 //! - `store.rs`, `restore.rs`: the steps that write and read a backup's data
 //! - `catalog.rs`: the tags of snapshots, and the steps that list and remove them
 //! - `capture.rs`: copies all volumes of an instance at one point in time
@@ -42,8 +42,9 @@ use self::restic::Restic;
 use crate::config::backups::BackupConfig;
 use crate::core::Core;
 use crate::core::event::{VolumeKey, VolumeRecord};
-use crate::exec::runner::SupervisorCommand;
-use crate::exec::runner::plan::LaunchContext;
+use crate::exec::program::SupervisorCommand;
+use crate::exec::runner::context::LaunchContext;
+use crate::jobs::Runner;
 use crate::secrets::JobInputs;
 
 /// Steps other than restores that run at the same time. The others wait.
@@ -90,8 +91,7 @@ impl Inventory {
 #[derive(Clone)]
 pub(crate) struct Backups {
     shared: Arc<Shared>,
-    /// The assigned steps, and withdrawn ones that are still ending.
-    jobs: Arc<Mutex<Vec<Arc<Job>>>>,
+    jobs: Arc<Runner<Job>>,
 }
 
 struct Shared {
@@ -126,35 +126,19 @@ impl Backups {
             }
             own.cleaned.get_or_init(|| ());
         })?;
-        Ok(Self { shared, jobs: Arc::default() })
+        Ok(Self { shared, jobs: Runner::new() })
     }
 
     /// Starts the steps that are new, and cancels those that are not listed.
     pub(crate) fn assign(&self, all: Vec<BackupWork>, inventory: Inventory) {
         *self.shared.inventory.lock() = Arc::new(inventory);
-        let mut jobs = self.jobs.lock();
-        jobs.iter().filter(|job| !all.contains(&job.work)).for_each(|job| job.withdraw());
-        jobs.retain(|job| job.is_assigned() || job.ended.get().is_none());
-        for work in all {
-            if jobs.iter().any(|job| job.is_assigned() && job.work == work) {
-                continue;
-            }
-            info!(%work, "backup work assigned");
-            let job = Arc::new(Job::new(work, Arc::clone(&self.shared)));
-            let earlier = jobs.iter().filter(|other| !other.is_assigned() && other.overlaps(&job));
-            let (earlier, own): (Vec<_>, _) = (earlier.cloned().collect(), Arc::clone(&job));
-            if let Err(error) = spawn(move || run(&own, earlier)) {
-                job.finish(WorkStatus::Failed(format!("cannot start a thread: {error}")));
-            }
-            self.shared.runtime.spawn(Arc::clone(&job).repeat_reports());
-            jobs.push(job);
-        }
+        self.jobs.assign(all, |work, _| Job::new(work, Arc::clone(&self.shared)));
     }
 
     /// Notes a change of volumes or executors. Must be called before a new executor starts.
     pub(crate) fn observe(&self, inventory: impl FnOnce() -> Inventory) {
-        let jobs = self.jobs.lock();
-        if jobs.iter().any(|job| job.ended.get().is_none()) {
+        let jobs = self.jobs.passes();
+        if jobs.iter().any(|job| job.control.is_working()) {
             *self.shared.inventory.lock() = Arc::new(inventory());
             jobs.iter().for_each(|job| job.note_users());
         }
@@ -162,22 +146,12 @@ impl Backups {
 
     /// Fails the steps that still need one of these volumes, and blocks until they have ended.
     pub(crate) fn release<'a>(&self, volumes: impl Iterator<Item = &'a Resource>) {
-        let jobs = self.jobs.lock().clone();
-        for key in volumes.filter_map(VolumeKey::of) {
-            for job in jobs.iter().filter(|job| job.needs(&key)) {
-                job.cancel(format!("volume {key} was destroyed or resized meanwhile"));
-                job.ended.wait();
-            }
-        }
+        self.jobs.release(volumes);
     }
 
     /// Cancels all work, and blocks until it has ended.
     pub(crate) fn stop(&self) {
-        let jobs = std::mem::take(&mut *self.jobs.lock());
-        jobs.iter().for_each(|job| job.withdraw());
-        for job in jobs {
-            job.ended.wait();
-        }
+        self.jobs.stop();
     }
 }
 
@@ -185,24 +159,18 @@ fn spawn(work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     thread::Builder::new().name("agent-backup".to_owned()).spawn(work).map(drop)
 }
 
-fn run(job: &Job, earlier: Vec<Arc<Job>>) {
+fn run(job: &Job) {
     job.shared.cleaned.wait();
-    for other in earlier {
-        other.ended.wait();
-    }
-    let result = job.shared.runtime.block_on(async {
-        tokio::select! {
-            biased;
-            error = job.cancelled() => Err(error),
-            result = Box::pin(execute(job)) => result,
-        }
-    });
+    let result = job.control.cancellation.block_on(&job.shared.runtime, Box::pin(execute(job)));
+    let result = result.unwrap_or_else(Err);
     match &result {
-        Err(error) if job.is_assigned() => warn!(work = %job.work, %error, "backup work failed"),
+        Err(error) if job.control.is_assigned() => {
+            warn!(work = %job.work, %error, "backup work failed")
+        }
         Err(_) => info!(work = %job.work, "backup work cancelled"),
         Ok(_) => info!(work = %job.work, "backup work done"),
     }
-    job.finish(result.unwrap_or_else(|error| WorkStatus::Failed(error.to_string())));
+    job.set_status(result.unwrap_or_else(|error| WorkStatus::Failed(error.to_string())));
 }
 
 async fn execute(job: &Job) -> io::Result<WorkStatus> {

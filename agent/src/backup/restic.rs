@@ -26,7 +26,7 @@ use super::job::Job;
 use super::space::{Scratch, Space};
 use super::target::Target;
 use crate::exec::helper::{Tool, null};
-use crate::exec::runner::process;
+use crate::exec::system::process;
 use crate::secrets::SecretValues;
 
 const VERSION_MIN: (u32, u32) = (0, 18);

@@ -95,9 +95,6 @@ pub(super) async fn run(
     if restic.job.launches() > 0 {
         return fail("a task uses the volumes that the backup should replace");
     }
-    // A restarted agent repeats a restore that it may have completed.
-    let markers = &restic.job.host().context.volumes;
-    volumes.iter().try_for_each(|volume| markers.mark_unfilled(&volume.resource))?;
     if contents.snapshot.method == Method::Command {
         let Some(command) = command else {
             return fail("a command made this backup; set backup.restore_command to read it");
@@ -117,8 +114,7 @@ pub(super) async fn run(
         let fills = stream::iter(&volumes).map(|volume| fill(restic, &contents, volume));
         fills.buffer_unordered(PARALLEL_MAX).try_collect::<()>().await?;
     }
-    volumes.iter().try_for_each(|volume| rustix::fs::syncfs(&volume.root))?;
-    volumes.iter().try_for_each(|volume| markers.clear_unfilled(&volume.resource))
+    Ok(volumes.iter().try_for_each(|volume| rustix::fs::syncfs(&volume.root))?)
 }
 
 fn check_fits(volume: &Volume, bytes: u64) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! One pass of a move on this agent: its volumes, its status and its cancellation.
+//! One pass of a move on this agent: its volumes and its errors.
 
 use std::fs::DirBuilder;
 use std::io::{self, ErrorKind};
@@ -6,24 +6,20 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::thread;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::runtime::Handle as Runtime;
-use tokio::sync::watch;
 use tracing::warn;
 
 use agent_protocol::transfer::{Transfer, TransferReport, TransferStatus};
 use resources::resource::Resource;
 
+use super::{Shared, target};
 use crate::core::event::{VolumeKey, VolumeRecord};
-use crate::storage::volumes::Volumes;
+use crate::jobs::{Control, Pass};
 use crate::storage::volumes::directory::open_root;
 
-/// Time between reports while the status does not change.
-const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// Errors of this agent after which a pass fails. Those of the connection do not count.
 const LOCAL_ERRORS_MAX: u32 = 3;
 
@@ -34,13 +30,11 @@ pub(super) struct Job {
     pub(super) keys: Vec<VolumeKey>,
     records: Vec<Option<VolumeRecord>>,
     pub(super) scratch: Arc<Scratch>,
-    pub(super) runtime: Runtime,
-    /// Held by the thread that has the volumes open.
-    pub(super) working: Mutex<()>,
-    pub(super) bytes: AtomicU64,
+    pub(super) shared: Arc<Shared>,
+    pub(super) control: Control<TransferStatus>,
+    /// Held while the source answers a request.
+    pub(super) sending: Mutex<()>,
     local_errors: AtomicU32,
-    status: watch::Sender<TransferStatus>,
-    is_cancelled: watch::Sender<bool>,
 }
 
 impl Job {
@@ -48,7 +42,7 @@ impl Job {
         transfer: Transfer,
         recorded: &[(Resource, VolumeRecord)],
         scratch: Arc<Scratch>,
-        runtime: Runtime,
+        shared: Arc<Shared>,
     ) -> Self {
         let record = |volume: &Resource| {
             let key = VolumeKey::of(volume);
@@ -59,64 +53,31 @@ impl Job {
             records: transfer.volumes.iter().map(record).collect(),
             transfer,
             scratch,
-            runtime,
-            working: Mutex::new(()),
-            bytes: AtomicU64::new(0),
+            control: Control::new(shared.runtime.clone(), TransferStatus::Running),
+            shared,
+            sending: Mutex::new(()),
             local_errors: AtomicU32::new(0),
-            status: watch::Sender::new(TransferStatus::Running),
-            is_cancelled: watch::Sender::new(false),
         }
     }
 
-    pub(super) fn has_any(&self, keys: &[VolumeKey]) -> bool {
-        self.keys.iter().any(|key| keys.contains(key))
-    }
-
     /// Opens a volume's directory, if it is the one that this agent created.
-    pub(super) fn open(&self, volumes: &Volumes, index: usize) -> io::Result<OwnedFd> {
-        self.check_cancelled()?;
+    pub(super) fn open(&self, index: usize) -> io::Result<OwnedFd> {
+        self.control.cancellation.check()?;
         let unusable = |reason: String| io::Error::new(ErrorKind::InvalidInput, reason);
         let (Some(volume), Some(Some(record))) =
             (self.transfer.volumes.get(index), self.records.get(index))
         else {
             return Err(unusable("the agent does not have this volume".to_owned()));
         };
+        let volumes = &self.shared.volumes;
         let root = open_root(&volumes.path_of(volume).map_err(unusable)?);
         volumes.verify(volume, record).map_err(unusable)?;
         Ok(root?)
     }
 
-    /// Runs `work` on a new thread. The runtime's pool would delay the exit of the process.
-    pub(super) fn spawn(self: &Arc<Self>, work: impl FnOnce(&Self) + Send + 'static) {
-        let job = Arc::clone(self);
-        let thread = thread::Builder::new().name("agent-transfer".to_owned());
-        if let Err(error) = thread.spawn(move || work(&job)) {
-            self.set_status(TransferStatus::Failed(format!("cannot start a thread: {error}")));
-        }
-    }
-
-    pub(super) fn cancel(&self) {
-        self.is_cancelled.send_replace(true);
-    }
-
-    pub(super) fn check_cancelled(&self) -> io::Result<()> {
-        if *self.is_cancelled.borrow() { Err(disconnected("cancelled")) } else { Ok(()) }
-    }
-
-    async fn cancelled(&self) {
-        // The job holds the sender, so the wait cannot fail.
-        let _ = self.is_cancelled.subscribe().wait_for(|is_cancelled| *is_cancelled).await;
-    }
-
     /// Blocks until the future completes. Fails as soon as the job is cancelled.
     pub(super) fn block_on<T>(&self, future: impl Future<Output = T>) -> io::Result<T> {
-        self.runtime.block_on(async {
-            tokio::select! {
-                biased;
-                () = self.cancelled() => Err(disconnected("cancelled")),
-                output = future => Ok(output),
-            }
-        })
+        self.control.cancellation.block_on(&self.control.runtime, future)
     }
 
     pub(super) fn sleep(&self, time: Duration) -> io::Result<()> {
@@ -124,7 +85,7 @@ impl Job {
     }
 
     pub(super) fn set_status(&self, status: TransferStatus) {
-        self.status.send_if_modified(|current| {
+        self.control.status.send_if_modified(|current| {
             let is_change = *current != status && !matches!(current, TransferStatus::Failed(_));
             if is_change {
                 *current = status;
@@ -135,7 +96,7 @@ impl Job {
 
     /// Records an error with a volume. Returns whether another attempt may succeed.
     pub(super) fn record_error(&self, index: usize, error: &io::Error) -> bool {
-        if self.check_cancelled().is_err() {
+        if self.control.cancellation.check().is_err() {
             return false;
         }
         let (is_permanent, advice) = match error.kind() {
@@ -155,27 +116,51 @@ impl Job {
         } else {
             TransferStatus::Retrying(text)
         };
-        if *self.status.borrow() != status {
+        if *self.control.status.borrow() != status {
             warn!(transfer = %self.transfer, volume, %error, is_permanent, "a copy failed");
         }
         self.set_status(status);
         !is_permanent
     }
+}
 
-    /// Reports the status when it changes and at intervals, until the job is cancelled.
-    pub(super) async fn repeat_reports(&self, report: &(dyn Fn(TransferReport) + Send + Sync)) {
-        let mut changes = self.status.subscribe();
-        loop {
+impl Pass for Job {
+    type Work = Transfer;
+    type Status = TransferStatus;
+
+    fn work(&self) -> &Transfer {
+        &self.transfer
+    }
+
+    fn control(&self) -> &Control<TransferStatus> {
+        &self.control
+    }
+
+    fn needs(&self, key: &VolumeKey) -> bool {
+        self.keys.contains(key)
+    }
+
+    fn overlaps(&self, other: &Self) -> bool {
+        self.keys.iter().any(|key| other.needs(key))
+    }
+
+    fn run(&self) {
+        // A source works only when its target asks.
+        if self.transfer.source.is_some() {
+            target::run(self);
+        }
+    }
+
+    fn fail(&self, reason: String) {
+        self.set_status(TransferStatus::Failed(reason));
+    }
+
+    fn report(&self, status: TransferStatus) {
+        // A copy that was destroyed since must not count as done.
+        if self.control.cancellation.check().is_ok() {
             let Transfer { move_id, pass, .. } = self.transfer;
-            let status = changes.borrow_and_update().clone();
-            let bytes = self.bytes.load(Ordering::Relaxed);
-            report(TransferReport { move_id, pass, bytes, status });
-            tokio::select! {
-                biased;
-                () = self.cancelled() => return,
-                _ = changes.changed() => {}
-                () = tokio::time::sleep(REPORT_INTERVAL) => {}
-            }
+            let bytes = self.control.bytes.load(Ordering::Relaxed);
+            (self.shared.report)(TransferReport { move_id, pass, bytes, status });
         }
     }
 }

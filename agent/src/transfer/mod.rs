@@ -5,31 +5,29 @@
 //! Nothing here is checkpointed. After a restart the leader assigns the pass again, and the
 //! inventory makes it skip what has arrived.
 //!
-//! - `job.rs`: one assigned pass, its status and its cancellation
+//! - `job.rs`: one assigned pass, its volumes and its errors
 //! - `source.rs`: authenticates the target and sends the difference
 //! - `target.rs`: requests the difference, and retries
-//! - `stream.rs`: HTTP bodies as blocking readers and writers
 
 mod job;
 mod source;
-mod stream;
 mod target;
 
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
-use parking_lot::Mutex;
 use tls::Tls;
 use tokio::runtime::Handle as Runtime;
-use tracing::{info, warn};
+use tracing::warn;
 
 use agent_protocol::transfer::{Transfer, TransferReport};
 use resources::resource::Resource;
 
 use self::job::{Job, Scratch};
-use crate::core::event::{VolumeKey, VolumeRecord};
+use crate::core::event::VolumeRecord;
+use crate::jobs::Runner;
 use crate::storage::volumes::Volumes;
 
 /// The prefix of the paths that a target requests. The move, the pass and the index of the volume
@@ -40,7 +38,10 @@ const SCRATCH: &str = "transfers";
 
 /// The transfers of this agent. Clones share them.
 #[derive(Clone)]
-pub(crate) struct Transfers(Arc<Shared>);
+pub(crate) struct Transfers {
+    shared: Arc<Shared>,
+    jobs: Arc<Runner<Job>>,
+}
 
 struct Shared {
     runtime: Runtime,
@@ -48,9 +49,6 @@ struct Shared {
     scratch: PathBuf,
     tls: Option<Tls>,
     report: Box<dyn Fn(TransferReport) + Send + Sync>,
-    assigned: Mutex<Vec<Arc<Job>>>,
-    /// Cancelled jobs whose thread may still have a volume open.
-    stopping: Mutex<Vec<Weak<Job>>>,
 }
 
 impl fmt::Debug for Transfers {
@@ -70,68 +68,27 @@ impl Transfers {
     ) -> Self {
         let scratch = work_dir.join(SCRATCH);
         remove_scratch(&scratch);
-        Self(Arc::new(Shared {
-            runtime: Runtime::current(),
-            volumes,
-            scratch,
-            tls,
-            report: Box::new(report),
-            assigned: Mutex::default(),
-            stopping: Mutex::default(),
-        }))
+        let (runtime, report) = (Runtime::current(), Box::new(report));
+        let shared = Arc::new(Shared { runtime, volumes, scratch, tls, report });
+        Self { shared, jobs: Runner::new() }
     }
 
     /// Starts the transfers that are new, and cancels those that are not listed.
     pub(crate) fn assign(&self, transfers: Vec<Transfer>, recorded: &[(Resource, VolumeRecord)]) {
-        let mut assigned = self.0.assigned.lock();
-        let (kept, ended): (Vec<_>, Vec<_>) =
-            assigned.drain(..).partition(|job| transfers.contains(&job.transfer));
-        *assigned = kept;
-        self.cancel(&ended);
-        for transfer in transfers {
-            if assigned.iter().any(|job| job.transfer == transfer) {
-                continue;
-            }
-            info!(%transfer, "transfer assigned");
+        self.jobs.assign(transfers, |transfer, ended| {
             // A pass continues from the indexes of the one before it.
             let previous = ended.iter().find(|job| job.transfer.secret == transfer.secret);
             let scratch = match previous {
                 Some(job) => Arc::clone(&job.scratch),
-                None => Arc::new(Scratch::below(&self.0.scratch)),
+                None => Arc::new(Scratch::below(&self.shared.scratch)),
             };
-            let job = Arc::new(Job::new(transfer, recorded, scratch, self.0.runtime.clone()));
-            let (shared, reported) = (Arc::clone(&self.0), Arc::clone(&job));
-            self.0.runtime.spawn(async move { reported.repeat_reports(&*shared.report).await });
-            if job.transfer.source.is_some() {
-                let transfers = self.clone();
-                job.spawn(move |job| target::run(&transfers, job));
-            }
-            assigned.push(job);
-        }
+            Job::new(transfer, recorded, scratch, Arc::clone(&self.shared))
+        });
     }
 
     /// Cancels the transfers of these volumes, and blocks until none has one of them open.
     pub(crate) fn release<'a>(&self, volumes: impl Iterator<Item = &'a Resource>) {
-        let keys: Vec<VolumeKey> = volumes.filter_map(VolumeKey::of).collect();
-        let assigned = self.0.assigned.lock().clone();
-        self.cancel(&assigned.into_iter().filter(|job| job.has_any(&keys)).collect::<Vec<_>>());
-        self.wait_for_cancelled(&keys);
-    }
-
-    fn cancel(&self, jobs: &[Arc<Job>]) {
-        let mut stopping = self.0.stopping.lock();
-        stopping.retain(|job| job.strong_count() > 0);
-        for job in jobs {
-            job.cancel();
-            stopping.push(Arc::downgrade(job));
-        }
-    }
-
-    fn wait_for_cancelled(&self, keys: &[VolumeKey]) {
-        let stopping: Vec<_> = self.0.stopping.lock().iter().filter_map(Weak::upgrade).collect();
-        for job in stopping.iter().filter(|job| job.has_any(keys)) {
-            drop(job.working.lock());
-        }
+        self.jobs.release(volumes);
     }
 }
 

@@ -13,10 +13,10 @@ use axum::response::{IntoResponse as _, Response};
 use ring::digest::{SHA256, digest};
 
 use super::job::Job;
-use super::stream::{self, BodyReader, BodySender, BodyWriter};
 use super::{PATH, Transfers};
 use crate::core::event::VolumeKey;
-use crate::storage::archive;
+use crate::jobs;
+use crate::storage::archive::{self, pipe};
 
 /// Maximum size of an inventory, which allows for about 40 million files.
 const INVENTORY_BYTES_MAX: u64 = 4 << 30;
@@ -38,11 +38,10 @@ impl Transfers {
         {
             return (StatusCode::CONFLICT, reason).into_response();
         }
-        let (sender, difference) = stream::body();
-        let (transfers, inventory) = (self.clone(), request.into_body());
-        job.spawn(move |job| {
-            let _working = job.working.lock();
-            if let Err(error) = transfers.send(job, index, inventory, sender) {
+        let ((out, difference), inventory) = (pipe::writer(), request.into_body());
+        jobs::spawn(&job, move |job| {
+            let _sending = job.sending.lock();
+            if let Err(error) = Self::send(job, index, inventory, out) {
                 // The target sees a truncated stream and asks again, unless the move has ended.
                 job.record_error(index, &error);
             }
@@ -57,10 +56,11 @@ impl Transfers {
         let secret = request.headers().get(AUTHORIZATION)?.as_bytes().strip_prefix(b"Bearer ")?;
         // Comparing digests reveals nothing about the secret through timing.
         let given = digest(&SHA256, secret);
-        let assigned = self.0.assigned.lock();
+        let assigned = self.jobs.passes();
         let job = assigned.iter().find(|job| {
             let transfer = &job.transfer;
-            transfer.source.is_none()
+            job.control.is_assigned()
+                && transfer.source.is_none()
                 && name == format!("{}/{}", transfer.move_id, transfer.pass)
                 && index < transfer.volumes.len()
                 && digest(&SHA256, transfer.secret.0.as_bytes()).as_ref() == given.as_ref()
@@ -68,20 +68,21 @@ impl Transfers {
         (request.method() == Method::POST).then(|| (Arc::clone(job), index))
     }
 
-    fn send(&self, job: &Job, index: usize, inventory: Body, sender: BodySender) -> io::Result<()> {
-        let root = job.open(&self.0.volumes, index)?;
+    fn send(job: &Job, index: usize, inventory: Body, out: pipe::Writer) -> io::Result<()> {
+        let root = job.open(index)?;
         // The target reads nothing until it has sent its inventory, so all of that is stored first.
         let path = job.scratch.file("inventory")?;
         let mut options = File::options();
         let mut stored = options.read(true).write(true).create(true).truncate(true).open(&path)?;
         fs::remove_file(&path)?;
-        let mut inventory = BodyReader::new(job, inventory).take(INVENTORY_BYTES_MAX + 1);
+        let inventory = pipe::reader(inventory.into_data_stream()).until(&job.control.cancellation);
+        let mut inventory = inventory.take(INVENTORY_BYTES_MAX + 1);
         if io::copy(&mut inventory, &mut stored)? > INVENTORY_BYTES_MAX {
             let text = format!("the list of its files is larger than {INVENTORY_BYTES_MAX} bytes");
             return Err(io::Error::new(ErrorKind::InvalidInput, text));
         }
         stored.rewind()?;
-        let out = BodyWriter { job, sender };
+        let out = out.until(&job.control.cancellation);
         if job.transfer.is_final {
             archive::send_final(&root, stored, out).map(drop)
         } else {

@@ -1,12 +1,14 @@
 //! The target's side of a transfer. It retries for as long as the source cannot be reached, and
 //! never writes to the copy again once it has reported a pass as done.
 
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use axum::body::{Body, to_bytes};
 use axum::http::header::{AUTHORIZATION, HOST};
 use axum::http::{Request, StatusCode};
+use futures::TryStreamExt as _;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use tls::{Stream, Tls};
@@ -18,10 +20,9 @@ use agent_protocol::transfer::{Scheme, Source, Transfer, TransferStatus};
 use agent_protocol::usage::size_bytes;
 use client::root_cause;
 
+use super::PATH;
 use super::job::{Job, disconnected};
-use super::stream::{self, BodyReader, BodyWriter};
-use super::{PATH, Transfers};
-use crate::storage::archive;
+use crate::storage::archive::{self, pipe};
 
 /// While a task writes to the source, a pass is repeated until a round takes less than this. The
 /// final pass then finds only what changed in that time.
@@ -34,16 +35,16 @@ const SHORTAGES_MAX: u32 = 2;
 /// The first and the longest delay between attempts.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(20);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
+/// How far a rate-limited copy may run ahead of its limit, or catch up with it.
+const BURST: Duration = Duration::from_millis(50);
 const REFUSAL_BYTES_MAX: usize = 1_024;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs a pass until it is done, fails or is cancelled.
-pub(super) fn run(transfers: &Transfers, job: &Job) {
-    transfers.wait_for_cancelled(&job.keys);
-    let _working = job.working.lock();
+pub(super) fn run(job: &Job) {
     for round in 1..=ROUNDS_MAX {
         let started_at = Instant::now();
-        if !(0..job.transfer.volumes.len()).all(|index| copy_with_retries(transfers, job, index)) {
+        if !(0..job.transfer.volumes.len()).all(|index| copy_with_retries(job, index)) {
             return;
         }
         let time = started_at.elapsed();
@@ -56,10 +57,10 @@ pub(super) fn run(transfers: &Transfers, job: &Job) {
 }
 
 /// Returns whether the volume was copied.
-fn copy_with_retries(transfers: &Transfers, job: &Job, index: usize) -> bool {
+fn copy_with_retries(job: &Job, index: usize) -> bool {
     let (mut delay, mut shortages) = (RETRY_DELAY_MIN, 0);
     loop {
-        let Err(error) = copy(transfers, job, index) else { return true };
+        let Err(error) = copy(job, index) else { return true };
         if archive::is_lack_of_space(&error) && shortages < SHORTAGES_MAX {
             info!(transfer = %job.transfer, %error, "copying again without the outdated data");
             shortages += 1;
@@ -74,13 +75,13 @@ fn copy_with_retries(transfers: &Transfers, job: &Job, index: usize) -> bool {
     }
 }
 
-fn copy(transfers: &Transfers, job: &Job, index: usize) -> io::Result<()> {
+fn copy(job: &Job, index: usize) -> io::Result<()> {
     let Transfer { move_id, pass, secret, volumes, is_final, source } = &job.transfer;
     let source = source.as_ref().expect("only a target copies");
-    let root = job.open(&transfers.0.volumes, index)?;
+    let root = job.open(index)?;
     let index_file = job.scratch.file(&format!("index-{index}"))?;
 
-    let stream = job.block_on(connect(source, transfers.0.tls.as_ref()))??;
+    let stream = job.block_on(connect(source, job.shared.tls.as_ref()))??;
     let lost = |error: hyper::Error| {
         disconnected(format!("the connection to {} failed: {}", source.address, root_cause(&error)))
     };
@@ -88,9 +89,9 @@ fn copy(transfers: &Transfers, job: &Job, index: usize) -> io::Result<()> {
     let (mut client, connection) = job.block_on(handshake)?.map_err(lost)?;
     // Dropping the set closes the connection.
     let mut connections = JoinSet::new();
-    connections.spawn_on(connection, &job.runtime);
+    connections.spawn_on(connection, &job.control.runtime);
 
-    let (sender, inventory) = stream::body();
+    let (out, inventory) = pipe::writer();
     let request = Request::post(format!("{PATH}{move_id}/{pass}/{index}"))
         .header(HOST, &source.address)
         .header(AUTHORIZATION, format!("Bearer {}", secret.0))
@@ -105,10 +106,13 @@ fn copy(transfers: &Transfers, job: &Job, index: usize) -> io::Result<()> {
         return Err(disconnected(format!("{} answered {status}: {text}", source.address)));
     }
     job.set_status(TransferStatus::Running);
-    archive::write_inventory(&root, &index_file, BodyWriter { job, sender })?;
+    archive::write_inventory(&root, &index_file, out.until(&job.control.cancellation))?;
 
     let bytes_max = size_bytes(&volumes[index]);
-    let difference = BodyReader::new(job, Body::new(response.into_body()));
+    let body = Body::new(response.into_body()).into_data_stream().map_err(|it| root_cause(&it));
+    let input = pipe::reader(body).until(&job.control.cancellation);
+    let difference =
+        Metered { job, input, rate: source.bytes_per_second, allowed_at: Instant::now() };
     let summary = archive::receive(&root, &index_file, difference, bytes_max)?;
     if *is_final && summary.unstable > 0 {
         return Err(io::Error::other(format!(
@@ -144,4 +148,29 @@ async fn connect(source: &Source, tls: Option<&Tls>) -> io::Result<Stream> {
         Some(reason) => permanent(reason),
         None => disconnected(failed(error.to_string())),
     })
+}
+
+/// Counts the bytes that it reads, and keeps to the move's rate limit.
+struct Metered<'a, R> {
+    job: &'a Job,
+    input: R,
+    rate: Option<u64>,
+    /// The time at which the rate limit allows everything that has been read.
+    allowed_at: Instant,
+}
+
+impl<R: Read> Read for Metered<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.input.read(buffer)?;
+        let (bytes, now) = (length as u64, Instant::now());
+        self.job.control.bytes.fetch_add(bytes, Ordering::Relaxed);
+        let Some(rate) = self.rate else { return Ok(length) };
+        let time = Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / rate.max(1));
+        self.allowed_at = self.allowed_at.max(now.checked_sub(BURST).unwrap_or(now)) + time;
+        let ahead = self.allowed_at.saturating_duration_since(now);
+        if ahead > BURST {
+            self.job.sleep(ahead)?;
+        }
+        Ok(length)
+    }
 }

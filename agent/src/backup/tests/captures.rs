@@ -8,7 +8,7 @@ use agent_protocol::backup::{Method, WorkStatus};
 
 use super::{Rig, TIMEOUT, restore, start, wait_until};
 use crate::exec::helper::{Interruption, while_paused};
-use crate::exec::runner::process;
+use crate::exec::system::process;
 use crate::tests::harness::{DiskKind, Mounted, supervisor_command, temp_dir};
 
 /// At any moment, the log is as long as the table or one byte longer. The writer is not the task's

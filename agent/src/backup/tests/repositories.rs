@@ -11,7 +11,7 @@ use super::{Rig, restore, volumes, wait_until};
 use crate::backup::restic::check_version;
 use crate::backup::target::resolve;
 use crate::exec::helper::{Tool, null};
-use crate::exec::runner::process;
+use crate::exec::system::process;
 use crate::tests::harness::{DiskKind, Mounted, supervisor_command, temp_dir};
 
 /// Kills a process when it is dropped.

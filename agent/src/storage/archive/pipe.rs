@@ -1,5 +1,6 @@
 //! Connects blocking readers and writers to HTTP bodies. Create the ends within a Tokio runtime and
-//! use them on a blocking thread. A peer that stalls causes an error, so no thread waits forever.
+//! use them on a blocking thread. No thread waits forever: a wait ends when the peer stalls or, in
+//! a job, when that is cancelled.
 
 use std::fmt::Display;
 use std::io::{self, Read, Write};
@@ -14,6 +15,9 @@ use futures::{Stream, StreamExt as _, stream};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::mpsc;
 
+use super::BUFFER_BYTES;
+use crate::jobs::Cancellation;
+
 /// The default time for which a peer may send or accept nothing.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// The number of writes that may wait for the peer.
@@ -23,17 +27,25 @@ const QUEUED_WRITES_MAX: usize = 4;
 pub(crate) struct Reader<S> {
     stream: Pin<Box<S>>,
     unread: Bytes,
-    runtime: Runtime,
+    waiter: Waiter,
 }
 
 pub(crate) fn reader<S>(stream: S) -> Reader<S> {
-    Reader { stream: Box::pin(stream), unread: Bytes::new(), runtime: Runtime::current() }
+    Reader { stream: Box::pin(stream), unread: Bytes::new(), waiter: Waiter::new() }
+}
+
+impl<S> Reader<S> {
+    /// Waits for a silent peer until a job is cancelled.
+    pub(crate) fn until(mut self, cancellation: &Cancellation) -> Self {
+        self.waiter.cancellation = Some(cancellation.clone());
+        self
+    }
 }
 
 impl<S: Stream<Item = Result<Bytes, E>>, E: Display> Read for Reader<S> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.unread.is_empty() {
-            let Some(next) = wait(&self.runtime, STALL_TIMEOUT, self.stream.next())? else {
+            let Some(next) = self.waiter.wait(STALL_TIMEOUT, self.stream.next())? else {
                 return Ok(0);
             };
             self.unread = next.map_err(|error| {
@@ -51,7 +63,7 @@ impl<S: Stream<Item = Result<Bytes, E>>, E: Display> Read for Reader<S> {
 pub(crate) struct Writer {
     sender: mpsc::Sender<Bytes>,
     is_aborted: Arc<AtomicBool>,
-    runtime: Runtime,
+    waiter: Waiter,
     /// The time for which the peer may accept nothing.
     pub(crate) stall_timeout: Duration,
 }
@@ -62,7 +74,7 @@ pub(crate) fn writer() -> (Writer, Body) {
     let writer = Writer {
         sender,
         is_aborted: Arc::clone(&is_aborted),
-        runtime: Runtime::current(),
+        waiter: Waiter::new(),
         stall_timeout: STALL_TIMEOUT,
     };
     let body = stream::poll_fn(move |context| {
@@ -75,6 +87,12 @@ pub(crate) fn writer() -> (Writer, Body) {
 }
 
 impl Writer {
+    /// Waits for a silent peer until a job is cancelled.
+    pub(crate) fn until(mut self, cancellation: &Cancellation) -> Self {
+        self.waiter.cancellation = Some(cancellation.clone());
+        self
+    }
+
     /// Ends the body with an error, so that the peer cannot take it for complete.
     pub(crate) fn abort(self) {
         self.is_aborted.store(true, Ordering::Release);
@@ -83,9 +101,10 @@ impl Writer {
 
 impl Write for Writer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let bytes = &bytes[..bytes.len().min(BUFFER_BYTES)];
         let sending = self.sender.send(Bytes::copy_from_slice(bytes));
-        wait(&self.runtime, self.stall_timeout, sending)?.map_err(|_| {
-            io::Error::new(io::ErrorKind::BrokenPipe, "the peer has closed the connection")
+        self.waiter.wait(self.stall_timeout, sending)?.map_err(|_| {
+            io::Error::new(io::ErrorKind::ConnectionAborted, "the peer has closed the connection")
         })?;
         Ok(bytes.len())
     }
@@ -95,9 +114,23 @@ impl Write for Writer {
     }
 }
 
-fn wait<T>(runtime: &Runtime, limit: Duration, future: impl Future<Output = T>) -> io::Result<T> {
-    runtime.block_on(async { tokio::time::timeout(limit, future).await }).map_err(|_| {
-        let message = format!("the peer has stalled for {} s", limit.as_secs());
-        io::Error::new(io::ErrorKind::TimedOut, message)
-    })
+struct Waiter {
+    runtime: Runtime,
+    cancellation: Option<Cancellation>,
+}
+
+impl Waiter {
+    fn new() -> Self {
+        Self { runtime: Runtime::current(), cancellation: None }
+    }
+
+    fn wait<T>(&self, limit: Duration, future: impl Future<Output = T>) -> io::Result<T> {
+        if let Some(cancellation) = &self.cancellation {
+            return cancellation.block_on(&self.runtime, future);
+        }
+        self.runtime.block_on(async { tokio::time::timeout(limit, future).await }).map_err(|_| {
+            let message = format!("the peer has stalled for {} s", limit.as_secs());
+            io::Error::new(io::ErrorKind::TimedOut, message)
+        })
+    }
 }
