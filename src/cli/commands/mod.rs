@@ -18,6 +18,7 @@ pub(super) mod framework;
 pub(super) mod help;
 pub(super) mod import;
 pub(super) mod init;
+mod jobs;
 pub(super) mod maintenance;
 pub(super) mod manual;
 pub(super) mod operation;

@@ -50,7 +50,7 @@ pub(crate) struct Drain {
     /// Stop instances although the disruption budgets of their services are used up
     #[arg(long)]
     force: bool,
-    /// Cancel the running drain; instances that have moved stay where they are
+    /// Cancel the running drain or dismiss a failed one; moved instances stay where they are
     #[arg(long, conflicts_with_all = ["move_volumes", "mark_gone", "force", "max_grace_period"])]
     cancel: bool,
     /// Skip the confirmation prompt

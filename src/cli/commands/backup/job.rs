@@ -1,4 +1,4 @@
-//! Starts jobs, shows them, and waits for them through changes of the leader.
+//! Starts jobs, shows them and waits for them.
 
 use std::time::{Duration, Instant};
 
@@ -10,14 +10,13 @@ use serde::Deserialize;
 use serde_json::json;
 
 use crate::cli::client::{Client, decode};
+use crate::cli::commands::jobs::{Status, check, follow, wait_until_healthy};
 use crate::cli::commands::volume::backup::bar;
-use crate::cli::commands::volume::moves::wait_until_healthy;
 use crate::cli::listing::Listing;
 use crate::cli::mutation;
 use crate::cli::output::{Output, cell, human, print, print_line, print_warnings, row, time};
 use crate::cli::resolve::agent;
 use crate::exit::Failure;
-use crate::progress::Progress;
 
 pub(super) const COLUMNS: &str =
     "JOB, KIND, OF, AGENT, STATE, BACKUP, DONE, NOTE | ROLE, PRINCIPAL, STARTED, ENDED";
@@ -115,48 +114,39 @@ pub(super) async fn agent_id(
     agent::resolve(client, name).await.map(Some)
 }
 
-/// Updates `job` until it has reached a state or ended, or the deadline has passed.
-pub(super) async fn follow(
-    client: &mut Client,
-    job: &mut Job,
-    wanted: BackupJobState,
-    deadline: Instant,
-) -> Result<(), Failure> {
-    let (id, label) = (job.job_id, format!("{} {}", job.kind, subject(job)));
-    let (progress, mut since) = (Progress::start(&label), Instant::now());
-    while job.state != wanted && job.ended_at.is_none() && Instant::now() < deadline {
-        let found = client.poll(routes::get_backup_job(id).returning::<Job>(), deadline).await?;
-        let found =
-            found.ok_or_else(|| Failure::Unknown(format!("job {id} is no longer known")))?;
-        if std::mem::replace(job, found.value).state != job.state {
-            since = Instant::now();
-        }
-        let state = job.state.as_str().to_lowercase();
-        let is_copying = matches!(job.state, BackupJobState::Capturing | BackupJobState::Running);
-        progress.set_text(|| match &job.reason {
+impl Status for BackupJob {
+    type State = BackupJobState;
+    const FINISHED: BackupJobState = BackupJobState::Finished;
+    const CANCELLED: BackupJobState = BackupJobState::Cancelled;
+    const FAILED: BackupJobState = BackupJobState::Failed;
+
+    fn state(&self) -> BackupJobState {
+        self.state
+    }
+
+    fn reason(&self) -> Option<&str> {
+        self.reason.as_deref()
+    }
+
+    fn names(&self) -> (String, String) {
+        (format!("job {} ({} {})", self.job_id, self.kind, subject(self)), "backup jobs".to_owned())
+    }
+
+    fn endpoint(&self) -> routes::Endpoint<Self> {
+        routes::get_backup_job(self.job_id)
+    }
+
+    fn progress(&self, elapsed: Duration) -> String {
+        let (label, state) =
+            (format!("{} {}", self.kind, subject(self)), self.state.as_str().to_lowercase());
+        let is_copying = matches!(self.state, BackupJobState::Capturing | BackupJobState::Running);
+        match &self.reason {
             Some(reason) => format!("{label}: {reason}"),
-            None if is_copying && (job.bytes > 0 || job.total_bytes.is_some()) => {
-                format!("{label}: {state} {}", bar(job.bytes, job.total_bytes, since.elapsed()))
+            None if is_copying && (self.bytes > 0 || self.total_bytes.is_some()) => {
+                format!("{label}: {state} {}", bar(self.bytes, self.total_bytes, elapsed))
             }
             None => format!("{label}: {state}"),
-        });
-    }
-    Ok(())
-}
-
-/// Fails unless the job is in the wanted state.
-pub(super) fn check(job: &BackupJob, wanted: BackupJobState) -> Result<(), Failure> {
-    let name = format!("job {} ({} {})", job.job_id, job.kind, subject(job));
-    match job.state {
-        state if state == wanted => Ok(()),
-        BackupJobState::Cancelled => Err(Failure::Refused(format!("{name} was cancelled"))),
-        BackupJobState::Failed => {
-            Err(Failure::Refused(format!("{name} failed: {}", human::list(&job.reason))))
         }
-        _ => Err(Failure::Unknown(format!(
-            "{name} is still {}; see: holdfast backup jobs",
-            job.reason.as_deref().unwrap_or("running")
-        ))),
     }
 }
 

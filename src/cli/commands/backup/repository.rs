@@ -9,6 +9,7 @@ use schema::{BackupJobState, SecretReference, ServiceBackup, StartBackupJob, rou
 
 use super::job::{self, JobFlags};
 use crate::cli::client::Client;
+use crate::cli::commands::jobs;
 use crate::cli::commands::secret;
 use crate::cli::output::{Output, cell};
 use crate::exit::Failure;
@@ -114,12 +115,12 @@ impl Repository {
         let body =
             StartBackupJob::Scan { service: service.into(), role: role.into(), backup, agent_id };
         let mut scan = flags.start(client, &body, false).await?.remove(0);
-        job::follow(client, &mut scan, BackupJobState::Finished, Instant::now() + flags.timeout)
+        jobs::follow(client, &mut scan, BackupJobState::Finished, Instant::now() + flags.timeout)
             .await?;
         // The secrets are deleted after a failure, so advice must name the flag instead.
         let secret = format!("the secret '{}'", stored[0]);
         scan.value.reason =
             scan.value.reason.take().map(|it| it.replace(&secret, "--password-file"));
-        job::check(&scan, BackupJobState::Finished)
+        jobs::check(&scan, BackupJobState::Finished)
     }
 }

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use schema::{BackupJobState, VolumeName, routes};
 
-use super::job::{self, Job};
+use super::job::Job;
 use crate::cli::client::{Client, decode};
+use crate::cli::commands::jobs;
 use crate::cli::commands::service::service_of;
 use crate::cli::commands::volume::backup::{Archive, interrupted};
 use crate::cli::output::cell;
@@ -80,8 +81,8 @@ impl Exports {
         archives: Archives,
         deadline: Instant,
     ) -> Result<(), Failure> {
-        job::follow(client, job, BackupJobState::Uploading, deadline).await?;
-        job::check(job, BackupJobState::Uploading)?;
+        jobs::follow(client, job, BackupJobState::Uploading, deadline).await?;
+        jobs::check(job, BackupJobState::Uploading)?;
         for (name, archive) in archives {
             let (agent_id, id) = (cell(&job.agent_id), cell(&job.volumes.get(&name)));
             let volume = VolumeName { agent_id, role: job.role.clone(), id };

@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use client::Reply;
 use edge::input::size;
+use schema::mesos::Raw;
 use schema::{MoveState, MoveStatus, StartMove, VolumeName, routes};
 
 use crate::cli::client::Client;
-use crate::cli::commands::service::{CRASH_LOOP_FAILURES, service_of};
+use crate::cli::commands::jobs::{Status, check, follow, wait_until_healthy};
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{self, Mutation};
 use crate::cli::output::abbreviate::shorten;
@@ -16,7 +17,6 @@ use crate::cli::output::{Output, cell, human, print_result, print_warnings, row,
 use crate::cli::resolve::agent;
 use crate::cli::resolve::volume::VolumeSelector;
 use crate::exit::Failure;
-use crate::progress::Progress;
 
 const COLUMNS: &str = "MOVE, OF, FROM, TO, STATE, COPIED, NOTE | ROLE, PRINCIPAL, STARTED";
 
@@ -162,9 +162,10 @@ impl Start {
         let job = self.mutation.execute(client, start).await?;
         let Some(timeout) = self.mutation.wait_timeout() else { return show(&job, output) };
         let deadline = Instant::now() + timeout;
-        let job = follow(client, job, deadline).await?;
-        show(&job, output)?;
-        check_finished(&job)?;
+        let mut job = Raw { json: job.json(), value: job.value };
+        follow(client, &mut job, MoveState::Finished, deadline).await?;
+        Listing::new(COLUMNS, [cells(&job)], job.json.clone()).print(output)?;
+        check(&job, MoveState::Finished)?;
         match &job.instance {
             Some(name) => wait_until_healthy(client, name, "moved", deadline).await,
             None => Ok(()),
@@ -172,73 +173,32 @@ impl Start {
     }
 }
 
-/// Waits until a moved or restored instance is healthy, unless it is not meant to run.
-pub(crate) async fn wait_until_healthy(
-    client: &mut Client,
-    name: &str,
-    verb: &str,
-    deadline: Instant,
-) -> Result<(), Failure> {
-    let endpoint = routes::get_service(service_of(name).unwrap_or(name));
-    let _progress = Progress::start(format!("waiting for {name} to become healthy"));
-    // A restore may be the fix for the failures before it.
-    let mut earlier = None;
-    loop {
-        let service = client.poll(endpoint.clone(), deadline).await?;
-        let mut instances = service.iter().flat_map(|it| &it.instances);
-        let Some(instance) = instances.find(|it| it.name == name && !it.healthy && !it.stopped)
-        else {
-            return Ok(());
-        };
-        let reason = instance.reason.as_deref().unwrap_or(instance.state.as_str());
-        let text = format!("{name} was {verb}, but is not healthy: {reason}");
-        let failed_on = instance.last_exit.as_ref().map(|exit| &exit.agent_id);
-        let is_new =
-            *earlier.get_or_insert_with(|| instance.last_exit.clone()) != instance.last_exit;
-        if is_new
-            && failed_on == instance.agent_id.as_ref()
-            && instance.failures >= CRASH_LOOP_FAILURES
-        {
-            return Err(Failure::Refused(text));
-        }
-        if Instant::now() >= deadline {
-            return Err(Failure::Unknown(text));
-        }
-    }
-}
+impl Status for MoveStatus {
+    type State = MoveState;
+    const FINISHED: MoveState = MoveState::Finished;
+    const CANCELLED: MoveState = MoveState::Cancelled;
+    const FAILED: MoveState = MoveState::Failed;
 
-/// Polls a move until it ends or the deadline passes, and returns its last status.
-async fn follow(
-    client: &mut Client,
-    mut job: Reply<MoveStatus>,
-    deadline: Instant,
-) -> Result<Reply<MoveStatus>, Failure> {
-    let number = job.move_id;
-    let progress = Progress::start(format!("move {number}"));
-    while job.ended_at.is_none() && Instant::now() < deadline {
-        let found = client.poll(routes::get_move(number), deadline).await?;
-        job = found.ok_or_else(|| Failure::Unknown(format!("move {number} is no longer known")))?;
-        progress.set_text(|| {
-            let (state, copied) =
-                (job.state.as_str().to_lowercase(), human::size(job.copied_bytes));
-            format!("move {number}: {state}, {copied} copied {}", human::list(&job.reason))
-                .trim()
-                .to_owned()
-        });
+    fn state(&self) -> MoveState {
+        self.state
     }
-    Ok(job)
-}
 
-fn check_finished(job: &MoveStatus) -> Result<(), Failure> {
-    let (number, reason) = (job.move_id, human::list(&job.reason));
-    match job.state {
-        MoveState::Finished => Ok(()),
-        MoveState::Cancelled => Err(Failure::Refused(format!("move {number} was cancelled"))),
-        MoveState::Failed => Err(Failure::Refused(format!("move {number} failed: {reason}"))),
-        _ => Err(Failure::Unknown(format!(
-            "move {number} is still {}; see: holdfast move inspect {number}",
-            job.reason.as_deref().unwrap_or("running")
-        ))),
+    fn reason(&self) -> Option<&str> {
+        self.reason.as_deref()
+    }
+
+    fn names(&self) -> (String, String) {
+        (format!("move {}", self.move_id), format!("move inspect {}", self.move_id))
+    }
+
+    fn endpoint(&self) -> routes::Endpoint<Self> {
+        routes::get_move(self.move_id)
+    }
+
+    fn progress(&self, _: Duration) -> String {
+        let (state, copied) = (self.state.as_str().to_lowercase(), human::size(self.copied_bytes));
+        let (number, reason) = (self.move_id, human::list(&self.reason));
+        format!("move {number}: {state}, {copied} copied {reason}").trim().to_owned()
     }
 }
 
