@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use master_core::state::Agent;
+use master_core::state::jobs::room::{Room, Want};
 use master_core::state::services::Service;
 use master_core::state::services::definition::{Definition, Volume};
 use master_core::state::services::holdings::{Owner, Part, split_serial};
@@ -168,7 +169,7 @@ impl Tenant<'_> {
         if missing.is_empty() {
             return Ok(Vec::new());
         }
-        let mut free = free.filter(|it| !it.is_reserved() && !it.revocable);
+        let mut free = Room(free.filter(|it| !it.is_reserved() && !it.revocable));
         let mut reserved = Vec::new();
         let mut missing: Vec<&Need> = missing.iter().collect();
         missing.sort_by_key(|need| match need {
@@ -177,20 +178,24 @@ impl Tenant<'_> {
         });
         for need in missing {
             let (part, picked) = match need {
-                Need::Amount(name, amount) => (Part::Amounts, pick_amount(&free, name, *amount)),
-                Need::Port(name) => (Part::Port(name.clone()), self.pick_port(&free, name)),
+                Need::Amount(name, amount) => {
+                    let amount = Resource::plain(name.as_str(), Value::Scalar(*amount));
+                    (Part::Amounts, free.take(Want::Exact(&amount)))
+                }
+                Need::Port(name) => {
+                    let port = self.pick_port(&free.0, name);
+                    (Part::Port(name.clone()), port.and_then(|it| free.take(Want::Exact(&it))))
+                }
                 Need::Disk(name, _) => {
                     let volume = self.definition.volume(name);
-                    (Part::Volume(name.clone()), volume.and_then(|it| it.pick_disk(&free)))
+                    (Part::Volume(name.clone()), volume.and_then(|it| free.take(Want::Disk(it))))
                 }
                 Need::Growth(name, disk) => {
-                    let picked = Some(disk.to_unreserved());
-                    let is_free = |it: &Resource| !it.is_indivisible() && free.contains_one(it);
-                    (Part::Volume(name.clone()), picked.filter(is_free))
+                    let disk = Some(disk.to_unreserved()).filter(|it| !it.is_indivisible());
+                    (Part::Volume(name.clone()), disk.and_then(|it| free.take(Want::Exact(&it))))
                 }
             };
             let picked = picked.ok_or_else(|| need.clone())?;
-            free.subtract(&picked);
             let owner = Owner { service: self.service.name(), index: self.index, part };
             let resource = if let Need::Growth(_, disk) = need {
                 Resource::clone(disk)
@@ -288,8 +293,4 @@ fn take(
         }
     }
     (taken, Some(amount).filter(|amount| amount.is_positive()))
-}
-
-fn pick_amount(free: &Resources, name: &str, amount: Scalar) -> Option<Resource> {
-    Some(Resource::plain(name, Value::Scalar(amount))).filter(|it| free.contains_one(it))
 }

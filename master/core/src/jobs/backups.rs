@@ -11,11 +11,14 @@ use resources::types::time::Timestamp;
 
 use super::{Connection, Dispatch, ERROR_CHARS_MAX};
 use crate::state::codec::encoded_bytes;
-use crate::state::command::backup::{BackupCommand, JobError, JobId, Listing, PassOutcome};
+use crate::state::command::backup::{
+    BackupCommand, JobAction, JobError, JobId, JobRequest, Listing, PassOutcome,
+};
 use crate::state::command::limits::COMMAND_BYTES_MAX;
-use crate::state::jobs::backups::{Job, Manifest};
+use crate::state::jobs::backups::{Job, JobKind, Manifest, Rescan};
+use crate::state::services::Service;
 use crate::state::services::definition::{DEFINITION_BYTES_MAX, Definition};
-use crate::state::{Agent, LEVEL, Message, State};
+use crate::state::{Agent, CommandKind, LEVEL, Message, State};
 
 /// A job fails when its agent has been unable to work for this long. A restart takes less.
 const ABSENCE_MAX: Duration = Duration::from_secs(60);
@@ -24,6 +27,9 @@ const ABSENCE_MAX: Duration = Duration::from_secs(60);
 const SCHEDULE_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of scheduled backups that one check starts. Each scans the cluster's resources.
 const SCHEDULED_MAX: usize = 16;
+
+/// The delay after which a failed scan of restored masters is repeated.
+const RESCAN_DELAY: Duration = Duration::from_secs(5 * 60);
 
 /// An action for the leader.
 pub type Output = super::Output<BackupCommand, Arc<BackupWork>>;
@@ -59,7 +65,8 @@ impl Coordinator {
         if state.is_restored() {
             return Vec::new();
         }
-        let (mut outputs, mut wanted) = (self.scheduled(state, now), self.dispatch.begin_tick(now));
+        let (mut outputs, mut wanted) =
+            (self.scheduled(state, &connection, now), self.dispatch.begin_tick(now));
         let stalled = std::mem::take(&mut self.stalled);
         for job in state.running_jobs() {
             let mut command =
@@ -88,19 +95,30 @@ impl Coordinator {
         outputs
     }
 
-    fn scheduled(&mut self, state: &State, now: Timestamp) -> Vec<Output> {
+    fn scheduled(
+        &mut self,
+        state: &State,
+        connection: &impl Fn(&AgentId) -> Connection,
+        now: Timestamp,
+    ) -> Vec<Output> {
         if now < self.next_check_at {
             return Vec::new();
         }
         self.next_check_at = now + SCHEDULE_INTERVAL;
-        let due = state.services().filter_map(|service| {
+        let due = state.services_with_backups().filter_map(|service| {
             let (at, index) = state.due_backups(service, now).min()?;
             Some((at, service.definition.instance_name(index)))
         });
         let mut due: Vec<_> = due.collect();
         due.sort_unstable();
         due.truncate(SCHEDULED_MAX);
-        due.into_iter().map(|(_, name)| Output::Propose(BackupCommand::Schedule(name))).collect()
+        let is_ready =
+            |it: &Agent| connection(&it.id) == Connection::Ready && it.accepts_operations().is_ok();
+        let scans = state.services_with_backups().filter_map(|it| rescan(state, it, is_ready, now));
+        let running = state.running_jobs().filter(|job| job.kind == JobKind::Scan).count();
+        let scans = scans.take(SCHEDULED_MAX.saturating_sub(running));
+        let backups = due.into_iter().map(|(_, name)| BackupCommand::Schedule(name));
+        scans.chain(backups).map(Output::Propose).collect()
     }
 
     /// Handles an agent's report. Agents repeat their reports, so a lost proposal is made again.
@@ -134,6 +152,34 @@ impl Coordinator {
         };
         self.dispatch.propose(job.id, ended(job, agent, outcome), now)
     }
+}
+
+/// Returns the request for a scan, if a service needs one and no agent is working on it.
+fn rescan(
+    state: &State,
+    service: &Service,
+    is_ready: impl Fn(&Agent) -> bool,
+    now: Timestamp,
+) -> Option<BackupCommand> {
+    let Definition { name, role, backup, .. } = &*service.definition;
+    let is_early =
+        matches!(state.rescan_of(service)?, Rescan::Failed(at, _) if now.since(*at) < RESCAN_DELAY);
+    let scans = state.running_jobs().filter(|it| it.kind == JobKind::Scan && it.service == *name);
+    if is_early || scans.filter_map(|it| state.agent_by_checkpoint(&it.agent)).any(&is_ready) {
+        return None;
+    }
+    // The service's own agents are the most likely to reach its target.
+    let own = (0..service.desired()).filter_map(|index| {
+        state.agent(&state.locate_instance(&service.definition.instance_name(index))?.1)
+    });
+    let agent_id = Some(own.chain(state.agents()).find(|it| is_ready(it))?.id.clone());
+    let action =
+        JobAction::Scan { repository: backup.as_ref()?.repository(name.clone()), agent_id };
+    let (service, role, unusable) = (name.clone(), role.clone(), BTreeMap::new());
+    let command = BackupCommand::Start(Box::new(JobRequest { service, role, action, unusable }));
+    // A refused request would be logged every second.
+    state.dry_run_command(&BTreeMap::new(), &CommandKind::Backup(command.clone())).ok()?;
+    Some(command)
 }
 
 fn shortened(text: &str) -> String {

@@ -8,6 +8,7 @@ use master_core::jobs::Connection;
 use master_core::jobs::backups::{Coordinator, Output};
 use master_core::state::command::backup::{BackupCommand, JobAction, JobRequest, Unusable};
 
+use super::recoveries::{RECOVER, RESTORE, current};
 use super::*;
 
 /// Returns the keys of one instance with backups, with some keys of `backup` replaced.
@@ -336,4 +337,32 @@ fn a_wrong_clock_changes_neither_the_order_nor_the_times_of_other_backups() {
         let found: Vec<u64> = all.map(|it| it.snapshot.captured_at_ms / 3_600_000).collect();
         assert_eq!(found, kept, "{hours:?} at level {level}");
     }
+}
+
+#[test]
+fn restored_masters_scan_before_they_choose_the_newest_backup() {
+    let mut world = current();
+    let older = world.state.clone();
+    world.start_job(JobAction::Backup(0)).unwrap();
+    let (_, work) = world.tick(&mut Coordinator::default()).remove(0);
+    let WorkKind::Backup(capture) = work.kind else { panic!("{work}") };
+    let (path, instance, manifest) = (work.repository.path, capture.instance, capture.manifest);
+    let found = FoundRepository { path, instance, manifest, snapshots: vec![snapshot(900_000)] };
+    let lost = world.restore(older);
+    (0..3).for_each(|number| world.rejoin(&lost, number));
+    world.finish(false).unwrap();
+    assert_eq!(world.work(|_| WorkStatus::Running), ["c-S0: scan /backups/db"]);
+
+    // Another agent takes over, but its target lacks even the known backup.
+    world.disconnected.insert(agent(0));
+    assert_eq!(world.work(|_| WorkStatus::Scanned(Vec::new())), ["c-S1: scan /backups/db"]);
+    for action in [RECOVER, RESTORE, world.clone_as("copy")] {
+        world.refuses_job(action, "backup scan db");
+    }
+    assert!(world.work(fail).is_empty());
+    world.pass_minutes(5);
+    world.work(|_| WorkStatus::Scanned(vec![found.clone()]));
+    assert_eq!(world.listed(), [5]);
+    world.start_job(RECOVER).unwrap();
+    assert_eq!(world.work(succeed), ["c-S1: restore a900000 from /backups/db/db-0"]);
 }

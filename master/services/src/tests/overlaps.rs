@@ -1,5 +1,8 @@
 //! Tests operations that meet a move, a failure or the remains of an earlier operation.
 
+use master_core::state::command::moves::{CopyOptions, DrainAction, DrainRequest, MoveCommand};
+use master_core::state::jobs::drains::DrainPhase;
+
 use super::*;
 
 fn deployed(agents: usize, changes: &Value) -> World {
@@ -107,4 +110,22 @@ fn an_instance_moves_to_the_agent_that_has_its_replaced_volume_in_the_trash() {
     );
     assert_eq!(world.each("volumes"), json!([["db-0-data.2"]]));
     assert_eq!(world.status()["state"], "ready");
+}
+
+#[test]
+fn a_failed_drain_is_dismissed_by_a_cancel_or_a_reactivation() {
+    let drain = |action| CommandKind::Move(MoveCommand::Drain(agent(0), action));
+    let copy = Some(CopyOptions { bytes_per_second: None, grace: Duration::ZERO });
+    let request = DrainRequest { copy, max_grace: None, mark_gone: false, overrides_budget: false };
+    let phase = |world: &World| world.state.drains().next().unwrap().1.phase.clone();
+    for command in [drain(DrainAction::Cancel), CommandKind::Reactivate { agent_id: agent(0) }] {
+        let mut world = deployed(2, &json!({"instances": 1}));
+        world.apply(drain(DrainAction::Start(request)));
+        world.restore(world.state.clone());
+        drop(world.try_apply(command.clone()));
+        assert!(matches!(phase(&world), DrainPhase::Failed(_)), "an earlier level keeps it");
+        world.apply(CommandKind::RaiseLevel { level: level::COPY_STATES });
+        world.apply(command);
+        assert_eq!(phase(&world), DrainPhase::Cancelled);
+    }
 }

@@ -13,11 +13,12 @@ use resources::resource::value::Scalar;
 use super::backups::{backed_up, fail, policy, succeed};
 use super::*;
 
-const NEWEST: RestoreRequest =
+pub(super) const NEWEST: RestoreRequest =
     RestoreRequest { index: 0, source: DataSource::Newest, target: None, overrides_budget: false };
 pub(super) const RESTORE: JobAction = JobAction::Restore(NEWEST);
 pub(super) const RECOVER: JobAction = JobAction::Recover { restore: NEWEST, is_confirmed: true };
-const KEEP_RETURNED: JobAction = JobAction::KeepReturned { index: 0, overrides_budget: false };
+pub(super) const KEEP_RETURNED: JobAction =
+    JobAction::KeepReturned { index: 0, overrides_budget: false };
 
 fn keys(changes: &Value) -> Value {
     let mut keys = policy(&json!({}));
@@ -29,7 +30,22 @@ fn single() -> World {
     backed_up(&keys(&json!({})))
 }
 
+/// Returns a backed-up instance at the current feature level.
+pub(super) fn current() -> World {
+    let mut world = single();
+    world.apply(CommandKind::RaiseLevel { level: level::COPY_STATES });
+    world
+}
+
 impl World {
+    pub(super) fn recover_and_return(&mut self) {
+        self.disconnected.insert(agent(0));
+        self.start_job(RECOVER).unwrap();
+        self.complete_jobs();
+        self.disconnected.clear();
+        self.settle();
+    }
+
     pub(super) fn clone_as(&self, name: &str) -> JobAction {
         let stored = self.state.backed_up_definition(&Role::parse("data").unwrap(), "db").unwrap();
         let definition =
@@ -422,4 +438,43 @@ fn restored_masters_need_no_choice_among_the_trash_of_a_deleted_service() {
     let lost = world.restore(older);
     (0..3).for_each(|number| world.rejoin(&lost, number));
     assert_eq!(world.finish(false), Ok(()));
+}
+
+#[test]
+fn move_to_the_returned_machine_asks_for_the_choice_of_a_copy() {
+    let mut world = current();
+    world.recover_and_return();
+    assert!(world.request_move(0).unwrap_err().contains("service recover db-0 --keep recovered"));
+    world.start_job(JobAction::KeepRecovered(0)).unwrap();
+    world.relocate(0);
+    assert_eq!(world.copies(), "c-S0/db-0-data! c-S0/db-0-data.2* c-S1/db-0-data!");
+}
+
+#[test]
+fn recovery_notices_that_the_lost_disk_is_back() {
+    let mut world = current();
+    let source =
+        |it: &World| Some(it.state.intact_source(it.state.find_job(MoveId(2))?)?.id.clone());
+    world.reboot(true);
+    world.start_job(RECOVER).unwrap();
+    assert_eq!(source(&world), None);
+    world.reboot(false);
+    assert_eq!(source(&world), Some(agent(0)));
+    world.apply(CommandKind::Backup(BackupCommand::Cancel(MoveId(2))));
+    assert_eq!((source(&world), world.runs_on()), (None, vec![agent(0)]));
+}
+
+#[test]
+fn lack_of_disk_names_the_trash_only_if_that_would_make_room() {
+    let sized = |size: u32| keys(&json!({"volumes": [{"name": "data", "size": size}]}));
+    let (mut world, advice) = (current(), "volume destroy c-S0/data/db-0-data`");
+    world.deploy(&sized(400));
+    world.start_job(RESTORE).unwrap();
+    world.complete_jobs();
+    world.refuses_job(RESTORE, advice);
+    world.deploy(&sized(600));
+    world.refuses_job(RESTORE, "too little free for disk");
+    world.relocate(1);
+    world.deploy(&sized(700));
+    assert!(world.request_move(0).unwrap_err().contains(advice));
 }

@@ -80,7 +80,7 @@ async fn a_service_survives_the_loss_of_a_disk_an_agent_the_majority_and_the_clu
     it.until("doctor -o json", |text| text.contains("agent_absent")).await;
     let shows_command = async || {
         let page = it.dev.client.text(&it.dev.leader_address().await, "/ui/services/db").await?;
-        if page.contains("holdfast service recover db-0 --wait") { Ok(()) } else { Err(page) }
+        if page.contains("holdfast service recover db-0") { Ok(()) } else { Err(page) }
     };
     wait::until("the web UI shows the command", DEADLINE, shows_command).await.unwrap();
     it.fails("service recover db-0", "Is that machine off");

@@ -41,17 +41,16 @@ async fn no_instance_starts_on_a_volume_that_was_not_filled() {
     it.fails("agent reconcile S0 --accept --yes", "a restore of the masters");
     it.run("auth acls --reset");
     it.run("agent reconcile S0 --accept --yes");
-    it.until("doctor -o json", |text| {
-        text.contains("volume_unavailable") && !text.contains("agent_absent")
-    })
-    .await;
+    // The stamps tell the masters which copy is complete.
+    it.run("service apply -f db.yaml --wait");
+    assert_eq!(it.starts(), ["db-0", "db-0 saved saved"]);
 
     // Even the wrong choice starts nothing, and does not become the newest backup.
     it.run("restore keep db/db-0-wal.2 --agent S0 --yes");
     it.run("restore finish --yes");
     it.fails("backup create db-0", "out of reach");
     it.run("service recover db-0 --yes --wait");
-    assert_eq!(it.starts(), ["db-0", "db-0 saved saved"]);
+    assert_eq!(it.starts(), ["db-0 saved saved"]);
 }
 
 #[tokio::test]

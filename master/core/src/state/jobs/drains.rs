@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Move, Phase};
 use crate::state::command::moves::{DrainAction, DrainRequest, MoveRequest, MoveSubject};
-use crate::state::command::{Code, Effect, Message, Rejection, Response};
+use crate::state::command::{Code, Effect, Message, Rejection, Response, level};
 use crate::state::reservations::safeguards::volume_name;
 use crate::state::services::Service;
 use crate::state::services::holdings::{Holdings, instance_labels, owner};
@@ -219,7 +219,10 @@ impl State {
             (DrainAction::Start(request), _) => {
                 self.start_drain(now, principal, agent_id, *request)
             }
-            (DrainAction::Cancel, _) => Ok(self.abandon_drain(now, &agent, DrainPhase::Cancelled)),
+            (DrainAction::Cancel, _) => {
+                self.dismiss_drain(&agent);
+                Ok(self.abandon_drain(now, &agent, DrainPhase::Cancelled))
+            }
             (DrainAction::Move(request), Some(job)) => {
                 self.move_for_drain(now, &agent, job, request)
             }
@@ -361,6 +364,15 @@ impl State {
         effects
     }
 
+    /// Turns a failed drain into a cancelled one, which needs no attention. Returns whether the
+    /// agent had one.
+    fn dismiss_drain(&mut self, agent: &Agent) -> bool {
+        let failed = self.drain_of(agent).filter(|job| matches!(job.phase, DrainPhase::Failed(_)));
+        let Some(job) = failed.filter(|_| self.level >= level::COPY_STATES) else { return false };
+        self.store_drain(DrainJob { phase: DrainPhase::Cancelled, ..job.clone() });
+        true
+    }
+
     fn end_drain(&mut self, agent: &Agent, phase: DrainPhase) -> Vec<Effect> {
         let Some(job) = self.running_drain(agent).cloned() else { return Vec::new() };
         // Instances may have restarted, so an agent that was drained before no longer is.
@@ -392,6 +404,9 @@ impl State {
             let mut effects = self.abandon_drain(now, &agent, DrainPhase::Cancelled);
             effects.extend(self.set_activation(agent_id, Activation::Active));
             return Ok((Response::Done, effects));
+        }
+        if agent.activation.is_active() && self.dismiss_drain(&agent) {
+            return Ok((Response::Done, Vec::new()));
         }
         let result = self.reactivate(agent_id)?;
         self.moves.drains.remove_mut(&agent.checkpoint_id);

@@ -30,7 +30,7 @@ impl Lock {
     }
 
     /// Returns whether the lock has this volume, or an amount of the same kind and reservation.
-    pub(super) fn covers(&self, resource: &Resource) -> bool {
+    pub(crate) fn covers(&self, resource: &Resource) -> bool {
         match volume_name(resource) {
             Some(name) => self.has_volume(&name),
             None => self.resources().any(|own| {

@@ -1,10 +1,8 @@
-//! The disk, id and form of an instance's new volumes.
+//! The id and form of an instance's new volumes.
 
 use std::sync::Arc;
 
-use resources::resource::value::Value;
-use resources::resource::{Disk, DiskSourceKind, Persistence, Resource, VolumeMode, VolumeMount};
-use resources::set::Resources;
+use resources::resource::{Disk, Persistence, Resource, VolumeMode, VolumeMount};
 use resources::types::id::VolumeId;
 
 use super::Service;
@@ -26,23 +24,6 @@ impl Volume {
             Some(VolumeMount { container_path: self.sandbox_name(), mode: VolumeMode::Rw });
         let disk = Disk { volume, ..resource.disk.as_deref().cloned().unwrap_or_default() };
         Resource { disk: Some(Arc::new(disk)), ..resource.clone() }
-    }
-
-    /// Picks disk from the work directory, else from a PATH disk, else the smallest MOUNT disk that
-    /// is large enough, which is taken whole. Only the volume's choice of disks counts.
-    #[must_use]
-    pub fn pick_disk(&self, free: &Resources) -> Option<Resource> {
-        let disks = free.iter().filter(|it| it.name == "disk" && it.value.quantity() >= self.size);
-        let ranked = disks.filter(|disk| self.allows(disk)).filter_map(|disk| {
-            let part = Resource { value: Value::Scalar(self.size), ..disk.clone() };
-            match disk.disk_source().map(|source| source.kind) {
-                None => Some((0, part)),
-                Some(DiskSourceKind::Path) => Some((1, part)),
-                Some(DiskSourceKind::Mount) => Some((2, disk.clone())),
-                Some(DiskSourceKind::Block | DiskSourceKind::Raw) => None,
-            }
-        });
-        ranked.min_by_key(|(rank, disk)| (*rank, disk.value.quantity())).map(|(_, disk)| disk)
     }
 
     /// Returns the volume that a CREATE makes from reserved disk.

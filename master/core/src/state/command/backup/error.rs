@@ -99,6 +99,23 @@ pub enum JobError {
     /// An agent's error, or one that moves have too.
     #[error("{0}")]
     Other(Message),
+    #[error(
+        "agent {1} still has the volumes of {0} from before its recovery; first choose a copy with \
+         `holdfast service recover {0} --keep recovered` or `--keep returned`"
+    )]
+    TargetHasSuperseded(String, AgentId),
+    #[error(
+        "agent {0} has too little free disk while volume {2} is in its trash; use --to, or give \
+         up that data with `holdfast volume destroy {0}/{1}/{2}`"
+    )]
+    TrashHoldsRoom(AgentId, Role, VolumeId),
+    #[error(
+        "the masters were restored, and may not know the newest backups; run `holdfast backup scan \
+         {0}`, or choose one with --backup"
+    )]
+    ListOutdated(String),
+    #[error("the only known copy of {0} may be outdated; see `holdfast service inspect`")]
+    CopyOutdated(String),
 }
 
 impl From<Code> for JobError {

@@ -12,6 +12,7 @@ use super::target::named;
 use super::{Backup, Catalog, Job, JobKind, JobPhase, RUNNING_JOBS_MAX, Schedule};
 use crate::state::command::backup::JobError;
 use crate::state::command::{Code, Effect, level};
+use crate::state::jobs::conflicts::Activity;
 use crate::state::services::Service;
 use crate::state::services::definition::Definition;
 use crate::state::services::holdings::{Site, split_serial};
@@ -132,7 +133,7 @@ impl State {
             Ok(job) => {
                 let id = job.id;
                 self.moves.backups.insert(job);
-                self.advance_job(now, id)
+                self.advance_job::<Job>(now, id)
             }
             Err(error) => {
                 catalog.record_failure(now, Some(error.clone()));
@@ -172,15 +173,17 @@ impl State {
         let Definition { name, role, backup, .. } = &*service.definition;
         let policy = backup.as_ref().ok_or(JobError::NoPolicy)?;
         let instance = self.wanted_instance(role, name, index)?.definition.instance_name(index);
-        if let Some(job) = self.restore_of(service, index).filter(|it| it.kind == JobKind::Recover)
-        {
-            return Err(JobError::BeingRestored(instance, job.id));
-        }
+        self.check_conflicts(Activity::Backup, &instance)?;
         let site = self.site_of(service, index)?;
         let site = site.ok_or_else(|| JobError::NoVolumes(instance.clone()))?;
         // A copy that may be outdated must not become the newest backup.
         if self.withholds(&site) {
             return Err(Code::RestoreUnfinished.into());
+        }
+        // Nor may one that the instance had left before the masters were restored.
+        let is_left = service.unfilled.contains(&index) && !site.is_occupied();
+        if is_left && self.level >= level::COPY_STATES {
+            return Err(JobError::CopyOutdated(instance));
         }
         let (agent, volumes) = self.readable_volumes(service, &site)?;
         let definition = service.definition_of_data(index);
@@ -252,6 +255,8 @@ impl State {
             sorts_at_ms: (newest > captured_at_ms).then_some(newest),
         });
         catalog.entries.insert_mut(job.id, Arc::clone(&backup));
+        // No backup that the catalog lacks can be newer than this one.
+        catalog.rescan = None;
         catalog.definition = Arc::new(service.definition_of_data(job.index));
         (catalog.failure, catalog.prune_error) = (None, None);
         if let Some(schedule) = &mut catalog.schedule {

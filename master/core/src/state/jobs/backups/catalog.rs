@@ -78,9 +78,21 @@ pub struct Catalog {
     pub failure: Option<(Timestamp, JobError)>,
     /// The error of the last removal of expired backups. The next backup tries again.
     pub prune_error: Option<JobError>,
+    /// Set while the repository may have backups that restored masters do not know.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rescan: Option<Rescan>,
     /// Snapshots of the state store each in a row of its own.
     #[serde(skip)]
     pub(super) entries: PersistentMap<JobId, Arc<Backup>>,
+}
+
+/// The state of the scan that follows a restore of the masters.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Rescan {
+    /// It is running, or about to.
+    Due,
+    /// It failed at this cluster time or, without an error, was cancelled.
+    Failed(Timestamp, Option<JobError>),
 }
 
 /// The cluster times from which the next backup of an instance is computed.
@@ -266,6 +278,7 @@ impl State {
                 schedule: None,
                 failure: None,
                 prune_error: None,
+                rescan: None,
                 entries: PersistentMap::default(),
             };
             catalogs.insert_mut(key.clone(), catalog);

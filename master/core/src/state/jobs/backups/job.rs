@@ -3,8 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use agent_protocol::backup::{BackupWork, NamedVolumes, Repository, WorkKind};
-use resources::types::id::{CheckpointId, OperationId, Principal};
+use agent_protocol::backup::{BackupWork, Method, NamedVolumes, Repository, WorkKind};
+use resources::types::id::{CheckpointId, OperationId, Principal, VolumeId};
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -157,6 +157,14 @@ impl Job {
     #[must_use]
     pub fn stops_instance(&self) -> bool {
         self.phase == JobPhase::Stopping || matches!(self.kind, JobKind::Recover | JobKind::Clone)
+    }
+
+    /// Returns the new volumes that get data. One that was defined after the backup stays empty.
+    pub(crate) fn restored(&self) -> impl Iterator<Item = (&String, &VolumeId)> {
+        let files = self.backup.as_ref().filter(|it| it.snapshot.method != Method::Command);
+        self.volumes
+            .iter()
+            .filter(move |(name, _)| files.is_none_or(|it| it.volumes.contains(*name)))
     }
 
     pub(super) fn is_of(&self, service: &str, index: u32) -> bool {

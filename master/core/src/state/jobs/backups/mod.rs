@@ -6,22 +6,23 @@
 //! restore, recover, clone   Preparing ──► Running or Uploading ──► Stopping ──► Finished
 //! ```
 //!
-//! The last three are moves without a source agent. They lock their new volumes as the target of a
-//! move does, and leave the old ones alone until the switch, which is one command. A backup locks
-//! nothing: it starts again if its instance switches to other volumes.
+//! The last three follow the common sequence. A backup locks nothing: it starts again if its
+//! instance switches to other volumes.
 //!
 //! - `job.rs`, `catalog.rs`: the records of jobs and of complete backups
 //! - `start.rs`: checks requests
-//! - `target.rs`: chooses the agent for new volumes, and reserves and creates there
+//! - `target.rs`: chooses the agent for new volumes, and lists what it needs
 //! - `progress.rs`: the phases
-//! - `switch.rs`: makes an instance use its new volumes
+//! - `switch.rs`: the conditions of a switch, and the choice of a copy after a recovery
 //! - `capture.rs`: the schedule, the start and the result of a backup
+//! - `rescan.rs`: brings the catalogs of restored masters up to date
 //! - `retention.rs`: selects and removes expired backups
 
 mod capture;
 mod catalog;
 mod job;
 mod progress;
+mod rescan;
 mod retention;
 mod start;
 mod switch;
@@ -37,8 +38,9 @@ use serde::{Deserialize, Serialize};
 
 pub use self::capture::Manifest;
 use self::catalog::CatalogKey;
-pub use self::catalog::{Backup, Catalog, Schedule};
+pub use self::catalog::{Backup, Catalog, Rescan, Schedule};
 pub use self::job::{Job, JobKind, JobPhase};
+use super::conflicts::Activity;
 use crate::state::command::backup::{BackupCommand, JobError, JobId};
 use crate::state::command::service::ServiceRefusal;
 use crate::state::command::{Effect, Rejection, Response};
@@ -107,7 +109,7 @@ impl Backups {
 }
 
 impl JobError {
-    fn for_service(self, name: &str) -> Rejection {
+    pub(super) fn for_service(self, name: &str) -> Rejection {
         Rejection::Service { name: name.to_owned(), refusal: ServiceRefusal::Job(self) }
     }
 }
@@ -157,21 +159,17 @@ impl State {
     ) -> Result<(), Rejection> {
         for volume in volumes {
             let Some((owner, id)) = owner(volume).zip(volume.volume_id()) else { continue };
-            let job = self.service(owner.service).and_then(|it| self.restore_of(it, owner.index));
-            if let Some(job) = job {
-                return Err(
-                    JobError::BeingRestored(job.instance(), job.id).for_service(owner.service)
-                );
+            let conflict =
+                self.check_conflicts(Activity::Move, &format!("{}-{}", owner.service, owner.index));
+            // A volume that the instance does not use may move at the same time as the instance.
+            if let Err(error @ JobError::BeingRestored(..)) = conflict {
+                return Err(error.for_service(owner.service));
             }
             if source.superseded().any(|(_, it)| it == volume) {
                 return Err(JobError::Superseded(id.clone()).for_service(owner.service));
             }
         }
         Ok(())
-    }
-
-    fn running_job(&self, id: JobId) -> Option<Job> {
-        self.find_job(id).filter(|job| job.is_running()).cloned()
     }
 
     /// Returns the service of an instance that should run in this role.
@@ -190,10 +188,10 @@ impl State {
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let effects = match command {
             BackupCommand::Start(request) => return self.start_job(now, principal, request),
-            BackupCommand::Cancel(id) => self.abandon_job(now, *id, JobPhase::Cancelled),
+            BackupCommand::Cancel(id) => self.abandon::<Job>(now, *id, JobPhase::Cancelled),
             BackupCommand::Uploaded(id) => self.complete_upload(now, *id)?,
             BackupCommand::Schedule(instance) => self.follow_schedule(now, instance),
-            BackupCommand::Advance(id) => self.advance_job(now, *id),
+            BackupCommand::Advance(id) => self.advance_job::<Job>(now, *id),
             BackupCommand::Report { job_id, pass, boot_counter, outcome } => {
                 self.end_pass(now, *job_id, (*pass, *boot_counter), outcome)
             }

@@ -1,34 +1,24 @@
-//! The phases of a job. Each step follows from the state or from the agent's report of a pass, so a
-//! new leader continues where the last one stopped.
+//! The phases of the jobs that write and read backups.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use resources::set::Resources;
+use resources::types::id::CheckpointId;
 use resources::types::time::Timestamp;
 
 use super::{Job, JobKind, JobPhase};
 use crate::state::command::backup::{JobError, JobId, PassOutcome};
 use crate::state::command::service::ServiceAction;
 use crate::state::command::{Code, Effect, Rejection};
-use crate::state::operations::{OperationState, name};
-use crate::state::reservations::ownership::locks::LockKind;
+use crate::state::jobs::conflicts::Activity;
+use crate::state::jobs::sequence::{Sequence, Step};
 use crate::state::reservations::safeguards::volume_name;
 use crate::state::services::Service;
 use crate::state::{Agent, AgentStatus, Moment, State};
 
 /// The time in which a caller must complete an upload. Nobody reports that it has given up.
 const UPLOAD_HOURS_MAX: u64 = 24;
-
-/// A step that is due.
-#[derive(Debug)]
-enum Step {
-    Enter(JobPhase),
-    /// Start a backup again, on the volumes that its instance has now.
-    Relocate,
-    Kill,
-    Switch,
-}
 
 impl State {
     /// Returns whether `BackupCommand::Advance` would change a job at this cluster time.
@@ -55,10 +45,7 @@ impl State {
         if job.volumes.keys().any(|name| definition.volume(name).is_none()) {
             return Err(JobError::InstanceChanged);
         }
-        let mut records = job.operation_ids.iter().filter_map(|id| self.operation(id));
-        if let Some(it) = records.find(|record| record.state == OperationState::Failed) {
-            return Err(Code::FailedOnTarget(name(&it.operation).to_owned(), it.failure()).into());
-        }
+        self.check_prepared(&job.operation_ids)?;
         let lock = agent.ownership.locks.get(&job.lock_id()).filter(|lock| {
             lock.volumes().count() == job.volumes.len()
                 && agent.total.contains(&lock.resources().collect())
@@ -75,21 +62,22 @@ impl State {
     }
 
     /// Returns the next step, or the reason that the job cannot finish.
-    fn due_step(&self, job: &Job, now: Timestamp) -> Result<Option<Step>, JobError> {
+    fn due_step(&self, job: &Job, now: Timestamp) -> Result<Option<Step<JobPhase>>, JobError> {
         let agent = self.agent_by_checkpoint(&job.agent).ok_or(Code::AgentGone)?;
         let volumes = || job.volumes.values().map(|id| agent.total.find_volume(&job.role, id));
         if job.kind.switches() {
             self.check_new_volumes(job, agent)?;
         } else if job.kind == JobKind::Backup && job.phase != JobPhase::Pruning {
             self.service_of_job(job)?;
-            if volumes().any(|volume| volume.is_none_or(|it| self.is_given_up(agent, it))) {
-                return Ok(Some(Step::Relocate));
+            if volumes()
+                .any(|volume| volume.is_none_or(|it| self.recorded_state(agent, it).is_given_up()))
+            {
+                return Ok(Some(Step::Enter(JobPhase::Preparing)));
             }
         }
         Ok(match job.phase {
             JobPhase::Preparing => {
-                let mut records = job.operation_ids.iter().filter_map(|id| self.operation(id));
-                let is_due = records.all(|record| record.is_settled())
+                let is_due = self.is_prepared(&job.operation_ids)
                     && agent.has_confirmed(&volumes().flatten().collect::<Resources>())
                     && self.job_awaited_by(job).is_none();
                 let next = if job.work.is_some() { JobPhase::Running } else { JobPhase::Uploading };
@@ -103,9 +91,12 @@ impl State {
             JobPhase::Stopping if self.job_awaits_stop(job) => {
                 let service = self.service_of_job(job)?;
                 match self.live_tasks(service).get(&job.index) {
-                    _ if job.kind == JobKind::Recover => Some(Step::Switch),
-                    Some(task) => (job.is_forced && task.kill.is_none()).then_some(Step::Kill),
-                    None => self.is_vacated(job, service).then_some(Step::Switch),
+                    _ if job.kind == JobKind::Recover => Some(Step::Enter(JobPhase::Finished)),
+                    Some(task) => (job.is_forced && task.kill.is_none())
+                        .then(|| Step::Kill(vec![task.full_name()])),
+                    None => {
+                        self.is_vacated(job, service).then_some(Step::Enter(JobPhase::Finished))
+                    }
                 }
             }
             JobPhase::Running
@@ -118,39 +109,6 @@ impl State {
         })
     }
 
-    /// Takes steps until none is due.
-    pub(super) fn advance_job(&mut self, now: Moment, id: JobId) -> Vec<Effect> {
-        let mut effects = Vec::new();
-        while let Some(job) = self.running_job(id) {
-            let Some(step) = self.due_step(&job, now.clock).transpose() else { break };
-            effects.extend(match step.and_then(|step| self.take_job_step(now, job, step)) {
-                Ok(effects) => effects,
-                Err(error) => self.abandon_job(now, id, JobPhase::Failed(error)),
-            });
-        }
-        effects
-    }
-
-    fn take_job_step(
-        &mut self,
-        now: Moment,
-        job: Job,
-        step: Step,
-    ) -> Result<Vec<Effect>, JobError> {
-        let next = match step {
-            Step::Enter(phase) => Job { phase, ..job },
-            Step::Relocate => {
-                self.plan_backup(now, self.service_of_job(&job)?, job.index, Some(job))?
-            }
-            Step::Kill => {
-                return Ok(self.kill_instance(&self.service_of_job(&job)?.clone(), job.index));
-            }
-            Step::Switch => return self.switch_volumes(now, job),
-        };
-        self.moves.backups.insert(next);
-        Ok(Vec::new())
-    }
-
     /// Handles the end of a pass. A report from before the agent's last restart is ignored, because
     /// the new process may be repeating the pass and emptying the volumes.
     pub(super) fn end_pass(
@@ -160,12 +118,12 @@ impl State {
         (pass, boot_counter): (u32, u64),
         outcome: &PassOutcome,
     ) -> Vec<Effect> {
-        let mut effects = self.advance_job(now, id);
+        let mut effects = self.advance_job::<Job>(now, id);
         let is_current = |job: &Job| {
             let agent = self.agent_by_checkpoint(&job.agent);
             job.pass == pass && agent.is_some_and(|it| it.boot_counter == boot_counter)
         };
-        let Some(job) = self.running_job(id).filter(is_current) else { return effects };
+        let Some(job) = Job::running(self, id).filter(is_current) else { return effects };
         let is_running = job.phase == JobPhase::Running;
         match (outcome, job.current_work().cloned()) {
             (PassOutcome::Failed(error), _) => {
@@ -173,7 +131,7 @@ impl State {
                 if job.kind == JobKind::Verify && matches!(error, JobError::Other(_)) {
                     self.record_verification(now, &job, Some(error.clone()));
                 }
-                effects.extend(self.abandon_job(now, id, JobPhase::Failed(error.clone())));
+                effects.extend(self.abandon::<Job>(now, id, JobPhase::Failed(error.clone())));
             }
             (PassOutcome::Stored(it), Some(work)) if job.kind == JobKind::Backup && is_running => {
                 self.record_backup(now, job, &work.repository, it);
@@ -209,10 +167,10 @@ impl State {
         if let Err(error) =
             self.service_of_job(&job).and_then(|it| self.check_replaceable(&job, it))
         {
-            return self.abandon_job(now, id, JobPhase::Failed(error));
+            return self.abandon::<Job>(now, id, JobPhase::Failed(error));
         }
         self.moves.backups.insert(Job { phase: JobPhase::Stopping, work: None, ..job });
-        self.advance_job(now, id)
+        self.advance_job::<Job>(now, id)
     }
 
     pub(super) fn complete_upload(
@@ -231,31 +189,9 @@ impl State {
         }
     }
 
-    /// Ends a running job early, and discards the volumes that it has created.
-    pub(super) fn abandon_job(&mut self, now: Moment, id: JobId, phase: JobPhase) -> Vec<Effect> {
-        let mut effects = Vec::new();
-        let Some(job) = self.running_job(id) else { return effects };
-        let error = if let JobPhase::Failed(error) = &phase { Some(error.clone()) } else { None };
-        let is_stored = job.phase == JobPhase::Pruning;
-        if job.kind.switches() {
-            if let Some(agent) = self.agent_by_checkpoint_mut(&job.agent) {
-                agent.set_lock_kind(id, LockKind::Discarded);
-                let agent_id = agent.id.clone();
-                effects = self.release_moved(now, &agent_id);
-            }
-        } else if let Some(it) = self.catalog_of_job(&job).filter(|_| job.kind == JobKind::Backup) {
-            if is_stored {
-                it.prune_error = error;
-            } else {
-                it.record_failure(now, error);
-            }
-        }
-        self.end_job(now, job, if is_stored { JobPhase::Finished } else { phase });
-        effects
-    }
-
     pub(super) fn end_job(&mut self, now: Moment, job: Job, phase: JobPhase) {
         self.log_job(now, &job, &phase);
+        self.note_scan(now, &job, &phase);
         self.moves.backups.insert(Job { phase, work: None, ended_at: Some(now.wall), ..job });
     }
 
@@ -274,11 +210,11 @@ impl State {
             None
         };
         for job in before.running_jobs().filter(|job| job.service == name) {
-            let is_replaced = !job.volumes.is_empty() && replaced == Some(&job.instance());
+            let is_replaced = replaced.is_some_and(|it| Activity::Replace.overtakes(job, it));
             effects.extend(if is_replaced {
-                self.abandon_job(now, job.id, JobPhase::Failed(JobError::InstanceChanged))
+                self.abandon::<Job>(now, job.id, JobPhase::Failed(JobError::InstanceChanged))
             } else {
-                self.advance_job(now, job.id)
+                self.advance_job::<Job>(now, job.id)
             });
         }
         effects
@@ -289,6 +225,59 @@ impl State {
     pub(crate) fn end_restored_jobs(&mut self, now: Moment) -> Vec<Effect> {
         let ids: Vec<JobId> = self.running_jobs().map(|job| job.id).collect();
         let phase = JobPhase::Failed(Code::Restored.into());
-        ids.into_iter().flat_map(|id| self.abandon_job(now, id, phase.clone())).collect()
+        ids.into_iter().flat_map(|id| self.abandon::<Job>(now, id, phase.clone())).collect()
+    }
+}
+
+impl Sequence for Job {
+    type Phase = JobPhase;
+
+    fn running(state: &State, id: JobId) -> Option<Self> {
+        state.find_job(id).filter(|job| job.is_running()).cloned()
+    }
+
+    fn source(&self) -> Option<&CheckpointId> {
+        None
+    }
+
+    fn target(&self) -> Option<&CheckpointId> {
+        self.kind.switches().then_some(&self.agent)
+    }
+
+    fn due(&self, state: &State, now: Timestamp) -> Result<Option<Step<JobPhase>>, JobPhase> {
+        state.due_step(self, now).map_err(JobPhase::Failed)
+    }
+
+    fn enter(
+        self,
+        state: &mut State,
+        now: Moment,
+        phase: JobPhase,
+    ) -> Result<Vec<Effect>, JobPhase> {
+        let next = match phase {
+            // A backup starts again, on the volumes that its instance has now.
+            JobPhase::Preparing => {
+                let service = state.service_of_job(&self).map_err(JobPhase::Failed)?;
+                state.plan_backup(now, service, self.index, Some(self)).map_err(JobPhase::Failed)?
+            }
+            JobPhase::Running | JobPhase::Uploading | JobPhase::Pruning | JobPhase::Stopping => {
+                Self { phase, ..self }
+            }
+            JobPhase::Finished => return state.switch_volumes(now, self).map_err(JobPhase::Failed),
+            JobPhase::Cancelled | JobPhase::Failed(_) => return Err(phase),
+        };
+        state.moves.backups.insert(next);
+        Ok(Vec::new())
+    }
+
+    fn end(self, state: &mut State, now: Moment, phase: JobPhase) {
+        let error = if let JobPhase::Failed(error) = &phase { Some(error.clone()) } else { None };
+        let is_stored = self.phase == JobPhase::Pruning;
+        match state.catalog_of_job(&self).filter(|_| self.kind == JobKind::Backup) {
+            Some(catalog) if is_stored => catalog.prune_error = error,
+            Some(catalog) => catalog.record_failure(now, error),
+            None => {}
+        }
+        state.end_job(now, self, if is_stored { JobPhase::Finished } else { phase });
     }
 }

@@ -15,7 +15,7 @@ use crate::state::command::backup::{
 use crate::state::command::service::{ServiceAction, ServiceCommand};
 use crate::state::command::{Code, Effect, Rejection, Response};
 use crate::state::frameworks::tasks::dedup_capacity_changes;
-use crate::state::jobs::Phase;
+use crate::state::jobs::conflicts::Activity;
 use crate::state::services::definition::Definition;
 use crate::state::services::holdings::{Holdings, Site};
 use crate::state::services::{Home, Lifecycle, Service};
@@ -51,7 +51,7 @@ impl State {
                 .map_err(refuse)?;
         }
         *self = state;
-        effects.extend(self.advance_job(now, move_id));
+        effects.extend(self.advance_job::<Job>(now, move_id));
         Ok((Response::MoveStarted { move_id }, dedup_capacity_changes(effects)))
     }
 
@@ -104,6 +104,9 @@ impl State {
 
 impl<'a> Draft<'a> {
     fn start(&mut self) -> Result<JobId, JobError> {
+        if self.before.awaited_scan(self.request).is_some() {
+            return Err(JobError::ListOutdated(self.request.service.clone()));
+        }
         match &self.request.action {
             JobAction::Backup(index) => self.back_up(*index),
             JobAction::Verify(id) => self.verify(*id),
@@ -204,16 +207,10 @@ impl<'a> Draft<'a> {
 
     /// Checks that nothing else is changing the volumes of an instance.
     pub(super) fn check_idle(&self, service: &Service, index: u32) -> Result<(), JobError> {
-        let name = service.definition.instance_name(index);
         if self.state.is_restore_open() {
-            Err(Code::RestoreUnfinished.into())
-        } else if let Some(job) = self.state.restore_of(service, index) {
-            Err(JobError::BeingRestored(name, job.id))
-        } else if let Some(job) = self.state.move_of_instance(&name) {
-            Err(JobError::BeingMoved(name, job.id))
-        } else {
-            Ok(())
+            return Err(Code::RestoreUnfinished.into());
         }
+        self.state.check_conflicts(Activity::Restore, &service.definition.instance_name(index))
     }
 
     /// Resolves the data of a restore or recovery.
@@ -273,17 +270,8 @@ impl<'a> Draft<'a> {
         if responding.is_some() && before.readable_volumes(service, site).is_ok() {
             return Err(JobError::NotLost(name));
         }
-        // These would wait for the lost agent.
-        let overtaken = JobPhase::Failed(JobError::Recovering(self.state.moves.next_id()));
-        for job in before.running_jobs().filter(|job| job.is_of(service.name(), index)) {
-            if !matches!(job.kind, JobKind::Recover | JobKind::Verify) {
-                self.effects.extend(self.state.abandon_job(self.now, job.id, overtaken.clone()));
-            }
-        }
-        if let Some(job) = before.move_of_instance(&name) {
-            let reason = Code::BeingReplaced(job.request.subject.clone()).into();
-            self.effects.extend(self.state.abandon_move(self.now, job.id, Phase::Failed(reason)));
-        }
+        let error = JobError::Recovering(self.state.moves.next_id());
+        self.effects.extend(self.state.overtake(self.now, Activity::Recover, &name, &error));
         self.check_idle(service, index)?;
         let job = self.prepare(&filling, restore.target.as_ref())?;
         if !confirms {
@@ -306,7 +294,7 @@ impl<'a> Draft<'a> {
                 && old.map_or(site.volumes(before).count(), |it| it.volumes(before, site).len()) > 0
         };
         if old.is_some_and(|it| it.lifecycle != Lifecycle::Deleted)
-            || holdings.all_sites(name).any(is_taken)
+            || holdings.all_sites().any(is_taken)
         {
             return Err(JobError::NameTaken(name.clone()));
         }

@@ -1,6 +1,5 @@
-//! Switches an instance to other volumes. A restore puts the old ones in the trash. A recovery
-//! locks them as superseded, because they may be newer than the backup: nothing uses or destroys
-//! them until an operator chooses a copy.
+//! The conditions under which a restore, recovery or clone switches, and what that changes in its
+//! service and catalog. Also the choice between the two copies that a recovery leaves.
 
 use std::sync::Arc;
 
@@ -11,8 +10,10 @@ use super::target::{Filling, named};
 use super::{Job, JobKind, JobPhase};
 use crate::state::command::backup::{JobError, JobId};
 use crate::state::command::{Code, Effect};
-use crate::state::reservations::ownership::locks::{Lock, LockKind, Part};
-use crate::state::reservations::safeguards::{Safeguard, SafeguardKind, volume_name};
+use crate::state::jobs::room::Room;
+use crate::state::jobs::switch::{Fate, Switch};
+use crate::state::reservations::ownership::locks::LockKind;
+use crate::state::reservations::safeguards::{Safeguard, SafeguardKind};
 use crate::state::services::holdings::{Holdings, Site, owner};
 use crate::state::services::{Service, TRASH_GRACE};
 use crate::state::{Agent, Moment, State};
@@ -35,15 +36,6 @@ impl Agent {
             None => Ok(self.check_not_moving(std::slice::from_ref(volume))?),
         }
     }
-
-    fn trash_for(&mut self, now: Moment, job: &Job, volumes: &[Resource]) {
-        for name in volumes.iter().filter_map(volume_name) {
-            let (until, principal) = (now.clock + TRASH_GRACE, job.principal.clone());
-            self.ownership.safeguards.insert_mut(name, Safeguard::Trashed { until, principal });
-        }
-        self.unclaim(volumes);
-        self.bump_version(now.index);
-    }
 }
 
 impl State {
@@ -65,6 +57,17 @@ impl State {
             (site.clone(), volumes.collect())
         });
         sites.collect()
+    }
+
+    /// Returns the agent of the volumes that a running recovery replaces, if the log has them as
+    /// intact. Only the leader knows whether that agent is connected.
+    #[must_use]
+    pub fn intact_source(&self, job: &Job) -> Option<&Agent> {
+        let is_recovering = job.kind == JobKind::Recover && job.is_running();
+        let service = self.service_of_job(job).ok().filter(|_| is_recovering)?;
+        let site = self.site_of(service, job.index).ok()??;
+        let (agent, volumes) = self.readable_volumes(service, &site).ok()?;
+        (!volumes.is_empty()).then_some(agent)
     }
 
     /// Returns whether the agents have confirmed that no process uses the old volumes.
@@ -114,39 +117,20 @@ impl State {
         // An ACCEPT that was in flight at the start of a recovery may have launched another task.
         let mut effects = self.kill_instance(&service, job.index);
 
-        let protected = named(sites.iter().flat_map(|(site, volumes)| {
-            let agent = self.agent(&site.agent_id);
-            let guard = move |volume| agent.and_then(|it| it.safeguard(volume));
-            volumes.iter().filter(move |volume| guard(volume) == Some(&Safeguard::Protected))
-        }));
-        let target = self.agent_by_checkpoint_mut(&job.agent).expect("due_step() found it");
-        target.ownership.locks.remove_mut(&job.lock_id());
-        for (name, id) in &job.volumes {
-            let volume = (job.role.clone(), id.clone());
-            if protected.contains_key(name) {
-                target.ownership.safeguards.insert_mut(volume, Safeguard::Protected);
-            }
-        }
-        target.bump_version(now.index);
-        effects.push(Effect::CapacityChanged(target.id.clone()));
         service.abandoned.retain(|it| it.index != job.index || it.checkpoint_id != job.agent);
-
+        let mut old = Vec::new();
         for (site, volumes) in sites.into_iter().filter(|(_, volumes)| !volumes.is_empty()) {
             if site.checkpoint_id != job.agent {
                 service.abandon(&site, is_recovery && job.is_forced);
             }
-            let Some(agent) = self.agent_mut(&site.agent_id) else { continue };
-            if is_recovery {
-                agent.unclaim(&volumes);
-                let parts = volumes.into_iter().map(|resource| Part { resource, depth: 0 });
-                let lock = Lock { kind: LockKind::Superseded, parts: parts.collect() };
-                agent.ownership.locks.insert_mut(job.id, lock);
-                agent.bump_version(now.index);
-            } else {
-                agent.trash_for(now, &job, &volumes);
-            }
-            effects.push(Effect::CapacityChanged(site.agent_id));
+            old.push((site.agent_id, volumes));
         }
+        let successor = &|old: &Resource| {
+            Some((job.role.clone(), job.volumes.get(named([old]).keys().next()?)?.clone()))
+        };
+        let fate = if is_recovery { Fate::Superseded } else { Fate::Trashed };
+        let (lock, target, principal) = (job.lock_id(), &job.agent, job.principal.as_ref());
+        effects.extend(self.switch(now, Switch { lock, target, old, successor, fate, principal }));
 
         self.catalog_of_job(&job).into_iter().for_each(|catalog| catalog.follow_switch(&job));
         let catalog = self.catalog_of_job(&job);
@@ -182,12 +166,14 @@ impl<'a> Draft<'a> {
         let all = self.superseded(index);
         let (_, last, _) =
             all.last().ok_or_else(|| JobError::NothingSuperseded(self.instance(index)))?;
-        let mut job = self.job(JobKind::KeepRecovered, index, last)?;
-        job.principal = self.principal.cloned();
+        let job = self.job(JobKind::KeepRecovered, index, last)?;
         for (_, agent, volume) in all {
             agent.check_trashable(volume)?;
             let agent = self.state.agent_mut(&agent.id).expect("found above");
-            agent.trash_for(self.now, &job, std::slice::from_ref(volume));
+            let volumes = std::slice::from_ref(volume);
+            agent.put_in_trash(volumes, self.now.clock + TRASH_GRACE, self.principal);
+            agent.unclaim(volumes);
+            agent.bump_version(self.now.index);
             self.effects.push(Effect::CapacityChanged(agent.id.clone()));
         }
         Ok(self.store(Job { phase: JobPhase::Finished, ended_at: Some(self.now.wall), ..job }))
@@ -209,7 +195,7 @@ impl<'a> Draft<'a> {
         }
         // The instance must be able to start there again.
         Filling { kind, service, index, backup: None, only: None, home: None }
-            .place_plain(agent)?;
+            .place_plain(&mut Room::unreserved(agent), agent)?;
         let phase = JobPhase::Stopping;
         let job = Job { phase, volumes, is_forced, ..self.job(kind, index, agent)? };
         self.state.check_new_volumes(&job, agent)?;

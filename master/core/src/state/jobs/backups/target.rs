@@ -1,4 +1,4 @@
-//! Chooses the agent for the new volumes of an instance, and reserves, creates and locks them.
+//! Chooses the agent for the new volumes of an instance, and lists what it needs there.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,7 +7,6 @@ use std::sync::Arc;
 use agent_protocol::backup::{Method, NamedVolumes, RestoreCommand, WorkKind};
 use resources::resource::Resource;
 use resources::resource::value::{Range, Value};
-use resources::set::Resources;
 use resources::types::id::AgentId;
 
 use super::start::Draft;
@@ -15,8 +14,9 @@ use super::{Backup, Job, JobKind};
 use crate::state::Agent;
 use crate::state::command::backup::JobError;
 use crate::state::command::{Code, Effect};
-use crate::state::reservations::ownership::locks::{self, Lock, LockKind};
-use crate::state::reservations::safeguards::volume_name;
+use crate::state::jobs::room::{Room, Want};
+use crate::state::jobs::target::{Owners, Target};
+use crate::state::reservations::ownership::locks;
 use crate::state::services::Service;
 use crate::state::services::definition::{Content, Definition, Volume};
 use crate::state::services::holdings::{Holdings, Owner, Part, Site, owner};
@@ -78,34 +78,32 @@ impl Filling<'_> {
         resource.clone().push_reservation(reservation)
     }
 
-    /// Returns the reservations to make apart from volumes, and the resources that stay free.
+    /// Returns the reservations to make apart from volumes.
     pub(super) fn place_plain(
         &self,
+        free: &mut Room,
         agent: &Agent,
-    ) -> Result<(Vec<Resource>, Resources), JobError> {
-        let (service, index) = (self.service, self.index);
-        let (mut free, mut placed) = (agent.total.unreserved(), Vec::new());
-        free.subtract_all(&agent.used);
+    ) -> Result<Vec<Resource>, JobError> {
+        let (service, index, mut placed) = (self.service, self.index, Vec::new());
         // A lock on amounts would also cover those that the instance has here already.
         let mut own = agent.total.iter().filter_map(owner);
         let is_here = own.any(|it| {
             (it.service, it.index) == (service.name(), index) && !matches!(it.part, Part::Volume(_))
         });
         for (part, resource, is_required) in self.plain_needs().into_iter().filter(|_| !is_here) {
-            if free.contains_one(&resource) {
-                free.subtract(&resource);
+            if free.take(Want::Exact(&resource)).is_some() {
                 placed.push(self.reserved(part, &resource));
             } else if is_required {
                 return Err(JobError::NoRoom(agent.id.clone(), Box::new(resource)));
             }
         }
-        Ok((placed, free))
+        Ok(placed)
     }
 
     /// Returns the reservations and volumes to make from an agent's unreserved resources.
-    fn place(&self, agent: &Agent) -> Result<Vec<Resource>, JobError> {
+    fn place(&self, mut free: Room, agent: &Agent) -> Result<Vec<Resource>, JobError> {
         let (service, index, definition) = (self.service, self.index, self.definition());
-        let (mut placed, mut free) = self.place_plain(agent)?;
+        let mut placed = self.place_plain(&mut free, agent)?;
         let mut volumes: Vec<&Volume> = definition.volumes.iter().collect();
         volumes.sort_by_key(|volume| volume.placement_rank());
         for volume in volumes {
@@ -119,22 +117,20 @@ impl Filling<'_> {
             let latest = service.definition.volume(&volume.name).unwrap_or(volume);
             let volume = Volume { size: volume.size.max(latest.size), ..latest.clone() };
             let id = definition.new_volume_id(index, agent, &volume);
-            let (disk, id) = volume.pick_disk(&free).zip(id).ok_or_else(|| {
+            let (disk, id) = free.take(Want::Disk(&volume)).zip(id).ok_or_else(|| {
                 let needed = Resource::plain("disk", Value::Scalar(volume.size));
                 JobError::NoRoom(agent.id.clone(), Box::new(needed))
             })?;
-            free.subtract(&disk);
             let disk = self.reserved(Part::Volume(volume.name.clone()), &disk);
             placed.push(volume.created_from(&disk, id, service));
         }
         Ok(placed)
     }
 
-    /// Returns the agent's work. A volume that was defined after the backup stays empty.
-    fn work(&self, backup: &Backup, mut volumes: NamedVolumes) -> Result<WorkKind, JobError> {
+    /// Returns the agent's work.
+    fn work(&self, backup: &Backup, volumes: NamedVolumes) -> Result<WorkKind, JobError> {
         let snapshot = backup.snapshot.id.clone();
         if backup.snapshot.method != Method::Command {
-            volumes.retain(|name, _| backup.volumes.contains(name));
             return Ok(WorkKind::Restore { snapshot, volumes, command: None });
         }
         let (definition, policy) = (self.definition(), self.service.definition.backup.as_ref());
@@ -181,20 +177,17 @@ impl<'a> Draft<'a> {
         if job.volumes.is_empty() {
             return Err(JobError::NoVolumes(job.instance()));
         }
-        let mut to_fill = job.volumes.clone();
         if let Some(backup) = backup {
-            let work = filling.work(backup, job.volumes.clone())?;
-            if let WorkKind::Restore { volumes, .. } = &work {
-                to_fill.clone_from(volumes);
-            }
-            job.assign(self.before.repository_of(backup), work);
             job.backup = Some(Arc::clone(backup));
+            let volumes = job.restored().map(|(name, id)| (name.clone(), id.clone())).collect();
+            job.assign(self.before.repository_of(backup), filling.work(backup, volumes)?);
         }
-        let parts = placed.into_iter().map(|resource| locks::Part { resource, depth: 0 });
-        let (parts, effects): (Vec<_>, _) = (parts.collect(), &mut self.effects);
-        let to_fill = Vec::from_iter(to_fill.values());
-        job.operation_ids =
-            self.state.order_parts(self.now, job.id, &agent.id, (&parts, &to_fill), effects)?;
+        let parts =
+            Vec::from_iter(placed.into_iter().map(|resource| locks::Part { resource, depth: 0 }));
+        let restored = job.restored().map(|(_, id)| id).collect();
+        let owners = Owners::Framework(&service.framework_id);
+        let new = Target { agent_id: &agent.id, parts: &parts, restored, owners };
+        job.operation_ids = self.state.open_target(self.now, job.id, &new, &mut self.effects)?;
         // The lost reservations still count, and must not keep the instance down.
         if kind != JobKind::Recover
             && let Some((role, name, consumed, limit)) =
@@ -202,20 +195,6 @@ impl<'a> Draft<'a> {
         {
             return Err(JobError::Quota(role, name, consumed, limit));
         }
-        let target = self.state.agent_mut(&agent.id).expect("chosen above");
-        for locks::Part { resource, .. } in &parts {
-            let (stack, framework_id) = (&resource.reservations, &service.framework_id);
-            if let Some(name) = volume_name(resource) {
-                target.ownership.creators.insert_mut(name, framework_id.clone());
-            }
-            if agent.reserver(stack) == Some(framework_id)
-                || agent.total.iter().all(|other| other.reservations != *stack)
-            {
-                target.ownership.reservers.insert_mut(stack.clone(), framework_id.clone());
-            }
-        }
-        target.ownership.locks.insert_mut(job.id, Lock { kind: LockKind::Incoming, parts });
-        target.bump_version(self.now.index);
         self.effects.push(Effect::CapacityChanged(agent.id.clone()));
         Ok(job)
     }
@@ -252,11 +231,13 @@ impl<'a> Draft<'a> {
         });
         let mut first_error = None;
         for agent in candidates {
-            match admits(agent).and_then(|()| filling.place(agent)) {
+            match admits(agent).and_then(|()| filling.place(Room::unreserved(agent), agent)) {
                 Ok(placed) => return Ok((self.before.known_agent(&agent.id)?, placed)),
-                Err(error) => _ = first_error.get_or_insert(error),
+                Err(error) => _ = first_error.get_or_insert((agent, error)),
             }
         }
-        Err(first_error.unwrap_or(JobError::NoAgent))
+        let (agent, error) = first_error.ok_or(JobError::NoAgent)?;
+        let fits = |room| admits(agent).is_ok() && filling.place(room, agent).is_ok();
+        Err(state.room_in_trash(agent, &filling.definition().role, fits).unwrap_or(error))
     }
 }

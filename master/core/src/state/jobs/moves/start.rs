@@ -1,25 +1,24 @@
 //! Starts a move: checks the request, and gives the target the same reservations and volumes as the
 //! source has. The work is done on a copy of the state, so a rejection changes nothing.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use agent_protocol::backup::FILL_PREFIX;
 use agent_protocol::transfer::MoveId;
-use resources::operation::Operation;
-use resources::resource::value::Scalar;
-use resources::resource::value::{Range, Ranges, Value};
-use resources::resource::{Disk, DiskSourceKind, ReservationKind, Resource};
-use resources::set::Resources;
-use resources::types::id::{AgentId, OperationId, Principal, VolumeId};
-use resources::types::role::Role;
+use resources::resource::value::{Ranges, Value};
+use resources::resource::{Disk, ReservationKind, Resource};
+use resources::types::id::{AgentId, Principal, VolumeId};
 
-use super::{MOVE_PREFIX, Move, Phase, RUNNING_MOVES_MAX};
+use super::{Move, Phase, RUNNING_MOVES_MAX};
 use crate::state::agents::Agent;
+use crate::state::command::backup::JobError;
 use crate::state::command::moves::{MoveRequest, MoveSubject};
-use crate::state::command::{Code, Effect, Rejection, Response};
+use crate::state::command::{Code, Effect, Rejection, Response, level};
 use crate::state::frameworks::tasks::dedup_capacity_changes;
+use crate::state::jobs::conflicts::Activity;
+use crate::state::jobs::room::{Room, Want};
+use crate::state::jobs::sequence::Sequence as _;
+use crate::state::jobs::target::{Owners, Target};
 use crate::state::reservations::ownership::locks::{Lock, LockKind, Part};
 use crate::state::reservations::ownership::purges::Scope;
 use crate::state::reservations::safeguards::{SafeguardKind, volume_name};
@@ -53,14 +52,8 @@ impl Agent {
         }
     }
 
-    fn free_for_move(&self) -> Resources {
-        let mut free = self.total.available(&self.used);
-        free.subtract_all(&self.withheld_unused());
-        free
-    }
-
     /// Checks that an agent can take part in a new move.
-    pub(super) fn check_ready_to_move(&self) -> Result<(), Rejection> {
+    pub(crate) fn check_ready_to_move(&self) -> Result<(), Rejection> {
         if !self.presence.is_present() {
             return Err(refusal(&self.id, Code::AgentAbsent));
         }
@@ -78,11 +71,11 @@ impl State {
     ) -> BTreeMap<u64, String> {
         let agents = self.agent(&request.source).zip(self.agent(target));
         agents.map_or_else(BTreeMap::new, |(source, target)| {
-            missing_ports(&target.free_for_move(), &source.resources_to_move(&request.subject))
+            missing_ports(&Room::offered(target), &source.resources_to_move(&request.subject))
         })
     }
 
-    pub(super) fn start_move(
+    pub(crate) fn start_move(
         &mut self,
         now: Moment,
         principal: Option<&Principal>,
@@ -114,14 +107,10 @@ impl State {
 
         let (mut draft, id) = (self.clone(), self.moves.next_id());
         let mut effects = draft.release_older_copies(now, &source, &request.target, &volumes);
-        let target_agent = draft.known_agent(&request.target)?;
-        let (mut copies, instance) = (wanted.clone(), self.service_of_subject(&request.subject));
-        if self.has_budget() && instance.is_some() {
-            copies.iter_mut().for_each(|it| _ = avoid_trashed_ids(target_agent, it));
-        }
-        let placed =
-            place(target_agent, &copies, instance.filter(|_| self.has_stable_addresses()))?;
-        let operation_ids = draft.prepare_target(now, id, request, &placed, &mut effects)?;
+        let placed = self.place_move(draft.known_agent(&request.target)?, request, &wanted)?;
+        let (agent_id, owners) = (&request.target, Owners::AsOn(&source, &wanted));
+        let new = Target { agent_id, parts: &placed, restored: Vec::new(), owners };
+        let operation_ids = draft.open_target(now, id, &new, &mut effects)?;
         if let Some((role, name, used, limit)) = draft.exceeded_quota(&role, &placed) {
             return Err(refusal(&request.target, Code::CopyExceedsQuota(role, name, used, limit)));
         }
@@ -132,13 +121,10 @@ impl State {
         };
         let parts = wanted.into_iter().zip(&placed);
         let parts = parts.map(|(resource, it)| Part { resource, depth: it.depth }).collect();
-        let incoming = Lock { kind: LockKind::Incoming, parts: placed };
-        for (agent_id, lock) in [(&source.id, Lock { kind, parts }), (&request.target, incoming)] {
-            let agent = draft.agent_mut(agent_id).expect("found above");
-            agent.ownership.locks.insert_mut(id, lock);
-            agent.bump_version(now.index);
-            effects.push(Effect::CapacityChanged(agent_id.clone()));
-        }
+        let agent = draft.agent_mut(&source.id).expect("found above");
+        agent.ownership.locks.insert_mut(id, Lock { kind, parts });
+        agent.bump_version(now.index);
+        effects.extend([&source.id, agent_id].map(|it| Effect::CapacityChanged(it.clone())));
         let job = Move {
             id,
             request: request.clone(),
@@ -163,11 +149,11 @@ impl State {
     }
 
     /// Lets a running move override the disruption budget.
-    pub(super) fn force_move(&mut self, now: Moment, id: MoveId) -> Vec<Effect> {
-        let Some(mut job) = self.running_move(id) else { return Vec::new() };
+    pub(crate) fn force_move(&mut self, now: Moment, id: MoveId) -> Vec<Effect> {
+        let Some(mut job) = Move::running(self, id) else { return Vec::new() };
         job.request.overrides_budget = true;
         self.moves.insert(job);
-        self.advance_move(now, id)
+        self.advance_job::<Move>(now, id)
     }
 
     fn check_agents_of_move(&self, request: &MoveRequest) -> Result<(), Rejection> {
@@ -196,9 +182,9 @@ impl State {
         let subject = &request.subject;
         let refuse = |code| Err(refusal(&source.id, code));
         if let MoveSubject::Instance { name, .. } = subject
-            && let Some(job) = self.move_of_instance(name)
+            && let Err(JobError::BeingMoved(_, id)) = self.check_conflicts(Activity::Move, name)
         {
-            return refuse(Code::AlreadyMoving(subject.clone(), job.id));
+            return refuse(Code::AlreadyMoving(subject.clone(), id));
         }
         self.check_no_restore(source, volumes)?;
         source.check_not_moving(volumes)?;
@@ -218,76 +204,42 @@ impl State {
         Ok(())
     }
 
-    /// Issues the operations that reserve and create these parts.
-    pub(super) fn order_parts(
-        &mut self,
-        now: Moment,
-        id: MoveId,
-        agent_id: &AgentId,
-        (placed, to_fill): (&[Part], &[&VolumeId]),
-        effects: &mut Vec<Effect>,
-    ) -> Result<Vec<OperationId>, Rejection> {
-        let mut operations = Vec::new();
-        for Part { resource, depth } in placed {
-            for length in depth + 1..=resource.reservations.len() {
-                let reservations = resource.reservations[..length].to_vec().into();
-                let resources = vec![Resource { reservations, ..resource.to_plain_disk() }];
-                operations
-                    .push((MOVE_PREFIX, Operation::Reserve { resources, source: Vec::new() }));
-            }
-            if let Some(volume_id) = resource.volume_id() {
-                let prefix = if to_fill.contains(&volume_id) { FILL_PREFIX } else { MOVE_PREFIX };
-                operations.push((prefix, Operation::Create { volumes: vec![resource.clone()] }));
-            }
-        }
-        let order = |(prefix, it)| self.order_for_move(now, (prefix, id), agent_id, &it, effects);
-        operations.into_iter().map(order).collect()
-    }
-
-    /// Reserves and creates on the target, for the same owners as on the source.
-    fn prepare_target(
-        &mut self,
-        now: Moment,
-        id: MoveId,
-        request: &MoveRequest,
-        placed: &[Part],
-        effects: &mut Vec<Effect>,
-    ) -> Result<Vec<OperationId>, Rejection> {
-        let source = Arc::clone(self.known_agent(&request.source)?);
-        let before = Arc::clone(self.known_agent(&request.target)?);
-        let ids = self.order_parts(now, id, &request.target, (placed, &[]), effects)?;
-        let ownership = &mut self.agent_mut(&request.target).expect("found above").ownership;
-        let originals = source.resources_to_move(&request.subject);
-        for (Part { resource, .. }, original) in placed.iter().zip(&originals) {
-            if let Some((name, creator)) = volume_name(resource).zip(source.owner(original)) {
-                ownership.creators.insert_mut(name, creator.clone());
-            }
-            let stack = &resource.reservations;
-            if let Some(reserver) = source.reserver(stack)
-                && before.total.iter().all(|other| other.reservations != *stack)
-            {
-                ownership.reservers.insert_mut(stack.clone(), reserver.clone());
-            }
-        }
-        Ok(ids)
-    }
-
-    /// Returns the role, resource, consumption and limit of a quota that the target's new
-    /// reservations exceed. Both copies count.
-    pub(super) fn exceeded_quota(
+    fn place_move(
         &self,
-        role: &Role,
-        placed: &[Part],
-    ) -> Option<(Role, String, Scalar, Scalar)> {
-        let role = Role::parse(role.as_str().split('/').next()?).ok()?;
-        let quota = self.quota(&role)?;
-        let consumption = self.consumption([&role]).remove(&role).unwrap_or_default();
-        quota.limits.0.iter().find_map(|(name, limit)| {
-            let is_added = |part: &Part| part.depth == 0 && part.resource.name.as_str() == name;
-            let consumed = consumption.get(name);
-            (consumed > *limit && placed.iter().any(is_added))
-                .then(|| (role.clone(), name.clone(), consumed, *limit))
+        target: &Agent,
+        request: &MoveRequest,
+        wanted: &[Resource],
+    ) -> Result<Vec<Part>, Rejection> {
+        let instance = self.service_of_subject(&request.subject);
+        let (mut copies, instance) =
+            (wanted.to_vec(), instance.filter(|_| self.has_stable_addresses()));
+        if instance.is_some() {
+            copies.iter_mut().for_each(|it| _ = avoid_trashed_ids(target, it));
+        }
+        place(Room::offered(target), target, &copies, instance).map_err(|code| {
+            match instance.and_then(|it| Some((it.0, self.obstacle_on(target, it, &copies)?))) {
+                Some((service, error)) => error.for_service(service.name()),
+                None => refusal(&target.id, code),
+            }
         })
+    }
+
+    /// Explains that an instance does not fit, if an operator can remove the cause.
+    fn obstacle_on(
+        &self,
+        target: &Agent,
+        instance: (&Service, u32),
+        copies: &[Resource],
+    ) -> Option<JobError> {
+        let mut taken = copies.iter().filter_map(|it| target.volume_named_like(it));
+        if self.level >= level::COPY_STATES
+            && taken.any(|it| target.superseded().any(|(_, old)| old == it))
+        {
+            let name = instance.0.definition.instance_name(instance.1);
+            return Some(JobError::TargetHasSuperseded(name, target.id.clone()));
+        }
+        let fits = |room| place(room, target, copies, Some(instance)).is_ok();
+        self.room_in_trash(target, copies.first()?.reservation_role()?, fits)
     }
 }
 
@@ -311,17 +263,17 @@ fn defined_volume<'a>(service: &'a Service, resource: &Resource) -> Option<&'a V
 
 /// Chooses the target's counterpart of each resource. `instance` is their service and index.
 fn place(
+    mut free: Room,
     target: &Agent,
     wanted: &[Resource],
     instance: Option<(&Service, u32)>,
-) -> Result<Vec<Part>, Rejection> {
-    let mut free = target.free_for_move();
+) -> Result<Vec<Part>, Code> {
     let mut avoided = Ranges::default();
     if let Some((service, index)) = instance {
         let fixed = service.target(index).1.fixed_port_set();
         let mut lost = missing_ports(&free, wanted).into_keys();
         if let Some(number) = lost.find(|number| fixed.contains(&port_set([*number]))) {
-            return Err(refusal(&target.id, Code::FixedPortMissing(number)));
+            return Err(Code::FixedPortMissing(number));
         }
         // A port that needs a new number must not take that of another one.
         avoided = port_set(labeled_ports(wanted).into_keys()).union(&fixed);
@@ -334,19 +286,11 @@ fn place(
     let mut parts = BTreeMap::new();
     for (position, resource) in order {
         if let Some((role, id)) = target.volume_named_like(resource).and_then(volume_name) {
-            let reason = Code::VolumeIdTaken(role, id);
-            return Err(refusal(&target.id, reason));
+            return Err(Code::VolumeIdTaken(role, id));
         }
-        let volume = volume(resource);
-        let fitting =
-            candidates(&free, resource, volume).filter_map(|it| take(it, resource, &avoided));
-        // Prefer what is reserved already, then the same kind of disk, then the smallest MOUNT.
-        let best = fitting.min_by_key(|taken| {
-            let is_other_kind = disk_kind(taken) != disk_kind(resource);
-            (Reverse(taken.reservations.len()), is_other_kind, taken.value.quantity())
-        });
-        let taken = best.ok_or_else(|| refusal(&target.id, shortage(&free, resource, volume)))?;
-        free.subtract(&taken);
+        let chooser = volume(resource);
+        let taken = free.take(Want::Like { original: resource, chooser, avoided: &avoided });
+        let taken = taken.ok_or_else(|| shortage(&free, resource, chooser))?;
         let source = taken.disk.as_ref().and_then(|disk| disk.source.clone());
         let disk = match &resource.disk {
             Some(disk) if resource.is_persistent_volume() => {
@@ -361,73 +305,20 @@ fn place(
 }
 
 /// Returns the ports of an instance whose numbers are not free, with their names.
-fn missing_ports(free: &Resources, wanted: &[Resource]) -> BTreeMap<u64, String> {
+fn missing_ports(free: &Room, wanted: &[Resource]) -> BTreeMap<u64, String> {
     let ports = wanted.iter().filter(|it| matches!(it.value, Value::Ranges(_)));
     let is_free =
-        |port: &Resource| candidates(free, port, None).any(|it| it.value.contains(&port.value));
+        |port: &Resource| free.candidates(port, None).any(|it| it.value.contains(&port.value));
     labeled_ports(ports.filter(|port| !is_free(port)))
 }
 
-fn disk_kind(resource: &Resource) -> Option<DiskSourceKind> {
-    resource.disk_source().map(|source| source.kind)
-}
-
-/// Returns the free entries that dynamic reservations can turn into the wanted resource. A whole
-/// MOUNT disk is used only for a volume that has one now, or whose definition chooses it.
-fn candidates<'a>(
-    free: &'a Resources,
-    wanted: &'a Resource,
-    chooser: Option<&'a Volume>,
-) -> impl Iterator<Item = &'a Resource> {
-    free.iter().filter(move |entry| {
-        let missing = wanted.reservations.strip_prefix(&entry.reservations[..]);
-        let is_usable_disk = match disk_kind(entry) {
-            None | Some(DiskSourceKind::Path) => true,
-            Some(DiskSourceKind::Mount) => {
-                chooser.is_some() || disk_kind(wanted) == Some(DiskSourceKind::Mount)
-            }
-            Some(DiskSourceKind::Block | DiskSourceKind::Raw) => false,
-        };
-        entry.name == wanted.name
-            && !entry.is_persistent_volume()
-            && is_usable_disk
-            && chooser.is_none_or(|volume| volume.allows(entry))
-            && missing.is_some_and(|it| it.iter().all(|it| it.kind == ReservationKind::Dynamic))
-    })
-}
-
-/// Returns the part of a free entry that serves as the wanted resource. Ports keep their numbers if
-/// those are free, and otherwise get numbers outside the first of `avoided` that leaves enough.
-fn take(entry: &Resource, wanted: &Resource, avoided: &[Ranges]) -> Option<Resource> {
-    let value = if entry.value.contains(&wanted.value) {
-        if entry.is_indivisible() { entry.value.clone() } else { wanted.value.clone() }
-    } else if let (Value::Ranges(free), Value::Ranges(wanted)) = (&entry.value, &wanted.value) {
-        Value::Ranges(avoided.iter().find_map(|it| lowest(&free.difference(it), wanted.count()))?)
-    } else {
-        return None;
-    };
-    Some(Resource { value, ..entry.clone() })
-}
-
-/// Returns the lowest `count` numbers, if there are that many.
-fn lowest(free: &Ranges, mut count: u64) -> Option<Ranges> {
-    let mut taken = Vec::new();
-    for range in free.iter() {
-        let Some(last) = count.checked_sub(1) else { break };
-        let end = range.end.min(range.begin.saturating_add(last));
-        count -= end - range.begin + 1;
-        taken.push(Range { begin: range.begin, end });
-    }
-    (count == 0).then(|| Ranges::from_unsorted(taken))
-}
-
-fn shortage(free: &Resources, wanted: &Resource, volume: Option<&Volume>) -> Code {
+fn shortage(free: &Room, wanted: &Resource, volume: Option<&Volume>) -> Code {
     if let Some(Volume { name, disk: Some(disk), .. }) = volume {
         return Code::ChosenDiskMissing(name.clone(), wanted.value.quantity(), disk.to_string());
     }
     let needed = Box::new(wanted.clone());
     let is_static = wanted.reservations.iter().any(|it| it.kind == ReservationKind::Static);
-    match candidates(free, wanted, None).max_by_key(|entry| entry.value.quantity()) {
+    match free.candidates(wanted, None).max_by_key(|entry| entry.value.quantity()) {
         Some(most) => Code::TooLittleFree(needed, Box::new(most.clone())),
         None if is_static => Code::NoStaticFree(needed),
         None => Code::NoneFree(needed),

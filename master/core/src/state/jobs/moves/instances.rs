@@ -65,10 +65,9 @@ impl State {
     /// Returns whether a move can begin its final pass as soon as its instance has stopped.
     #[must_use]
     pub fn awaits_stop(&self, job: &Move) -> bool {
-        let mut records = job.operation_ids.iter().filter_map(|id| self.operation(id));
         let has_nothing_to_copy = job.phase == Phase::Preparing
             && job.volumes.is_empty()
-            && records.all(|record| record.is_settled());
+            && self.is_prepared(&job.operation_ids);
         let is_ready = |id: &CheckpointId| {
             self.agent_by_checkpoint(id).is_some_and(|it| it.check_ready_to_move().is_ok())
         };
@@ -117,6 +116,6 @@ impl State {
     /// its cleanup.
     pub(crate) fn review_moves_of_service(&mut self, now: Moment, name: &str) -> Vec<Effect> {
         let ids: Vec<_> = self.moves_of_service(name).map(|job| job.id).collect();
-        ids.into_iter().flat_map(|id| self.advance_move(now, id)).collect()
+        ids.into_iter().flat_map(|id| self.advance_job::<Move>(now, id)).collect()
     }
 }
