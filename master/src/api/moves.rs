@@ -1,5 +1,6 @@
 //! `/api/v1/moves`: starts, previews, lists and cancels moves. The state machine checks a move;
-//! this file adds what only the leader knows, which is the agents' sessions.
+//! this file adds what only the leader knows, which is the agents' sessions. It also has the
+//! reasons for which jobs of any kind wait.
 
 use std::time::Duration;
 
@@ -26,6 +27,7 @@ use crate::state::command::level;
 use crate::state::command::moves::{MoveCommand, MoveRequest, MoveSubject};
 use crate::state::command::service::Disruption;
 use crate::state::jobs::{Move, Phase};
+use crate::state::services::Service;
 use crate::state::services::holdings::owner;
 use crate::state::{self, CommandKind, State};
 
@@ -253,17 +255,13 @@ pub(super) fn scheme(view: &View, agent_id: &AgentId) -> Result<Scheme, ApiError
     Err(ApiError::bad_request(text))
 }
 
-pub(super) fn entry<'a>(view: &'a View, job: &'a Move) -> MoveStatus {
+fn entry<'a>(view: &'a View, job: &'a Move) -> MoveStatus {
     let current_id = |checkpoint_id: &CheckpointId, former: &'a AgentId| {
         view.state.agent_by_checkpoint(checkpoint_id).map_or(former, |agent| &agent.id)
     };
     let from = current_id(&job.source, &job.request.source);
     let to = current_id(&job.target, &job.request.target);
-    let reports = view.sessions.get(to).into_iter().flat_map(|session| &session.transfers);
-    let is_copying =
-        matches!(job.phase, Phase::Copying | Phase::Syncing) && job.copied_at.is_none();
-    let mut reports = reports.filter(|it| is_copying && it.pass == job.pass);
-    let report = reports.find(|report| report.move_id == job.id);
+    let report = progress(view, job);
     MoveStatus {
         move_id: job.id.0,
         state: match job.phase {
@@ -288,38 +286,91 @@ pub(super) fn entry<'a>(view: &'a View, job: &'a Move) -> MoveStatus {
         principal: job.principal.as_ref().map(ToString::to_string),
         bytes_per_second: job.request.bytes_per_second,
         copied_bytes: job.copied_bytes.saturating_add(report.map_or(0, |report| report.bytes)),
-        reason: reason(view, job, [from, to], report),
+        reason: match &job.phase {
+            Phase::Failed(reason) => Some(reason.to_string()),
+            _ => obstacle(view, job).map(|(_, reason)| reason),
+        },
         started_at: unversioned::seconds(job.started_at),
         stopped_at: job.stopped_at.filter(|_| job.instance().is_some()).map(unversioned::seconds),
         ended_at: job.ended_at.map(unversioned::seconds),
     }
 }
 
-fn reason(
+/// Returns the target's latest report of the pass that it is copying.
+fn progress<'a>(view: &'a View, job: &Move) -> Option<&'a TransferReport> {
+    let is_copying =
+        matches!(job.phase, Phase::Copying | Phase::Syncing) && job.copied_at.is_none();
+    let target = view.state.agent_by_checkpoint(&job.target).filter(|_| is_copying)?;
+    let mut reports = view.sessions.get(&target.id)?.transfers.iter();
+    reports.find(|it| (it.move_id, it.pass) == (job.id, job.pass))
+}
+
+pub(crate) enum WaitCause {
+    AgentAway {
+        agent_id: String,
+    },
+    AgentUnreconciled {
+        agent_id: String,
+    },
+    Budget {
+        service: String,
+    },
+    Retrying,
+    /// The volumes that a recovery replaces are back, and may be newer than its backup.
+    VolumesReturned {
+        agent_id: String,
+    },
+    /// An instance that a drain has moved is not healthy yet.
+    Unhealthy {
+        instance: String,
+    },
+    NoTarget,
+    ScanFailed,
+}
+
+/// The cause of a wait, with its sentence.
+pub(crate) type Obstacle = (WaitCause, String);
+
+/// Returns why an agent cannot work on a job now.
+pub(super) fn agent_obstacle(view: &View, agent: &CheckpointId) -> Option<Obstacle> {
+    let agent = view.state.agent_by_checkpoint(agent)?;
+    let (id, agent_id) = (&agent.id, agent.id.to_string());
+    if !view.is_connected(id) {
+        return Some((
+            WaitCause::AgentAway { agent_id },
+            format!("waiting for agent {id} to connect"),
+        ));
+    }
+    let reason = format!("waiting for agent {id} to be reconciled");
+    agent
+        .accepts_operations()
+        .is_err()
+        .then_some((WaitCause::AgentUnreconciled { agent_id }, reason))
+}
+
+/// Returns why the disruption budget keeps an instance from stopping.
+pub(super) fn budget_obstacle(
     view: &View,
-    job: &Move,
-    agents: [&AgentId; 2],
-    report: Option<&TransferReport>,
-) -> Option<String> {
-    if let Phase::Failed(reason) = &job.phase {
-        return Some(reason.to_string());
-    }
-    for id in agents.into_iter().filter(|_| job.is_running()) {
-        if !view.is_connected(id) {
-            return Some(format!("waiting for agent {id} to connect"));
-        }
-        if view.state.agent(id).is_some_and(|agent| agent.accepts_operations().is_err()) {
-            return Some(format!("waiting for agent {id} to be reconciled"));
-        }
-    }
-    if let Some((service, index)) = view.state.service_of_subject(&job.request.subject)
-        && view.state.awaits_stop(job)
-        && let Err(blocked) = view.budget(service).check(index, Disruption::Move)
-    {
-        return Some(format!("waiting for {blocked}"));
-    }
-    match &report?.status {
-        TransferStatus::Retrying(error) => Some(format!("retrying after an error: {error}")),
-        TransferStatus::Running | TransferStatus::Done | TransferStatus::Failed(_) => None,
-    }
+    (service, index): (&Service, u32),
+    disruption: Disruption,
+) -> Option<Obstacle> {
+    let blocked = view.budget(service).check(index, disruption).err()?;
+    Some((
+        WaitCause::Budget { service: service.name().to_owned() },
+        format!("waiting for {blocked}"),
+    ))
+}
+
+/// Returns the reason that a running move makes no progress.
+pub(super) fn obstacle(view: &View, job: &Move) -> Option<Obstacle> {
+    let mut agents = [&job.source, &job.target].into_iter().filter(|_| job.is_running());
+    let instance =
+        view.state.service_of_subject(&job.request.subject).filter(|_| view.state.awaits_stop(job));
+    agents
+        .find_map(|it| agent_obstacle(view, it))
+        .or_else(|| budget_obstacle(view, instance?, Disruption::Move))
+        .or_else(|| {
+            let TransferStatus::Retrying(error) = &progress(view, job)?.status else { return None };
+            Some((WaitCause::Retrying, format!("retrying after an error: {error}")))
+        })
 }

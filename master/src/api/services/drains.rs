@@ -11,7 +11,7 @@ use resources::types::role::Role;
 use schema::{DrainList, DrainPreview, DrainState, DrainStatus, StartDrain};
 
 use crate::api::app::App;
-use crate::api::moves;
+use crate::api::moves::{self, WaitCause};
 use crate::api::render::{respond, unversioned};
 use crate::api::request::error::{ApiError, RejectionError};
 use crate::api::request::options::{Options, RunMode};
@@ -191,20 +191,21 @@ fn entry(view: &View, viewer: &Viewer<'_>, agent: &Agent, job: &DrainJob) -> Dra
     let spared = view.state.spared_instances(agent);
     let mut remaining: Vec<_> =
         spared.map(|(it, index)| it.definition.instance_name(index)).collect();
-    let (state, (mut reason, blocked)) = match &job.phase {
+    let state = match &job.phase {
         DrainPhase::Moving => {
             remaining.extend(view.state.subjects_on(agent).iter().map(|it| it.name().to_owned()));
-            (DrainState::Moving, delay_of_moves(view, agent, job))
+            DrainState::Moving
         }
         DrainPhase::Stopping if matches!(agent.activation, Activation::Draining(_)) => {
-            (DrainState::Stopping, delay_of_stops(view, agent))
+            DrainState::Stopping
         }
-        DrainPhase::Stopping => (DrainState::Finished, (None, false)),
-        DrainPhase::Cancelled => (DrainState::Cancelled, (None, false)),
-        DrainPhase::Failed(reason) => (DrainState::Failed, (Some(reason.to_string()), false)),
+        DrainPhase::Stopping => DrainState::Finished,
+        DrainPhase::Cancelled => DrainState::Cancelled,
+        DrainPhase::Failed(_) => DrainState::Failed,
     };
-    let moved = job.moves.last().and_then(|id| view.state.find_move(*id)).map(|it| &it.role);
-    if !roles(agent).chain(moved).all(|role| viewer.can_view_role(role.as_str())) {
+    let (cause, mut reason) = delay(view, agent, job).unzip();
+    let blocked = cause.flatten().is_some();
+    if !is_visible(view, viewer, agent, job) {
         remaining.clear();
         reason = reason.map(|_| "the details concern a role that you may not view".to_owned());
     }
@@ -213,21 +214,37 @@ fn entry(view: &View, viewer: &Viewer<'_>, agent: &Agent, job: &DrainJob) -> Dra
     DrainStatus { agent_id, state, reason, blocked, moves, remaining, started_at }
 }
 
-/// Returns what a drain's moves wait for, and whether that is more than their own progress.
-fn delay_of_moves(view: &View, agent: &Agent, job: &DrainJob) -> (Option<String>, bool) {
+/// Returns whether a caller may view all roles that the reason of a drain can name.
+pub(crate) fn is_visible(view: &View, viewer: &Viewer<'_>, agent: &Agent, job: &DrainJob) -> bool {
+    let moved = job.moves.last().and_then(|id| view.state.find_move(*id)).map(|it| &it.role);
+    roles(agent).chain(moved).all(|role| viewer.can_view_role(role.as_str()))
+}
+
+/// The reason that a drain has not finished. It has a cause only while the drain is blocked.
+type Delay = (Option<WaitCause>, String);
+
+pub(crate) fn delay(view: &View, agent: &Agent, job: &DrainJob) -> Option<Delay> {
+    match &job.phase {
+        DrainPhase::Moving => delay_of_moves(view, agent, job),
+        DrainPhase::Stopping => {
+            matches!(agent.activation, Activation::Draining(_)).then(|| delay_of_stops(view, agent))
+        }
+        DrainPhase::Cancelled => None,
+        DrainPhase::Failed(reason) => Some((None, reason.to_string())),
+    }
+}
+
+fn delay_of_moves(view: &View, agent: &Agent, job: &DrainJob) -> Option<Delay> {
     match view.state.drain_step(agent, job) {
         DrainStep::AwaitMove(running) => {
-            let reason = moves::entry(view, running).reason;
-            let is_blocked = reason.is_some();
+            let (cause, reason) = moves::obstacle(view, running).unzip();
             let reason = reason.unwrap_or_else(|| running.phase.name().to_lowercase());
-            (
-                Some(format!("move {} of {} is {reason}", running.id, running.request.subject)),
-                is_blocked,
-            )
+            Some((cause, format!("move {} of {} is {reason}", running.id, running.request.subject)))
         }
         DrainStep::AwaitHealth(last) => {
             let MoveRequest { subject, target, .. } = &last.request;
-            (Some(format!("{subject} has moved to {target}, and is not healthy there yet")), true)
+            let cause = Some(WaitCause::Unhealthy { instance: subject.name().to_owned() });
+            Some((cause, format!("{subject} has moved to {target}, and is not healthy there yet")))
         }
         DrainStep::Move(subjects) => {
             let planner = Planner {
@@ -235,25 +252,23 @@ fn delay_of_moves(view: &View, agent: &Agent, job: &DrainJob) -> (Option<String>
                 scheme: &|id| view.transfer_scheme(id),
                 features: &|id| view.features(id),
             };
-            let reason = planner.next_move(&agent.id, job, subjects).err();
-            let is_blocked = reason.is_some();
-            (reason, is_blocked)
+            Some((Some(WaitCause::NoTarget), planner.next_move(&agent.id, job, subjects).err()?))
         }
-        DrainStep::Enter(_) => (None, false),
+        DrainStep::Enter(_) => None,
     }
 }
 
-/// Returns what a draining agent waits for, and whether that is more than the end of its tasks.
-fn delay_of_stops(view: &View, agent: &Agent) -> (Option<String>, bool) {
+fn delay_of_stops(view: &View, agent: &Agent) -> Delay {
     if !view.is_connected(&agent.id) {
-        return (Some("waiting for the agent to connect".to_owned()), true);
+        let cause = WaitCause::AgentAway { agent_id: agent.id.to_string() };
+        return (Some(cause), "waiting for the agent to connect".to_owned());
     }
-    for (service, index) in view.state.spared_instances(agent) {
-        if let Err(blocked) = view.budget(service).check(index, Disruption::Drain) {
+    for instance @ (service, index) in view.state.spared_instances(agent) {
+        if let Some((cause, reason)) = moves::budget_obstacle(view, instance, Disruption::Drain) {
             let name = service.definition.instance_name(index);
-            return (Some(format!("instance {name} is waiting for {blocked}")), true);
+            return (Some(cause), format!("instance {name} is {reason}"));
         }
     }
     let (tasks, operations) = (agent.tasks.len(), agent.pending.len());
-    (Some(format!("{tasks} tasks and {operations} operations are left")), false)
+    (None, format!("{tasks} tasks and {operations} operations are left"))
 }

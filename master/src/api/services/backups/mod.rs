@@ -9,5 +9,5 @@ mod parse;
 mod read;
 mod write;
 
-pub(crate) use self::read::{health, job, jobs, list};
+pub(crate) use self::read::{health, job, jobs, list, obstacle};
 pub(crate) use self::write::{cancel, complete_upload, start};

@@ -8,6 +8,7 @@ use axum::response::Response;
 use schema::{BackupJob, BackupJobState, filters};
 
 use crate::api::app::App;
+use crate::api::moves::{Obstacle, WaitCause, agent_obstacle, budget_obstacle};
 use crate::api::render::selection::Selection;
 use crate::api::render::{respond, unversioned};
 use crate::api::request::ApiRequest;
@@ -133,7 +134,7 @@ pub(super) fn describe(view: &View, job: &Job) -> BackupJob {
         bytes: bytes.unwrap_or_default(),
         total_bytes: report.map(|it| it.total_bytes).filter(|total| *total > 0).or(size),
         blocked: obstacle.is_some(),
-        reason: obstacle.or(reason),
+        reason: obstacle.map(|(_, reason)| reason).or(reason),
         principal: job.principal.as_ref().map(ToString::to_string),
         started_at: unversioned::seconds(job.started_at),
         ended_at: job.ended_at.map(unversioned::seconds),
@@ -161,22 +162,26 @@ fn warnings(state: &State, job: &Job) -> Vec<String> {
     found.iter().map(|it| format!("backup {} {it}", backup.id)).collect()
 }
 
-/// Returns the reason that a running job makes no progress. Only the leader can tell.
-fn obstacle(view: &View, job: &Job) -> Option<String> {
+/// Returns the reason that a running job needs attention. Only the leader can tell.
+pub(crate) fn obstacle(view: &View, job: &Job) -> Option<Obstacle> {
     if !job.is_running() || !matches!(view.leadership, Leadership::Leading { .. }) {
         return None;
     }
-    let agent = view.state.agent_by_checkpoint(&job.agent)?;
-    if !view.is_connected(&agent.id) {
-        return Some(format!("waiting for agent {} to connect", agent.id));
+    if let Some(agent) = view.state.intact_source(job).filter(|it| view.is_connected(&it.id)) {
+        let (agent_id, id) = (agent.id.to_string(), job.id);
+        let reason = format!(
+            "replacing the volumes on agent {agent_id}, which is back and may have newer data; to \
+             start on them instead, run `holdfast backup cancel {id}`"
+        );
+        return Some((WaitCause::VolumesReturned { agent_id }, reason));
+    }
+    if let Some(obstacle) = agent_obstacle(view, &job.agent) {
+        return Some(obstacle);
     }
     if job.phase == JobPhase::Stopping && !job.is_forced {
-        let budget = view.budget(view.state.service(&job.service)?);
-        return budget
-            .check(job.index, Disruption::Restore)
-            .err()
-            .map(|it| format!("waiting for {it}"));
+        let instance = (view.state.service(&job.service)?, job.index);
+        return budget_obstacle(view, instance, Disruption::Restore);
     }
     let WorkStatus::Retrying(error) = &view.job_progress(job)?.status else { return None };
-    Some(format!("retrying after an error: {error}"))
+    Some((WaitCause::Retrying, format!("retrying after an error: {error}")))
 }

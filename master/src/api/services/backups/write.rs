@@ -25,7 +25,7 @@ use crate::diagnostics;
 use crate::leader::{Consistency, View};
 use crate::state::command::backup::{BackupCommand, DataSource, JobAction, JobId, JobRequest};
 use crate::state::command::{CommandKind, level};
-use crate::state::jobs::backups::{Job, JobKind};
+use crate::state::jobs::backups::{Job, JobKind, Rescan};
 use crate::state::services::holdings::owner;
 use crate::state::{self, Moment, State};
 
@@ -48,6 +48,10 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
     authorize(app, request.principal.as_ref(), &view.state, &wanted)?;
     if let JobAction::Clone { definition, .. } = &wanted.action {
         try_templates(app, request, &view.state, &(**definition).clone().into())?;
+    }
+    if view.state.awaited_scan(&wanted) == Some(&Rescan::Due) {
+        let reason = "the restored masters are running a backup scan to find the newest backup";
+        return Err(ApiError::Overloaded { reason, retry_after: Duration::from_secs(1) });
     }
     check_registered(request, &view, wanted)?;
     let dry_run = options.run_mode == RunMode::DryRun;
