@@ -94,6 +94,7 @@ impl Machine for Replica {
             (response, effects)
         });
         let outcomes = outcomes.collect();
+        self.state.refresh_index();
         if batch.commands.iter().any(|command| sets_acls(&command.kind)) {
             self.acls.send_replace(self.state.acls().cloned());
         }

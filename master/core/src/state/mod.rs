@@ -9,6 +9,7 @@
 //! - `values/`: the plain values that commands carry
 //! - `command/`: commands, responses, effects, rejections, feature levels and limits
 //! - `queries.rs`: read-only access
+//! - `table.rs`: the map of services and of frameworks
 //! - `agents/`: registration, confirmation of orders, presence, draining and removal
 //! - `operations/`: resource operations, transactions, dry runs and idempotency keys
 //! - `reservations/`: volume safeguards, the role guard, leases and purges
@@ -39,6 +40,7 @@ mod queries;
 pub mod reservations;
 pub mod restore;
 pub mod services;
+pub(crate) mod table;
 #[cfg(test)]
 pub(crate) mod tests;
 pub mod values;
@@ -92,10 +94,12 @@ use self::reservations::owner_guard::GuardedRoles;
 use self::reservations::ownership::purges::{Purge, PurgeId};
 use self::restore::RestorePhase;
 use self::services::Service;
+use self::services::index::Index;
 use self::services::secrets::Secrets;
+use self::table::Table;
 
 /// The highest feature level that this build supports.
-pub const LEVEL: u32 = level::BACKUP_TIMES;
+pub const LEVEL: u32 = level::COPY_STATES;
 
 /// The log position and time at which a command is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -144,7 +148,7 @@ pub struct State {
     moves: Moves,
     keys: KeyTable,
     alarms: VecDeque<Alarm>,
-    frameworks: PersistentMap<FrameworkId, Arc<Framework>>,
+    frameworks: Table<FrameworkId, Framework>,
     next_framework_number: u64,
     /// Removed frameworks with their removal numbers. A tombstone is permanent unless this
     /// cluster's counter issued the id; see `State::was_issued`.
@@ -156,7 +160,8 @@ pub struct State {
     maintenance: Arc<Maintenance>,
     acls: Option<SharedStr>,
     accounts: Arc<Accounts>,
-    services: PersistentMap<String, Arc<Service>>,
+    services: Table<String, Service>,
+    index: Index,
     events: PersistentMap<String, Arc<EventLog>>,
     secrets: Secrets,
     guarded_roles: GuardedRoles,
@@ -226,7 +231,7 @@ impl Default for State {
             moves: Moves::default(),
             keys: KeyTable::default(),
             alarms: VecDeque::new(),
-            frameworks: PersistentMap::default(),
+            frameworks: Table::default(),
             next_framework_number: 0,
             tombstones: PersistentMap::default(),
             completed_frameworks: PersistentMap::default(),
@@ -235,7 +240,8 @@ impl Default for State {
             maintenance: Arc::default(),
             acls: None,
             accounts: Arc::default(),
-            services: PersistentMap::default(),
+            services: Table::default(),
+            index: Index::default(),
             events: PersistentMap::default(),
             secrets: Secrets::default(),
             guarded_roles: GuardedRoles::default(),
@@ -254,13 +260,19 @@ impl State {
         self.clock = self.clock.max(now.clock);
         let now = Moment { clock: self.clock, ..now };
         self.keys.expire(now.clock, KeyLimits::for_level(self.level));
-        match &command.key {
+        let outcome = match &command.key {
             Some(key) => {
                 let (principal, key) = (command.principal.clone(), key.clone());
                 self.execute_keyed(now, command, KeyName { principal, key })
             }
             None => self.execute(now, command),
+        };
+        // The index shares the agents, so the next write after a refresh copies one. Operations
+        // come in large batches, for which one refresh at the end is enough.
+        if !matches!(command.kind, CommandKind::Operate { .. }) {
+            self.refresh_index();
         }
+        outcome
     }
 
     /// Returns the stored response of a repeated idempotency key, or applies the command and stores
@@ -288,7 +300,7 @@ impl State {
         let old = self.describe_affected(&command.kind);
         match versions.and_then(|()| self.dispatch(now, command)) {
             Ok((response, mut effects)) => {
-                effects.extend(self.review_restore(&command.kind));
+                effects.extend(self.review_restore(now, &command.kind));
                 self.log_result(now, command, &response, &effects);
                 let diff = old.map(|old| self.diff_since(&old, &command.kind));
                 (diff.map_or(response, Response::Amended).at_level(self.level), effects)
@@ -476,6 +488,10 @@ impl State {
         last.map(|alarm| Effect::Change(Change::AlarmRaised(alarm.text.to_string())))
             .into_iter()
             .collect()
+    }
+
+    pub(crate) const fn framework_table(&self) -> &Table<FrameworkId, Framework> {
+        &self.frameworks
     }
 
     fn agent_mut(&mut self, id: &AgentId) -> Option<&mut Agent> {

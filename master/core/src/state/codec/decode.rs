@@ -34,6 +34,7 @@ pub fn from_chunks(chunks: impl Iterator<Item = Vec<u8>>) -> Result<State, Snaps
     for chunk in chunks {
         reader.read_chunk(&chunk)?;
     }
+    reader.state.refresh_index();
     match reader.expected_rows {
         Some(expected) if expected + 1 == reader.rows => Ok(reader.state),
         expected => Err(SnapshotError::Incomplete { rows: reader.rows, expected }),

@@ -199,6 +199,9 @@ impl State {
                 Code::Redefined(Arc::clone(&old.definition), Arc::clone(&service.definition));
             differences.push(code.into());
         }
+        if has_data && self.level >= level::COPY_STATES {
+            differences.extend(old.definition.path_changes(new));
+        }
         if old.principal != service.principal {
             differences
                 .push(Code::PrincipalChanged(old.principal.clone(), principal.cloned()).into());

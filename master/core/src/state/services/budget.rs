@@ -183,7 +183,7 @@ impl State {
         self.level >= level::DISRUPTION_BUDGET
     }
 
-    /// Returns a service's budget according to the log alone. Scans the cluster's resources.
+    /// Returns a service's budget according to the log alone.
     #[must_use]
     pub fn budget<'a>(&self, service: &'a Service) -> Budget<'a> {
         Budget::new(self, service, &Holdings::of(self, service.name()), self.clock, &|_| true)
@@ -198,9 +198,7 @@ impl State {
             let task: &Task = task;
             let (index, _) = service.parse_task_id(&task.task_id)?;
             let place = &self.agent(&task.agent_id)?.checkpoint_id;
-            let mut abandoned = service.abandoned.iter();
-            let is_replaced = abandoned.any(|it| it.index == index && it.checkpoint_id == *place);
-            (!is_replaced).then_some((index, task))
+            service.instance(index).abandonment(place).is_none().then_some((index, task))
         });
         own.collect()
     }
@@ -218,9 +216,7 @@ impl State {
         let task_id = task.filter(|it| it.kill.is_none()).map(|it| &it.task_id);
         match (cause, task_id) {
             (Disruption::Drain, _) => self.drain_awaiting(service, index).is_some(),
-            (Disruption::Update, Some(id)) => {
-                service.parse_task_id(id) != Some((index, service.target(index).0))
-            }
+            (Disruption::Update, Some(id)) => !service.instance(index).is_current(id),
             (Disruption::Restart, Some(id)) => service.restarts.contains(id),
             (Disruption::Move, Some(_)) => {
                 self.move_of_instance(&name()).is_some_and(|job| self.awaits_stop(job))

@@ -6,10 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use agent_protocol::message::{Instruction, StopNotice, StopReason};
 use resources::task::TaskState;
+use resources::task::restart_policy::UNCHECKED_READY_AFTER;
 use resources::types::id::LogIndex;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -20,9 +20,6 @@ use super::{Lifecycle, Service};
 use crate::state::command::service::{Disruption, ServiceAction, ServiceRefusal};
 use crate::state::command::{Code, Message, level};
 use crate::state::{Moment, State, Task};
-
-/// An instance without a check is ready once it has run for this long. `apply` depends on it.
-pub const UNCHECKED_READY_AFTER: Duration = Duration::from_secs(1);
 
 /// The reason for which an instance starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -324,8 +321,7 @@ impl State {
             return Some(StopNotice { reason: StopReason::Remove, instances: 0 });
         }
         let place = &self.agent(&task.agent_id)?.checkpoint_id;
-        let is_replaced =
-            service.abandoned.iter().any(|it| it.index == index && it.checkpoint_id == *place);
+        let is_replaced = service.instance(index).abandonment(place).is_some();
         let job = self.move_of_instance(task.name.as_str());
         let reason = if index >= service.desired() {
             StopReason::Remove

@@ -4,8 +4,7 @@
 //! Every reservation of an instance has the labels `holdfast.service` and `holdfast.instance`. Each
 //! port and each volume has a reservation of its own, with its name in a third label.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use resources::containers::persistent::PersistentMap;
 use resources::resource::{Label, Reservation, ReservationKind, Resource};
 use resources::types::id::{AgentId, CheckpointId, Principal};
 use resources::types::role::Role;
@@ -140,142 +139,32 @@ impl Site {
     }
 }
 
-/// The sites of all instances, by service and index. It can be kept and refreshed, which scans only
-/// the agents that have changed.
-#[derive(Debug, Default)]
-pub struct Holdings {
-    sites: BTreeMap<String, BTreeMap<u32, Vec<Site>>>,
-    scanned: BTreeMap<AgentId, Scan>,
-    /// The agents that have a volume outside services, by its id.
-    unlabeled: BTreeMap<String, BTreeSet<AgentId>>,
-    /// The only service to look for.
-    only: Option<String>,
-}
+/// The sites of one service, by index.
+pub(super) type Sites = PersistentMap<u32, Vec<Site>>;
+/// The number of volumes outside services, by id and agent.
+pub(super) type Unlabeled = PersistentMap<String, PersistentMap<AgentId, usize>>;
 
+/// The sites of one service's instances, from the state's index.
 #[derive(Debug)]
-struct Scan {
-    /// The agent's resource version; `None` if it is gone.
-    version: Option<u64>,
-    instances: Vec<(String, u32)>,
-    unlabeled: Vec<String>,
+pub struct Holdings {
+    pub(super) sites: Sites,
+    pub(super) unlabeled: Unlabeled,
 }
 
 impl Holdings {
-    /// Finds the sites of one service. Takes time linear in the cluster's resources.
-    #[must_use]
-    pub fn of(state: &State, service: &str) -> Self {
-        let mut holdings = Self { only: Some(service.to_owned()), ..Self::default() };
-        holdings.refresh(state);
-        holdings
-    }
-
-    /// Brings the sites up to date.
-    pub fn refresh(&mut self, state: &State) {
-        let mut known = 0;
-        for agent in state.agents() {
-            let version = Some(agent.resource_version);
-            // An instance that is being moved is on one agent at a time.
-            let current = || agent.total.iter().filter(|it| !agent.is_inactive_copy(it));
-            self.add_agent((&agent.id, &agent.checkpoint_id), version, current);
-            known += 1;
-        }
-        // The volumes of a gone agent count, so that their instance does not restart without them.
-        for gone in state.gone_agents().filter(|gone| !gone.resources.is_empty()) {
-            self.add_agent((&gone.agent_id, &gone.checkpoint_id), None, || gone.resources.iter());
-            known += 1;
-        }
-        if self.scanned.len() > known {
-            let is_gone = |id| state.gone_agent(id).is_some_and(|it| !it.resources.is_empty());
-            let removed =
-                self.scanned.keys().filter(|id| state.agent(id).is_none() && !is_gone(id));
-            for id in removed.cloned().collect::<Vec<AgentId>>() {
-                self.remove_agent(&id);
-            }
-        }
-    }
-
-    fn add_agent<'a, I: Iterator<Item = &'a Resource>>(
-        &mut self,
-        ids: (&AgentId, &CheckpointId),
-        version: Option<u64>,
-        all: impl FnOnce() -> I,
-    ) {
-        let (agent_id, checkpoint_id) = ids;
-        if self.scanned.get(agent_id).is_some_and(|scan| scan.version == version) {
-            return;
-        }
-        self.remove_agent(agent_id);
-        let (mut instances, mut unlabeled) = (Vec::new(), Vec::new());
-        for resource in all() {
-            let Some((owner, role)) = owner(resource).zip(resource.reservation_role()) else {
-                let ids = resource.volume_id().filter(|id| self.may_name_instance(id.as_str()));
-                unlabeled.extend(ids.map(ToString::to_string));
-                continue;
-            };
-            let Owner { service, index, part } = owner;
-            if self.only.as_ref().is_some_and(|only| only != service) {
-                continue;
-            }
-            let sites = self.sites.entry(service.to_owned()).or_default().entry(index).or_default();
-            let entry = (part, resource.clone());
-            match sites.iter_mut().find(|site| site.agent_id == *agent_id && site.role == *role) {
-                Some(site) => site.parts.push(entry),
-                None => {
-                    let (agent_id, checkpoint_id) = (agent_id.clone(), checkpoint_id.clone());
-                    let (role, parts) = (role.clone(), vec![entry]);
-                    sites.push(Site { index, agent_id, checkpoint_id, role, parts });
-                    sites.sort_by(|left, right| left.agent_id.cmp(&right.agent_id));
-                    instances.push((service.to_owned(), index));
-                }
-            }
-        }
-        for id in &unlabeled {
-            self.unlabeled.entry(id.clone()).or_default().insert(agent_id.clone());
-        }
-        self.scanned.insert(agent_id.clone(), Scan { version, instances, unlabeled });
-    }
-
-    /// Returns whether a volume's id may have the form `SERVICE-INDEX-NAME`.
-    fn may_name_instance(&self, id: &str) -> bool {
-        id.starts_with(self.only.as_deref().unwrap_or_default())
-            && id.rsplit('-').skip(1).any(|part| part.parse::<u32>().is_ok())
-    }
-
     /// Returns the agents on which a volume of this id belongs to no instance.
     pub(super) fn agents_with_unlabeled(&self, id: &str) -> impl Iterator<Item = &AgentId> {
-        self.unlabeled.get(id).into_iter().flatten()
+        self.unlabeled.get(id).into_iter().flat_map(|agents| agents.keys())
     }
 
-    fn remove_agent(&mut self, agent_id: &AgentId) {
-        let Some(scan) = self.scanned.remove(agent_id) else { return };
-        for id in scan.unlabeled {
-            let Some(agents) = self.unlabeled.get_mut(&id) else { continue };
-            agents.remove(agent_id);
-            if agents.is_empty() {
-                self.unlabeled.remove(&id);
-            }
-        }
-        for (service, index) in scan.instances {
-            let Some(by_index) = self.sites.get_mut(&service) else { continue };
-            let Some(sites) = by_index.get_mut(&index) else { continue };
-            sites.retain(|site| site.agent_id != *agent_id);
-            if sites.is_empty() {
-                by_index.remove(&index);
-            }
-            if by_index.is_empty() {
-                self.sites.remove(&service);
-            }
-        }
-    }
-
-    /// Returns the sites of one instance.
+    /// Returns the sites of one instance, in any role.
     #[must_use]
-    pub fn sites(&self, service: &str, index: u32) -> &[Site] {
-        self.sites.get(service).and_then(|it| it.get(&index)).map_or(&[], Vec::as_slice)
+    pub fn sites(&self, index: u32) -> &[Site] {
+        self.sites.get(&index).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the sites of all instances of a service, by index.
-    pub fn all_sites<'a>(&'a self, service: &str) -> impl Iterator<Item = &'a Site> + use<'a> {
-        self.sites.get(service).into_iter().flat_map(BTreeMap::values).flatten()
+    /// Returns the sites of all instances by index, in any role.
+    pub fn all_sites(&self) -> impl Iterator<Item = &Site> {
+        self.sites.values().flatten()
     }
 }

@@ -3,6 +3,9 @@
 //!
 //! - `record.rs`: the record of a service
 //! - `holdings.rs`: finds the reservations and volumes of instances by their labels
+//! - `instance.rs`: the id and the record of one instance
+//! - `index.rs`: the index of sites
+//! - `affected.rs`: the services that differ between two states
 //! - `apply.rs`, `changes.rs`: applies and compares definitions
 //! - `history.rs`: the last definitions of a service
 //! - `budget.rs`: the disruption budget, which every voluntary stop passes
@@ -14,6 +17,7 @@
 //! - `volumes.rs`: the disks and ids of new volumes
 //! - `cleanup.rs`: trashes volumes and ends deletions
 
+mod affected;
 mod apply;
 pub mod budget;
 mod changes;
@@ -21,6 +25,8 @@ mod cleanup;
 pub mod cycle;
 mod history;
 pub mod holdings;
+pub(super) mod index;
+mod instance;
 mod placement;
 pub mod ports;
 mod record;
@@ -37,6 +43,7 @@ use resources::types::id::{FrameworkId, Principal};
 pub(crate) use self::cleanup::TRASH_GRACE;
 pub use self::history::ServiceVersion;
 use self::holdings::Holdings;
+pub use self::instance::{InstanceId, InstanceRecord, Intent};
 pub use self::record::{Abandoned, Discarded, Home, Lifecycle, Rollout, Service};
 use super::command::rejection::Rejection;
 pub use super::command::service::definition;

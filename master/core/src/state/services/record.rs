@@ -13,6 +13,7 @@ use super::cycle::Cycle;
 use super::definition::Definition;
 use super::history::ServiceVersion;
 use super::holdings::{Holdings, Part, Site};
+use super::instance::InstanceId;
 use crate::state::State;
 
 /// A service. The record says what should run, and never where it runs.
@@ -165,8 +166,7 @@ impl Service {
     /// Returns the index in an instance's name, whether or not that instance is desired.
     #[must_use]
     pub fn index_of(&self, instance: &str) -> Option<u32> {
-        let digits = instance.strip_prefix(self.name())?.strip_prefix('-')?;
-        digits.parse().ok().filter(|index: &u32| index.to_string() == digits)
+        InstanceId::parse(instance).filter(|id| id.service == self.name()).map(|id| id.index)
     }
 
     /// Returns the index and revision as they are written in a task id.
@@ -212,12 +212,12 @@ impl Service {
 
     /// Returns the sites of all instances, by index.
     pub fn all_sites<'a>(&self, holdings: &'a Holdings) -> Vec<&'a Site> {
-        holdings.all_sites(self.name()).filter(|site| self.roles.contains(&site.role)).collect()
+        holdings.all_sites().filter(|site| self.roles.contains(&site.role)).collect()
     }
 
     /// Returns the sites of one instance.
     pub fn sites<'a>(&self, holdings: &'a Holdings, index: u32) -> Vec<&'a Site> {
-        let sites = holdings.sites(self.name(), index).iter();
+        let sites = holdings.sites(index).iter();
         sites.filter(|site| self.roles.contains(&site.role)).collect()
     }
 
