@@ -139,7 +139,7 @@ mod tests {
         let order = |seq| {
             let operation_id = OperationId::parse("1-1").unwrap();
             let operation = Operation::Unreserve { resources: Vec::new() };
-            MasterMessage::Orders(vec![Order { seq: Seq(seq), operation_id, operation }])
+            MasterMessage::Orders(vec![Order::new(Seq(seq), operation_id, operation)])
         };
         let (ack, ping) = (MasterMessage::Acknowledge { upto: Seq(1) }, MasterMessage::Ping);
         let (now, later) = (Some(Instant::now()), Some(Instant::now() + GROUP_INTERVAL));

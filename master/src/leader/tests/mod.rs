@@ -193,6 +193,7 @@ fn registration(applied: &[Operation]) -> Registration {
         total.apply(operation).unwrap();
     }
     Registration {
+        copies: Vec::new(),
         checkpoint_id: CheckpointId::parse("w1").unwrap(),
         boot_counter: 1,
         process_nonce: None,

@@ -44,6 +44,13 @@ impl Totals {
     /// Recomputes an agent's ledger and updates the totals.
     pub(crate) fn update_agent(&mut self, agent: &mut Agent) {
         let ledger = self.ledger_of(agent);
+        // A new total changes the share of every framework, and each service has one.
+        if ledger.total != agent.ledger.total {
+            self.tree.change_total(|total| {
+                total.add(&ledger.total);
+                total.subtract(&agent.ledger.total);
+            });
+        }
         if ledger != agent.ledger {
             // Add before subtracting, so that a remaining client's reference count never reaches
             // zero.
@@ -55,6 +62,7 @@ impl Totals {
     /// Subtracts the ledger of a removed agent.
     pub(crate) fn remove_agent(&mut self, agent: &mut Agent) {
         let before = std::mem::take(&mut agent.ledger);
+        self.tree.change_total(|total| total.subtract(&before.total));
         self.subtract_ledger(&before);
     }
 
@@ -123,7 +131,6 @@ impl Totals {
         client
     }
     fn add_ledger(&mut self, ledger: &Ledger) {
-        self.tree.change_total(|total| total.add(&ledger.total));
         for (&client, amounts) in ledger.clients.iter() {
             self.clients.add_reference(client);
             self.tree.charge(client, amounts, &self.kinds);
@@ -137,7 +144,6 @@ impl Totals {
         self.quotas.open(&ledger.headroom);
     }
     fn subtract_ledger(&mut self, ledger: &Ledger) {
-        self.tree.change_total(|total| total.subtract(&ledger.total));
         for (node, amounts) in &ledger.duplicates {
             self.tree.adjust_node(*node, &self.kinds, |allocated| allocated.add(amounts));
         }

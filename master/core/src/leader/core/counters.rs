@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use resources::containers::persistent::PersistentMap;
 use resources::task::TaskState;
 use resources::types::id::{AgentId, FrameworkId};
 
@@ -17,7 +18,7 @@ pub struct Counts {
     /// Offer counters for all frameworks.
     pub offers: OfferCounts,
     /// Offer counters per framework, dropped when the framework is removed.
-    pub by_framework: BTreeMap<FrameworkId, OfferCounts>,
+    pub by_framework: PersistentMap<FrameworkId, OfferCounts>,
     /// Registrations that went through the log: new or changed agents.
     pub agents_registered: u64,
     /// Re-registrations of unchanged agents.
@@ -130,6 +131,16 @@ pub struct AgentCounts {
     pub gone: u64,
     /// Absent agents removed by garbage collection.
     pub forgotten: u64,
+}
+
+impl Counts {
+    /// Returns a framework's counters. Their map is persistent, because each tick publishes a copy.
+    pub(super) fn of_framework(&mut self, id: &FrameworkId) -> &mut OfferCounts {
+        if !self.by_framework.contains_key(id) {
+            self.by_framework.insert_mut(id.clone(), OfferCounts::default());
+        }
+        self.by_framework.get_mut(id).expect("inserted above")
+    }
 }
 
 /// Counters of offer outcomes.

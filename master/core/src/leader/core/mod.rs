@@ -312,7 +312,7 @@ impl Core {
         self.tasks = Tasks::default();
         self.status_retries = StatusRetries::default();
         self.inverse_offers = InverseOffers::default();
-        self.counts.by_framework.clear();
+        self.counts.by_framework = Default::default();
         actions.extend(self.parked.fail_all());
         let waiters = std::mem::take(&mut self.waiters).into_values().flatten();
         actions.extend(
@@ -369,7 +369,7 @@ impl Core {
         actions.extend(self.reclaimer.tick(state, &mut self.sessions, now));
         actions.extend(self.tick_moves(state, now));
         actions.extend(self.tick_backups(state, now));
-        actions.extend(self.frameworks.send_heartbeats(now));
+        actions.extend(self.frameworks.send_heartbeats(state, now));
         actions.extend(self.frameworks.tick(state, now));
         let expired = self.offers.withdraw_expired(now);
         actions.extend(self.notify_rescinded(expired));
@@ -387,11 +387,7 @@ impl Core {
                 stream.backlog.extend([BacklogItem::OperationStatus(framework_operation_id)]);
             }
         }
-        let connected: Vec<FrameworkId> = self.frameworks.connected().cloned().collect();
-        for framework_id in connected {
-            if let Some(stream) = self.frameworks.stream_mut(&framework_id) {
-                stream.backlog.refill();
-            }
+        for framework_id in self.frameworks.refill_backlogs() {
             actions.extend(self.send_backlog(state, &framework_id, now));
         }
         actions
@@ -406,7 +402,7 @@ impl Core {
             };
             let sent = offers.len() as u64;
             self.counts.offers.sent += sent;
-            self.counts.by_framework.entry(framework_id).or_default().sent += sent;
+            self.counts.of_framework(&framework_id).sent += sent;
             actions.push(stream.send(SchedulerEvent::Offers(offers)));
         }
         actions
@@ -418,7 +414,7 @@ impl Core {
         for offer in offers {
             let Some(stream) = self.frameworks.stream(&offer.framework_id) else { continue };
             self.counts.offers.rescinded += 1;
-            let counts = self.counts.by_framework.entry(offer.framework_id).or_default();
+            let counts = self.counts.of_framework(&offer.framework_id);
             counts.rescinded += 1;
             actions.push(stream.send(SchedulerEvent::Rescind(offer.offer_id)));
         }

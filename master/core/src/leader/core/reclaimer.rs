@@ -103,7 +103,7 @@ fn expired_trash(
     };
     let due = agent
         .trash()
-        .filter(move |(volume, until)| *until <= now && is_ready() && agent.is_available(volume));
+        .filter(move |(volume, until)| *until <= now && is_ready() && agent.is_destroyable(volume));
     due.map(|(volume, until)| Proposal::EmptyTrash {
         agent_id: agent.id.clone(),
         volume: volume.clone(),

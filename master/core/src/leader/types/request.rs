@@ -151,7 +151,7 @@ pub enum RequestError {
 impl RequestError {
     /// Returns whether the same call can be retried unchanged.
     #[must_use]
-    pub const fn is_retryable(&self) -> bool {
+    pub fn is_retryable(&self) -> bool {
         match self {
             Self::Rejected(rejection) => rejection.is_retryable(),
             Self::Propose(failure) => failure.is_retryable(),

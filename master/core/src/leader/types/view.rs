@@ -204,6 +204,17 @@ impl View {
     pub fn has_registered(&self, agent_id: &AgentId) -> bool {
         self.registered.contains_key(agent_id)
     }
+    /// Returns the agents that have connected or disconnected since an earlier view.
+    #[must_use]
+    pub fn sessions_changed_since<'a>(&'a self, earlier: &'a Self) -> Vec<&'a AgentId> {
+        let key = |it: &SessionView| (it.connected_at, it.features, it.transfer_scheme);
+        let live = self.sessions.changes_since(&earlier.sessions, |old, new| {
+            old.0 == new.0 && key(old.1) == key(new.1)
+        });
+        let registered = self.registered.changes_since(&earlier.registered, |old, new| old == new);
+        let live = live.into_iter().filter_map(|(old, new)| Some(old.or(new)?.0));
+        live.chain(registered.into_iter().filter_map(|(old, new)| Some(old.or(new)?.0))).collect()
+    }
     /// Returns the last announced leader.
     #[must_use]
     pub fn leader(&self) -> Option<&LeaderRecord> {

@@ -43,9 +43,10 @@ impl Backlog {
         let capacity = WAITING_MAX.saturating_sub(self.waiting.len());
         self.waiting.extend(items.into_iter().take(capacity));
     }
-    /// Restores the credit. Runs on each tick.
-    pub(crate) fn refill(&mut self) {
+    /// Restores the credit. Returns whether items are waiting.
+    pub(crate) fn refill(&mut self) -> bool {
         self.credit = ITEMS_PER_TICK;
+        !self.waiting.is_empty()
     }
     /// Removes and returns as many items as the credit allows.
     pub(crate) fn take(&mut self) -> Vec<BacklogItem> {

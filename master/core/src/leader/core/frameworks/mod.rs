@@ -19,6 +19,7 @@ use crate::leader::types::scheduler::{SchedulerEvent, SubscribeRequest};
 use crate::state::State;
 use crate::state::command::{CommandKind, Notice};
 use crate::state::frameworks::{Connection, Framework};
+use crate::state::table::Table;
 
 /// Interval between heartbeats, regardless of other traffic.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
@@ -43,13 +44,20 @@ pub(crate) struct Frameworks {
     has_closed_stream: bool,
     /// Frameworks whose removal is in flight.
     removing: BTreeSet<FrameworkId>,
+    /// The frameworks that may lack a stream or be absent, as of `seen`. Each service has a
+    /// framework, so a tick must not visit them all.
+    detached: BTreeSet<FrameworkId>,
+    seen: Table<FrameworkId, Framework>,
+    /// The streams that may have a backlog, or have used credit.
+    busy: BTreeSet<FrameworkId>,
+    /// The time of each stream's last heartbeat. A closed stream stays until its next one is due.
+    heartbeats: BTreeSet<(Timestamp, StreamId)>,
 }
 
 /// The open stream of a framework.
 #[derive(Debug)]
 pub(crate) struct Stream {
     pub(crate) stream_id: StreamId,
-    heartbeat_at: Timestamp,
     pub(super) backlog: Backlog,
     /// The most recently proposed suppressed roles, and the number of such proposals in flight.
     suppressing: Option<(BTreeSet<Role>, usize)>,
@@ -83,7 +91,7 @@ impl Stream {
 }
 
 impl Frameworks {
-    pub(crate) const fn new(grace: Duration) -> Self {
+    pub(crate) fn new(grace: Duration) -> Self {
         Self {
             grace,
             streams: BTreeMap::new(),
@@ -94,6 +102,10 @@ impl Frameworks {
             is_disconnecting: false,
             has_closed_stream: false,
             removing: BTreeSet::new(),
+            detached: BTreeSet::new(),
+            seen: Table::default(),
+            busy: BTreeSet::new(),
+            heartbeats: BTreeSet::new(),
         }
     }
 
@@ -101,7 +113,13 @@ impl Frameworks {
         self.streams.get(framework_id)
     }
     pub(super) fn stream_mut(&mut self, framework_id: &FrameworkId) -> Option<&mut Stream> {
+        self.busy.insert(framework_id.clone());
         self.streams.get_mut(framework_id)
+    }
+    /// Restores the credit of all streams, and returns the frameworks that have a backlog.
+    pub(super) fn refill_backlogs(&mut self) -> BTreeSet<FrameworkId> {
+        self.busy.retain(|id| self.streams.get_mut(id).is_some_and(|it| it.backlog.refill()));
+        self.busy.clone()
     }
     /// Returns the frameworks with an open stream.
     pub(super) fn connected(&self) -> impl Iterator<Item = &FrameworkId> {
@@ -143,7 +161,8 @@ impl Frameworks {
         self.orphaned.remove(&framework.id);
         self.by_stream.insert(stream_id.clone(), framework.id.clone());
         let backlog = Backlog::default();
-        let stream = Stream { stream_id, heartbeat_at: now, backlog, suppressing: None };
+        self.heartbeats.insert((now, stream_id.clone()));
+        let stream = Stream { stream_id, backlog, suppressing: None };
         let info = framework.info.clone();
         actions.push(stream.send(SchedulerEvent::Subscribed(framework.id.clone(), info)));
         // Some clients process an event only once the next one arrives.
@@ -156,6 +175,7 @@ impl Frameworks {
     pub(crate) fn on_stream_closed(&mut self, stream_id: &StreamId) -> Option<FrameworkId> {
         if let Some(framework_id) = self.by_stream.remove(stream_id) {
             self.streams.remove(&framework_id);
+            self.detached.insert(framework_id.clone());
             self.has_closed_stream = true;
             return Some(framework_id);
         }
@@ -179,6 +199,7 @@ impl Frameworks {
         self.by_stream.clear();
         let streams = std::mem::take(&mut self.streams);
         self.orphaned.extend(streams.keys().cloned());
+        self.detached.extend(streams.keys().cloned());
         streams.into_values().map(|stream| Action::EndStream(stream.stream_id)).collect()
     }
 
@@ -198,14 +219,22 @@ impl Frameworks {
         self.has_closed_stream = true;
     }
 
-    pub(super) fn send_heartbeats(&mut self, now: Timestamp) -> Vec<Action> {
-        let due =
-            self.streams.values_mut().filter(|s| now.since(s.heartbeat_at) >= HEARTBEAT_INTERVAL);
-        let beat = |stream: &mut Stream| {
-            stream.heartbeat_at = now;
-            stream.send(SchedulerEvent::Heartbeat)
-        };
-        due.map(beat).collect()
+    pub(super) fn send_heartbeats(&mut self, state: &State, now: Timestamp) -> Vec<Action> {
+        let mut due = BTreeSet::new();
+        while self.heartbeats.first().is_some_and(|(at, _)| now.since(*at) >= HEARTBEAT_INTERVAL)
+            && let Some((_, stream_id)) = self.heartbeats.pop_first()
+        {
+            // The scheduler of services is in this process, so it has no connection to test.
+            if let Some(id) =
+                self.by_stream.get(&stream_id).filter(|id| state.service_of(id).is_none())
+            {
+                due.insert(id);
+                self.heartbeats.insert((now, stream_id));
+            }
+        }
+        due.into_iter()
+            .filter_map(|id| Some(self.streams.get(id)?.send(SchedulerEvent::Heartbeat)))
+            .collect()
     }
 }
 
@@ -221,11 +250,24 @@ impl Frameworks {
         }
     }
 
+    /// Returns the frameworks that have no stream, or are absent in the state.
+    fn detached<'a>(&mut self, state: &'a State) -> Vec<&'a Framework> {
+        let seen = std::mem::replace(&mut self.seen, state.framework_table().clone());
+        self.detached.extend(self.seen.changed_since(&seen).map(|it| it.id.clone()));
+        self.detached.retain(|id| {
+            state
+                .framework(id)
+                .is_some_and(|it| !is_subscribed(it) || !self.streams.contains_key(id))
+        });
+        self.detached.iter().filter_map(|id| state.framework(id)).collect()
+    }
+
     fn propose_disconnects(&mut self, state: &State) -> Vec<Action> {
         if self.is_disconnecting {
             self.has_closed_stream = true;
             return Vec::new();
         }
+        let detached = self.detached(state);
         let is_subscribing = |id: &FrameworkId| {
             let mut pending = self.subscribing.values();
             pending.any(|request| {
@@ -234,8 +276,8 @@ impl Frameworks {
         };
         let mut disconnected = Vec::new();
         let mut orphaned = Vec::new();
-        for framework in state.frameworks().filter(|framework| is_subscribed(framework)) {
-            if self.streams.contains_key(&framework.id) || is_subscribing(&framework.id) {
+        for framework in detached.into_iter().filter(|framework| is_subscribed(framework)) {
+            if is_subscribing(&framework.id) {
                 continue;
             }
             let entry = (framework.id.clone(), framework.epoch);
@@ -266,7 +308,7 @@ impl Frameworks {
     pub(crate) fn tick(&mut self, state: &State, now: Timestamp) -> Vec<Action> {
         let mut actions = self.propose_disconnects(state);
         self.has_closed_stream = false;
-        for framework in state.frameworks() {
+        for framework in self.detached(state) {
             let Connection::Absent(absence) = framework.connection else { continue };
             if now >= absence.deadline && self.removing.insert(framework.id.clone()) {
                 let framework_id = framework.id.clone();

@@ -206,13 +206,13 @@ impl Core {
     pub(super) fn count_declined(&mut self, framework_id: &FrameworkId, offers: usize) {
         let offers = offers as u64;
         self.counts.offers.declined += offers;
-        self.counts.by_framework.entry(framework_id.clone()).or_default().declined += offers;
+        self.counts.of_framework(framework_id).declined += offers;
     }
 
     fn count_accepted(&mut self, framework_id: &FrameworkId, offers: usize) {
         let offers = offers as u64;
         self.counts.offers.accepted += offers;
-        self.counts.by_framework.entry(framework_id.clone()).or_default().accepted += offers;
+        self.counts.of_framework(framework_id).accepted += offers;
     }
 }
 

@@ -71,7 +71,7 @@ impl Core {
         let mut actions: Vec<Action> =
             acks.filter_map(|(id, ack)| self.sessions.instruct(&id, ack)).collect();
         self.status_retries.remove_framework(framework_id);
-        self.counts.by_framework.remove(framework_id);
+        self.counts.by_framework.remove_mut(framework_id);
         actions.extend(self.frameworks.on_removed(framework_id));
         actions
     }

@@ -77,6 +77,7 @@ impl Cluster {
 fn registration(number: usize) -> Registration {
     let declared = resources_text("cpus:4;mem:1024", &Role::star()).unwrap();
     Registration {
+        copies: Vec::new(),
         checkpoint_id: CheckpointId::parse(format!("w{number}")).unwrap(),
         boot_counter: 1,
         process_nonce: None,
