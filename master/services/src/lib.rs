@@ -1,8 +1,8 @@
 //! The scheduler of services, as a pure core. `master/src/api/scheduler/services/` runs it on the
 //! leader, as one ordinary framework per service. See docs/services.md.
 //!
-//! Each pass derives every instance from the replicated state and returns the next steps. The core
-//! remembers only backoff and timers, so a new leader continues at any point.
+//! A pass derives a service's instances from the replicated state and returns the next steps. The
+//! core remembers only backoff and timers, so a new leader continues at any point.
 //!
 //! An instance never runs twice, by these rules:
 //!
@@ -17,9 +17,12 @@
 //! - `layout.rs`: compares an instance's reservations with its definition
 //! - `names.rs`: the DNS names of instances
 //! - `memory.rs`: failures, backoff and timers
-//! - `instance.rs`: the condition of each instance, and what it needs
+//! - `instance.rs`: the facts about each instance
+//! - `decision.rs`: whether an instance runs, starts, stops or waits
+//! - `reason.rs`, `diagnosis.rs`: why it waits, as data and as a sentence
+//! - `agenda.rs`: the services that need a pass
 //! - `room.rs`: whether updates and resizes fit their agents
-//! - `order.rs`: stopped instances, and the order of starts and stops
+//! - `order.rs`: the order of starts and stops
 //! - `stops.rs`: turns in an update, and stops within the disruption budget
 //! - `offers.rs`: places and starts instances on offers
 //! - `template/`: renders the templates of a definition
@@ -35,6 +38,9 @@
     clippy::match_wildcard_for_single_variants
 )]
 
+pub mod agenda;
+mod decision;
+mod diagnosis;
 pub mod events;
 #[allow(
     clippy::float_arithmetic,
@@ -50,6 +56,7 @@ pub mod names;
 pub mod offers;
 mod order;
 pub mod plan;
+pub mod reason;
 mod room;
 pub mod status;
 mod stops;

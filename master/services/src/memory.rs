@@ -6,22 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use master_core::state::services::Service;
-use master_core::state::services::cycle::UNCHECKED_READY_AFTER;
 use master_core::state::services::definition::Definition;
 use master_core::state::{Framework, Task};
+use resources::task::restart_policy::{
+    STABLE_AFTER, UNCHECKED_READY_AFTER, backoff, grown_grace, was_stable,
+};
 use resources::task::restarts::Restarts;
 use resources::types::id::TaskId;
 use resources::types::time::Timestamp;
 
-/// An instance that has been healthy for this long has no consecutive failures any more.
-const STABLE_AFTER: Duration = Duration::from_secs(10);
+use super::status::ServiceCounts;
+
 /// The default of `health.grace`.
 pub const HEALTH_GRACE_MS: u64 = 60_000;
-/// The bounds of a grace period that has grown: a second, and 30 days.
-const GROWN_GRACE_MS: (u64, u64) = (1_000, 30 * 24 * 3_600_000);
-/// The delay after the second consecutive failure. It doubles with each further one.
-const BACKOFF_MIN: Duration = Duration::from_millis(250);
-const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// ACCEPTs that one start may take without a delay: reserve, resize, launch.
 const ATTEMPTS_FREE: u32 = 3;
 /// ACCEPTs without a task after which an instance counts as unable to start.
@@ -54,6 +51,10 @@ pub struct Memory {
     pub release_error: Option<(String, Timestamp)>,
     /// Failures since the driver last read this field.
     pub new_failures: u64,
+    /// What the service contributed to the metrics in the last pass.
+    pub counts: ServiceCounts,
+    /// The time of the next pass if nothing changes. `None` if the service needs none.
+    pub next_pass: Option<Timestamp>,
     /// The counted restarts in place of the live tasks that have any.
     restarts: BTreeMap<TaskId, u32>,
 }
@@ -73,6 +74,8 @@ pub(super) struct History {
     pub(super) not_before: Timestamp,
     /// The task that is running and passes its check, and since when.
     passing: Option<(TaskId, Timestamp)>,
+    /// The last task that was seen not to pass its check, and when that first was.
+    starting: Option<(TaskId, Timestamp)>,
     /// Whether a task without a check counts as healthy as soon as it runs.
     skips_settling: bool,
     pub(super) last_exit: Option<Arc<Task>>,
@@ -83,12 +86,6 @@ pub(super) struct History {
 /// Returns a task id: `<instance>.<revision>.<number>`.
 pub(super) fn task_id(instance: &str, revision: u64, number: u64) -> TaskId {
     TaskId::parse(format!("{instance}.{revision}.{number}")).expect("names are checked and short")
-}
-
-/// Returns the delay after this many consecutive failures.
-fn backoff(failures: u32) -> Duration {
-    let doublings = failures.checked_sub(2).map(|doublings| doublings.min(16));
-    doublings.map_or(Duration::ZERO, |it| (BACKOFF_MIN * (1 << it)).min(BACKOFF_MAX))
 }
 
 /// Returns whether a task ended while it failed its health check.
@@ -117,6 +114,26 @@ impl History {
                 || self.passing.as_ref().is_some_and(has_settled))
     }
 
+    /// Returns whether a task has yet to pass its checks for the first time, and is not overdue.
+    pub(super) fn is_starting(&self, task: &Task, definition: &Definition, now: Timestamp) -> bool {
+        let since = |it: &Option<(TaskId, Timestamp)>| {
+            it.as_ref().filter(|(id, _)| *id == task.task_id).map(|(_, at)| now.since(*at))
+        };
+        let grace =
+            definition.health.as_ref().and_then(|it| it.grace_ms).unwrap_or(HEALTH_GRACE_MS);
+        since(&self.passing).is_none_or(|it| it < UNCHECKED_READY_AFTER)
+            && since(&self.starting).is_none_or(|it| it < Duration::from_millis(grace))
+    }
+
+    /// Returns the times at which the history leads to another decision by itself.
+    pub(super) fn deadlines(&self) -> impl Iterator<Item = Timestamp> + use<> {
+        let since = self.passing.as_ref().map(|(_, since)| *since);
+        let stable = since.filter(|_| self.failures > 0).map(|it| it + STABLE_AFTER);
+        [Some(self.not_before), since.map(|it| it + UNCHECKED_READY_AFTER), stable]
+            .into_iter()
+            .flatten()
+    }
+
     /// Returns whether its ACCEPTs keep being refused, or keep failing on the agent.
     pub(super) const fn is_stuck(&self) -> bool {
         self.attempts >= ATTEMPTS_STUCK
@@ -129,10 +146,8 @@ impl History {
         if self.slow_starts > 0
             && let Some(health) = &mut Arc::make_mut(&mut definition).health
         {
-            let (min, max) = GROWN_GRACE_MS;
-            let grace = health.grace_ms.unwrap_or(HEALTH_GRACE_MS).max(min / 2);
-            let factor = 2_u64.saturating_pow(self.slow_starts);
-            health.grace_ms = Some(grace.saturating_mul(factor).min(max));
+            let grace = Duration::from_millis(health.grace_ms.unwrap_or(HEALTH_GRACE_MS));
+            health.grace_ms = u64::try_from(grown_grace(grace, self.slow_starts).as_millis()).ok();
         }
         definition
     }
@@ -142,7 +157,7 @@ impl History {
             self.slow_starts = self.slow_starts.saturating_add(1);
         }
         let ran_for = task.status().map_or(Duration::ZERO, |it| it.at.since(task.launched_at));
-        let was_stable = ran_for >= STABLE_AFTER && !was_unhealthy(task);
+        let was_stable = was_stable(ran_for, was_unhealthy(task));
         self.failures = if was_stable { 1 } else { self.failures.saturating_add(1) };
         self.not_before = now + backoff(self.failures);
         self.attempts = 0;
@@ -151,6 +166,11 @@ impl History {
 
     fn observe_task(&mut self, service: &Service, task: &Task, since: Timestamp, now: Timestamp) {
         if !service.is_passing(task) {
+            if task.kill.is_none()
+                && self.starting.as_ref().is_none_or(|(id, _)| *id != task.task_id)
+            {
+                self.starting = Some((task.task_id.clone(), since));
+            }
             return;
         }
         self.slow_starts = 0;
@@ -201,7 +221,7 @@ impl Memory {
         for (_, history) in self.instances.iter_mut().filter(|(it, _)| service.is_stopped(**it)) {
             (history.failures, history.last_exit) = (0, None);
             if history.attempts == 0 {
-                history.not_before = now;
+                history.not_before = history.not_before.min(now);
             }
         }
         self.next_completed = Some(framework.completed_tasks.last().map_or(0, |(it, _)| it + 1));
@@ -238,16 +258,5 @@ impl Memory {
         if let Some(history) = self.instances.get_mut(&index) {
             history.error = Some(error.to_owned());
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn backoff_starts_at_zero_and_doubles_up_to_a_minute() {
-        let delays = [0, 1, 2, 3, 4, 9, 10, u32::MAX].map(|it| backoff(it).as_millis());
-        assert_eq!(delays, [0, 0, 250, 500, 1_000, 32_000, 60_000, 60_000]);
     }
 }

@@ -44,18 +44,17 @@ pub fn instance_name(service: &str, index: u32) -> String {
 #[must_use]
 pub fn endpoints(
     state: &State,
-    holdings: &Holdings,
     service: &Service,
     is_silent: &dyn Fn(&AgentId) -> bool,
 ) -> BTreeMap<u32, Endpoint> {
+    let holdings = &Holdings::of(state, service.name());
     let own = state.live_tasks(service);
     // A replaced task keeps the name while it stops, unless an operator has written it off.
     let tasks = state.framework(&service.framework_id).into_iter().flat_map(|it| it.tasks.values());
     let stopping = tasks.filter(|it| !it.is_ended()).filter_map(|task| {
         let (index, _) = service.parse_task_id(&task.task_id)?;
         let place = &state.agent(&task.agent_id)?.checkpoint_id;
-        let mut left = service.abandoned.iter().filter(|it| it.index == index && !it.is_forced);
-        left.any(|it| it.checkpoint_id == *place).then_some((index, &**task))
+        (!service.instance(index).abandonment(place)?.is_forced).then_some((index, &**task))
     });
     let tasks: BTreeMap<_, _> = stopping.chain(own.clone()).collect();
     let endpoint = |index: u32| {
@@ -104,7 +103,7 @@ impl Context<'_> {
     /// their addresses to each other, so the agents of its peers must resolve names too.
     #[must_use]
     pub fn uses_names(&self, agent_id: &AgentId) -> bool {
-        let sites = self.holdings.all_sites(self.service.name()).filter(|it| it.is_occupied());
+        let sites = self.holdings.all_sites().filter(|it| it.is_occupied());
         let agents = sites.take(PEERS_MAX as usize).map(|it| &it.agent_id).chain([agent_id]);
         agents.filter_map(self.features).all(|it| it.has(Features::RESOLVES_NAMES))
     }

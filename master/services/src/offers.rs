@@ -16,7 +16,8 @@ use resources::set::Resources;
 use resources::types::id::{AgentId, OfferId, TaskId};
 use resources::types::role::Role;
 
-use super::instance::{Context, Instance, Want, host};
+use super::decision::{Instance, Want};
+use super::instance::{Context, host};
 use super::memory::{Memory, task_id};
 use super::template::launch::{Addresses, LAUNCHES_MAX};
 use super::template::{OUTPUT_BYTES_MAX, has_templates};
@@ -25,6 +26,10 @@ use super::template::{OUTPUT_BYTES_MAX, has_templates};
 const RESOURCE_BYTES: u64 = 4 << 10;
 /// An upper estimate of the bytes of one peer's address.
 const PEER_BYTES: u64 = 128;
+/// Agents whose numbers of running services and frameworks are in the same step of this size count
+/// as equally crowded. A few services thus share an agent, and leave others free for large ones.
+/// Hundreds must not, because each change on an agent costs time linear in its reservations.
+const CROWD_STEP: usize = 16;
 
 /// One ACCEPT call.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -113,21 +118,21 @@ pub(super) fn assign<'a>(
         pool.remaining.add_all(resources);
         pool.call.offer_ids.push(offer_id.clone());
     }
-    let wanting = || instances.iter().filter(|it| it.want != Want::Nothing);
-    if pools.is_empty() && wanting().all(|it| it.home.is_none()) {
+    let wanting = || instances.iter().filter(|it| it.want() != Want::Nothing);
+    if pools.is_empty() && wanting().all(|it| it.home.site().is_none()) {
         return (Vec::new(), declined);
     }
     let addresses = context.addresses(instances);
     let mut matcher = Matcher { context, pools, addresses, number, renderings: 0 };
     let mut unserved = Vec::new();
     // Instances that have a home go first, because they can use only one agent.
-    for (instance, site) in wanting().filter_map(|it| Some((it, it.home?))) {
+    for (instance, site) in wanting().filter_map(|it| Some((it, it.home.site()?))) {
         let key = (site.agent_id.clone(), site.role.clone());
         if matcher.serve(instance, &key).is_none() {
             unserved.push((instance, key));
         }
     }
-    matcher.place(instances, wanting().filter(|it| it.home.is_none()));
+    matcher.place(instances, wanting().filter(|it| it.home.site().is_none()));
     let offered = std::mem::take(&mut matcher.pools);
     for (instance, key) in unserved {
         // An accepted offer may hold a part of its reservations, and the calls must not overlap.
@@ -161,20 +166,22 @@ pub(super) fn assign<'a>(
 }
 
 impl<'a> Matcher<'a, '_> {
-    /// Places new instances, each on the agent that has the fewest.
+    /// Places new instances, each on the agent that has the fewest, and then the least crowded.
     fn place<'i>(&mut self, all: &[Instance<'a>], new: impl Iterator<Item = &'i Instance<'a>>)
     where
         'a: 'i,
     {
         let (context, mut counts) = (self.context, BTreeMap::<&AgentId, usize>::new());
-        for site in all.iter().filter_map(|instance| instance.home) {
+        for site in all.iter().filter_map(|instance| instance.home.site()) {
             *counts.entry(&site.agent_id).or_default() += 1;
         }
         let placement = &context.service.definition.placement;
         let mut domains = context.domains();
         let count = |agent_id: &AgentId| counts.get(agent_id).copied().unwrap_or_default();
-        let mut ranking: BTreeSet<(usize, (AgentId, Role))> =
-            self.pools.keys().map(|key| (count(&key.0), key.clone())).collect();
+        let ranks = self.pools.iter().map(|(key, pool)| {
+            ((count(&key.0), pool.agent.used_by.size() / CROWD_STEP), key.clone())
+        });
+        let mut ranking: BTreeSet<_> = ranks.collect();
         for instance in new {
             let (tenant, mut skipped) = (instance.tenant, Vec::new());
             // An agent that has earlier reservations of the instance, such as the volumes that a
@@ -185,7 +192,7 @@ impl<'a> Matcher<'a, '_> {
             while let Some((entry, is_last)) = (ranking.pop_first().map(|it| (it, false)))
                 .or_else(|| last_resorts.pop().map(|it| (it, true)))
             {
-                let (count, key) = entry;
+                let (rank, key) = entry;
                 let Some(agent) = self.pools.get(&key).map(|pool| pool.agent) else { continue };
                 if placement.check(agent, &domains).is_err() {
                     continue;
@@ -193,12 +200,12 @@ impl<'a> Matcher<'a, '_> {
                 if key.1 != tenant.definition.role
                     || context.admits(tenant.index, agent, &domains).is_err()
                 {
-                    skipped.push((count, key));
+                    skipped.push((rank, key));
                 } else if !is_last && is_earlier(&key) {
-                    last_resorts.push((count, key));
+                    last_resorts.push((rank, key));
                 } else if self.serve(instance, &key).is_some() {
                     domains.extend(placement.domain(agent));
-                    skipped.push((count + 1, key));
+                    skipped.push(((rank.0 + 1, rank.1), key));
                     break;
                 }
             }
@@ -213,7 +220,7 @@ impl<'a> Matcher<'a, '_> {
         key: &(AgentId, Role),
     ) -> Option<()> {
         let Context { state, service, .. } = *self.context;
-        let is_complete = instance.want == Want::Start && instance.layout.missing.is_empty();
+        let is_complete = instance.want() == Want::Start && instance.layout.missing.is_empty();
         let agent = instance.agent.filter(|_| is_complete)?;
         let mut own: Resources = instance.held.iter().map(|(_, resource)| resource).collect();
         // The surplus may be released in this pass.
@@ -247,7 +254,7 @@ impl<'a> Matcher<'a, '_> {
         if !volumes.is_empty() {
             operations.push(Operation::Create { volumes: volumes.clone() });
         }
-        let is_start = instance.want == Want::Start;
+        let is_start = instance.want() == Want::Start;
         operations.extend(layout.resizes.iter().filter(|_| is_start).cloned());
         let mut remaining = pool.remaining.clone();
         operations.iter().try_for_each(|operation| remaining.apply(operation)).ok()?;
@@ -332,6 +339,6 @@ fn launch(
     }
     let mounts = definition.volumes.iter().map(|it| (it.sandbox_name(), it.path.clone()));
     let mounts = mounts.filter(|(name, path)| name != path).collect();
-    let task_id = task_id(&name, instance.revision, number);
+    let task_id = task_id(&name, instance.record.revision, number);
     Launch { task_id, index, definition, resources, ports, environment, mounts, once_ready: None }
 }

@@ -1,115 +1,104 @@
-//! The order of starts and stops: instances that an operator has stopped, `order: serial`, and
-//! `after`. The state says which starts are gated; a restart after a crash never is.
+//! The order of starts and stops: `order: serial`, `after` and `wait_for_peers`. The state says
+//! which starts are gated; a restart after a crash never is.
+
+use std::collections::BTreeSet;
 
 use master_core::state::Task;
-use master_core::state::services::cycle::{StartReason, UNCHECKED_READY_AFTER};
+use master_core::state::services::Intent;
+use master_core::state::services::cycle::StartReason;
 use master_core::state::services::definition::StartOrder;
+use resources::task::restart_policy::UNCHECKED_READY_AFTER;
 
-use super::instance::{Context, Instance, Phase, Want};
+use super::instance::{Context, Facts};
+use super::layout::Need;
 use super::memory::Memory;
+use super::reason::{Dependency, Reason};
+use super::template;
 
-impl Instance<'_> {
-    fn name(&self) -> String {
-        self.tenant.definition.instance_name(self.tenant.index)
-    }
+/// The instances and services that others may have to wait for.
+pub(super) struct Turns {
+    /// The instances that stop for good. A lost agent must not keep the others running, so its
+    /// instances are left out.
+    leaving: BTreeSet<u32>,
+    /// With `order: serial`, the first instance that should be healthy and is not.
+    unready: Option<u32>,
+    /// The first instance without an address, if any start needs those of its peers.
+    unplaced: Option<u32>,
+    /// The first service in `after` that is not ready.
+    dependency: Option<Reason>,
+}
 
-    /// Returns whether an operator has stopped it, and its task has ended.
-    pub(super) fn is_stopped(&self) -> bool {
-        self.task.is_none() && self.tenant.service.is_stopped(self.tenant.index)
-    }
-
-    /// Returns whether its task must end without a restart.
-    pub(super) fn is_leaving(&self) -> bool {
-        let (service, index) = (self.tenant.service, self.tenant.index);
-        self.task.is_some_and(|task| {
-            index >= service.desired()
-                || service.is_stopped(index)
-                || service.is_left_over(index, task)
-        })
-    }
-
-    /// Keeps it from starting. It is still placed, so that its peers know its address.
-    fn defer_start(&mut self, reason: String) {
-        if self.layout.missing.is_empty() {
-            (self.phase, self.want, self.reason) = (Phase::Waiting, Want::Nothing, Some(reason));
-            self.awaits_turn = true;
-        } else {
-            self.want = Want::Reserve;
+impl Turns {
+    pub(super) fn new(context: &Context<'_>, instances: &[Facts<'_>], memory: &Memory) -> Self {
+        let definition = &context.service.definition;
+        let leaving = instances.iter().filter(|it| {
+            it.is_leaving() && it.task.is_some_and(|task| !context.is_lost(&task.agent_id))
+        });
+        let unready =
+            instances.iter().find(|it| !it.is_healthy && it.record.intent != Intent::Stop);
+        let unplaced = instances.iter().find(|it| {
+            let lacks_port = it.layout.missing.iter().any(|need| matches!(need, Need::Port(_)));
+            it.record.intent != Intent::Remove
+                && it.task.is_none()
+                && (it.home.site().is_none() || lacks_port)
+        });
+        let needs_peers = || definition.wait_for_peers || template::reads(definition, "peers");
+        let dependency = definition.after.iter().find_map(|name| {
+            let has_settled = memory.dependencies.get(name).is_some_and(|it| *it <= context.now);
+            let cause = context.dependency_obstacle(name);
+            Some(Reason::After(
+                name.clone(),
+                cause.or((!has_settled).then_some(Dependency::Settling))?,
+            ))
+        });
+        Self {
+            leaving: leaving.map(Facts::index).collect(),
+            unready: unready.map(Facts::index).filter(|_| definition.order == StartOrder::Serial),
+            unplaced: unplaced.map(Facts::index).filter(|_| needs_peers()),
+            dependency,
         }
+    }
+
+    /// Returns what a leaving instance waits for. Serial stops begin at the highest index.
+    pub(super) fn before_stop(&self, it: &Facts<'_>, task: &Task) -> Option<Reason> {
+        let service = it.tenant.service;
+        let is_scaled_away =
+            it.record.intent == Intent::Remove && service.desired() == service.definition.instances;
+        // A stop command may change the database's membership, which takes a quorum.
+        let is_serial = service.definition.order == StartOrder::Serial
+            || is_scaled_away && service.definition.stop.command.is_some();
+        let next = self.leaving.range(it.index()..).find(|other| **other != it.index())?;
+        (is_serial && task.kill.is_none()).then_some(Reason::StopsAfter(*next))
+    }
+
+    /// Returns what an instance that could start waits for.
+    pub(super) fn before_start(&self, it: &Facts<'_>) -> Option<Reason> {
+        let founds = it.record.start == StartReason::Bootstrap;
+        let turn = match it.record.intent {
+            Intent::Stop => Some(Reason::Stopped),
+            // A new cluster must not meet the members of a deleted one.
+            Intent::RunInTurn => (self.leaving.first().copied().filter(|_| founds))
+                .map(Reason::StartsAfterStop)
+                .or_else(|| self.dependency.clone())
+                .or(self.unready.filter(|other| *other < it.index()).map(Reason::StartsAfter)),
+            Intent::Run | Intent::Remove => None,
+        };
+        let needs_peers = founds || it.tenant.service.definition.wait_for_peers;
+        turn.or(self.unplaced.filter(|_| needs_peers).map(Reason::Peer))
     }
 }
 
-impl<'a> Context<'a> {
-    /// Stops the instances that are scaled away, deleted or stopped by an operator.
-    pub(super) fn order_stops(&self, instances: &mut [Instance<'a>]) {
-        let (definition, desired) = (&self.service.definition, self.service.desired());
-        let is_scaled = desired == definition.instances;
-        let mut stopping: Option<String> = None;
-        for instance in instances.iter_mut().rev() {
-            if instance.is_stopped() && instance.want == Want::Start {
-                instance.defer_start("an operator has stopped it".to_owned());
-            }
-            let Some(task) = instance.task.filter(|_| instance.is_leaving()) else { continue };
-            // A stop command may change the database's membership, which takes a quorum.
-            let is_serial = definition.order == StartOrder::Serial
-                || is_scaled
-                    && instance.tenant.index >= desired
-                    && definition.stop.command.is_some();
-            match stopping.as_ref().filter(|_| is_serial && task.kill.is_none()) {
-                Some(other) => instance.reason = Some(format!("it stops after {other}")),
-                None => instance.to_stop.push(task),
-            }
-            // A lost agent must not keep the other instances running.
-            if (self.is_connected)(&task.agent_id) || self.is_reconnecting(&task.agent_id) {
-                instance.phase = Phase::Stopping;
-                stopping = Some(instance.name());
-            }
-        }
-    }
-
-    /// Defers the gated starts whose turn has not come.
-    pub(super) fn order_starts(&self, instances: &mut [Instance<'a>], memory: &Memory) {
-        let service = self.service;
-        let is_gated =
-            |it: &Instance<'_>| it.want == Want::Start && service.is_gated(it.tenant.index);
-        if !instances.iter().any(is_gated) {
-            return;
-        }
-        let is_serial = service.definition.order == StartOrder::Serial;
-        let leaving = instances.iter().find(|it| it.is_leaving() && it.phase == Phase::Stopping);
-        let leaving = leaving.map(|it| format!("it starts when {} has stopped", it.name()));
-        let mut obstacle = service.definition.after.iter().find_map(|name| {
-            let cause = self.dependency_obstacle(name).or_else(|| {
-                let has_settled = memory.dependencies.get(name).is_some_and(|it| *it <= self.now);
-                (!has_settled).then(|| "which has only just started".to_owned())
-            });
-            cause.map(|cause| format!("it starts after the service {name}, {cause}"))
-        });
-        for instance in instances {
-            let index = instance.tenant.index;
-            // A new cluster must not meet the members of a deleted one.
-            let founds = service.start_reason(index) == StartReason::Bootstrap;
-            let reason = leaving.as_ref().filter(|_| founds).or(obstacle.as_ref());
-            if let Some(reason) = reason.filter(|_| is_gated(instance)) {
-                instance.defer_start(reason.clone());
-            }
-            if is_serial && !instance.is_healthy && !service.is_stopped(index) {
-                obstacle
-                    .get_or_insert_with(|| format!("it starts when {} is ready", instance.name()));
-            }
-        }
-    }
-
-    /// Returns why a service in `after` is not ready, as a relative clause.
-    fn dependency_obstacle(&self, name: &str) -> Option<String> {
+impl Context<'_> {
+    /// Returns why a service in `after` is not ready.
+    fn dependency_obstacle(&self, name: &str) -> Option<Dependency> {
         let Some(other) = self.state.service(name) else {
-            return Some("which does not exist".to_owned());
+            return Some(Dependency::Missing);
         };
         if other.desired() == 0 {
-            return Some("which has no instances".to_owned());
+            return Some(Dependency::Empty);
         }
         if other.is_all_stopped() {
-            return Some("which is stopped".to_owned());
+            return Some(Dependency::Stopped);
         }
         let tasks = self.state.live_tasks(other);
         let is_ready = |index: &u32| {
@@ -120,7 +109,7 @@ impl<'a> Context<'a> {
             })
         };
         let late = (0..other.desired()).find(|it| !other.is_stopped(*it) && !is_ready(it))?;
-        Some(format!("whose instance {name}-{late} is not ready"))
+        Some(Dependency::Unready(late))
     }
 
     /// Notes from when each service in `after` counts as ready.

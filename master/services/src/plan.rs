@@ -5,15 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use master_core::leader::types::scheduler::Offer;
+use master_core::state::Agent;
 use master_core::state::command::service::ServiceAction;
 use resources::resource::Resource;
 use resources::set::Resources;
 use resources::types::id::{AgentId, OfferId, TaskId};
 
-use super::instance::{Context, Instance, Want};
+use super::agenda::{POLL_INTERVAL, next_pass};
+use super::decision::{Decision, Instance, StopCause, Want};
+use super::instance::Context;
 use super::memory::Memory;
 use super::offers::{Acceptance, assign};
-use super::status::{ServiceCounts, count};
+use super::reason::Reason;
+use super::status::count;
 
 /// For this long after its demand has changed, a service revives its offers repeatedly. Each REVIVE
 /// starts an allocation cycle, so services that need the same agent do not wait an interval each.
@@ -43,6 +47,14 @@ pub struct Plan {
     pub flow: Option<Flow>,
 }
 
+impl Plan {
+    /// Returns whether it does more than decline offers.
+    pub(super) fn has_work(&self) -> bool {
+        let Self { actions, kills, releases, accepts, declines: _, flow } = self;
+        flow.is_some() || actions.len() + kills.len() + releases.len() + accepts.len() > 0
+    }
+}
+
 /// A change to the flow of offers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Flow {
@@ -52,74 +64,85 @@ pub enum Flow {
     Suppress,
 }
 
-/// Plans one pass, and adds the service to the counts. `number` must exceed that of every earlier
-/// pass that launched a task.
-pub fn plan(
-    context: &Context<'_>,
-    memory: &mut Memory,
-    offers: &[Offer],
-    number: u64,
-    counts: &mut ServiceCounts,
-) -> Plan {
+/// Plans one pass, and leaves the service's counts and the time of its next pass in the memory.
+/// `number` must exceed that of every earlier pass that launched a task.
+pub fn plan(context: &Context<'_>, memory: &mut Memory, offers: &[Offer], number: u64) -> Plan {
     let Context { state, holdings, service, now, .. } = *context;
     if let Some(framework) = context.framework() {
         memory.observe(service, framework, now);
     }
     context.observe_dependencies(memory);
     let mut instances = context.survey(memory);
-    count(context, &instances, counts);
+    memory.counts = count(context, &instances);
     let mut plan = Plan::default();
     if let Some(indexes) = context.next_in_update(&instances)
         && !memory.key_errors.contains_key(&service.revision)
     {
         // They would start on the revision that they are about to leave.
         let advancing = instances.iter_mut().filter(|it| indexes.contains(&it.tenant.index));
-        advancing.for_each(|instance| instance.want = Want::Nothing);
+        for instance in advancing.filter(|it| it.want() != Want::Nothing) {
+            instance.decision = Decision::Wait(Reason::Transition);
+        }
         let indexes = indexes.into_iter().collect();
         plan.actions.push(ServiceAction::Advance { revision: service.revision, indexes });
     }
     if state.is_cleanup_due(service, holdings) {
         plan.actions.push(ServiceAction::CleanUp);
     }
-    let to_stop = instances.iter().flat_map(|instance| &instance.to_stop);
-    plan.kills = to_stop.filter(|it| it.kill.is_none()).map(|it| it.task_id.clone()).collect();
-    for instance in instances.iter().filter(|it| it.may_stop) {
-        let (index, task_id) = (instance.tenant.index, instance.task.map(|it| it.task_id.clone()));
-        match instance.disruption.filter(|_| state.has_budget()) {
-            Some(cause) => plan.actions.push(ServiceAction::Stop { index, task_id, cause }),
+    for instance in &instances {
+        let killed = match instance.decision {
+            Decision::Stop(StopCause::Disruption(cause)) if state.has_budget() => {
+                let task_id = instance.task.map(|it| it.task_id.clone());
+                plan.actions.push(ServiceAction::Stop { index: instance.index(), task_id, cause });
+                None
+            }
             // During an upgrade of the masters, only this leader checks the budget.
-            None => plan.kills.extend(task_id),
-        }
+            Decision::Stop(_) => instance.task,
+            Decision::Run | Decision::Start | Decision::Wait(_) => None,
+        };
+        let tasks = instance.replaced.iter().copied().chain(killed);
+        plan.kills.extend(tasks.filter(|it| it.kill.is_none()).map(|it| it.task_id.clone()));
     }
+    let surplus = surplus(context, &instances);
+    let has_surplus = !surplus.is_empty() || memory.release_error.is_some();
     if memory.release_error.as_ref().is_none_or(|(_, at)| now.since(*at) >= RELEASE_RETRY_DELAY) {
-        plan.releases = releases(context, &instances);
+        plan.releases = releases(surplus);
         memory.release_error.take_if(|_| plan.releases.is_empty());
     }
     (plan.accepts, plan.declines) = assign(context, &instances, memory, offers, number);
     let served: BTreeSet<u32> = plan.accepts.iter().flat_map(|it| &it.indexes).copied().collect();
     for instance in instances.iter().filter(|it| served.contains(&it.tenant.index)) {
-        let is_resize = instance.want == Want::Start && !instance.layout.resizes.is_empty();
+        let is_resize = instance.want() == Want::Start && !instance.layout.resizes.is_empty();
         memory.record_attempt(instance.tenant.index, is_resize, now);
     }
     plan.flow = flow(context, memory, &instances, &served);
+    // A call may fail without a trace in the state, so another pass follows each one.
+    memory.next_pass = if has_surplus || plan.has_work() {
+        Some(now + POLL_INTERVAL)
+    } else {
+        next_pass(context, memory, &instances)
+    };
     plan
 }
 
-/// Returns the reservations that no instance needs and no task uses.
-fn releases(context: &Context<'_>, instances: &[Instance<'_>]) -> BTreeMap<AgentId, Vec<Resource>> {
+/// Returns the reservations that no instance needs, by site.
+fn surplus<'a>(
+    context: &Context<'a>,
+    instances: &[Instance<'_>],
+) -> Vec<(&'a Agent, Vec<Resource>)> {
     let Context { state, holdings, service, .. } = *context;
-    let mut releases: BTreeMap<AgentId, Vec<Resource>> = BTreeMap::new();
+    let mut all = Vec::new();
     for site in service.all_sites(holdings) {
         let agent = state.agent(&site.agent_id).filter(|it| it.accepts_operations().is_ok());
         let Some(agent) = agent else { continue };
         let found = instances.binary_search_by_key(&site.index, |it| it.tenant.index);
         let instance = found.ok().map(|at| &instances[at]);
         let is_home = |it: &Instance<'_>| {
-            let is_desired = site.index < service.desired() && !it.vacates;
-            is_desired && it.home.is_some_and(|home| std::ptr::eq(home, site))
+            let is_desired = site.index < service.desired() && !it.vacates(context);
+            is_desired && it.home.site().is_some_and(|home| std::ptr::eq(home, site))
         };
         let surplus = match instance {
-            Some(instance) if instance.is_locked => continue,
+            Some(instance) if instance.is_locked() => continue,
             // A move fails if its resources change, so a scale-down releases them on the target.
             None if state
                 .move_of_instance(&service.definition.instance_name(site.index))
@@ -131,7 +154,16 @@ fn releases(context: &Context<'_>, instances: &[Instance<'_>]) -> BTreeMap<Agent
             Some(_) | None if site.is_used(state) => continue,
             Some(_) | None => site.plain().cloned().collect(),
         };
-        if surplus.is_empty() || !agent.free(&surplus).contains(&Resources::from_iter(&surplus)) {
+        all.extend((!surplus.is_empty()).then_some((agent, surplus)));
+    }
+    all
+}
+
+/// Returns the part of the surplus that nothing uses or withholds.
+fn releases(all: Vec<(&Agent, Vec<Resource>)>) -> BTreeMap<AgentId, Vec<Resource>> {
+    let mut releases: BTreeMap<AgentId, Vec<Resource>> = BTreeMap::new();
+    for (agent, surplus) in all {
+        if !agent.free(&surplus).contains(&Resources::from_iter(&surplus)) {
             continue;
         }
         let release = releases.entry(agent.id.clone()).or_default();
@@ -150,12 +182,12 @@ fn flow(
     served: &BTreeSet<u32>,
 ) -> Option<Flow> {
     let (framework, now) = (context.framework()?, context.now);
-    let wanting = instances.iter().filter(|it| it.want != Want::Nothing);
+    let wanting = instances.iter().filter(|it| it.want() != Want::Nothing);
     let wanting = wanting.filter(|it| !served.contains(&it.tenant.index));
     // An offer that cannot be used would only keep the agent from the services that fit.
     let mut has_room = None;
     let wanting = wanting.filter(|instance| {
-        if instance.home.is_some() {
+        if instance.home.site().is_some() {
             return context.has_room(instance);
         }
         *has_room.get_or_insert_with(|| {
@@ -166,7 +198,7 @@ fn flow(
         })
     });
     let demand: BTreeSet<(u32, bool)> =
-        wanting.map(|it| (it.tenant.index, it.want == Want::Start)).collect();
+        wanting.map(|it| (it.tenant.index, it.want() == Want::Start)).collect();
     let has_changed = !served.is_empty() || !demand.is_subset(&memory.demand);
     memory.demand = demand;
     if memory.demand.is_empty() {

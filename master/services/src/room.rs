@@ -4,12 +4,14 @@
 use std::collections::BTreeMap;
 
 use master_core::state::Agent;
+use master_core::state::jobs::room::Room;
 use master_core::state::operations::{OperationRecord, OperationState};
 use master_core::state::services::framework_name;
 use resources::operation::Operation;
 
-use super::instance::{Context, Instance};
+use super::instance::{Context, Facts};
 use super::layout::{Need, Tenant};
+use super::reason::Reason;
 
 /// ACCEPTs with a resize after which an instance starts without it, although no agent has reported
 /// a failure. The master may be refusing it.
@@ -18,49 +20,44 @@ const RESIZE_ATTEMPTS_MAX: u32 = 3;
 /// Returns the first need that an agent's unreserved resources cannot meet.
 pub(super) fn shortage(tenant: Tenant<'_>, missing: &[Need], agent: &Agent) -> Option<Need> {
     missing.first()?;
-    let mut free = agent.total.unreserved();
-    free.subtract_all(&agent.used);
-    tenant.reserve(missing, &free).err()
+    tenant.reserve(missing, &Room::unreserved(agent).0).err()
 }
 
 impl<'a> Context<'a> {
-    /// Decides whether a placed instance can take its turn in an update, and its new sizes.
-    pub(super) fn check_room(&self, instance: &mut Instance<'a>) {
-        let Some(agent) = instance.agent else { return };
-        let (tenant, is_active) = (instance.tenant, agent.activation.is_active());
-        let next = Tenant { definition: &self.service.definition, ..tenant };
-        if instance.revision != self.service.revision
-            && next.definition.role == tenant.definition.role
-        {
-            // Once it has switched, it could not restart after a crash.
-            let layout = next.layout(&instance.held);
-            let is_same = layout.missing.is_empty() && layout.resizes.is_empty();
-            let obstacle = match shortage(next, &layout.missing, agent) {
-                Some(need) => Some(next.describe(&need, agent)),
-                None => self.obstacle(agent).filter(|_| !is_active && !is_same).map(str::to_owned),
-            };
-            instance.lacks_room = obstacle.is_some();
-            instance.reason =
-                obstacle.map(|it| format!("its update waits: agent {} {it}", agent.id));
+    /// Returns why a placed instance cannot take its turn in an update. Once it had switched, it
+    /// could not restart after a crash.
+    pub(super) fn lack_of_room(&self, instance: &Facts<'_>) -> Option<Reason> {
+        let agent = instance.agent.filter(|_| instance.record.is_behind())?;
+        let next =
+            Tenant { definition: &self.service.definition, keeps_sizes: false, ..instance.tenant };
+        if next.definition.role != instance.tenant.definition.role {
+            return None;
         }
-        if instance.task.is_some() || instance.layout.resizes.is_empty() {
-            return;
-        }
-        let attempts = instance.history.resizes;
-        if instance.is_locked
-            || !is_active
-            || attempts >= RESIZE_ATTEMPTS_MAX
-            || attempts > 0 && self.failed_resize(instance).is_some()
-            || matches!(shortage(tenant, &instance.layout.missing, agent), Some(Need::Growth(..)))
-        {
-            instance.tenant.keeps_sizes = true;
-            instance.layout = instance.tenant.layout(&instance.held);
-        }
+        let layout = next.layout(&instance.held);
+        let is_same = layout.missing.is_empty() && layout.resizes.is_empty();
+        let lack = match shortage(next, &layout.missing, agent) {
+            Some(need) => next.describe(&need, agent),
+            None if is_same || agent.activation.is_active() => return None,
+            None => self.obstacle(agent)?.to_string(),
+        };
+        Some(Reason::NoRoom(agent.id.clone(), lack))
+    }
+
+    /// Returns whether an instance starts without the resizes that its definition asks for.
+    pub(super) fn keeps_sizes(&self, instance: &Facts<'_>) -> bool {
+        let Facts { tenant, layout, task, history, agent, .. } = instance;
+        agent.filter(|_| task.is_none() && !layout.resizes.is_empty()).is_some_and(|agent| {
+            instance.is_locked()
+                || !agent.activation.is_active()
+                || history.resizes >= RESIZE_ATTEMPTS_MAX
+                || history.resizes > 0 && self.failed_resize(instance).is_some()
+                || matches!(shortage(*tenant, &layout.missing, agent), Some(Need::Growth(..)))
+        })
     }
 
     /// Lets the instances that lack ports prefer the numbers of their last tasks.
-    pub(super) fn recall_ports(&self, instances: &mut [Instance<'a>]) {
-        let lacks_port = |it: &Instance<'_>| {
+    pub(super) fn recall_ports(&self, instances: &mut [Facts<'a>]) {
+        let lacks_port = |it: &Facts<'_>| {
             it.tenant.former.is_empty() && it.layout.ports.len() < it.tenant.definition.ports.len()
         };
         if !instances.iter().any(lacks_port) {
@@ -72,7 +69,7 @@ impl<'a> Context<'a> {
         let tasks = earlier.chain(self.framework()).flat_map(|it| it.completed_tasks.values());
         let last: BTreeMap<_, _> =
             tasks.filter_map(|it| Some((self.service.parse_task_id(&it.task_id)?.0, it))).collect();
-        for Instance { tenant, .. } in instances.iter_mut().filter(|it| lacks_port(it)) {
+        for Facts { tenant, .. } in instances.iter_mut().filter(|it| lacks_port(it)) {
             if let Some(&task) = last.get(&tenant.index) {
                 tenant.former = &task.resources;
             }
@@ -80,7 +77,7 @@ impl<'a> Context<'a> {
     }
 
     /// Returns the latest failure of a resize that an instance still needs. Scans all operations.
-    fn failed_resize(&self, instance: &Instance<'_>) -> Option<&'a OperationRecord> {
+    fn failed_resize(&self, instance: &Facts<'_>) -> Option<&'a OperationRecord> {
         let agent_id = &instance.agent?.id;
         let failed = self.state.operations().filter(|it| it.state == OperationState::Failed);
         let own = failed.filter(|record| {
@@ -92,21 +89,17 @@ impl<'a> Context<'a> {
     }
 
     /// Explains an instance that runs with a volume at its old size.
-    pub(super) fn old_size_reason(&self, instance: &Instance<'_>) -> Option<String> {
+    pub(super) fn old_size_reason(&self, instance: &Facts<'_>) -> Option<Reason> {
         let volume = resized(instance.layout.resizes.first().filter(|_| instance.has_old_size())?)?;
         let (tenant, agent) = (instance.tenant, instance.agent?);
         let need = shortage(tenant, &instance.layout.missing, agent);
         let cause = need.map(|need| format!("its agent {}", tenant.describe(&need, agent)));
         let cause = cause.or_else(|| Some(self.failed_resize(instance)?.failure().to_string()));
-        Some(format!(
-            "its volume {volume} could not be resized and keeps its old size{}; restart the \
-             instance to try again, or apply the old size",
-            cause.map(|it| format!(" ({it})")).unwrap_or_default()
-        ))
+        Some(Reason::OldSize(volume.to_owned(), cause))
     }
 
     /// Returns whether an offer could meet the needs of an instance.
-    pub(super) fn has_room(&self, instance: &Instance<'_>) -> bool {
+    pub(super) fn has_room(&self, instance: &Facts<'_>) -> bool {
         let fits = |agent| shortage(instance.tenant, &instance.layout.missing, agent).is_none();
         if let Some(agent) = instance.agent {
             return fits(agent);

@@ -5,19 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use master_core::allocator::obstacle::{Evidence, Finding, Holder, Obstacle};
 use master_core::state::Agent;
 use master_core::state::command::service::Disruption;
-use master_core::state::operations::{OperationState, name};
 use master_core::state::services::Lifecycle;
-use master_core::state::services::holdings::owner;
 use resources::resource::value::Scalar;
-use resources::task::TaskState;
 use resources::task::restarts::Restarts;
 use resources::types::id::{AgentId, VolumeId};
 pub use schema::ServiceState as Condition;
 use schema::{InstanceExit, InstanceStatus, KeptVolume, ServiceStatus};
 
-use super::instance::{Context, Instance, Phase, Want, host};
+use super::decision::{Instance, Want};
+use super::diagnosis::{diagnose, restarting};
+use super::instance::{Context, Phase, host};
 use super::memory::{Memory, was_unhealthy};
 use super::names::{instance_name, service_name};
+use super::reason::Reason;
 use super::room::shortage;
 
 /// Maximum number of agents that the reason of a pending instance considers.
@@ -28,7 +28,7 @@ const EXPLAINED_INSTANCES_MAX: usize = 16;
 const CAUSES_MAX: usize = 4;
 
 /// Services and instances by state, for metrics.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServiceCounts {
     /// The number of services in each state.
     pub services: BTreeMap<Condition, usize>,
@@ -44,6 +44,26 @@ pub struct ServiceCounts {
     pub healthy: usize,
     /// Tasks of instances that ended without being asked to, while this process led.
     pub failures: u64,
+}
+
+impl ServiceCounts {
+    /// Replaces one service's share of these totals.
+    pub fn replace(&mut self, old: &Self, new: &Self) {
+        fn by_key<K: Ord + Copy>(
+            all: &mut BTreeMap<K, usize>,
+            [old, new]: [&BTreeMap<K, usize>; 2],
+        ) {
+            new.iter().for_each(|(key, count)| *all.entry(*key).or_default() += count);
+            old.iter().for_each(|(key, count)| *all.entry(*key).or_default() -= count);
+        }
+        by_key(&mut self.services, [&old.services, &new.services]);
+        by_key(&mut self.instances, [&old.instances, &new.instances]);
+        self.down = self.down + new.down - old.down;
+        self.healthy = self.healthy + new.healthy - old.healthy;
+        self.stopped_services = self.stopped_services + new.stopped_services - old.stopped_services;
+        self.stopped_instances =
+            self.stopped_instances + new.stopped_instances - old.stopped_instances;
+    }
 }
 
 /// Returns the state of a service, and the index in `instances` of the one that is the cause.
@@ -62,16 +82,16 @@ fn condition(context: &Context<'_>, instances: &[Instance<'_>]) -> (Condition, O
             let history = &it.history;
             let was_unhealthy = history.last_exit.as_deref().is_some_and(was_unhealthy);
             let fails = history.failures > 1 || history.failures == 1 && was_unhealthy;
-            it.revision == service.revision
+            it.record.revision == service.revision
                 && !is_ready(it)
                 && (fails || history.is_stuck() || it.has_old_size())
         });
-        let cause = unready.or_else(|| find(&|it| it.lacks_room));
+        let cause = unready.or_else(|| find(&|it| context.lack_of_room(it).is_some()));
         return failing.map_or((Condition::Updating, cause), |at| (Condition::Halted, Some(at)));
     }
     let failing = find(&|it| {
         let is_reconnecting = it.agent.is_some_and(|agent| context.is_reconnecting(&agent.id));
-        let is_stuck = matches!(it.phase, Phase::Waiting | Phase::Backoff) && !it.awaits_turn
+        let is_stuck = matches!(it.phase, Phase::Waiting | Phase::Backoff) && !it.awaits_turn()
             || it.has_old_size();
         let is_frozen = it.task.is_some_and(|task| service.is_frozen(&task.task_id, context.now));
         let has_failed = it.history.failures > 0 && !is_reconnecting;
@@ -94,7 +114,7 @@ fn visible_condition(
     context: &Context<'_>,
     instances: &[Instance<'_>],
 ) -> (Condition, Option<usize>) {
-    match (condition(context, instances), instances.iter().position(Instance::is_stopped)) {
+    match (condition(context, instances), instances.iter().position(|it| it.is_stopped())) {
         ((Condition::Ready, _), Some(at)) => (Condition::Degraded, Some(at)),
         (other, _) => other,
     }
@@ -105,8 +125,9 @@ fn is_stopped(context: &Context<'_>, instances: &[Instance<'_>]) -> bool {
     context.service.is_all_stopped() && instances.iter().all(|it| it.task.is_none())
 }
 
-/// Adds a service and its instances to the counts.
-pub(super) fn count(context: &Context<'_>, instances: &[Instance<'_>], counts: &mut ServiceCounts) {
+/// Counts a service and its instances.
+pub(super) fn count(context: &Context<'_>, instances: &[Instance<'_>]) -> ServiceCounts {
+    let mut counts = ServiceCounts::default();
     if is_stopped(context, instances) {
         counts.stopped_services += 1;
     } else if context.service.lifecycle != Lifecycle::Deleted {
@@ -123,45 +144,42 @@ pub(super) fn count(context: &Context<'_>, instances: &[Instance<'_>], counts: &
         }
         counts.healthy += usize::from(instance.is_healthy);
     }
+    counts
 }
 
-/// Returns the agents for which [`status`] wants the allocator's findings.
-#[must_use]
-pub fn agents_to_explain(context: &Context<'_>, memory: &Memory) -> Vec<AgentId> {
-    let instances = context.survey(memory);
-    let wanting = instances.iter().filter(|it| it.want != Want::Nothing);
+fn agents_to_explain(context: &Context<'_>, instances: &[Instance<'_>]) -> Vec<AgentId> {
+    let wanting = instances.iter().filter(|it| it.want() != Want::Nothing);
     let wanting: Vec<&Instance<'_>> = wanting.take(EXPLAINED_INSTANCES_MAX).collect();
     let mut agents: BTreeSet<&AgentId> =
         wanting.iter().filter_map(|it| Some(&it.agent?.id)).collect();
-    if wanting.iter().any(|it| it.home.is_none()) {
+    if wanting.iter().any(|it| it.home.site().is_none()) {
         agents.extend(context.state.agents().take(EXPLAINED_AGENTS_MAX).map(|agent| &agent.id));
     }
     agents.into_iter().cloned().collect()
 }
 
-/// Describes a service.
+/// Describes a service. Also returns the agents for which the allocator's findings would say more.
 #[must_use]
-pub fn status(context: &Context<'_>, memory: &Memory, findings: &[Finding]) -> ServiceStatus {
+pub fn status(
+    context: &Context<'_>,
+    memory: &Memory,
+    findings: &[Finding],
+) -> (ServiceStatus, Vec<AgentId>) {
     let (service, instances) = (context.service, context.survey(memory));
     let (state, cause) = visible_condition(context, &instances);
     let explainer = Explainer { context, findings, domains: context.domains() };
-    let has_stuck = instances.iter().any(|it| it.history.is_stuck());
-    let failed = if has_stuck { failed_operations(context) } else { BTreeMap::new() };
     let mut budget = EXPLAINED_INSTANCES_MAX;
-    let described = instances.iter().map(|instance| {
-        let is_stuck = instance.history.is_stuck() && instance.history.error.is_none();
-        let failure = failed.get(&instance.tenant.index).filter(|_| is_stuck);
-        let reason = displacement(context, instance).or_else(|| instance.reason.clone());
-        let reason = reason.or_else(|| context.old_size_reason(instance));
-        let reason = reason.or_else(|| failure.cloned()).or_else(|| {
-            if instance.want == Want::Nothing || instance.history.error.is_some() {
-                return delay(context, instance);
+    let reasons = diagnose(context, memory, &instances);
+    let described = instances.iter().zip(reasons).map(|(instance, reason)| {
+        let reason = reason.and_then(|reason| {
+            if matches!(reason, Reason::Offer) && budget > 0 {
+                budget -= 1;
+                return memory
+                    .subscribe_error
+                    .clone()
+                    .or_else(|| Some(explainer.explain(instance)));
             }
-            let Some(rest) = budget.checked_sub(1) else {
-                return Some("it waits for an offer, like the instances before it".to_owned());
-            };
-            budget = rest;
-            Some(memory.subscribe_error.clone().unwrap_or_else(|| explainer.explain(instance)))
+            reason.describe(context, instance)
         });
         describe(context, instance, reason)
     });
@@ -171,7 +189,7 @@ pub fn status(context: &Context<'_>, memory: &Memory, findings: &[Finding]) -> S
         None => format!("{} is {:?}", it.name, it.state).to_lowercase(),
     });
     let release_error = memory.release_error.as_ref().map(|(error, _)| error.clone());
-    ServiceStatus {
+    let status = ServiceStatus {
         name: service.name().to_owned(),
         dns_name: Some(service_name(service.name())),
         role: service.definition.role.to_string(),
@@ -189,36 +207,23 @@ pub fn status(context: &Context<'_>, memory: &Memory, findings: &[Finding]) -> S
         definition: super::file::render(&service.definition),
         instances: described,
         kept_volumes: kept_volumes(context, &instances),
-    }
+    };
+    (status, agents_to_explain(context, &instances))
 }
 
-/// Explains the wait for an agent whose host runs another work directory. Scans all agents, so it
-/// is not part of the scheduler's passes.
-fn displacement(context: &Context<'_>, instance: &Instance<'_>) -> Option<String> {
-    let waits = instance.phase == Phase::Waiting && !instance.is_locked && !instance.is_stopped();
-    let own = instance.agent.filter(|it| waits && !(context.is_connected)(&it.id))?;
-    let new =
-        context.state.agents().find(|it| it.displaces(own) && (context.is_connected)(&it.id))?;
-    Some(format!(
-        "its agent {} is disconnected, and that host started with an empty work directory as agent \
-         {}; check that its data disk is mounted",
-        own.id, new.id
-    ))
-}
-
-/// Describes the latest failed operation of each instance. Scans all retained operations.
-fn failed_operations(context: &Context<'_>) -> BTreeMap<u32, String> {
-    let failed = context.state.operations().filter(|it| it.state == OperationState::Failed);
-    let mut failed: Vec<_> = failed.collect();
-    failed.sort_by_key(|record| record.settled_at);
-    let described = failed.into_iter().filter_map(|record| {
-        let resources = record.operation.converted();
-        let own =
-            resources.iter().find_map(owner).filter(|it| it.service == context.service.name());
-        let (kind, message) = (name(&record.operation), record.message.as_ref()?);
-        Some((own?.index, format!("{kind} failed on agent {}: {message}", record.agent_id)))
+/// Returns the index and reason of each instance that has one. A healthy instance may too.
+#[must_use]
+pub fn reasons(context: &Context<'_>, memory: &Memory) -> Vec<(u32, Reason)> {
+    let instances = context.survey(memory);
+    let (reasons, restarting) =
+        (diagnose(context, memory, &instances), restarting(context, &instances));
+    let all = instances.iter().zip(reasons).filter_map(|(it, reason)| {
+        Some((
+            it.index(),
+            if restarting.contains(&it.index()) { Reason::Restarting } else { reason? },
+        ))
     });
-    described.collect()
+    all.collect()
 }
 
 fn deletion_delay(context: &Context<'_>) -> Option<String> {
@@ -230,42 +235,8 @@ fn deletion_delay(context: &Context<'_>) -> Option<String> {
     Some(format!("{name}: its resources on {} are not released yet", site.agent_id))
 }
 
-/// Returns why an instance that needs no offer is not healthy.
-fn delay(context: &Context<'_>, instance: &Instance<'_>) -> Option<String> {
-    let history = &instance.history;
-    if let Some(error) = &history.error {
-        return Some(error.clone());
-    }
-    if instance.phase == Phase::Backoff {
-        let seconds = history.not_before.since(context.now).as_secs() + 1;
-        let message = history.last_exit.as_ref().and_then(|task| task.status()?.message);
-        return Some(match message.filter(|_| history.failures > 0) {
-            Some(message) => {
-                format!("{message} ({} times in a row); restart in {seconds} s", history.failures)
-            }
-            None => format!("its last start did not succeed; retry in {seconds} s"),
-        });
-    }
-    let has_check = instance.tenant.definition.has_check();
-    let is_unready = instance.task.and_then(|it| it.status()?.passes_check()) == Some(false);
-    let check = if is_unready { "readiness" } else { "health" };
-    let is_failing = instance.phase == Phase::Running && !instance.is_healthy && has_check;
-    let status = instance.task.and_then(|task| task.status());
-    // The message of a starting task names its init step.
-    if let Some(starting) = status.filter(|it| it.state == TaskState::Starting) {
-        return starting.message.map(str::to_owned);
-    }
-    // The message of a running task has its check's last result and the agent's warnings.
-    let message = status.and_then(|it| it.message).filter(|_| instance.phase == Phase::Running);
-    match message.filter(|it| !it.is_empty()) {
-        Some(message) if is_failing => Some(format!("its {check} check does not pass: {message}")),
-        None if is_failing => Some(format!("its {check} check does not pass")),
-        message => message.filter(|it| it.contains("warning: ")).map(str::to_owned),
-    }
-}
-
 fn describe(context: &Context<'_>, it: &Instance<'_>, reason: Option<String>) -> InstanceStatus {
-    let agent_id = it.task.map(|task| &task.agent_id).or(it.home.map(|site| &site.agent_id));
+    let agent_id = it.agent_id();
     let agent = agent_id.and_then(|id| context.state.agent(id));
     InstanceStatus {
         name: it.tenant.definition.instance_name(it.tenant.index),
@@ -273,7 +244,7 @@ fn describe(context: &Context<'_>, it: &Instance<'_>, reason: Option<String>) ->
         state: it.phase,
         stopped: it.is_stopped(),
         healthy: it.is_healthy,
-        up_to_date: it.is_up_to_date && it.revision == context.service.revision,
+        up_to_date: it.is_up_to_date() && it.record.revision == context.service.revision,
         agent_id: agent_id.map(ToString::to_string),
         host: agent.map(|agent| host(&agent.info).to_owned()),
         dns_name: agent_id.map(|_| instance_name(context.service.name(), it.tenant.index)),
@@ -287,7 +258,11 @@ fn describe(context: &Context<'_>, it: &Instance<'_>, reason: Option<String>) ->
             .collect(),
         reason,
         // Clients judge an update by this count, so it leaves out earlier revisions.
-        failures: if it.revision == context.service.revision { it.history.failures } else { 0 },
+        failures: if it.record.revision == context.service.revision {
+            it.history.failures
+        } else {
+            0
+        },
         slow_starts: it.history.slow_starts,
         last_exit: last_exit(it),
     }
@@ -312,7 +287,7 @@ fn kept_volumes(context: &Context<'_>, instances: &[Instance<'_>]) -> Vec<KeptVo
     let desired = instances.iter().filter(|it| it.tenant.index < service.desired());
     let used: BTreeSet<(&AgentId, &VolumeId)> = desired
         .flat_map(|it| {
-            it.layout.task.iter().filter_map(|r| Some((&it.home?.agent_id, r.volume_id()?)))
+            it.layout.task.iter().filter_map(|r| Some((&it.home.site()?.agent_id, r.volume_id()?)))
         })
         .collect();
     let mut kept = Vec::new();
@@ -367,10 +342,10 @@ impl Explainer<'_, '_> {
     fn cause(&self, instance: &Instance<'_>, agent: &Agent) -> Option<String> {
         let (context, tenant) = (self.context, instance.tenant);
         if let Some(obstacle) = context.obstacle(agent) {
-            return Some(obstacle.to_owned());
+            return Some(obstacle.to_string());
         }
         let admitted = context.admits(tenant.index, agent, &self.domains);
-        if let Some(constraint) = admitted.err().filter(|_| instance.home.is_none()) {
+        if let Some(constraint) = admitted.err().filter(|_| instance.home.site().is_none()) {
             return Some(constraint);
         }
         if let Some(need) = shortage(tenant, &instance.layout.missing, agent) {

@@ -7,14 +7,14 @@ use master_core::state::Task;
 use master_core::state::command::service::Disruption;
 use master_core::state::services::budget::Budget;
 
-use super::instance::{Context, Instance, Phase};
-use super::layout::Tenant;
-use super::memory::Memory;
+use super::decision::{Decision, Instance};
+use super::instance::{Context, Facts, Phase};
+use super::reason::AgentFault;
 
 impl<'a> Context<'a> {
     /// Returns the budget, in which an instance is available only if this leader sees it healthy.
-    fn budget(&self, instances: &[Instance<'_>]) -> Budget<'a> {
-        let healthy = instances.iter().filter(|it| it.is_healthy).filter_map(|it| it.task);
+    pub(super) fn budget<'i>(&self, instances: impl Iterator<Item = &'i Facts<'i>>) -> Budget<'a> {
+        let healthy = instances.filter(|it| it.is_healthy).filter_map(|it| it.task);
         let healthy: BTreeSet<_> = healthy.map(|task| &task.task_id).collect();
         // The reconciliation of a restored agent may stop its tasks, regardless of the budget.
         let is_confirmed = |task: &Task| {
@@ -25,89 +25,38 @@ impl<'a> Context<'a> {
     }
 
     /// Returns why a running instance would not start again in place after a stop.
-    fn restart_obstacle(&self, instance: &Instance<'_>) -> Option<String> {
-        let Tenant { definition, index, .. } = instance.tenant;
-        let agent = self.state.agent(&instance.task?.agent_id)?;
-        let name = definition.instance_name(index);
+    pub(super) fn restart_obstacle(&self, it: &Facts<'_>) -> Option<AgentFault> {
+        let agent = self.state.agent(&it.task?.agent_id)?;
         // Without volumes, it starts on another agent.
         let can_start = agent.activation.is_active()
-            || definition.volumes.is_empty()
-            || self.state.restarts_in_place(agent, &self.service.framework_id, &name);
-        let obstacle = self.obstacle(agent).filter(|_| !can_start)?;
-        Some(format!("agent {} {obstacle}, so it would not start again", agent.id))
+            || it.record.definition.volumes.is_empty()
+            || self.restarts_in_place(it, agent);
+        self.obstacle(agent).filter(|_| !can_start)
     }
 
     /// Returns the operations that wait for an instance to stop and could use that now.
-    fn disruptions(&self, instance: &mut Instance<'_>, memory: &Memory) -> Vec<Disruption> {
-        let (state, index) = (self.state, instance.tenant.index);
-        // Its stop is decided already, and has its own order.
-        if instance.is_leaving() {
-            return Vec::new();
-        }
-        let has_target = || {
-            let job = state.move_of_instance(&self.service.definition.instance_name(index));
-            let restore = state.restore_of(self.service, index).map(|job| &job.agent);
-            let target = job.map(|job| &job.target).or(restore);
-            let target = target.and_then(|id| state.agent_by_checkpoint(id));
-            target.is_some_and(|agent| (self.is_connected)(&agent.id))
+    pub(super) fn disruptions(&self, it: &Facts<'_>) -> Vec<Disruption> {
+        use Disruption::{Drain, Freeze, Move, Replace, Restart, Restore, Update};
+        let can_proceed = |cause| match cause {
+            Move | Restore => {
+                let target =
+                    it.job.as_ref().and_then(|job| self.state.agent_by_checkpoint(&job.target));
+                target.is_some_and(|agent| (self.is_connected)(&agent.id))
+            }
+            // It reserves first, so that an update that does not fit stops nothing.
+            Update => self.may_update(it) && it.layout.missing.is_empty(),
+            Drain | Restart | Replace | Freeze => true,
         };
-        let causes =
-            [Disruption::Drain, Disruption::Move, Disruption::Restore, Disruption::Restart]
-                .into_iter();
-        let causes = causes.filter(|cause| {
-            state.needs_stop(self.service, index, instance.task, *cause)
-                && (!matches!(cause, Disruption::Move | Disruption::Restore) || has_target())
+        let causes = [Drain, Move, Restore, Restart, Update].into_iter().filter(|cause| {
+            self.state.needs_stop(self.service, it.index(), it.task, *cause) && can_proceed(*cause)
         });
-        let mut causes: Vec<_> =
-            causes.chain(instance.disruption).filter(|_| !instance.is_held).collect();
-        if let Some((cause, error)) = causes.first().zip(memory.key_errors.get(&instance.revision))
-            && instance.task.is_some()
-        {
-            instance.reason = Some(format!("its {cause} waits for its secrets: {error}"));
-            return Vec::new();
-        }
-        if let Some(error) = memory.key_errors.get(&self.service.revision)
-            && instance.revision != self.service.revision
-        {
-            instance.reason.get_or_insert(format!("its update waits for its secrets: {error}"));
-        }
-        let restarts =
-            |cause: &Disruption| matches!(cause, Disruption::Restart | Disruption::Update);
-        if let Some(cause) = causes.iter().copied().find(restarts)
-            && let Some(obstacle) = self.restart_obstacle(instance)
-        {
-            instance.reason = Some(format!("its {cause} waits: {obstacle}"));
-            causes.retain(|cause| !restarts(cause));
-        }
-        causes
+        causes.collect()
     }
 
-    /// Marks the instances that may stop now, and tells the others what they wait for.
-    pub(super) fn schedule_stops(&self, instances: &mut [Instance<'a>], memory: &Memory) {
-        let wanted: Vec<_> = instances.iter_mut().map(|it| self.disruptions(it, memory)).collect();
-        if wanted.iter().all(Vec::is_empty) && self.service.rollout.is_none() {
-            return;
-        }
-        let mut budget = self.budget(instances);
-        for (instance, causes) in instances.iter_mut().zip(wanted) {
-            let index = instance.tenant.index;
-            let allowed = causes.iter().find(|cause| budget.check(index, **cause).is_ok());
-            instance.disruption = allowed.or(causes.first()).copied();
-            // A kill for a disconnected agent would arrive at a time that nobody has checked.
-            if instance.task.is_some_and(|task| !(self.is_connected)(&task.agent_id)) {
-                continue;
-            }
-            let is_behind = instance.revision != self.service.revision && instance.reason.is_none();
-            let cause = instance.disruption.or(is_behind.then_some(Disruption::Update));
-            if allowed.is_some() {
-                instance.may_stop = true;
-                budget.spend(index);
-            } else if let Some((cause, Err(blocked))) =
-                cause.map(|it| (it, budget.check(index, it)))
-            {
-                instance.reason = Some(format!("its {cause} waits for {blocked}"));
-            }
-        }
+    /// Returns whether an instance runs an earlier revision, and could run its own in that place.
+    pub(super) fn may_update(&self, it: &Facts<'_>) -> bool {
+        let task = it.task.filter(|_| !it.is_up_to_date() && !it.is_locked());
+        task.is_some_and(|task| self.needs_upgrade(it.index(), &task.agent_id).is_none())
     }
 
     /// Returns the instances whose turn has come in an update, or an empty set to end it.
@@ -118,7 +67,9 @@ impl<'a> Context<'a> {
             desired.partition(|it| rollout.behind.contains_key(&it.tenant.index));
         // This reads only the log: right after a failover, no agent is connected.
         let is_down = |it: &&&Instance<'_>| {
-            !it.is_locked && !it.lacks_room && it.task.is_none_or(|task| !service.is_passing(task))
+            !it.is_locked()
+                && it.task.is_none_or(|task| !service.is_passing(task))
+                && self.lack_of_room(it).is_none()
         };
         let mut down = behind.iter().filter(is_down).map(|it| it.tenant.index).peekable();
         if !rollout.has_started && down.peek().is_some() {
@@ -127,7 +78,7 @@ impl<'a> Context<'a> {
             return Some(down.collect());
         }
         switching.retain(|it| {
-            let was_never_placed = it.home.is_none() && it.task.is_none();
+            let was_never_placed = it.home.site().is_none() && it.task.is_none();
             !(was_never_placed || it.is_stopped() || it.is_ready() && it.history.failures == 0)
         });
         if behind.is_empty() {
@@ -138,7 +89,8 @@ impl<'a> Context<'a> {
             switching.retain(|it| {
                 let is_underway =
                     matches!(it.phase, Phase::Stopping | Phase::Pending | Phase::Starting);
-                it.history.failures == 0 && (it.may_stop || is_underway)
+                it.history.failures == 0
+                    && (matches!(it.decision, Decision::Stop(_)) || is_underway)
             });
         }
         let has_failed = switching.iter().any(|it| it.history.failures > 0 || it.has_old_size());
@@ -149,7 +101,9 @@ impl<'a> Context<'a> {
             return Some([index].into());
         }
         // Until the budget has room, an instance that crashes restarts on the revision that works.
-        let next = behind.iter().find(|it| !it.is_locked).filter(|it| !it.lacks_room)?.tenant.index;
-        self.budget(instances).check(next, Disruption::Update).ok().map(|()| [next].into())
+        let next = behind.iter().find(|it| !it.is_locked())?;
+        let next = self.lack_of_room(next).is_none().then_some(next.index())?;
+        let budget = self.budget(instances.iter().map(|it| &it.facts));
+        budget.check(next, Disruption::Update).ok().map(|()| [next].into())
     }
 }

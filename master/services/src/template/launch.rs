@@ -10,7 +10,8 @@ use minijinja::Value;
 use resources::types::id::AgentId;
 
 use super::{TemplateError, Variables, has_templates, member, members, reads};
-use crate::instance::{Context, Instance, host};
+use crate::decision::Instance;
+use crate::instance::{Context, host};
 use crate::memory::Memory;
 use crate::names;
 use crate::offers::Launch;
@@ -26,7 +27,7 @@ impl<'a> Context<'a> {
     pub(crate) fn addresses(&self, instances: &[Instance<'a>]) -> Addresses<'a> {
         let desired = instances.iter().filter(|it| it.tenant.index < self.service.desired());
         let addresses = desired.filter_map(|it| {
-            let agent_id = &it.home?.agent_id;
+            let agent_id = &it.home.site()?.agent_id;
             // An instance on a gone agent stays a member until it is replaced.
             let gone = || Some(&self.state.gone_agent(agent_id)?.info);
             let info = it.agent.map(|agent| &agent.info).or_else(gone)?;

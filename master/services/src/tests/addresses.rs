@@ -28,9 +28,8 @@ fn move_to(world: &World, target: u32) -> MoveRequest {
 
 /// Lists the agent of each name, with `?` unless it is ready.
 fn names(world: &World) -> Vec<String> {
-    let (holdings, service) =
-        (Holdings::of(&world.state, "db"), world.state.service("db").unwrap());
-    let all = endpoints(&world.state, &holdings, service, &|id| world.disconnected.contains(id));
+    let service = world.state.service("db").unwrap();
+    let all = endpoints(&world.state, service, &|id| world.disconnected.contains(id));
     all.values()
         .map(|it| format!("{}{}", it.agent_id, if it.is_ready { "" } else { "?" }))
         .collect()

@@ -4,9 +4,12 @@
 //! - `addresses.rs`: names, ports and the choice of disks
 //! - `backups.rs`, `recoveries.rs`: the jobs that write and read backups
 //! - `budget.rs`: the disruption budget, drains and resizes
+//! - `copies.rs`: the choice among stamped copies
 //! - `cycle.rs`: readiness, order, and stopped instances
 //! - `definitions.rs`: templates at a start, and the history
 //! - `events.rs`: events and restart counts
+//! - `instances.rs`: typed reasons, and the checks of the index and of wake-ups in all tests
+//! - `jobs.rs`: every kind of job, interrupted in every phase
 //! - `overlaps.rs`: operations during moves and after failures
 //! - `principals.rs`: the deletion of owners and administrators
 //! - `secrets.rs`: secrets, and the updates that they start
@@ -15,9 +18,12 @@
 mod addresses;
 mod backups;
 mod budget;
+mod copies;
 mod cycle;
 mod definitions;
 mod events;
+mod instances;
+mod jobs;
 mod overlaps;
 mod principals;
 mod recoveries;
@@ -41,7 +47,7 @@ use resources::cluster::capability::Features;
 use resources::format::parse::{attributes, resources_text};
 use resources::operation::Operation;
 use resources::resource::{Disk, DiskSource, DiskSourceKind, Labels, Resource};
-use resources::task::{StatusReason, StatusUpdate, TaskInfo, TaskState};
+use resources::task::{StatusReason, StatusUpdate, TaskInfo, TaskState, TaskStatus};
 use resources::types::id::{AgentId, LogIndex, OfferId, OperationId, Principal};
 use resources::types::raw_message::RawMessage;
 use resources::types::role::Role;
@@ -52,7 +58,7 @@ use super::instance::Context;
 use super::memory::Memory;
 use super::offers::Acceptance;
 use super::plan::{Flow, Plan, plan};
-use super::status::{ServiceCounts, status};
+use super::status::status;
 
 const AGENT: &str = "cpus:4;mem:1024;disk:1024;ports:[100-199]";
 
@@ -64,7 +70,7 @@ struct World {
     wall: Option<Timestamp>,
     principal: Option<Principal>,
     memory: Memory,
-    holdings: Holdings,
+    wakeups: instances::Wakeups,
     disconnected: BTreeSet<AgentId>,
     outdated: BTreeSet<AgentId>,
     /// Whether every pass is the first of a new leader, which starts from a snapshot.
@@ -100,7 +106,7 @@ fn file(changes: &Value) -> String {
 impl World {
     /// Starts a cluster with one agent for each list of attributes.
     fn new(agents: &[&str]) -> Self {
-        let (state, now, memory, holdings, disconnected, outdated) = Default::default();
+        let (state, now, memory, wakeups, disconnected, outdated) = Default::default();
         let (index, principal, fails_over) = (0, None, false);
         let mut world = Self {
             state,
@@ -108,7 +114,7 @@ impl World {
             now,
             principal,
             memory,
-            holdings,
+            wakeups,
             disconnected,
             outdated,
             fails_over,
@@ -173,7 +179,8 @@ impl World {
     }
 
     fn plan(&mut self) -> Plan {
-        self.holdings.refresh(&self.state);
+        instances::check_index(&self.state);
+        let is_due = self.is_due();
         let Some(service) = self.state.service("db") else { return Plan::default() };
         let is_connected = |id: &AgentId| !self.disconnected.contains(id);
         let is_outdated = |id: &AgentId| self.outdated.contains(id);
@@ -197,7 +204,7 @@ impl World {
                 unavailability: None,
             });
         }
-        let (state, holdings, now) = (&self.state, &self.holdings, self.now);
+        let (state, holdings, now) = (&self.state, &Holdings::of(&self.state, "db"), self.now);
         let context = Context {
             state,
             holdings,
@@ -208,8 +215,9 @@ impl World {
             features: &features,
             now,
         };
-        let counts = &mut ServiceCounts::default();
-        let plan = plan(&context, &mut self.memory, &offers, self.index, counts);
+        let before = self.memory.clone();
+        let plan = plan(&context, &mut self.memory, &offers, self.index);
+        self.wakeups.check(is_due, &plan, [&before, &self.memory]);
         let answered =
             plan.declines.len() + plan.accepts.iter().map(|it| it.offer_ids.len()).sum::<usize>();
         assert_eq!(answered, offers.len(), "every offer is answered");
@@ -263,6 +271,14 @@ impl World {
                 let (task_id, reason) = (task.task_id.clone(), StatusReason::Reconciliation);
                 let status = master_status(task_id, latest, reason, String::new(), self.now);
                 let status = self.with_readiness(task, status);
+                // A repeated status would wake the service and hide a missed wake-up.
+                if task.state == latest
+                    && task.owned_status().is_some_and(|it| {
+                        status == TaskStatus { at: self.now, agent_id: None, ..it }
+                    })
+                {
+                    continue;
+                }
                 let updates =
                     vec![StatusUpdate { framework_id: name.framework_id.clone(), status, latest }];
                 let (agent_id, exited) = (agent.id.clone(), Vec::new());
@@ -273,13 +289,16 @@ impl World {
 
     /// Runs enough passes for any change, and checks that no instance has two tasks.
     fn settle(&mut self) {
-        for pass in 0..60 {
+        self.run_passes(60);
+    }
+
+    fn run_passes(&mut self, count: usize) {
+        for pass in 0..count {
             // An instance without a check needs two passes of one leader to count as healthy.
             if self.fails_over && pass % 2 == 0 {
                 let decoded = codec::from_chunks(codec::chunks(&self.state.snapshot())).unwrap();
                 assert_eq!(decoded, self.state);
-                (self.state, self.memory, self.holdings) =
-                    (decoded, Memory::default(), Holdings::default());
+                (self.state, self.memory) = (decoded, Memory::default());
             }
             let Plan { actions, kills, releases, accepts, .. } = self.plan();
             accepts.iter().cloned().for_each(|call| self.accept(call));
@@ -304,6 +323,10 @@ impl World {
     }
 
     fn status(&self) -> Value {
+        serde_json::to_value(self.read(|context, memory| status(context, memory, &[]).0)).unwrap()
+    }
+
+    fn read<T>(&self, read: impl FnOnce(&Context<'_>, &Memory) -> T) -> T {
         let (state, holdings) = (&self.state, &Holdings::of(&self.state, "db"));
         let (service, now) = (state.service("db").unwrap(), self.now);
         let is_connected = |id: &AgentId| !self.disconnected.contains(id);
@@ -320,7 +343,7 @@ impl World {
             features: &features,
             now,
         };
-        serde_json::to_value(status(&context, &self.memory, &[])).unwrap()
+        read(&context, &self.memory)
     }
 
     /// Returns one key of all instances.

@@ -18,7 +18,6 @@ use crate::metrics::usage::of_instances;
 use crate::services::events::{is_warning, sentence};
 use crate::services::names::{Endpoint, endpoints};
 use crate::state::services::Service;
-use crate::state::services::holdings::Holdings;
 
 pub(crate) async fn events(
     app: &App,
@@ -60,11 +59,10 @@ pub(crate) async fn usage(app: &App, request: &ApiRequest) -> Result<Response, A
 pub(crate) async fn targets(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
     let view = app.view(request, request.consistency()?).await?;
     let (is_selected, port) = (selector(app, request, "port")?, request.query()?.get("port"));
-    let (mut holdings, mut groups) = (Holdings::default(), Vec::new());
-    holdings.refresh(&view.state);
+    let mut groups = Vec::new();
     for service in view.state.services().filter(|it| is_selected(it)) {
         // An instance that is down stays a target, so that Prometheus reports it as down.
-        let mut placed = endpoints(&view.state, &holdings, service, &|_| false);
+        let mut placed = endpoints(&view.state, service, &|_| false);
         placed.retain(|index, _| *index < service.desired() && !service.is_stopped(*index));
         for (index, endpoint) in &placed {
             let ports = endpoint.ports.iter().filter(|it| port.is_none_or(|name| name == it.0));

@@ -5,6 +5,7 @@
 //! - `backups/`: backups and their jobs
 //! - `drains.rs`: `/api/v1/drains`
 //! - `secrets.rs`: `/api/v1/secrets` and `/api/v1/secret-keys`
+//! - `waits.rs`: the jobs that need attention
 
 pub(super) mod activity;
 pub(super) mod backups;
@@ -12,4 +13,5 @@ pub(super) mod definitions;
 pub(super) mod drains;
 pub(super) mod read;
 pub(super) mod secrets;
+pub(super) mod waits;
 pub(super) mod write;

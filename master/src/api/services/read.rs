@@ -15,7 +15,8 @@ use crate::diagnostics::is_visible;
 use crate::leader::View;
 use crate::services::instance::Context;
 use crate::services::memory::Memory;
-use crate::services::status::{agents_to_explain, status};
+use crate::services::reason::Reason;
+use crate::services::status::{self, status};
 use crate::state::services::Service;
 use crate::state::services::holdings::Holdings;
 
@@ -30,17 +31,13 @@ pub(crate) async fn call(
         let service = view.state.service(name).filter(|it| is_visible(&viewer, it));
         let text = || format!("Service '{}' does not exist", truncate::text(name));
         let service = service.ok_or_else(|| ApiError::NotFound(text()))?;
-        let holdings = Holdings::of(&view.state, name);
-        respond::json(request, &describe(app, &view, &holdings, service).await)?
+        respond::json(request, &describe(app, &view, service).await)?
     } else {
-        let (mut holdings, mut services) = (Holdings::default(), Vec::new());
+        let mut services = Vec::new();
         let visible: Vec<&Service> =
             view.state.services().filter(|it| is_visible(&viewer, it)).collect();
-        if !visible.is_empty() {
-            holdings.refresh(&view.state);
-        }
         for service in visible {
-            services.push(describe(app, &view, &holdings, service).await);
+            services.push(describe(app, &view, service).await);
         }
         respond::json(request, &ServiceList { services })?
     };
@@ -48,7 +45,28 @@ pub(crate) async fn call(
     Ok(response)
 }
 
-async fn describe(app: &App, view: &View, holdings: &Holdings, service: &Service) -> ServiceStatus {
+async fn describe(app: &App, view: &View, service: &Service) -> ServiceStatus {
+    let (described, agents) =
+        with_context(app, view, service, |context, memory| status(context, memory, &[]));
+    if agents.is_empty() {
+        return described;
+    }
+    // A new leader that is still rebuilding its allocator has no findings yet.
+    let findings = app.handle.explain(&service.framework_id, &agents).await.unwrap_or_default();
+    with_context(app, view, service, |context, memory| status(context, memory, &findings).0)
+}
+
+/// Returns the index and reason of each instance that waits or needs attention.
+pub(crate) fn reasons(app: &App, view: &View, service: &Service) -> Vec<(u32, Reason)> {
+    with_context(app, view, service, status::reasons)
+}
+
+fn with_context<T>(
+    app: &App,
+    view: &View,
+    service: &Service,
+    read: impl FnOnce(&Context<'_>, &Memory) -> T,
+) -> T {
     // Only the leader has sessions. A stale read on a follower shows what the log says.
     let is_leader = matches!(view.leadership, crate::leader::Leadership::Leading { .. });
     let memory = if is_leader {
@@ -66,7 +84,7 @@ async fn describe(app: &App, view: &View, holdings: &Holdings, service: &Service
     let (state, now) = (&*view.state, view.now);
     let context = Context {
         state,
-        holdings,
+        holdings: &Holdings::of(state, service.name()),
         service,
         is_connected: &is_connected,
         has_registered: &has_registered,
@@ -74,11 +92,5 @@ async fn describe(app: &App, view: &View, holdings: &Holdings, service: &Service
         features: &features,
         now,
     };
-    let agents = agents_to_explain(&context, &memory);
-    // A new leader that is still rebuilding its allocator has no findings yet.
-    let findings = match agents.as_slice() {
-        [] => Vec::new(),
-        agents => app.handle.explain(&service.framework_id, agents).await.unwrap_or_default(),
-    };
-    status(&context, &memory, &findings)
+    read(&context, &memory)
 }

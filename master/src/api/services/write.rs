@@ -325,7 +325,7 @@ pub(super) fn authorize_definition(
 
 /// Refuses to replace an instance that may still run on a disconnected agent, and to replace or
 /// stop one whose peers are on such agents, unless forced.
-fn check_stopped(view: &View, command: &ServiceCommand) -> Result<(), ServiceRefusal> {
+pub(crate) fn check_stopped(view: &View, command: &ServiceCommand) -> Result<(), ServiceRefusal> {
     let (ServiceAction::Replace { instance, is_forced: false }
     | ServiceAction::Suspend { instance: Some(instance), is_forced: false }) = &command.action
     else {

@@ -1,5 +1,6 @@
-//! Runs the scheduler of services while this master leads. A pass subscribes the frameworks that
-//! have no session, plans on one view of the state, and waits for the answer to every call.
+//! Runs the scheduler of services while this master leads. A pass takes the services that are due,
+//! subscribes those that have no session, plans on one view of the state, and waits for the answer
+//! to every call.
 //!
 //! - `session.rs`: the subscription and calls of one service's framework
 //! - `wire.rs`: builds the Mesos messages that an external framework would send
@@ -11,33 +12,31 @@ pub(in crate::api) mod extras;
 mod session;
 mod wire;
 
-use std::collections::BTreeMap;
-use std::future::poll_fn;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use futures::future::join_all;
 use resources::task::{TaskState, TaskStatus};
-use resources::types::id::{AgentId, FrameworkId, LogIndex};
+use resources::types::id::FrameworkId;
 use resources::types::time::Timestamp;
 use tokio::time::{Instant, sleep};
 
-use self::session::{Executor, Failure, Session};
+use self::session::{Executor, Failure, Session, Wakeups};
 use crate::api::app::App;
 use crate::auth::Viewer;
 use crate::diagnostics::hidden_dependencies;
+use crate::keyring::Keyring;
 use crate::leader::{Consistency, Leadership, View};
+use crate::services::agenda::{Agenda, POLL_INTERVAL};
 use crate::services::instance::Context;
 use crate::services::memory::Memory;
 use crate::services::plan::{Plan, plan};
-use crate::services::status::{Condition, ServiceCounts};
+use crate::services::status::ServiceCounts;
 use crate::state::services::holdings::Holdings;
 use crate::state::services::{Lifecycle, Service};
 
-/// The longest time between passes while a service is not ready or the state changes.
-const BUSY_INTERVAL: Duration = Duration::from_millis(100);
-/// The longest time between passes otherwise.
+/// The longest time between passes while there are no services.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest pause between passes. A pass that computed for longer pauses as long.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
@@ -49,10 +48,13 @@ const SUBSCRIPTIONS_PER_PASS_MAX: usize = 256;
 /// The scheduler's state for one term.
 #[derive(Default)]
 struct Driver {
-    holdings: Holdings,
     entries: BTreeMap<String, Entry>,
-    /// The log position of the last pass, and whether it found anything not ready.
-    last_pass: (LogIndex, bool),
+    agenda: Agenda,
+    /// The view that the agenda has last seen.
+    seen: Option<View>,
+    wakeups: Arc<Wakeups>,
+    /// The sum of the counts in all entries, and the failures that are not published yet.
+    counts: ServiceCounts,
     pause: Duration,
 }
 
@@ -96,50 +98,59 @@ impl Driver {
         loop {
             self.pass(app).await;
             sleep(self.pause.max(PAUSE_MIN)).await;
-            self.wait(app).await;
+            let interval = if self.entries.is_empty() { IDLE_INTERVAL } else { POLL_INTERVAL };
+            // All branches are cancel-safe.
+            tokio::select! {
+                biased;
+                () = self.wakeups.wait() => {}
+                () = app.services.changed.notified() => {}
+                () = sleep(interval) => {}
+            }
         }
     }
 
-    /// Waits for an event, a request, a change of the state or the next interval.
-    async fn wait(&mut self, app: &App) {
-        let ((applied, is_busy), has_services) = (self.last_pass, !self.entries.is_empty());
-        let timer = async {
-            let deadline = Instant::now() + IDLE_INTERVAL;
-            sleep(if has_services { BUSY_INTERVAL } else { IDLE_INTERVAL }).await;
-            while !is_busy && Instant::now() < deadline {
-                let view = app.handle.view(Consistency::Stale).await;
-                if view.is_ok_and(|view| view.applied != applied) {
-                    return;
-                }
-                sleep(BUSY_INTERVAL).await;
+    /// Takes the events of sessions. This precedes the view, so that none is newer than the state.
+    fn receive(&mut self) {
+        for name in self.wakeups.take() {
+            let session = self.entries.get_mut(&name).and_then(|it| it.session.as_mut());
+            if session.is_some_and(Session::take_events) {
+                self.agenda.wake_at(&name, Timestamp::default());
             }
-        };
-        let event = poll_fn(|waker| {
-            let sessions = self.entries.values_mut().filter_map(|entry| entry.session.as_mut());
-            let ready = sessions.map(|session| usize::from(session.poll_events(waker)));
-            if ready.sum::<usize>() > 0 { Poll::Ready(()) } else { Poll::Pending }
-        });
-        // All branches are cancel-safe.
-        tokio::select! {
-            biased;
-            () = event => {}
-            () = app.services.changed.notified() => {}
-            () = timer => {}
         }
+    }
+
+    fn take_due(&mut self, view: &View) -> BTreeSet<String> {
+        let seen = self.seen.replace(view.clone());
+        let sessions = seen.iter().flat_map(|seen| view.sessions_changed_since(seen));
+        self.agenda.take_due(&view.state, sessions, view.now)
     }
 
     async fn pass(&mut self, app: &App) {
+        self.pause = Duration::ZERO;
+        self.receive();
         let Ok(view) = app.handle.view(Consistency::Stale).await else { return };
         drains::advance(app, &view).await;
         if self.entries.is_empty() && view.state.services().next().is_none() {
+            (self.agenda, self.seen) = (Agenda::default(), None);
             return;
         }
-        self.subscribe(app, &view).await;
+        let due = self.take_due(&view);
+        if due.is_empty() {
+            return;
+        }
+        self.subscribe(app, &view, &due).await;
+        let keys = app.keyring().await;
         // A stale read suffices: the leader applies every write before it responds.
-        let Ok(view) = app.handle.view(Consistency::Stale).await else { return };
-        self.check_keys(app, &view).await;
+        let Ok(view) = app.handle.view(Consistency::Stale).await else {
+            return due.iter().for_each(|name| self.agenda.wake_at(name, view.now));
+        };
+        // Later changes must be measured from the view that the plans are made on.
+        for name in self.take_due(&view) {
+            self.agenda.wake_at(&name, view.now);
+        }
         let started = Instant::now();
-        let (plans, mut counts) = self.plan(app, &view);
+        let plans: Vec<_> =
+            due.iter().filter_map(|name| self.plan(app, &view, &keys, name)).collect();
         self.pause = started.elapsed();
         let executions = plans.into_iter().map(|(service, plan, statuses)| {
             let session = self.entries.get(service.name()).and_then(|it| it.session.as_ref());
@@ -151,40 +162,42 @@ impl Driver {
         for (service, failures) in join_all(executions).await {
             let Some(entry) = self.entries.get_mut(service.name()) else { continue };
             entry.record(service, failures, view.now);
+            let subscribes = entry.session.is_none() && service.lifecycle != Lifecycle::Deleted;
+            for at in
+                entry.memory.next_pass.into_iter().chain(subscribes.then_some(entry.subscribe_at))
+            {
+                self.agenda.wake_at(service.name(), at);
+            }
         }
-        let is_busy = counts.services.keys().any(|condition| *condition != Condition::Ready);
-        self.last_pass = (view.applied, is_busy);
-        let memories = self.entries.iter().map(|(name, it)| (name.clone(), Arc::clone(&it.memory)));
-        *app.services.memories.lock() = memories.collect();
+        self.publish(app, due);
+    }
+
+    fn publish(&mut self, app: &App, names: BTreeSet<String>) {
+        for name in names {
+            let mut memories = app.services.memories.lock();
+            match self.entries.get(&name) {
+                Some(entry) => memories.insert(name, Arc::clone(&entry.memory)),
+                None => memories.remove(&name),
+            };
+        }
         let mut published = app.services.counts.lock();
-        counts.failures += published.failures;
-        *published = counts;
+        let failures = published.failures + std::mem::take(&mut self.counts.failures);
+        *published = ServiceCounts { failures, ..self.counts.clone() };
     }
 
-    /// Finds the revisions that could not start, because this master cannot decrypt their secrets.
-    async fn check_keys(&mut self, app: &App, view: &View) {
-        let (keys, state) = (app.keyring().await, &view.state);
-        let has_all = keys.check(state.secrets().versions()).is_ok();
-        for service in state.services() {
-            let Some(entry) = self.entries.get_mut(service.name()) else { continue };
-            let errors = service.active_revisions().filter(|_| !has_all).filter_map(|revision| {
-                let secrets = state.secrets_of_revision(service, revision);
-                let secrets = Some(secrets).filter(|it| !it.is_empty())?;
-                Some((revision.0, keys.check(secrets).err()?))
-            });
-            Arc::make_mut(&mut entry.memory).key_errors = errors.collect();
-        }
-    }
-
-    /// Gives every service an entry, and a session that matches its roles and principal.
-    async fn subscribe(&mut self, app: &App, view: &View) {
-        let state = &view.state;
-        self.entries.retain(|name, entry| {
-            state.service(name).is_some_and(|service| service.framework_id == entry.framework_id)
-        });
+    /// Gives each of these services an entry, and a session that matches its roles and principal.
+    async fn subscribe(&mut self, app: &App, view: &View, names: &BTreeSet<String>) {
         let mut opening = Vec::new();
-        for service in state.services() {
-            let entry = self.entries.entry(service.name().to_owned()).or_insert_with(|| Entry {
+        for name in names {
+            let service = view.state.service(name);
+            if let Some(entry) = self.entries.get(name)
+                && service.is_none_or(|it| it.framework_id != entry.framework_id)
+            {
+                self.counts.replace(&entry.memory.counts, &ServiceCounts::default());
+                self.entries.remove(name);
+            }
+            let Some(service) = service else { continue };
+            let entry = self.entries.entry(name.clone()).or_insert_with(|| Entry {
                 framework_id: service.framework_id.clone(),
                 session: None,
                 subscribe_at: Timestamp::default(),
@@ -196,7 +209,8 @@ impl Driver {
                 && service.lifecycle != Lifecycle::Deleted
                 && opening.len() < SUBSCRIPTIONS_PER_PASS_MAX
             {
-                opening.push(async move { (service, Session::open(app, service).await) });
+                let waker = self.wakeups.waker(name);
+                opening.push(async move { (service, Session::open(app, service, waker).await) });
             }
         }
         for (service, opened) in join_all(opening).await {
@@ -213,53 +227,56 @@ impl Driver {
         }
     }
 
-    /// Plans all services. Returns each with its plan and the statuses to acknowledge.
-    fn plan<'a>(&mut self, app: &App, view: &'a View) -> (Vec<Planned<'a>>, ServiceCounts) {
-        self.holdings.refresh(&view.state);
-        let is_connected = |agent_id: &AgentId| view.is_connected(agent_id);
-        let is_outdated = |agent_id: &AgentId| view.is_outdated(agent_id);
-        let features = |id: &AgentId| view.features(id);
-        let has_registered = |agent_id: &AgentId| view.has_registered(agent_id);
-        let (mut plans, mut counts) = (Vec::new(), ServiceCounts::default());
-        for service in view.state.services() {
-            let entry = self.entries.get_mut(service.name());
-            let Some(entry) = entry.filter(|it| it.framework_id == service.framework_id) else {
-                continue;
-            };
-            let events = entry.session.as_mut().map(|session| {
-                (std::mem::take(&mut session.offers), std::mem::take(&mut session.statuses))
-            });
-            let (offers, statuses) = events.unwrap_or_default();
-            let memory = Arc::make_mut(&mut entry.memory);
-            let viewer = Viewer::new(&app.config.authorizer, service.principal.as_ref());
-            let earlier = service.rollout.iter().flat_map(|rollout| rollout.definitions.values());
-            let hidden = earlier
-                .chain([&service.definition])
-                .flat_map(|it| hidden_dependencies(&viewer, &view.state, it));
-            memory.hidden_services = hidden.cloned().collect();
-            // A launch that the state refuses leaves no task, only this status.
-            for status in statuses.iter().filter(|it| it.state == TaskState::Error) {
-                let instance = service.parse_task_id(&status.task_id);
-                if let Some(((index, _), message)) = instance.zip(status.message.as_ref()) {
-                    memory.record_error(index, message);
-                }
+    /// Returns a service with its plan and the statuses to acknowledge.
+    fn plan<'a>(
+        &mut self,
+        app: &App,
+        view: &'a View,
+        keys: &Keyring,
+        name: &str,
+    ) -> Option<Planned<'a>> {
+        let service = view.state.service(name)?;
+        let entry =
+            self.entries.get_mut(name).filter(|it| it.framework_id == service.framework_id)?;
+        let events = entry.session.as_mut().map(|session| {
+            (std::mem::take(&mut session.offers), std::mem::take(&mut session.statuses))
+        });
+        let (offers, statuses) = events.unwrap_or_default();
+        let memory = Arc::make_mut(&mut entry.memory);
+        let viewer = Viewer::new(&app.config.authorizer, service.principal.as_ref());
+        let earlier = service.rollout.iter().flat_map(|rollout| rollout.definitions.values());
+        let hidden = earlier
+            .chain([&service.definition])
+            .flat_map(|it| hidden_dependencies(&viewer, &view.state, it));
+        memory.hidden_services = hidden.cloned().collect();
+        // A launch that the state refuses leaves no task, only this status.
+        for status in statuses.iter().filter(|it| it.state == TaskState::Error) {
+            let instance = service.parse_task_id(&status.task_id);
+            if let Some(((index, _), message)) = instance.zip(status.message.as_ref()) {
+                memory.record_error(index, message);
             }
-            let (state, holdings, now) = (&*view.state, &self.holdings, view.now);
-            let context = Context {
-                state,
-                holdings,
-                service,
-                is_connected: &is_connected,
-                has_registered: &has_registered,
-                is_outdated: &is_outdated,
-                features: &features,
-                now,
-            };
-            let plan = plan(&context, memory, &offers, view.applied.0, &mut counts);
-            counts.failures += std::mem::take(&mut memory.new_failures);
-            plans.push((service, plan, statuses));
         }
-        (plans, counts)
+        let key_errors = service.active_revisions().filter_map(|revision| {
+            let secrets = view.state.secrets_of_revision(service, revision);
+            let secrets = Some(secrets).filter(|it| !it.is_empty())?;
+            Some((revision.0, keys.check(secrets).err()?))
+        });
+        memory.key_errors = key_errors.collect();
+        let context = Context {
+            state: &view.state,
+            holdings: &Holdings::of(&view.state, name),
+            service,
+            is_connected: &|id| view.is_connected(id),
+            has_registered: &|id| view.has_registered(id),
+            is_outdated: &|id| view.is_outdated(id),
+            features: &|id| view.features(id),
+            now: view.now,
+        };
+        let counted = std::mem::take(&mut memory.counts);
+        let plan = plan(&context, memory, &offers, view.applied.0);
+        self.counts.replace(&counted, &memory.counts);
+        self.counts.failures += std::mem::take(&mut memory.new_failures);
+        Some((service, plan, statuses))
     }
 }
 

@@ -1,16 +1,19 @@
 //! The subscription of one service's framework, and the execution of a plan through it. All calls
 //! are validated and authorized as the service's principal.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Wake, Waker};
 
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
+use parking_lot::Mutex;
 use proto::mesos::v1;
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::task::TaskStatus;
 use resources::types::id::{AgentId, StreamId};
+use tokio::sync::Notify;
 use tokio::sync::mpsc::Receiver;
 
 use super::{extras, wire};
@@ -34,6 +37,37 @@ use crate::state::services::{Service, framework_name};
 /// Maximum number of calls of one service in flight.
 const CALLS_IN_FLIGHT_MAX: usize = 128;
 
+/// The services whose sessions have events, so that no other session needs to be polled.
+#[derive(Default)]
+pub(super) struct Wakeups {
+    names: Mutex<BTreeSet<String>>,
+    added: Notify,
+}
+
+struct SessionWaker(Arc<Wakeups>, String);
+
+impl Wake for SessionWaker {
+    fn wake(self: Arc<Self>) {
+        let Self(wakeups, name) = &*self;
+        wakeups.names.lock().insert(name.clone());
+        wakeups.added.notify_one();
+    }
+}
+
+impl Wakeups {
+    pub(super) fn waker(self: &Arc<Self>, service: &str) -> Waker {
+        Arc::new(SessionWaker(Arc::clone(self), service.to_owned())).into()
+    }
+
+    pub(super) async fn wait(&self) {
+        self.added.notified().await;
+    }
+
+    pub(super) fn take(&self) -> BTreeSet<String> {
+        std::mem::take(&mut self.names.lock())
+    }
+}
+
 /// An open subscription, with the events that the next pass handles. The leader bounds both lists:
 /// it offers each resource once, and an agent sends a task's next status only after an
 /// acknowledgement.
@@ -42,6 +76,7 @@ pub(super) struct Session {
     pub(super) info: v1::FrameworkInfo,
     pub(super) stream_id: StreamId,
     events: Receiver<SchedulerEvent>,
+    waker: Waker,
     pub(super) offers: Vec<Offer>,
     pub(super) statuses: Vec<TaskStatus>,
     pub(super) is_closed: bool,
@@ -62,7 +97,7 @@ fn source(service: &Service) -> SourceAddr {
 
 impl Session {
     /// Subscribes. Once this returns, the state has the outcome of all earlier calls.
-    pub(super) async fn open(app: &App, service: &Service) -> Result<Self, String> {
+    pub(super) async fn open(app: &App, service: &Service, waker: Waker) -> Result<Self, String> {
         let (info, stream_id) = (wire::framework_info(service), fresh_stream_id());
         let request = SubscribeRequest {
             framework_id: Some(service.framework_id.clone()),
@@ -75,7 +110,9 @@ impl Session {
         match events.recv().await {
             Some(SchedulerEvent::Subscribed(..)) => {
                 let (offers, statuses) = (Vec::new(), Vec::new());
-                Ok(Self { info, stream_id, events, offers, statuses, is_closed: false })
+                // The first poll registers the waker.
+                waker.wake_by_ref();
+                Ok(Self { info, stream_id, events, waker, offers, statuses, is_closed: false })
             }
             Some(SchedulerEvent::Notice(refusal)) => Err(refusal.to_string()),
             Some(_) | None => Err("the leader closed the stream".to_owned()),
@@ -83,9 +120,9 @@ impl Session {
     }
 
     /// Takes the events that have arrived. Returns whether any calls for a pass.
-    pub(super) fn poll_events(&mut self, waker: &mut Context<'_>) -> bool {
+    pub(super) fn take_events(&mut self) -> bool {
         while !self.is_closed
-            && let Poll::Ready(event) = self.events.poll_recv(waker)
+            && let Poll::Ready(event) = self.events.poll_recv(&mut Context::from_waker(&self.waker))
         {
             match event {
                 None => self.is_closed = true,

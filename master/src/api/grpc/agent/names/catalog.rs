@@ -4,14 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use resources::types::id::{AgentId, LogIndex};
+use resources::containers::persistent::PersistentMap;
+use resources::containers::trie::Trie;
+use resources::types::id::AgentId;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::leader::{Consistency, Handle, Leadership, View};
 use crate::services::names::{Endpoint, endpoints};
+use crate::state::StateSnapshot;
 use crate::state::services::Lifecycle;
-use crate::state::services::holdings::Holdings;
 
 /// The time between checks for new log entries.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -26,13 +28,49 @@ const REQUESTS_MAX: usize = 4_096;
 pub(super) type Instances = Arc<BTreeMap<u32, Endpoint>>;
 
 /// The names of all services.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Catalog {
-    pub(super) services: BTreeMap<String, Instances>,
-    /// The services of each agent's instances, and those in their `after`.
-    pub(super) needed: BTreeMap<AgentId, BTreeSet<String>>,
+    pub(super) services: Trie<String, Instances>,
+    /// The services of each agent's instances, and those in their `after`, with their counts.
+    pub(super) needed: Trie<AgentId, PersistentMap<String, isize>>,
     /// Whether a restore of the masters is unfinished, so that agents may know more than they do.
     pub(super) is_restored: bool,
+}
+
+impl Catalog {
+    /// Adds to the number of an agent's instances that need a service, or subtracts from it.
+    pub(super) fn count_need(&mut self, agent_id: &AgentId, service: &str, change: isize) {
+        let mut needed = self.needed.get(agent_id).cloned().unwrap_or_default();
+        match needed.get(service).unwrap_or(&0) + change {
+            0 => _ = needed.remove_mut(service),
+            count => needed.insert_mut(service.to_owned(), count),
+        }
+        if needed.is_empty() {
+            self.needed.remove(agent_id);
+        } else {
+            self.needed.insert(agent_id.clone(), needed);
+        }
+    }
+
+    /// Replaces the instances of a service, whose `after` changes from the first to the second.
+    fn replace(&mut self, name: &String, new: Option<Instances>, after: [&[String]; 2]) {
+        let mut changes: BTreeMap<(&AgentId, &String), isize> = BTreeMap::new();
+        let old = self.services.get(name).cloned();
+        for (instances, after, change) in [(&old, after[0], -1), (&new, after[1], 1)] {
+            for endpoint in instances.iter().flat_map(|it| it.values()) {
+                for needed in after.iter().chain([name]) {
+                    *changes.entry((&endpoint.agent_id, needed)).or_default() += change;
+                }
+            }
+        }
+        for ((agent_id, needed), change) in changes.into_iter().filter(|it| it.1 != 0) {
+            self.count_need(agent_id, needed, change);
+        }
+        match new {
+            Some(new) => self.services.insert(name.clone(), new),
+            None => self.services.remove(name),
+        }
+    }
 }
 
 /// A handle to the task that refreshes the catalog. The task ends with the last handle.
@@ -61,7 +99,10 @@ impl Feed {
                 if next.is_none() {
                     builder = Builder::default();
                 }
-                published.send_if_modified(|it| std::mem::replace(it, next) != *it);
+                published.send_if_modified(|it| {
+                    let old = std::mem::replace(it, next);
+                    old.as_ref().map(Arc::as_ptr) != it.as_ref().map(Arc::as_ptr)
+                });
                 waiting.drain(..).for_each(|reply| _ = reply.send(()));
                 sleep(started.elapsed().max(PAUSE_MIN)).await;
             }
@@ -79,11 +120,11 @@ impl Feed {
 
 #[derive(Default)]
 struct Builder {
-    holdings: Holdings,
     /// The agents of instances that have no session, and since when.
     disconnected: BTreeMap<AgentId, Instant>,
-    /// The log position and the silent agents that `catalog` reflects.
-    inputs: (LogIndex, BTreeSet<AgentId>),
+    /// The state and the silent agents that `catalog` reflects.
+    state: Option<Arc<StateSnapshot>>,
+    silent: BTreeSet<AgentId>,
     catalog: Arc<Catalog>,
 }
 
@@ -93,31 +134,28 @@ impl Builder {
         let since = |id: &AgentId| (id.clone(), self.disconnected.get(id).copied().unwrap_or(now));
         self.disconnected = absent.map(since).collect();
         let silent = self.disconnected.iter().filter(|(_, since)| now - **since >= SILENT_AFTER);
-        let inputs = (view.applied, silent.map(|(id, _)| id.clone()).collect());
-        if self.inputs != inputs {
-            self.inputs = inputs;
-            self.catalog = Arc::new(self.build(view));
-        }
-        Arc::clone(&self.catalog)
-    }
-
-    fn build(&mut self, view: &View) -> Catalog {
-        let mut catalog =
-            Catalog { is_restored: view.state.is_restore_open(), ..Catalog::default() };
-        if view.state.services().next().is_some() {
-            self.holdings.refresh(&view.state);
-        }
-        for service in view.state.services().filter(|it| it.lifecycle != Lifecycle::Deleted) {
-            let (name, after) = (&service.definition.name, &service.definition.after);
-            let found =
-                endpoints(&view.state, &self.holdings, service, &|id| self.inputs.1.contains(id));
-            for endpoint in found.values() {
-                let needed = catalog.needed.entry(endpoint.agent_id.clone()).or_default();
-                needed.extend(after.iter().chain([name]).cloned());
+        let silent: BTreeSet<AgentId> = silent.map(|(id, _)| id.clone()).collect();
+        let (state, earlier) = (&view.state, self.state.replace(Arc::clone(&view.state)));
+        let mut changed = match &earlier {
+            Some(earlier) => state.services_changed_since(earlier),
+            None => state.services().map(|it| it.name()).collect(),
+        };
+        changed
+            .extend(silent.symmetric_difference(&self.silent).flat_map(|id| state.services_on(id)));
+        for name in changed.into_iter().map(str::to_owned) {
+            let service = state.service(&name).filter(|it| it.lifecycle != Lifecycle::Deleted);
+            let new = service.map(|it| Arc::new(endpoints(state, it, &|id| silent.contains(id))));
+            let versions = [earlier.as_ref().and_then(|it| it.service(&name)), service];
+            let after = versions.map(|it| it.map_or(&[][..], |it| &it.definition.after));
+            // Only a new allocation wakes the streams.
+            if self.catalog.services.get(&name) != new.as_ref() || after[0] != after[1] {
+                Arc::make_mut(&mut self.catalog).replace(&name, new, after);
             }
-            let same = self.catalog.services.get(name).filter(|it| ***it == found).cloned();
-            catalog.services.insert(name.clone(), same.unwrap_or_else(|| Arc::new(found)));
         }
-        catalog
+        if self.catalog.is_restored != state.is_restore_open() {
+            Arc::make_mut(&mut self.catalog).is_restored = state.is_restore_open();
+        }
+        self.silent = silent;
+        Arc::clone(&self.catalog)
     }
 }

@@ -18,6 +18,8 @@ pub(super) struct Subscription {
     services: BTreeMap<String, Covered>,
     /// The number of updates so far.
     round: u64,
+    /// The catalog of the last call.
+    seen: Catalog,
 }
 
 #[derive(Default)]
@@ -32,12 +34,31 @@ struct Covered {
 
 impl Subscription {
     pub(super) fn new(agent_id: AgentId) -> Self {
-        Self { agent_id, services: BTreeMap::new(), round: 0 }
+        Self { agent_id, services: BTreeMap::new(), round: 0, seen: Catalog::default() }
+    }
+
+    /// Returns whether the agent has a use for any change since the last call.
+    fn is_affected(&self, catalog: &Catalog) -> bool {
+        let needed = catalog.needed.get(&self.agent_id);
+        let changes = catalog
+            .services
+            .changes_since(&self.seen.services, |old, new| Arc::ptr_eq(old.1, new.1));
+        let mut changed = changes.into_iter().filter_map(|(old, new)| Some(old.or(new)?.0));
+        catalog.is_restored != self.seen.is_restored
+            || needed != self.seen.needed.get(&self.agent_id)
+            || changed.any(|name| {
+                self.services.contains_key(name) || needed.is_some_and(|it| it.contains_key(name))
+            })
     }
 
     /// Returns the changes since the last call. `asked` are the services of a request.
     pub(super) fn update(&mut self, catalog: &Catalog, asked: Option<Vec<String>>) -> NamesUpdate {
         let mut update = NamesUpdate { is_reply: asked.is_some(), ..NamesUpdate::default() };
+        let is_due = asked.is_some() || self.is_affected(catalog);
+        self.seen = catalog.clone();
+        if !is_due {
+            return update;
+        }
         self.round += 1;
         if !catalog.is_restored {
             for covered in self.services.values_mut().filter(|it| it.is_protected) {
@@ -50,7 +71,10 @@ impl Subscription {
             }
         }
         let needed = catalog.needed.get(&self.agent_id);
-        let existing = needed.into_iter().flatten().filter(|it| catalog.services.contains_key(*it));
+        let existing = needed
+            .into_iter()
+            .flat_map(|it| it.keys())
+            .filter(|it| catalog.services.contains_key(it));
         for name in asked.into_iter().flatten().chain(existing.cloned()) {
             self.services.entry(name).or_default().wanted_in = self.round;
         }
@@ -61,7 +85,7 @@ impl Subscription {
         update.dropped.extend(missing.map(|(name, _)| name));
         if self.services.len() > SERVICES_MAX {
             let optional =
-                self.services.iter().filter(|it| needed.is_none_or(|n| !n.contains(it.0)));
+                self.services.iter().filter(|it| needed.is_none_or(|n| !n.contains_key(it.0)));
             let mut optional: Vec<_> =
                 optional.map(|(name, it)| (it.wanted_in, name.clone())).collect();
             optional.sort();
@@ -118,7 +142,7 @@ mod tests {
 
     fn place(catalog: &mut Catalog, service: &str, agents: &[u32]) {
         let endpoints = agents.iter().map(|number| {
-            catalog.needed.entry(agent(*number)).or_default().insert(service.to_owned());
+            catalog.count_need(&agent(*number), service, 1);
             let (host, ports) = (format!("192.0.2.{number}"), [("sql".to_owned(), 5432)].into());
             Endpoint { agent_id: agent(*number), host, ports, is_ready: true, is_doubtful: false }
         });
@@ -162,7 +186,7 @@ mod tests {
         let mut catalog = Catalog { is_restored: true, ..Catalog::default() };
         let mut stream = Subscription::new(agent(0));
         place(&mut catalog, "db", &[1, 2]);
-        let instances = Arc::make_mut(catalog.services.get_mut("db").unwrap());
+        let instances = Arc::make_mut(catalog.services.get_mut(&"db".to_owned()).unwrap());
         instances.get_mut(&0).unwrap().is_doubtful = true;
         let summary = |it: NamesUpdate| {
             let indexes: Vec<u32> = it.changed[0].instances.iter().map(|it| it.index).collect();

@@ -1,0 +1,277 @@
+//! Why an instance waits or is not healthy, as data. Only this file turns a reason into a sentence.
+
+use std::fmt;
+
+use agent_protocol::transfer::MoveId;
+use master_core::state::command::service::{Blocked, Disruption};
+use master_core::state::reservations::copies::CopyState;
+use master_core::state::restore::StartHold;
+use master_core::state::services::InstanceId;
+use resources::types::id::{AgentId, CheckpointId, VolumeId};
+
+use super::instance::{Context, Facts};
+
+/// Why an instance waits or is not healthy. Numbers are the indexes of its peers.
+#[derive(Debug, Clone)]
+pub enum Reason {
+    /// Its agent cannot start it, or has yet to confirm that it runs.
+    Agent(AgentId, AgentFault),
+    /// Its agent is disconnected, and has not reported the end of its task.
+    MayStillRun(AgentId),
+    /// The host of its agent has registered as the second one, with an empty work directory.
+    Displaced(AgentId, AgentId),
+    /// Its agent was marked gone.
+    AgentGone(AgentId),
+    /// Its agent's release cannot run it.
+    Outdated(AgentId, Lack),
+    /// A volume at its home is not the current copy.
+    Copy(AgentId, VolumeId, CopyState),
+    /// Two agents have volumes of it.
+    SeveralHomes(AgentId, AgentId),
+    /// Its data may be somewhere else.
+    Held(StartHold),
+    /// A job replaces its volumes.
+    Job(RunningJob),
+    /// A process may still use its resources on this agent.
+    InUse(AgentId),
+    /// Another instance has taken the failure domain of its volumes.
+    Spread(AgentId),
+    /// An operator has stopped it.
+    Stopped,
+    /// A service in `after` is not ready.
+    After(String, Dependency),
+    /// It starts when a peer is ready.
+    StartsAfter(u32),
+    /// It starts when a peer has stopped.
+    StartsAfterStop(u32),
+    /// It stops when a peer has.
+    StopsAfter(u32),
+    /// A peer has no address yet.
+    Peer(u32),
+    /// An export has frozen it.
+    Frozen,
+    /// The disruption budget does not allow its stop.
+    Budget(Disruption, Blocked),
+    /// The leader cannot decrypt the secrets of its next start.
+    Secrets(Disruption, String),
+    /// It is not stopped, because its agent would not start it again.
+    WouldStayDown(Disruption, AgentId, AgentFault),
+    /// It runs on a deactivated agent, and would stay down after a crash.
+    CannotRestart(AgentId),
+    /// Its update does not fit its agent, of which the text is a predicate.
+    NoRoom(AgentId, String),
+    /// A volume could not be resized, with the cause if that is known.
+    OldSize(String, Option<String>),
+    /// It needs an offer.
+    Offer,
+    /// The master or the agent refused its last reservation or launch.
+    Refused(String),
+    /// Its next start is delayed after failures.
+    Backoff,
+    /// The end of its task or its turn in an update is about to be logged.
+    Transition,
+    /// It stops or starts in a requested restart or update, and has not failed.
+    Restarting,
+    /// Its health check does not pass, with the last result.
+    Unhealthy(Option<String>),
+    /// Its readiness check does not pass, with the last result.
+    Unready(Option<String>),
+    /// Its agent reports an init step or a warning.
+    Reported(String),
+}
+
+/// Why nothing can start on an agent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AgentFault {
+    /// It has yet to find a new leader, and is not overdue.
+    Reconnecting,
+    /// It has no session.
+    Disconnected,
+    /// Its disk disagrees with the log.
+    Unreconciled,
+    /// It is draining or drained.
+    Drained,
+    /// An operator has deactivated it.
+    Deactivated,
+}
+
+/// A feature that an agent's release lacks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lack {
+    /// Images and mounts.
+    Containers,
+    /// The parts of a task for which Mesos has no field.
+    TaskExtras,
+}
+
+/// Why a service in `after` is not ready.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Dependency {
+    /// It does not exist.
+    Missing,
+    /// It has no instances.
+    Empty,
+    /// An operator has stopped it.
+    Stopped,
+    /// This instance is not ready.
+    Unready(u32),
+    /// It has no check, and has only just started.
+    Settling,
+}
+
+/// A job that replaces an instance's volumes.
+#[derive(Debug, Clone)]
+pub struct RunningJob {
+    /// The job's id.
+    pub id: MoveId,
+    pub(super) kind: JobKind,
+    /// The work directory of the new volumes.
+    pub(super) target: CheckpointId,
+    pub(super) stops_instance: bool,
+}
+
+#[derive(Debug, Clone)]
+pub(super) enum JobKind {
+    Move(AgentId),
+    /// A backup job, with the name of its kind.
+    Restore(&'static str),
+}
+
+impl fmt::Display for AgentFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Reconnecting => schema::InstanceStatus::RECONNECTING,
+            Self::Disconnected => "is disconnected",
+            Self::Unreconciled => "disagrees with the log (see `holdfast agent reconcile`)",
+            Self::Drained => "is drained",
+            Self::Deactivated => "is deactivated",
+        })
+    }
+}
+
+impl fmt::Display for Lack {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Containers => "must be upgraded to run an image or mount a volume",
+            Self::TaskExtras => {
+                "must be upgraded for secrets, `files`, `init`, `sidecars`, `ready`, `stop`, \
+                 `args`, `limits` and `capabilities`"
+            }
+        })
+    }
+}
+
+impl Reason {
+    /// Returns the sentence, unless the instance's phase says as much.
+    #[expect(clippy::too_many_lines, reason = "an arm for each reason")]
+    pub(super) fn describe(&self, context: &Context<'_>, it: &Facts<'_>) -> Option<String> {
+        let name = it.record.id;
+        let peer = |index: &u32| InstanceId { index: *index, ..name };
+        let detail =
+            |it: &Option<String>| it.as_ref().map(|it| format!(": {it}")).unwrap_or_default();
+        let recover = recovery(context, name);
+        let or_recover = recover.as_ref().map(|it| format!("{it}, or ")).unwrap_or_default();
+        let give_up = format!(
+            "{or_recover}`holdfast service replace {name}` gives up its data and starts it \
+             elsewhere"
+        );
+        let reactivate = format!("reactivate the agent, or use `holdfast service move {name}`");
+        Some(match self {
+            Self::Agent(id, fault @ AgentFault::Disconnected) => {
+                format!("its agent {id} {fault}; bring the agent back, or else {give_up}")
+            }
+            Self::Agent(id, fault @ (AgentFault::Drained | AgentFault::Deactivated)) => {
+                format!("its agent {id} {fault}; {reactivate}")
+            }
+            Self::Agent(id, fault) => format!("its agent {id} {fault}"),
+            Self::MayStillRun(id) => format!(
+                "its agent {id} is disconnected, and it may still run there; bring the agent back, \
+                 or {or_recover}give up its data with `holdfast service replace {name} --force`"
+            ),
+            Self::Displaced(own, new) => format!(
+                "its agent {own} is disconnected, and that host started with an empty work \
+                 directory as agent {new}; check that its data disk is mounted"
+            ),
+            Self::AgentGone(id) => format!("its agent {id} is gone, with its volumes; {give_up}"),
+            Self::Outdated(id, lack) => format!("its agent {id} {lack}"),
+            Self::Copy(id, volume, CopyState::Lost | CopyState::Filling) => format!(
+                "the directory of its volume {volume} on {id} is missing or was replaced or \
+                 damaged, or a job left it incomplete{}",
+                recover.map(|it| format!("; {it}")).unwrap_or_default()
+            ),
+            Self::Copy(id, volume, _) => {
+                format!("its volume {volume} on {id} may be outdated; see `holdfast doctor`")
+            }
+            Self::SeveralHomes(one, other) => format!(
+                "it has volumes on both {one} and {other}; destroy or move those of one agent"
+            ),
+            Self::Held(hold) => hold.to_string(),
+            Self::Job(RunningJob { id, kind, .. }) => match kind {
+                JobKind::Move(target) => format!("move {id} takes it to {target}"),
+                JobKind::Restore(kind) => format!("{kind} job {id} replaces its volumes"),
+            },
+            Self::InUse(id) => format!("a task may still use its resources on {id}"),
+            Self::Spread(id) => format!(
+                "its volumes are on agent {id}, where `spread` allows no further instance; use \
+                 `holdfast service move {name}`"
+            ),
+            Self::Stopped => "an operator has stopped it".to_owned(),
+            Self::After(service, cause) => {
+                let clause = match cause {
+                    Dependency::Missing => "which does not exist",
+                    Dependency::Empty => "which has no instances",
+                    Dependency::Stopped => "which is stopped",
+                    Dependency::Unready(it) => {
+                        &format!("whose instance {service}-{it} is not ready")
+                    }
+                    Dependency::Settling => "which has only just started",
+                };
+                format!("it starts after the service {service}, {clause}")
+            }
+            Self::StartsAfter(other) => format!("it starts when {} is ready", peer(other)),
+            Self::StartsAfterStop(other) => format!("it starts when {} has stopped", peer(other)),
+            Self::StopsAfter(other) => format!("it stops after {}", peer(other)),
+            Self::Peer(other) => format!("its peer {} has no address yet", peer(other)),
+            Self::Frozen => "it is frozen for an export".to_owned(),
+            Self::Budget(cause, blocked) => format!("its {cause} waits for {blocked}"),
+            Self::Secrets(cause, error) => format!("its {cause} waits for its secrets: {error}"),
+            Self::WouldStayDown(cause, id, fault) => {
+                format!("its {cause} waits: agent {id} {fault}, so it would not start again")
+            }
+            Self::CannotRestart(id) => format!(
+                "its agent {id} is deactivated, so it would stay down after a crash; {reactivate}"
+            ),
+            Self::NoRoom(id, lack) => format!("its update waits: agent {id} {lack}"),
+            Self::OldSize(volume, cause) => format!(
+                "its volume {volume} could not be resized and keeps its old size{}; restart the \
+                 instance to try again, or apply the old size",
+                cause.as_ref().map(|it| format!(" ({it})")).unwrap_or_default()
+            ),
+            // The first instances get the allocator's explanation instead.
+            Self::Offer => "it waits for an offer, like the instances before it".to_owned(),
+            Self::Refused(text) | Self::Reported(text) => text.clone(),
+            Self::Backoff => backoff(context, it),
+            Self::Unhealthy(result) => format!("its health check does not pass{}", detail(result)),
+            Self::Unready(result) => format!("its readiness check does not pass{}", detail(result)),
+            Self::Transition | Self::Restarting => return None,
+        })
+    }
+}
+
+/// Returns the advice for a lost instance that has a backup.
+fn recovery(context: &Context<'_>, id: InstanceId<'_>) -> Option<String> {
+    let catalog = context.state.catalog(&context.service.definition.role, id.service, id.index)?;
+    let backup = catalog.newest_current()?.id;
+    Some(format!("`holdfast service recover {id}` starts it on backup {backup}"))
+}
+
+fn backoff(context: &Context<'_>, Facts { history, .. }: &Facts<'_>) -> String {
+    let seconds = history.not_before.since(context.now).as_secs() + 1;
+    let message = history.last_exit.as_ref().and_then(|task| task.status()?.message);
+    match message.filter(|_| history.failures > 0) {
+        Some(message) => {
+            format!("{message} ({} times in a row); restart in {seconds} s", history.failures)
+        }
+        None => format!("its last start did not succeed; retry in {seconds} s"),
+    }
+}

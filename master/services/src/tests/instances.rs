@@ -1,0 +1,211 @@
+//! Typed reasons, the index of sites, and the choice of services for a pass. All tests of the
+//! scheduler run full passes, and compare each with the index and the agenda.
+
+use master_core::state::services::InstanceId;
+use master_core::state::services::holdings::{Site, owner};
+
+use super::*;
+use crate::agenda::Agenda;
+use crate::status::{ServiceCounts, reasons};
+
+/// Compares the index with a scan of all resources, including the order of sites and parts.
+pub(super) fn check_index(state: &State) {
+    let live = state.agents().flat_map(|agent| {
+        let active = agent.total.iter().filter(|it| !agent.is_inactive_copy(it));
+        active.map(|it| (&agent.id, &agent.checkpoint_id, it))
+    });
+    let gone = state
+        .gone_agents()
+        .flat_map(|gone| gone.resources.iter().map(|it| (&gone.agent_id, &gone.checkpoint_id, it)));
+    let mut sites: Vec<Site> = Vec::new();
+    for (agent_id, place, resource) in live.chain(gone) {
+        let Some(owner) = owner(resource).filter(|it| it.service == "db") else { continue };
+        let (index, role) = (owner.index, resource.reservation_role().unwrap().clone());
+        let (agent_id, checkpoint_id) = (agent_id.clone(), place.clone());
+        let parts = vec![(owner.part, resource.clone())];
+        let is_same =
+            |it: &&mut Site| (it.index, &it.agent_id, &it.role) == (index, &agent_id, &role);
+        match sites.iter_mut().find(is_same) {
+            Some(site) => site.parts.extend(parts),
+            None => sites.push(Site { index, agent_id, checkpoint_id, role, parts }),
+        }
+    }
+    sites.sort_by_key(|it| (it.index, it.agent_id.clone()));
+    assert_eq!(Vec::from_iter(Holdings::of(state, "db").all_sites()), Vec::from_iter(&sites));
+    let holders = state.agents().filter(|agent| {
+        agent.total.iter().filter_map(owner).any(|it| (it.service, it.index) == ("db", 0))
+    });
+    assert!(holders.map(|it| &it.id).eq(state.agents_of_instance("db", 0).map(|it| &it.id)));
+    let with_backups = state.services().filter(|it| it.definition.backup.is_some());
+    assert!(with_backups.eq(state.services_with_backups()));
+}
+
+/// An agenda, with the sessions that it has last seen.
+#[derive(Default)]
+pub(super) struct Wakeups {
+    agenda: Agenda,
+    sessions: BTreeSet<(AgentId, [bool; 3])>,
+}
+
+impl Wakeups {
+    /// Checks that a pass which the driver would have skipped had no effect.
+    pub(super) fn check(&mut self, is_due: bool, plan: &Plan, [before, after]: [&Memory; 2]) {
+        // A new leader, which has counted nothing yet, plans every service.
+        if is_due || before.counts == ServiceCounts::default() {
+            after.next_pass.into_iter().for_each(|at| self.agenda.wake_at("db", at));
+        } else {
+            assert!(!plan.has_work(), "a wake-up was missed: {plan:?}");
+            assert_eq!(format!("{before:?}"), format!("{after:?}"), "a wake-up was missed");
+        }
+    }
+}
+
+impl World {
+    fn due(&mut self) -> BTreeSet<String> {
+        let sessions = self.state.agents().map(|it| {
+            let (is_away, is_old) =
+                (self.disconnected.contains(&it.id), self.outdated.contains(&it.id));
+            (it.id.clone(), [is_away, is_old, self.is_new_leader])
+        });
+        let seen = std::mem::replace(&mut self.wakeups.sessions, sessions.collect());
+        let changed = seen.symmetric_difference(&self.wakeups.sessions).map(|(id, _)| id);
+        self.wakeups.agenda.take_due(&self.state.snapshot(), changed, self.now)
+    }
+
+    pub(super) fn is_due(&mut self) -> bool {
+        // Some tests plan repeatedly without advancing the clock.
+        let is_polled = self.memory.next_pass == Some(self.now + crate::agenda::POLL_INTERVAL);
+        self.due().contains("db") || is_polled
+    }
+
+    fn first_reason(&self) -> String {
+        self.read(reasons)
+            .first()
+            .map(|(_, it)| {
+                format!("{it:?}").chars().take_while(char::is_ascii_alphabetic).collect()
+            })
+            .unwrap_or_default()
+    }
+}
+
+fn running(changes: &Value) -> World {
+    let mut world = World::new(&["rack:a", "rack:b"]);
+    world.apply(CommandKind::RaiseLevel { level: level::COPY_STATES });
+    world.deploy(changes);
+    world
+}
+
+fn apply(world: &mut World, changes: &Value) -> String {
+    let definition = Box::new(crate::file::parse(&file(changes)).unwrap());
+    let (name, authorized_role) = (definition.name.clone(), Some(definition.role.clone()));
+    let action = ServiceAction::Apply { definition, allows_data_loss: false, based_on: None };
+    let command = ServiceCommand { name, authorized_role, action, overrides_budget: false };
+    world.index += 1;
+    let now = Moment { index: LogIndex(world.index), clock: world.now, wall: world.now };
+    match world.state.apply(now, &rig::command(CommandKind::Service(Box::new(command)))).0 {
+        Response::Service(it) => it.differences.iter().map(ToString::to_string).collect(),
+        other => panic!("{other}"),
+    }
+}
+
+#[test]
+fn only_changed_services_and_their_dependents_are_due() {
+    let mut world = running(&json!({"instances": 1}));
+    let due = |world: &mut World| Vec::from_iter(world.due()).join(" ");
+    assert_eq!((due(&mut world).as_str(), world.memory.next_pass), ("", None));
+    apply(&mut world, &json!({"name": "other"}));
+    apply(&mut world, &json!({"name": "web", "after": ["db"]}));
+    assert_eq!(due(&mut world), "other web");
+
+    let own = world.state.agent(&agent(0)).unwrap().total.iter().find_map(owner).unwrap();
+    let other = master_core::state::services::holdings::Owner { service: "other", ..own };
+    let reservation = other.reservation(&Role::parse("data").unwrap(), None);
+    let resources = vec![plain("cpus:1").remove(0).push_reservation(reservation)];
+    world.apply(rig::operate(
+        agent(0),
+        "1-0",
+        Operation::Reserve { resources, source: Vec::new() },
+    ));
+    assert_eq!(due(&mut world), "other", "a neighbour on the same agent is not affected");
+
+    world.apply(CommandKind::Deactivate { agent_id: agent(1) });
+    assert_eq!(due(&mut world), "");
+    world.disconnected.insert(agent(0));
+    assert_eq!(due(&mut world), "db other web");
+    apply(&mut world, &json!({"name": "web"}));
+    assert_eq!(due(&mut world), "web");
+    world.apply(CommandKind::Deactivate { agent_id: agent(0) });
+    assert_eq!(due(&mut world), "db other");
+}
+
+#[test]
+fn an_instance_on_a_deactivated_agent_is_known_not_to_restart() {
+    for (changes, expected) in [(json!({}), "CannotRestart"), (json!({"volumes": []}), "")] {
+        let mut world = running(&changes);
+        world.apply(CommandKind::Deactivate { agent_id: agent(0) });
+        world.settle();
+        assert_eq!(
+            (world.first_reason().as_str(), &world.status()["state"]),
+            (expected, &json!("ready"))
+        );
+    }
+}
+
+#[test]
+fn a_restart_is_reported_as_one_until_it_is_overdue() {
+    let mut world = running(&json!({"instances": 1, "ready": {"command": "true"}}));
+    world.request(ServiceAction::Restart { instance: Some("db-0".to_owned()) }).unwrap();
+    world.unready.push("db-0");
+    for step in 0..4 {
+        let Plan { actions, accepts, .. } = world.plan();
+        actions.into_iter().for_each(|action| world.request(action).unwrap());
+        accepts.into_iter().for_each(|call| world.accept(call));
+        assert_eq!(world.first_reason(), "Restarting", "{step}");
+        world.obey();
+        assert_eq!(world.first_reason(), "Restarting", "{step}");
+    }
+    world.settle();
+    assert_eq!(world.first_reason(), "Unready");
+}
+
+#[test]
+fn a_changed_volume_path_gives_a_warning_from_its_level_on() {
+    for (level, warns) in [(level::COPY_STATES - 1, false), (level::COPY_STATES, true)] {
+        let mut world = World::new(&["rack:a"]);
+        world.apply(CommandKind::RaiseLevel { level });
+        world.deploy(&json!({}));
+        let moved = json!({"volumes": [{"name": "data", "size": "64MiB", "path": "new"}]});
+        assert_eq!(apply(&mut world, &moved).contains("warning: volume 'data'"), warns);
+        assert_eq!(apply(&mut world, &moved), "");
+    }
+}
+
+#[test]
+fn an_instance_has_one_spelling() {
+    assert_eq!(InstanceId::parse("db-1-20"), Some(InstanceId { service: "db-1", index: 20 }));
+    for name in ["db", "db-", "db-01", "db-+1", "db-x", "db-4294967296"] {
+        assert_eq!(InstanceId::parse(name), None, "{name}");
+    }
+}
+
+#[test]
+fn a_new_service_avoids_a_crowded_agent() {
+    for (others, expected) in [(15, "c-S0"), (16, "c-S1")] {
+        let mut world = World::new(&["rack:a", "rack:b"]);
+        for name in (0..others).map(|it| format!("s{it}")) {
+            apply(&mut world, &json!({"name": name}));
+            let service = world.state.service(&name).unwrap();
+            let (framework_id, role) =
+                (service.framework_id.clone(), service.definition.role.clone());
+            let (task_id, offered) = (name.parse().unwrap(), plain("cpus:0.1"));
+            let task =
+                TaskInfo { task_id, name, resources: offered.clone(), wire: RawMessage::default() };
+            let tasks = vec![LaunchedTask { task, executor: None, refused: None }];
+            let (agent_id, steps) = (agent(0), vec![Step::Launch { tasks }]);
+            let accept = Box::new(Accept { framework_id, agent_id, role, offered, steps });
+            world.apply(CommandKind::Accept { name: world.fresh_id(), accept });
+        }
+        world.define(&json!({"instances": 1}), false).unwrap();
+        assert_eq!(world.plan().accepts[0].agent_id.as_str(), expected);
+    }
+}
