@@ -13,6 +13,7 @@ import statistics
 import subprocess
 import tempfile
 import time
+import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -124,6 +125,11 @@ def name_delays(cluster: Cluster, port: int, rounds: int) -> list[float]:
         return [name_delay(cluster, server, hosts[(first + it) % 2]) for it in range(rounds)]
 
 
+def metrics(master: str) -> Any:
+    with urllib.request.urlopen(f"http://{master}/metrics/snapshot") as response:
+        return json.load(response)
+
+
 def placement(cluster: Cluster, agents: int, instances: int) -> float:
     """Seconds until all instances of a new service run on emulated agents."""
     swarm = ["bench", "agents", f"--count={agents}", f"--idle={2 * TIMEOUT_SECONDS}"]
@@ -131,9 +137,11 @@ def placement(cluster: Cluster, agents: int, instances: int) -> float:
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as emulator:
         try:
             wait_until(lambda: len(cluster.run("agent", "list")) == agents, pause=0.25)
+            leader = next(it for it in cluster.masters.split(",") if metrics(it)["master/elected"])
             begin = time.monotonic()
             cluster.apply("many", instances, "exec sleep 3600")
-            wait_until(lambda: len(cluster.running("many")) == instances, pause=0.5)
+            # The pause is the resolution of the result, so the poll must be a cheap one.
+            wait_until(lambda: metrics(leader)["master/tasks_running"] == instances, pause=0.05)
             return time.monotonic() - begin
         finally:
             emulator.terminate()

@@ -1,0 +1,123 @@
+#!/usr/bin/env python3
+"""Measures the leader's CPU time to apply one service, to restart one and to idle, among growing
+numbers of services. One master runs with emulated agents. The time for a change is that of its
+`--wait` command, and includes the idle time meanwhile."""
+
+import argparse
+import json
+import signal
+import statistics
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+TIMEOUT_SECONDS = 3600
+SERVICES_PER_FILE = 10
+# A service that waits for an offer is polled, so the cluster grows in steps.
+SERVICES_PER_STEP = 50
+
+
+class Cluster:
+    """A local cluster of one master."""
+
+    def __init__(self, flags: argparse.Namespace, folder: str) -> None:
+        self.command = [flags.holdfast, f"--master=127.0.0.1:{flags.port}", "-o", "json"]
+        self.pid = json.loads(Path(folder, "cluster.json").read_text())["masters"][0]["pid"]
+        self.services = 0
+
+    def run(self, *words: str, text: str = "") -> str:
+        command = [*self.command, *words]
+        result = subprocess.run(command, input=text, text=True, capture_output=True, check=False)
+        if result.returncode:
+            raise SystemExit(f"{' '.join(words)}: {result.stderr}")
+        return result.stdout
+
+    def add(self, count: int, *options: str) -> None:
+        common = {
+            "role": "bench",
+            "command": "sleep 3600",
+            "resources": {"cpus": 0.1, "mem": "32MiB"},
+            "ports": ["main"],
+            "volumes": [{"name": "data", "size": "64MiB"}],
+        }
+        files = [json.dumps({"name": f"s{self.services + it}", **common}) for it in range(count)]
+        self.run("service", "apply", "-f", "-", *options, text="\n---\n".join(files))
+        self.services += count
+
+    def grow(self, count: int) -> None:
+        while self.services < count:
+            batch = min(SERVICES_PER_FILE, count - self.services)
+            waits = (self.services + batch) % SERVICES_PER_STEP < SERVICES_PER_FILE
+            self.add(batch, *(["--wait"] if waits else []))
+        self.wait_for("service", lambda found: all(it["state"] == "ready" for it in found))
+
+    def wait_for(self, noun: str, condition: Callable[[Any], bool]) -> None:
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        while not condition(json.loads(self.run(noun, "list"))):
+            if time.monotonic() > deadline:
+                raise SystemExit(f"the {noun}s are not ready after {TIMEOUT_SECONDS} s")
+            time.sleep(1)
+
+    def cost(self, rounds: int, action: Callable[[int], object]) -> float:
+        """The median of the master's CPU time for an action, in milliseconds."""
+        clock = (~self.pid << 3) | 2  # What clock_getcpuclockid(3) returns on Linux
+        times = []
+        for number in range(rounds):
+            before = time.clock_gettime(clock)
+            action(number)
+            times.append(1000 * (time.clock_gettime(clock) - before))
+        return statistics.median(times)
+
+
+def measure(cluster: Cluster, count: int, rounds: int) -> dict[str, float]:
+    cluster.grow(count - rounds)
+    return {
+        "apply": cluster.cost(rounds, lambda _: cluster.add(1, "--wait")),
+        "restart": cluster.cost(
+            rounds, lambda number: cluster.run("service", "restart", f"s{number}", "--wait")
+        ),
+        "idle second": cluster.cost(1, lambda _: time.sleep(rounds)) / rounds,
+    }
+
+
+def report(cluster: Cluster, flags: argparse.Namespace) -> None:
+    cluster.wait_for("agent", lambda found: len(found) == flags.agents)
+    first: dict[str, float] = {}
+    for count in sorted(flags.services):
+        costs = measure(cluster, count, flags.rounds)
+        first = first or costs
+        cells = [f"{name} {ms:.1f} ms ({ms / first[name]:.2f}x)" for name, ms in costs.items()]
+        print(f"{cluster.services} services: {', '.join(cells)}", flush=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--holdfast", default="target/dist/holdfast", help="the binary")
+    parser.add_argument("--port", type=int, default=15050, help="first port of the cluster")
+    parser.add_argument("--rounds", type=int, default=15, help="changes and idle seconds")
+    parser.add_argument("--agents", type=int, default=100, help="emulated agents")
+    parser.add_argument(
+        "--services", type=int, nargs="+", default=[100, 1000, 10000], help="sizes to measure"
+    )
+    flags = parser.parse_args()
+    # Like Ctrl-C, SIGTERM then stops the cluster.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+
+    with tempfile.TemporaryDirectory() as folder:
+        start = ["dev", "--detach", "--masters=1", "--agents=0", f"--port={flags.port}"]
+        swarm = ["bench", "agents", f"--count={flags.agents}", f"--idle={TIMEOUT_SECONDS}"]
+        quiet = subprocess.DEVNULL
+        subprocess.run([flags.holdfast, *start, "--dir", folder], check=True, stdout=quiet)
+        with subprocess.Popen([flags.holdfast, *swarm, "--dir", folder], stdout=quiet) as emulator:
+            try:
+                report(Cluster(flags, folder), flags)
+            finally:
+                emulator.terminate()
+                subprocess.run([flags.holdfast, "dev", "stop", "--dir", folder], check=True)
+
+
+if __name__ == "__main__":
+    main()
