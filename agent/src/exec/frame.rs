@@ -56,4 +56,3 @@ pub(crate) fn read_file<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T
         file => read_frame(&mut file?),
     }
 }
-

@@ -456,5 +456,3 @@ pub(super) fn mount_etc(etc: &Path) -> io::Result<()> {
 pub(super) fn identity(path: &Path) -> Option<(u64, u64, i64, i64)> {
     fs::symlink_metadata(path).ok().map(|it| (it.dev(), it.ino(), it.ctime(), it.ctime_nsec()))
 }
-
-

@@ -262,4 +262,3 @@ impl Container {
 fn text(path: &Path) -> String {
     path.display().to_string()
 }
-

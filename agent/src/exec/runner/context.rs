@@ -48,4 +48,3 @@ pub(crate) struct LaunchContext {
 pub(super) fn decode<T: prost::Message + Default>(bytes: &RawMessage) -> Result<T, String> {
     T::decode(bytes.as_bytes()).map_err(|error| format!("undecodable: {error}"))
 }
-

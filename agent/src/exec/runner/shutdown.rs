@@ -44,4 +44,3 @@ pub fn stop_tasks(work_dir: &Path) -> io::Result<()> {
     }
     Ok(())
 }
-

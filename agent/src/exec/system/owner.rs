@@ -35,4 +35,3 @@ pub(crate) fn set_access(directory: &Path, owner: Owner, mode: u32) -> io::Resul
     }
     Ok(())
 }
-

@@ -56,4 +56,3 @@ pub(crate) fn waits(view: &View, viewer: &Viewer<'_>) -> Vec<JobWait> {
     let all = moves.chain(jobs).chain(drains).chain(scans);
     all.map(|(job, (cause, reason))| JobWait { job, cause, reason }).collect()
 }
-
