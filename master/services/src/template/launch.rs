@@ -6,6 +6,7 @@ use std::sync::Arc;
 use master_core::state::services::Service;
 use master_core::state::services::cycle::StartReason;
 use master_core::state::services::definition::Definition;
+use master_core::state::services::holdings::Holdings;
 use minijinja::Value;
 use resources::types::id::AgentId;
 
@@ -126,7 +127,8 @@ impl<'a> Context<'a> {
                 ));
             }
             let all = self.state.service(name).map(|service| {
-                let other = Self { service, ..*self };
+                let holdings = &Holdings::of(self.state, name);
+                let other = Context { service, holdings, ..*self };
                 list(service, || other.addresses(&other.survey(&Memory::default())), uses_names)
             });
             services.push((name.as_str(), all.unwrap_or_else(|| members(0, Vec::new))));
