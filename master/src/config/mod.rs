@@ -287,6 +287,7 @@ impl Flags {
         let entries = self.dormant.entries();
         let ignored = entries.iter().filter(|entry| entry.given.is_some()).map(|e| e.name);
         let description = self.description.validate(&advertise)?;
+        let zk_listen = self.zk_listen.as_deref().map(|text| address("zk-listen", text));
         let mut warnings = Vec::new();
         let authenticator = self.authenticator(&mut warnings)?;
         Ok(Config {
@@ -297,11 +298,7 @@ impl Flags {
             ip: advertise.ipv4().map(IpAddr::V4),
             advertise,
             peer_listen,
-            zk_listen: self
-                .zk_listen
-                .as_deref()
-                .map(|text| address("zk-listen", text))
-                .transpose()?,
+            zk_listen: zk_listen.transpose()?,
             peers,
             join,
             replaces: self.replaces.map(MasterId),

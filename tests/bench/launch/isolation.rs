@@ -10,7 +10,10 @@ use crate::registry::Registry;
 const ROUNDS: usize = 100;
 
 pub(crate) async fn measure() {
-    let Some(registry) = Registry::start() else { return };
+    if !rustix::process::geteuid().is_root() {
+        return println!("the cost of isolation is measured only as root");
+    }
+    let registry = Registry::start();
     let image = registry.push_busybox("box:1", &[]);
     let mut kinds = Vec::new();
     for (label, flag, image) in [
@@ -18,7 +21,7 @@ pub(crate) async fn measure() {
         ("cgroups and mounts", "--isolation=auto", None),
         ("cached image", "--isolation=auto", Some(&image)),
     ] {
-        let Some(mut agent) = Isolated::start(&[flag]).await else { return };
+        let mut agent = Isolated::start(&[flag]).await;
         let volume = agent.volume("v", 8.0).await;
         kinds.push((label, agent, volume, image, Vec::<Duration>::new()));
     }
