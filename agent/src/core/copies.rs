@@ -194,8 +194,8 @@ impl Copies {
     /// Gives up the volumes of restores, which all end with a restore of the masters. Moves may
     /// continue.
     pub(super) fn abandon_restores(&mut self) -> Option<Action> {
-        // Restored masters use the ids of jobs again.
-        self.passes.clear();
+        // Restored masters use the ids of jobs again. A move that continues repeats its pass.
+        self.passes.retain(|_, pass| pass.fill == Fill::Transfer);
         let keys = self.stamps.keys().cloned().collect();
         self.change_contents(keys, Contents::Filling(Fill::Restore), Contents::Abandoned)
     }

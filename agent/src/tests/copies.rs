@@ -124,6 +124,11 @@ fn only_the_final_pass_completes_a_moved_volume() {
     assert_eq!(stamp(&mut agent).contents, Contents::Complete);
     agent.receive(assign(2));
     assert_eq!(stamp(&mut agent).contents, Contents::Filling(Fill::Transfer));
+    agent.step(done(2));
+    let fence = agent.recovered.core.fence().unwrap().clone();
+    agent.step(Event::Received(Fence { incarnation: Incarnation(1), ..fence }, assign(2)));
+    agent.step(Event::Opened);
+    assert_eq!(agent.registration().copies[0].stamp.contents, Contents::Complete);
 }
 
 #[test]

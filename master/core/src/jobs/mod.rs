@@ -137,7 +137,9 @@ impl Mover {
                 outputs.extend(self.dispatch.propose(job.id, MoveCommand::Advance(job.id), now));
             }
             let [Some(source), Some(target)] = agents else { continue };
-            if has_pending_changes(job, source) {
+            // Restored masters learn only from the source whether the move has finished since. A
+            // pass would mark the target's copy, which may be the only one, as incomplete.
+            if source.is_awaited() || has_pending_changes(job, source) {
                 continue;
             }
             for (agent, from) in [(source, None), (target, Some(source_of(job, source)))] {

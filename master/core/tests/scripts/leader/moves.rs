@@ -37,5 +37,7 @@ fn copy_waits_until_the_source_has_confirmed_the_volume() {
         let start = ["move ads/v1 c-S0 c-S1", "confirm c-S1 2", "advance-move 1"];
         assert_eq!(transfers_after(&mut runner, &[&setup, pending, &start].concat()), 0);
         assert_eq!(transfers_after(&mut runner, &[&format!("confirm c-S0 {last_order}")]), 2);
+        runner.state.mark_restored();
+        assert_eq!(transfers_after(&mut runner, &[]), 0, "the source has yet to return");
     }
 }
