@@ -93,7 +93,9 @@ fn lost_volume(adviser: &Adviser<'_>, copy: Located<'_>) -> Remedy {
         let (service, Part::Volume(name)) = (state.service(it.service)?, it.part) else {
             return None;
         };
-        let is_only = copies_of(state, service, it.index).get(&name)?.len() == 1;
+        // A volume of another role may have the same labels.
+        let copies = copies_of(state, service, it.index).remove(&name)?;
+        let is_only = matches!(copies[..], [(own, only)] if own.id == agent.id && only == volume);
         let is_wanted = it.index < service.desired() && service.definition.volume(&name).is_some();
         (is_only && is_wanted).then_some((service, it.index))
     });
@@ -101,7 +103,9 @@ fn lost_volume(adviser: &Adviser<'_>, copy: Located<'_>) -> Remedy {
     if state.is_restore_open() {
         steps.push(follow_restore());
     } else if let Some((service, index)) = user {
-        steps.extend(rescue(adviser, service, index));
+        if crate::diagnostics::is_visible(&adviser.viewer, service) {
+            steps.extend(rescue(adviser, service, index));
+        }
     } else {
         let rejection = adviser.rejection(CommandKind::Operate {
             agent_id: agent.id.clone(),
@@ -118,7 +122,8 @@ fn lost_volume(adviser: &Adviser<'_>, copy: Located<'_>) -> Remedy {
 
 fn duplicate(adviser: &Adviser<'_>, instance: &str) -> Option<Remedy> {
     let state = &*adviser.view.state;
-    let service = state.service(instance.rsplit_once('-')?.0)?;
+    let service = state.service(instance.rsplit_once('-')?.0);
+    let service = service.filter(|it| adviser.viewer.can_view_role(it.definition.role.as_str()))?;
     let mut volumes = copies_of(state, service, service.index_of(instance)?).into_values();
     let mut copies = volumes.find(|copies| copies.len() > 1)?;
     let list = |copies: &[Located<'_>]| {
