@@ -241,6 +241,10 @@ impl<'a> Context<'a> {
             (Some(task), _) if task.state == TaskState::Running => Phase::Running,
             (Some(_), _) => Phase::Starting,
             (None, Decision::Start | Decision::Wait(Reason::Offer)) => Phase::Pending,
+            (None, Decision::Wait(Reason::Job(_))) if self.now < it.history.not_before => {
+                Phase::Backoff
+            }
+            (None, Decision::Wait(Reason::Job(_))) if it.ended.is_some() => Phase::Stopping,
             (None, Decision::Wait(Reason::Backoff)) => Phase::Backoff,
             (None, Decision::Wait(Reason::Transition)) => Phase::Stopping,
             (None, Decision::Run | Decision::Stop(_) | Decision::Wait(_)) => Phase::Waiting,
