@@ -77,6 +77,16 @@ fn stamps_choose_the_copy_that_replaced_the_others() {
 }
 
 #[test]
+fn stamps_do_not_choose_a_copy_that_its_instance_has_left() {
+    let (mut world, lost) = restored(|_| {}, |it| (1..3).for_each(|to| it.relocate(to)));
+    (0..2).for_each(|number| world.rejoin(&lost, number));
+    assert!(world.finish(true).is_err());
+    assert_eq!(world.runs_on(), []);
+    world.rejoin(&lost, 2);
+    assert_eq!(world.runs_on(), [agent(2)]);
+}
+
+#[test]
 fn operator_may_confirm_or_overrule_the_stamps_once() {
     for (kept, expected) in [(0, [Current, Trashed]), (1, [Trashed, Current])] {
         let (mut world, lost) = moved();
@@ -208,6 +218,7 @@ fn half_moved_copy_is_not_kept_even_if_its_source_is_gone() {
     world.apply(CommandKind::MarkGone { agent_id: agent(0) });
     world.finish(false).unwrap();
     assert_eq!((world.runs_on(), states(&world)), (vec![], vec![Trashed]));
+    assert!(world.state.service("db").unwrap().unfilled.contains(&0));
 }
 
 #[test]

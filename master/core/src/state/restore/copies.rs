@@ -188,7 +188,9 @@ impl State {
         let doubt = match prove(&copies) {
             Ok(current) => {
                 copies[..=current].rotate_right(1);
-                Doubt::Deferred
+                // An instance that has left even this copy may have moved on to a missing agent.
+                let is_left = !copies[0].has_instance && owner(&copies[0].volume).is_some();
+                if is_left { Doubt::Diverged } else { Doubt::Deferred }
             }
             Err(doubt) => doubt,
         };

@@ -180,6 +180,13 @@ impl State {
                     for copy in useless.filter(|it| is_current(it)).collect::<Vec<_>>() {
                         self.close_doubt(copy, None);
                         self.give_up(now, copy);
+                        // The data is elsewhere, so the instance must not start empty.
+                        if all.iter().all(is_useless)
+                            && let Some(own) = owner(&copy.volume)
+                            && let Some(service) = self.services.get_mut(own.service)
+                        {
+                            Arc::make_mut(service).unfilled.insert(own.index);
+                        }
                         effects.push(Effect::CapacityChanged(copy.agent_id.clone()));
                     }
                 }

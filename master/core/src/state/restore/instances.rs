@@ -117,7 +117,8 @@ impl State {
     /// ones.
     pub(super) fn hold_missing_instances(&mut self, lacks_agents: bool) {
         let before = self.snapshot();
-        for old in before.services().filter(|it| it.definition.backup.is_some()) {
+        let may_hold = |it: &&Service| it.definition.backup.is_some() || !it.unfilled.is_empty();
+        for old in before.services().filter(may_hold) {
             let (holdings, mut service) = (Holdings::of(&before, old.name()), old.clone());
             for index in (0..old.desired()).filter(|it| !old.target(*it).1.volumes.is_empty()) {
                 let sites = old.sites(&holdings, index);

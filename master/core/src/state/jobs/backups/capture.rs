@@ -181,7 +181,8 @@ impl State {
             return Err(Code::RestoreUnfinished.into());
         }
         // Nor may one that the instance had left before the masters were restored.
-        let is_left = service.unfilled.contains(&index) && !site.is_occupied();
+        let is_left =
+            (self.is_restore_open() || service.unfilled.contains(&index)) && !site.is_occupied();
         if is_left && self.level >= level::COPY_STATES {
             return Err(JobError::CopyOutdated(instance));
         }
