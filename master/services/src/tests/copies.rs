@@ -218,7 +218,7 @@ fn half_moved_copy_is_not_kept_even_if_its_source_is_gone() {
     world.apply(CommandKind::MarkGone { agent_id: agent(0) });
     world.finish(false).unwrap();
     assert_eq!((world.runs_on(), states(&world)), (vec![], vec![Trashed]));
-    assert!(world.state.service("db").unwrap().unfilled.contains(&0));
+    assert!(world.reason(0).contains("gone"), "{}", world.reason(0));
 }
 
 #[test]
