@@ -11,6 +11,7 @@ use utoipa::ToSchema;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 #[expect(missing_docs, reason = "`Action::form` has the command of each variant")]
+#[non_exhaustive]
 pub enum Action {
     ListAgents,
     ListServices,
@@ -88,6 +89,9 @@ pub enum Action {
     },
     ScanBackups {
         service: String,
+    },
+    VerifyBackup {
+        id: u64,
     },
     CancelJob {
         id: u64,
@@ -179,6 +183,7 @@ impl Action {
             }
             Self::CreateBackup { instance } => run("backup create _ --wait", &[instance]),
             Self::ScanBackups { service } => run("backup scan _", &[service]),
+            Self::VerifyBackup { id } => run("backup verify _", &[&id.to_string()]),
             Self::CancelJob { id } => run("backup cancel _", &[&id.to_string()]),
             Self::CancelMove { id } => run("move cancel _", &[&id.to_string()]),
             Self::Wait => (StepKind::Wait, Vec::new()),
@@ -216,6 +221,7 @@ impl Action {
             | Self::CancelDrain { .. }
             | Self::CreateBackup { .. }
             | Self::ScanBackups { .. }
+            | Self::VerifyBackup { .. }
             | Self::CancelJob { .. }
             | Self::CancelMove { .. }
             | Self::Wait

@@ -141,6 +141,8 @@ string_enum! {
         Restore = "restore",
         /// An instance's backup has failed or is overdue.
         Backup = "backup",
+        /// A backup of an instance could not be read back.
+        DamagedBackup = "damaged_backup",
         /// A service's list of backups may be outdated.
         Scan = "scan",
         /// A move or a backup job waits.

@@ -114,6 +114,7 @@ impl RoutineOperator {
                 JobAction::KeepReturned { index: index(instance), overrides_budget: false }
             }
             Action::CreateBackup { instance } => JobAction::Backup(index(instance)),
+            Action::VerifyBackup { id } => JobAction::Verify(MoveId(*id)),
             Action::ScanBackups { service } => {
                 let policy = leader.1.state.service(service).unwrap().definition.backup.as_ref();
                 let repository = policy.unwrap().repository(service.clone());

@@ -58,11 +58,13 @@ pub fn of_instance(health: &BackupHealth, remedies: &[Remedy], now: f64) -> Vec<
         add(Severity::Problem, Kind::BackupOverdue, message, create());
     }
     if let Some(ids) = listed(health.unverifiable.iter()) {
-        let message = format!("backups of {instance} that could not be read back: {ids}");
-        let repair = "repair the repository, and verify them or a later backup; until then, \
-                      `keep` removes nothing";
+        let message = format!(
+            "backups of {instance} that could not be read back: {ids}; `keep` removes nothing \
+             until they or a later one are verified"
+        );
         let see = Action::ListBackups { instance: instance.clone() }.step("see the error");
-        add(Severity::Problem, Kind::BackupDamaged, message, vec![see, manual(repair)].into());
+        let advice = steps(RemedyTopic::DamagedBackup, see);
+        add(Severity::Problem, Kind::BackupDamaged, message, advice);
     }
     if let Some(error) = &health.prune_error {
         let message = format!("expired backups of {instance} could not be removed: {error}");

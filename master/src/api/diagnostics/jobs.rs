@@ -1,4 +1,4 @@
-//! The steps for late backups, for the choice after a recovery, and for jobs that wait.
+//! The steps for late or damaged backups, for the choice after a recovery, and for jobs that wait.
 
 use agent_protocol::transfer::MoveId;
 use resources::types::id::AgentId;
@@ -6,12 +6,14 @@ use schema::{Action, Remedy, RemedyTopic, Step};
 
 use super::adviser::{Adviser, REMEDIES_MAX, start_agent};
 use super::copies::superseded;
+use super::instances::follow_restore;
 use crate::api::moves::WaitCause;
 use crate::api::services::waits::{JobRef, JobWait, waits};
 use crate::diagnostics;
 use crate::state::command::CommandKind;
 use crate::state::command::backup::{BackupCommand, JobAction};
 use crate::state::command::moves::{DrainAction, MoveCommand};
+use crate::state::services::Service;
 
 pub(super) fn all(adviser: &Adviser<'_>) -> Vec<Remedy> {
     let (view, viewer) = (adviser.view, &adviser.viewer);
@@ -35,12 +37,35 @@ pub(super) fn all(adviser: &Adviser<'_>) -> Vec<Remedy> {
             if would_wait { vec![see] } else { vec![see, adviser.explained(rejection, create)] };
         all.push(Remedy::new(RemedyTopic::Backup, &it.instance, steps));
     }
+    let damaged = health.clone().filter(|(it, ..)| !it.unverifiable.is_empty());
+    for (it, service, index) in damaged.take(REMEDIES_MAX) {
+        let see = Action::ListBackups { instance: it.instance.clone() };
+        let mut steps = vec![see.step("see the error, and repair the repository")];
+        steps.extend(verify_newest(adviser, service, index));
+        all.push(Remedy::new(RemedyTopic::DamagedBackup, &it.instance, steps));
+    }
     let returned = health.filter(|(it, ..)| !it.returned_agents.is_empty());
     for (it, service, index) in returned.take(REMEDIES_MAX) {
         let steps = superseded(adviser, service, index);
         all.push(Remedy::new(RemedyTopic::Superseded, &it.instance, steps));
     }
     all
+}
+
+/// An earlier backup may be beyond repair, and the newest one settles them all.
+fn verify_newest(adviser: &Adviser<'_>, service: &Service, index: u32) -> Option<Step> {
+    let (state, name) = (&adviser.view.state, service.name());
+    // Restored masters may list a backup that was removed long ago.
+    if state.is_restore_open() {
+        return Some(follow_restore());
+    }
+    if state.running_jobs().any(|job| job.service == name && job.index == index) {
+        return Some(Action::Wait.step("wait for the instance's running job"));
+    }
+    let id = state.catalog(&service.definition.role, name, index)?.newest()?.id;
+    let rejection = adviser.rejection(adviser.job(service, JobAction::Verify(id)));
+    let step = Action::VerifyBackup { id: id.0 }.step("read back the newest backup");
+    Some(adviser.explained(rejection, step))
 }
 
 fn of_wait(adviser: &Adviser<'_>, wait: JobWait) -> Option<Remedy> {
