@@ -267,6 +267,24 @@ fn replaced_volume_reaches_the_trash_after_an_unknown_task_has_ended() {
 }
 
 #[test]
+fn replacement_does_not_bring_back_an_older_copy() {
+    let restore: Steps = |it| {
+        it.start_job(RESTORE).unwrap();
+        it.complete_jobs();
+    };
+    for before in [restore, |it| it.relocate(1)] {
+        let (mut world, lost) = restored(before, |_| {});
+        (0..3).for_each(|number| world.rejoin(&lost, number));
+        world.replace("db-0", false).unwrap();
+        world.settle();
+        assert_eq!(world.state.restore_conflicts(), []);
+        assert_eq!(states(&world), [Trashed, Trashed]);
+        world.finish(false).unwrap();
+        assert_eq!((world.runs_on().len(), states(&world).len()), (1, 3));
+    }
+}
+
+#[test]
 fn launch_in_flight_is_dropped_if_its_volume_was_given_up() {
     let (mut world, lost) = restored(|_| {}, |_| {});
     (0..3).for_each(|number| world.rejoin(&lost, number));

@@ -109,7 +109,12 @@ pub(super) fn has_rivals(copies: &[VolumeCopy]) -> bool {
 
 /// Reduces the copies of one volume to those that the records cannot decide between, if any.
 fn candidates(mut copies: Vec<VolumeCopy>) -> Option<Vec<VolumeCopy>> {
-    copies.retain(|it| it.is_changed || !it.is_given_up());
+    // These masters have given up such a copy themselves, as in a replacement. That does not make
+    // an older one in the trash current again.
+    let dismissed = copies.extract_if(.., |it| it.is_given_up() && !it.is_changed);
+    if let Some(latest) = dismissed.filter_map(|it| it.generation()).max() {
+        copies.retain(|it| !it.is_given_up() || it.generation().is_none_or(|own| own >= latest));
+    }
     // An instance that had returned to an old copy would have its CPUs and memory there, or at
     // least would have started there later.
     let homes = copies.iter().filter(|it| it.has_instance && !it.is_given_up());
