@@ -68,8 +68,7 @@ pub fn of_instance(health: &BackupHealth, remedies: &[Remedy], now: f64) -> Vec<
     }
     if let Some(error) = &health.prune_error {
         let message = format!("expired backups of {instance} could not be removed: {error}");
-        let advice = manual("remove the cause; the next backup tries again").into();
-        add(Severity::Warning, Kind::BackupPruneFailed, message, advice);
+        add(Severity::Warning, Kind::BackupPruneFailed, message, create());
     }
     if let Some(agents) = listed(health.returned_agents.iter().map(|id| short(id))) {
         let message = format!(

@@ -24,7 +24,10 @@ pub(super) fn all(adviser: &Adviser<'_>) -> Vec<Remedy> {
         let service = view.state.service(&it.service)?;
         Some((it, service, service.index_of(&it.instance)?))
     });
-    let late = health.clone().filter(|(it, ..)| it.error.is_some() || it.overdue);
+    // Only a new backup tries again to remove the expired ones.
+    let late = health
+        .clone()
+        .filter(|(it, ..)| it.error.is_some() || it.overdue || it.prune_error.is_some());
     for (it, service, index) in late.take(REMEDIES_MAX) {
         let rejection = adviser.rejection(adviser.job(service, JobAction::Backup(index)));
         let create = Action::CreateBackup { instance: it.instance.clone() }.step("back it up");
