@@ -55,7 +55,7 @@ pub(super) fn all(adviser: &Adviser<'_>) -> Vec<Remedy> {
     all
 }
 
-/// An earlier backup may be beyond repair, and the newest one settles them all.
+/// An earlier backup may be beyond repair. Verifying the newest one clears the finding for all.
 fn verify_newest(adviser: &Adviser<'_>, service: &Service, index: u32) -> Option<Step> {
     let (state, name) = (&adviser.view.state, service.name());
     // Restored masters may list a backup that was removed long ago.

@@ -109,7 +109,7 @@ pub(super) fn has_rivals(copies: &[VolumeCopy]) -> bool {
 
 /// Reduces the copies of one volume to those that the records cannot decide between, if any.
 fn candidates(mut copies: Vec<VolumeCopy>) -> Option<Vec<VolumeCopy>> {
-    // These masters have given up such a copy themselves, as in a replacement. That does not make
+    // Drop the copies that were given up after the restore, as by `replace`. That does not make
     // an older one in the trash current again.
     let dismissed = copies.extract_if(.., |it| it.is_given_up() && !it.is_changed);
     if let Some(latest) = dismissed.filter_map(|it| it.generation()).max() {
