@@ -84,6 +84,10 @@ pub enum Action {
         instance: String,
         force: bool,
     },
+    /// Moves an instance with its volumes to an agent that the leader chooses.
+    Move {
+        instance: String,
+    },
     CreateBackup {
         instance: String,
     },
@@ -181,6 +185,7 @@ impl Action {
             Self::Replace { instance, force: true } => {
                 run("service replace _ --force", &[instance])
             }
+            Self::Move { instance } => run("service move _ --wait", &[instance]),
             Self::CreateBackup { instance } => run("backup create _ --wait", &[instance]),
             Self::ScanBackups { service } => run("backup scan _", &[service]),
             Self::VerifyBackup { id } => run("backup verify _", &[&id.to_string()]),
@@ -219,6 +224,7 @@ impl Action {
             | Self::PromoteMaster { .. }
             | Self::ReactivateAgent { .. }
             | Self::CancelDrain { .. }
+            | Self::Move { .. }
             | Self::CreateBackup { .. }
             | Self::ScanBackups { .. }
             | Self::VerifyBackup { .. }

@@ -81,6 +81,7 @@ impl RoutineOperator {
                 let agent = json!({"agent_id": {"value": agent}});
                 (String::new(), json!({"type": "MARK_AGENT_GONE", "mark_agent_gone": agent}))
             }
+            Action::Move { instance } => ("/moves".to_owned(), json!({"instance": instance})),
             Action::CancelMove { id } => (format!("/moves/{id}/cancel"), json!({})),
             Action::CancelDrain { agent } => {
                 return self.change(Method::DELETE, &format!("/drains/{agent}"), json!({})).await;

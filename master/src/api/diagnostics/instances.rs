@@ -55,6 +55,12 @@ fn steps(adviser: &Adviser<'_>, instance: &Affected<'_>) -> Vec<Step> {
     let or_rescue = |first: Option<Step>| -> Vec<Step> {
         first.into_iter().chain(rescue(adviser, service, *index)).collect()
     };
+    let move_away = || {
+        if adviser.view.state.is_restore_open() {
+            return follow_restore();
+        }
+        Action::Move { instance: instance.name() }.step("move it to another agent, if one has room")
+    };
     match reason {
         _ if *index >= service.desired() => Vec::new(),
         Reason::Agent(id, Disconnected) | Reason::MayStillRun(id) => {
@@ -72,9 +78,9 @@ fn steps(adviser: &Adviser<'_>, instance: &Affected<'_>) -> Vec<Step> {
             let action = Action::ReactivateAgent { agent: id.to_string() };
             let kind = CommandKind::Reactivate { agent_id: id.clone() };
             let reactivate = adviser.checked(kind, action.step("put the agent back in service"));
-            let text = format!("move it with `holdfast service move {}`", instance.name());
-            reactivate.into_iter().chain([Action::Manual.step(text)]).collect()
+            reactivate.into_iter().chain([move_away()]).collect()
         }
+        Reason::Spread(_) => vec![move_away()],
         Reason::Held(_) if adviser.view.state.is_restore_open() => vec![follow_restore()],
         Reason::Held(StartHold::LeftCopy(_, id, volume)) => {
             left_copy(adviser, instance, id, volume)
