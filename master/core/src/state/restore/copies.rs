@@ -81,6 +81,11 @@ impl VolumeCopy {
         self.recorded.is_given_up()
     }
 
+    /// Returns whether it was given up after the restore, as by `replace`.
+    const fn is_dismissed(&self) -> bool {
+        self.is_given_up() && !self.is_changed
+    }
+
     fn generation(&self) -> Option<Generation> {
         self.report.as_ref()?.stamp.generation
     }
@@ -107,11 +112,23 @@ pub(super) fn has_rivals(copies: &[VolumeCopy]) -> bool {
     copies.len() > 1 && copies.iter().any(|it| !it.is_given_up())
 }
 
+/// Returns whether an agent has brought a copy of an instance's volume that may be older than one
+/// which was dismissed without a successor. It must not become current for lack of a rival.
+fn has_late_copy(copies: &[VolumeCopy]) -> bool {
+    let dismissed = copies.iter().filter(|it| it.is_dismissed() && owner(&it.volume).is_some());
+    let latest = dismissed.filter_map(VolumeCopy::generation).max();
+    let kept = || copies.iter().filter(|it| !it.is_given_up());
+    kept().any(|it| it.condition != Condition::Partial)
+        && kept().all(|it| it.is_changed && it.generation() < latest)
+}
+
 /// Reduces the copies of one volume to those that the records cannot decide between, if any.
 fn candidates(mut copies: Vec<VolumeCopy>) -> Option<Vec<VolumeCopy>> {
-    // Drop the copies that were given up after the restore, as by `replace`. That does not make
-    // an older one in the trash current again.
-    let dismissed = copies.extract_if(.., |it| it.is_given_up() && !it.is_changed);
+    if has_late_copy(&copies) {
+        return Some(copies);
+    }
+    // Dropping a dismissed copy does not make an older one in the trash current again.
+    let dismissed = copies.extract_if(.., |it| it.is_dismissed());
     if let Some(latest) = dismissed.filter_map(|it| it.generation()).max() {
         copies.retain(|it| !it.is_given_up() || it.generation().is_none_or(|own| own >= latest));
     }
@@ -195,7 +212,8 @@ impl State {
                 copies[..=current].rotate_right(1);
                 // An instance that has left even this copy may have moved on to a missing agent.
                 let is_left = !copies[0].has_instance && owner(&copies[0].volume).is_some();
-                if is_left { Doubt::Diverged } else { Doubt::Deferred }
+                // Only an operator undoes a `replace`.
+                if is_left || copies[0].is_dismissed() { Doubt::Diverged } else { Doubt::Deferred }
             }
             Err(doubt) => doubt,
         };
