@@ -363,8 +363,10 @@ async fn run_sessions(
     mut stopped: watch::Receiver<bool>,
 ) -> Result<(), Stop> {
     let mut state = handle.state();
+    // A cleanup needs no master, and one that has removed this agent would make it fail.
+    let may_connect = !config.executors.is_cleanup;
     tokio::select! {
-        ready = state.wait_for(|state| *state == State::Ready) => {
+        ready = state.wait_for(|state| *state == State::Ready), if may_connect => {
             if ready.is_err() {
                 return Ok(());
             }

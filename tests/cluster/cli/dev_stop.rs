@@ -9,8 +9,8 @@ use chaos::cluster::process::Signal;
 use crate::support::harness::{DEADLINE, DevCluster, assert_success, holdfast};
 use crate::support::scheduler::{Framework, launch, unreserved};
 
-#[tokio::test]
-async fn tasks_of_a_dead_agent_end_with_the_cluster() {
+/// Starts a cluster with one task, and kills its agent. Returns the task's entry in `/proc`.
+async fn with_dead_agent() -> (DevCluster, String) {
     let dev = DevCluster::start_with(1, 1, &["--master-flag", "allocation-interval=50ms"]);
     let mut framework = Framework::subscribe(&dev, "a").await;
     let offer = framework.offers().await.remove(0);
@@ -29,6 +29,12 @@ async fn tasks_of_a_dead_agent_end_with_the_cluster() {
     dev.cluster.wait_for_exit(&[Member::Agent(0)], DEADLINE).await.unwrap();
     let process = format!("/proc/{pid}");
     assert!(Path::new(&process).exists(), "a task outlives its agent");
+    (dev, process)
+}
+
+#[tokio::test]
+async fn tasks_of_a_dead_agent_end_with_the_cluster() {
+    let (dev, process) = with_dead_agent().await;
     let stop = || holdfast(&["dev", "stop", "--dir", dev.dir().to_str().unwrap()]);
 
     // The cleanup fails if it cannot open the agent's log.
@@ -41,5 +47,15 @@ async fn tasks_of_a_dead_agent_end_with_the_cluster() {
     assert!(!dev.cluster.is_alive(Member::Master(0)), "the master survived dev stop");
 
     assert_success(&stop());
+    assert!(!Path::new(&process).exists(), "the task survived dev stop");
+}
+
+#[tokio::test]
+async fn tasks_of_a_dead_agent_that_is_marked_gone_end_with_the_cluster() {
+    let (dev, process) = with_dead_agent().await;
+    let (leader, agent) = (dev.leader_address().await, dev.agent_id(0).await);
+    assert_success(&holdfast(&["--master", &leader, "agent", "gone", &agent, "--yes"]));
+
+    assert_success(&holdfast(&["dev", "stop", "--dir", dev.dir().to_str().unwrap()]));
     assert!(!Path::new(&process).exists(), "the task survived dev stop");
 }
