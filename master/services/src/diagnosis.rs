@@ -7,7 +7,7 @@ use master_core::state::operations::{OperationState, name};
 use master_core::state::services::Intent;
 use master_core::state::services::cycle::StartReason;
 use master_core::state::services::holdings::owner;
-use resources::task::TaskState;
+use resources::task::{StatusSource, TaskState};
 
 use super::decision::{Decision, Instance, Want};
 use super::instance::{Context, Phase};
@@ -118,6 +118,6 @@ fn task_reason(context: &Context<'_>, instance: &Instance<'_>) -> Option<Reason>
     } else if context.restart_obstacle(instance) == Some(AgentFault::Deactivated) {
         Some(Reason::CannotRestart(task.agent_id.clone()))
     } else {
-        message.filter(|it| it.contains("warning: ")).map(Reason::Reported)
+        message.filter(|_| status.source != StatusSource::Master).map(Reason::Reported)
     }
 }
