@@ -102,7 +102,7 @@ async fn the_advised_commands_end_the_findings() {
     };
     let [agent, first] = instance().await;
     assert_success(&run(&dev, &format!("agent deactivate {agent}")));
-    follow(&dev, &["reactivate_agent"]).await;
+    follow(&dev, &["reactivate_agent", "move"]).await;
 
     assert_success(&run(&dev, "service replace db-0 --wait"));
     let restore = format!("volume restore {agent}/ads/{first}");
