@@ -2,6 +2,7 @@
 
 use agent_protocol::copy::Flaw;
 use agent_protocol::message::Registration;
+use master_core::state::command::moves::MoveCommand;
 use master_core::state::reservations::copies::CopyState::{Current, InDoubt, Trashed};
 use master_core::state::reservations::copies::{CopyState, Doubt};
 use resources::types::id::Seq;
@@ -74,6 +75,41 @@ fn stamps_choose_the_copy_that_replaced_the_others() {
             assert_eq!(world.reclaim(), expected.len(), "{case}");
         }
     }
+}
+
+#[test]
+fn move_that_was_cancelled_after_the_backup_does_not_finish_without_its_source() {
+    fn report(world: &mut World, pass: u32) {
+        let move_id = world.state.moves().next().unwrap().id;
+        let copied = MoveCommand::Copied { move_id, pass, boot_counter: 1, bytes: 0 };
+        world.apply(CommandKind::Move(copied));
+        world.settle();
+    }
+    let phase = |world: &World| world.state.moves().next().unwrap().phase.name();
+    let (mut world, lost) = restored(
+        |it| {
+            it.begin_move(1);
+            report(it, 1);
+            let move_id = it.state.moves().next().unwrap().id;
+            it.apply(CommandKind::Move(MoveCommand::Advance(move_id)));
+        },
+        |it| {
+            // The target is cut off, and completes the final pass without learning of the cancel.
+            it.disconnected.insert(agent(1));
+            let move_id = it.state.moves().next().unwrap().id;
+            it.apply(CommandKind::Move(MoveCommand::Cancel(move_id)));
+        },
+    );
+    assert_eq!(phase(&world), "SYNCING");
+    let unchanged = world.state.clone();
+    (1..3).for_each(|number| world.rejoin(&unchanged, number));
+    report(&mut world, 2);
+    assert_eq!(phase(&world), "SYNCING");
+
+    world.rejoin(&lost, 0);
+    assert_eq!(phase(&world), "FAILED");
+    let likeliest = world.state.restore_conflicts().remove(0).copies.remove(0);
+    assert_eq!(likeliest.agent_id, agent(0));
 }
 
 #[test]

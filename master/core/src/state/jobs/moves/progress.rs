@@ -8,7 +8,7 @@ use resources::types::time::Timestamp;
 
 use super::{Move, Phase};
 use crate::state::agents::Agent;
-use crate::state::command::{Code, Effect, Message};
+use crate::state::command::{Code, Effect, Message, level};
 use crate::state::frameworks::tasks::{TaskName, dedup_capacity_changes};
 use crate::state::jobs::sequence::{Sequence, Step};
 use crate::state::jobs::switch::{Fate, Switch};
@@ -118,8 +118,14 @@ impl State {
     ) -> Vec<Effect> {
         let mut effects = self.advance_job::<Move>(now, id);
         let is_current = |job: &Move| {
-            let target = self.agent_by_checkpoint(&job.target);
+            let [source, target] =
+                [&job.source, &job.target].map(|it| self.agent_by_checkpoint(it));
+            // The move may have been cancelled after the masters' backup, and its instance may have
+            // written since. Only the source can tell them.
+            let is_unverified =
+                self.level >= level::COPY_STATES && source.is_some_and(Agent::is_awaited);
             job.pass == pass
+                && !is_unverified
                 && job.accepts_report(now.clock)
                 && target.is_some_and(|it| {
                     it.boot_counter == boot_counter && it.accepts_operations().is_ok()
