@@ -57,7 +57,7 @@ impl Failure {
 
     /// Prints the message to standard error.
     pub(crate) fn report(&self) {
-        eprintln!("holdfast: {}", format_failure(self.text()));
+        anstream::eprintln!("holdfast: {}", format_failure(self.text()));
     }
 }
 

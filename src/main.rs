@@ -6,6 +6,8 @@
 //! - `document.rs`: JSON, YAML and TOML files
 //! - `exit.rs`, `progress.rs`, `telemetry.rs`: exit codes, progress line and logging
 //! - `fd_limit.rs`, `huge_pages.rs`, `signals.rs`: process setup
+// The standard macros panic on a closed pipe, unlike those of `anstream`.
+#![deny(clippy::print_stderr)]
 
 use std::process::ExitCode;
 

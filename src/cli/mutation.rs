@@ -240,7 +240,7 @@ pub(super) fn confirm(question: &str) -> Result<(), Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::Usage("this cannot be undone: add --yes".to_owned()));
     }
-    eprint!("{} [y/N] ", escape::line(question));
+    anstream::eprint!("{} [y/N] ", escape::line(question));
     let mut response = String::new();
     let read = io::stderr().flush().and_then(|()| io::stdin().read_line(&mut response));
     match read {

@@ -199,7 +199,7 @@ impl Client {
     pub(crate) async fn execute(&mut self, request: Request) -> Result<Response, Failure> {
         let response = self.run(self.api.clone().send(request)).await?;
         if let Some(warning) = response.header("holdfast-warning") {
-            eprintln!("warning: {}", escape::line(warning));
+            anstream::eprintln!("warning: {}", escape::line(warning));
         }
         Ok(response)
     }

@@ -25,7 +25,7 @@ impl Client {
         let Some((applied, api)) = self.newest_master().await else {
             return (read(self).await, false);
         };
-        eprintln!(
+        anstream::eprintln!(
             "warning: no leader answers; using the stale state of master {}, at entry {applied}",
             api.masters().concat()
         );

@@ -52,7 +52,9 @@ pub(crate) async fn run(
     let interrupted = async {
         interrupts.next().await;
         record.cancel();
-        eprintln!("stopping after this fault; press Ctrl-C again to let the masters clean up");
+        anstream::eprintln!(
+            "stopping after this fault; press Ctrl-C again to let the masters clean up"
+        );
         interrupts.next().await;
     };
     let options = Options { principal, rounds: rounds.into(), max_gap, progress };
@@ -104,7 +106,9 @@ async fn take_lease(client: &mut Client, rounds: u16, yes: bool) -> Result<Lease
     let lease = Lease::new(client.api().clone(), &status);
     if let Some(previous) = &status.running {
         let (id, seconds) = (previous.id, previous.expires_in);
-        eprintln!("waiting up to {seconds:.0} s to see whether drill {id} is still running");
+        anstream::eprintln!(
+            "waiting up to {seconds:.0} s to see whether drill {id} is still running"
+        );
         lease.wait_for_previous().await.map_err(refused)?;
     }
     progress("checking that every master could lead");

@@ -157,7 +157,7 @@ impl Settings {
     fn show(&self, output: Output, is_dry_run: bool) -> Result<(), Failure> {
         let Self { quotas, weights, windows, down_machines } = self;
         for machine in down_machines.iter().map(|it| escape::line(maintenance::name(it))) {
-            eprintln!(
+            anstream::eprintln!(
                 "warning: {machine} is down in Mesos, and that is not copied; to take it down, \
                  run: holdfast maintenance start {machine}"
             );

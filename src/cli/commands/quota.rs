@@ -111,7 +111,7 @@ fn config(set: &Set) -> Result<QuotaConfig, Failure> {
     let limits = set.limit.0.iter().map(|(name, amount)| (name.as_str(), *amount));
     let names = set.guarantee.iter().chain(limits.clone()).map(|(name, _)| name);
     for warning in names.filter_map(declaration::name_warning) {
-        eprintln!("warning: {warning}");
+        anstream::eprintln!("warning: {warning}");
     }
     let entry =
         |(name, it): (&str, Scalar)| (name.to_owned(), v1::value::Scalar { value: it.to_f64() });
@@ -139,7 +139,7 @@ pub(super) async fn warn_above_limits(client: &mut Client, roles: &[&str]) {
                 let role = escape::line(&role.name);
                 let [consumed, limit] = [consumed, limit]
                     .map(|amount| escape::line(human::amount(name, &amount.to_string())));
-                eprintln!(
+                anstream::eprintln!(
                     "warning: role {role} now consumes {consumed}, above its limit of {limit}; \
                      reserve less, or raise the limit with `holdfast quota set`"
                 );

@@ -97,7 +97,7 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     if let Command::Remove { id, .. } | Command::Replace { old: id, .. } = command {
         for warning in unfit_without(id, &status::fitness(client).await) {
-            eprintln!("warning: {}", escape::line(warning));
+            anstream::eprintln!("warning: {}", escape::line(warning));
         }
     }
     let (verb, call, mutation) = match command {

@@ -88,8 +88,8 @@ async fn create(client: &mut Client, output: Output, flags: Create) -> Result<()
         decode::<CreatedToken>(client.execute(routes::create_token(&body).into()).await?)?;
     print_result(output, &created.json(), &created.token)?;
     if let Some(master) = client.api().leader().filter(|_| std::io::stdout().is_terminal()) {
-        eprintln!("\nBefore {}, run on the new host:", time::date(created.expires_at));
-        eprintln!("  holdfast join {master} --token {}", created.token);
+        anstream::eprintln!("\nBefore {}, run on the new host:", time::date(created.expires_at));
+        anstream::eprintln!("  holdfast join {master} --token {}", created.token);
     }
     Ok(())
 }

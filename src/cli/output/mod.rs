@@ -122,7 +122,7 @@ pub(crate) fn print_line(text: &str) -> Result<(), Failure> {
 /// Prints warnings to standard error.
 pub(crate) fn print_warnings(warnings: &[String]) {
     for warning in warnings {
-        eprintln!("warning: {}", escape::line(warning.clone()));
+        anstream::eprintln!("warning: {}", escape::line(warning.clone()));
     }
 }
 

@@ -68,7 +68,7 @@ impl Repository {
             for name in stored {
                 let delete = routes::delete_secret(&name).query([("role", role)]);
                 if client.execute(delete.into()).await.is_err() {
-                    eprintln!("warning: secret {name} is left in role {role}");
+                    anstream::eprintln!("warning: secret {name} is left in role {role}");
                 }
             }
             return Err(failure);
@@ -77,7 +77,7 @@ impl Repository {
         let body = StartBackupJob::Clone { name: service.clone(), service, role, backup_id: None };
         let jobs = flags.start(client, &body, false).await.inspect_err(|_| {
             let next = format!("holdfast service clone {name} {name}");
-            eprintln!("found the backups; after this error, go on with: {next}");
+            anstream::eprintln!("found the backups; after this error, go on with: {next}");
         })?;
         flags.finish(client, output, jobs, true).await
     }

@@ -154,7 +154,7 @@ impl Switch {
             for job in &client.preview(call.flag("force", self.force)).await?.jobs {
                 // A backup that ends during the prompt is not the one that was confirmed.
                 backup_id = job.backup_id;
-                source(job).inspect(|line| eprintln!("{line}"));
+                source(job).inspect(|line| anstream::eprintln!("{line}"));
                 print_warnings(&job.warnings);
             }
             confirm(question).map_err(|failure| match failure {

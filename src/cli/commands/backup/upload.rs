@@ -65,8 +65,12 @@ impl Exports {
         };
         if let Err(failure) = result {
             match client.execute(routes::cancel_backup_job(id).into()).await {
-                Ok(_) => eprintln!("job {id} is cancelled, and the instance keeps its volumes"),
-                Err(_) => eprintln!("job {id} still waits; end it: holdfast backup cancel {id}"),
+                Ok(_) => {
+                    anstream::eprintln!("job {id} is cancelled, and the instance keeps its volumes")
+                }
+                Err(_) => {
+                    anstream::eprintln!("job {id} still waits; end it: holdfast backup cancel {id}")
+                }
             }
             return Err(failure);
         }

@@ -205,7 +205,7 @@ pub(crate) async fn run(
 }
 
 fn note(text: &str) {
-    eprintln!("holdfast: {}", escape::line(text));
+    anstream::eprintln!("holdfast: {}", escape::line(text));
 }
 
 type Printers = JoinSet<Result<Pipe, Failure>>;

@@ -297,7 +297,7 @@ impl Session {
         let call = Call { wait_container: container, ..call_of(Type::WaitContainer) };
         let exit = ask(&self.agent, &call).await?.wait_container.unwrap_or_default();
         if let Some(message) = &exit.message {
-            eprintln!("holdfast: {}", crate::cli::output::escape::line(message));
+            anstream::eprintln!("holdfast: {}", crate::cli::output::escape::line(message));
         }
         let status = exit.exit_status.ok_or_else(|| unreadable("no exit status"))?;
         let [low, code, ..] = status.to_le_bytes();
@@ -317,7 +317,7 @@ fn forward_stdin(records: &mpsc::Sender<io::Result<Bytes>>, end: Bytes) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => {
                 // Exiting kills the command, which must not take partial input for all of it.
-                eprintln!("holdfast: cannot read standard input: {error}");
+                anstream::eprintln!("holdfast: cannot read standard input: {error}");
                 let _restored = crossterm::terminal::disable_raw_mode();
                 std::process::exit(1);
             }
