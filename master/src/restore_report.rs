@@ -2,6 +2,7 @@
 //! on each copy, and the next steps. A decision is advised only if the state would accept it now.
 
 use agent_protocol::copy::{Flaw, Parent};
+use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
 use schema::{
     Action, CandidateCopy, CopyCondition, CopyConflict, CopyDoubt, CopyEvidence, HeldAgent,
@@ -96,9 +97,22 @@ fn evidence(state: &State, copy: &VolumeCopy) -> CopyEvidence {
     evidence
 }
 
-/// Returns a step for each copy that is worth keeping.
+pub(crate) fn mount_disk(id: &AgentId) -> Step {
+    let text = format!("mount the missing disk of agent {id} or repair it; its log has the cause");
+    Action::MountDisk { agent: id.to_string() }.step(text)
+}
+
+/// Returns the steps that make a copy available again, and one for each that is worth keeping.
 fn choices(state: &State, Conflict { doubt, copies }: &Conflict) -> Steps {
-    let mut steps = Vec::new();
+    let unavailable = copies
+        .iter()
+        .filter(|it| it.condition == Condition::Unavailable && *doubt != Doubt::Deferred);
+    let mut steps: Vec<Step> = unavailable.map(|it| mount_disk(&it.agent_id)).collect();
+    let first = if steps.is_empty() {
+        "keep the likely current copy"
+    } else {
+        "if the disk is lost, keep the likeliest other copy"
+    };
     for (position, copy) in copies.iter().enumerate() {
         let is_first = position == 0;
         if !is_first && (*doubt == Doubt::Deferred || copy.condition == Condition::Partial) {
@@ -107,8 +121,7 @@ fn choices(state: &State, Conflict { doubt, copies }: &Conflict) -> Steps {
         let CandidateCopy { agent_id: agent, role, volume_id: volume, .. } = candidate(copy);
         match state.check_choice(copies, copy, true) {
             Ok(()) => {
-                let text =
-                    if is_first { "keep the likely current copy" } else { "keep another copy" };
+                let text = if is_first { first } else { "keep another copy" };
                 let is_safe = *doubt == Doubt::Deferred || copies.len() == 1;
                 let step = Action::KeepCopy { agent, role, volume }.step(text);
                 steps.push(step.giving_up_data(!is_safe));
@@ -119,7 +132,8 @@ fn choices(state: &State, Conflict { doubt, copies }: &Conflict) -> Steps {
                 let hint = rejection.hint();
                 let text =
                     format!("before you keep {role}/{volume} on {agent}: {rejection}. {hint}");
-                return Action::Manual.step(text).into();
+                steps.push(Action::Manual.step(text));
+                break;
             }
             Err(_) => {}
         }
@@ -141,7 +155,11 @@ fn steps(state: &State, volumes: &[VolumeCopies]) -> Steps {
         let is_behind = matches!(agent.status, AgentStatus::Regressed(_));
         steps.push(action.step("adopt the agent's state").giving_up_data(is_behind));
     }
-    steps.extend(volumes.iter().filter_map(|it| it.steps.first().cloned()));
+    for volume in volumes {
+        let is_choice = |it: &Step| matches!(it.action, Action::KeepCopy { .. });
+        let count = volume.steps.iter().position(is_choice).map_or(usize::MAX, |at| at + 1);
+        steps.extend(volume.steps.iter().take(count).cloned());
+    }
     let may_finish = |is_forced| state.try_restore(&RestoreCommand::Finish { is_forced }).is_ok();
     if may_finish(false) {
         let text = "finish once all agents are back, also those newer than the backup";

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use test_support::authority::{Authority, Validity};
 
 use crate::support::harness::{
-    DEADLINE, DevCluster, assert_success, holdfast, reserved, stderr_of,
+    DEADLINE, DevCluster, assert_success, command, holdfast, reserved, stderr_of,
 };
 
 /// Returns the exit code and findings, without findings about this machine's disk.
@@ -123,6 +123,30 @@ async fn the_advised_commands_end_the_findings() {
     follow(&dev, &["replace"]).await;
     follow(&dev, &["mark_gone"]).await;
     follow(&dev, &[]).await;
+}
+
+#[tokio::test]
+async fn a_final_pass_that_does_not_end_can_be_cancelled() {
+    let dev = DevCluster::start(1, 2);
+    let script =
+        "trap 'head -c 24000000 /dev/urandom > data/f; exit' TERM; touch up; sleep 600 & wait";
+    let service = json!({"name": "db", "role": "ads", "command": script,
+        "ready": {"command": "test -e up"},
+        "resources": {"cpus": 0.1}, "volumes": [{"name": "data", "size": "32MiB"}]});
+    dev.post("/api/v1/services", &[], &service).await.expect("apply", 200, "created");
+    follow(&dev, &[]).await;
+    assert_success(&run(&dev, "service move db-0 --rate-limit 64KiB"));
+    expect_finding(&dev, "", "service_down", "move 1").await;
+    follow(&dev, &["cancel_move"]).await;
+    follow(&dev, &[]).await;
+}
+
+#[test]
+fn a_closed_standard_error_does_not_change_the_exit_code() {
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let status = command(&["doctor", "--no-such-flag"]).stderr(writer).status().unwrap();
+    assert_eq!(status.code(), Some(2));
 }
 
 #[tokio::test]

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use resources::types::id::AgentId;
 use schema::{Action, InstanceCause, Step};
 
 use crate::api::app::App;
@@ -118,9 +117,4 @@ pub(super) fn start_agent(id: &impl ToString) -> Step {
     let agent = id.to_string();
     let text = format!("bring back agent {agent}");
     Action::StartAgent { agent }.step(text)
-}
-
-pub(super) fn mount_disk(id: &AgentId) -> Step {
-    let text = format!("mount the missing disk of agent {id} or repair it; its log has the cause");
-    Action::MountDisk { agent: id.to_string() }.step(text)
 }

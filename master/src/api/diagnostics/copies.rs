@@ -9,9 +9,10 @@ use resources::types::id::OperationId;
 use resources::types::time::Timestamp;
 use schema::{Action, Remedy, RemedyTopic, Step};
 
-use super::adviser::{Adviser, REMEDIES_MAX, mount_disk};
+use super::adviser::{Adviser, REMEDIES_MAX};
 use super::instances::{follow_restore, rescue};
 use crate::auth::Action::ManageServers;
+use crate::restore_report::mount_disk;
 use crate::state::command::CommandKind;
 use crate::state::command::backup::JobAction;
 use crate::state::reservations::copies::CopyState;
@@ -170,7 +171,16 @@ pub(super) fn superseded(adviser: &Adviser<'_>, service: &Service, index: u32) -
         |(agent, it): &Located<'_>| view.state.copy_state(agent, it) == CopyState::Current;
     let is_intact = !recovered.is_empty() && recovered.iter().all(is_current);
     let is_busy = view.state.restore_of(service, index).is_some();
-    let mut steps = vec![Action::Manual.step("save what you need with `holdfast volume export`")];
+    let lacks_disk = |agent: &&Agent| {
+        let volumes = agent.superseded().map(|(_, volume)| volume);
+        let own = volumes.filter(|volume| {
+            owner(volume).is_some_and(|it| it.service == service.name() && it.index == index)
+        });
+        own.filter_map(volume_name).any(|name| !agent.is_available(&name))
+    };
+    let unmounted = view.state.agents_of_instance(service.name(), index).find(lacks_disk);
+    let export = || Action::Manual.step("save what you need with `holdfast volume export`");
+    let mut steps = vec![unmounted.map_or_else(export, |agent| mount_disk(&agent.id))];
     if !is_busy && (is_intact || index >= service.desired()) {
         let rejection = adviser.rejection(adviser.job(service, JobAction::KeepRecovered(index)));
         let action = Action::KeepRecovered { instance: instance.clone() };

@@ -3,20 +3,26 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use agent_protocol::transfer::MoveId;
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
 use schema::{Action, Remedy, RemedyTopic, Step};
 
-use super::adviser::{Adviser, Affected, REMEDIES_MAX, is_new_leader, mount_disk, start_agent};
+use super::adviser::{Adviser, Affected, REMEDIES_MAX, is_new_leader, start_agent};
 use crate::api::extension::reconcile;
+use crate::api::moves::obstacle;
 use crate::api::services::write::check_stopped;
+use crate::restore_report::mount_disk;
 use crate::services::reason::{AgentFault, Reason};
 use crate::state::command::backup::{DataSource, JobAction, JobError, RestoreRequest};
+use crate::state::command::moves::MoveCommand;
 use crate::state::command::restore::RestoreCommand;
 use crate::state::command::service::{ServiceAction, ServiceCommand, ServiceRefusal};
 use crate::state::command::{CommandKind, Rejection};
+use crate::state::jobs::Phase;
 use crate::state::jobs::backups::Backup;
 use crate::state::reservations::copies::CopyState;
+use crate::state::reservations::ownership::holds::Stage;
 use crate::state::reservations::safeguards::VolumeName;
 use crate::state::restore::StartHold;
 use crate::state::services::Service;
@@ -81,6 +87,7 @@ fn steps(adviser: &Adviser<'_>, instance: &Affected<'_>) -> Vec<Step> {
             reactivate.into_iter().chain([move_away()]).collect()
         }
         Reason::Spread(_) => vec![move_away()],
+        Reason::Job(job) => final_pass(adviser, job.id),
         Reason::Held(_) if adviser.view.state.is_restore_open() => vec![follow_restore()],
         Reason::Held(StartHold::LeftCopy(_, id, volume)) => {
             left_copy(adviser, instance, id, volume)
@@ -88,6 +95,21 @@ fn steps(adviser: &Adviser<'_>, instance: &Affected<'_>) -> Vec<Step> {
         // The others end by themselves, have a remedy of another topic, or concern no data.
         _ => Vec::new(),
     }
+}
+
+/// Returns the steps for an instance that a move has stopped. A pass that hangs reports nothing, so
+/// the leader cannot tell it from a long one. A known obstacle has a remedy of its own.
+fn final_pass(adviser: &Adviser<'_>, id: MoveId) -> Vec<Step> {
+    let view = adviser.view;
+    let job = view.state.find_move(id).filter(|job| job.phase == Phase::Syncing);
+    if job.is_none_or(|job| obstacle(view, job).is_some()) {
+        return Vec::new();
+    }
+    let wait = Action::Wait.step(format!("wait while `holdfast move inspect {id}` shows progress"));
+    let text = "otherwise check the disks of both agents, and start it on its source again";
+    let cancel = Action::CancelMove { id: id.0 }.step(text);
+    let cancel = adviser.checked(CommandKind::Move(MoveCommand::Cancel(id)), cancel);
+    [wait].into_iter().chain(cancel).collect()
 }
 
 fn mount_work_dir(id: &AgentId) -> Step {
@@ -230,6 +252,10 @@ fn absent(adviser: &Adviser<'_>, agent: &Agent) -> Vec<Step> {
             own == id && it.index < it.service.desired()
         }
         Reason::InUse(own) => own == id && confirm_stop(adviser, it, id).is_some(),
+        // The instance may have moved to any agent that the restored masters have not heard from.
+        Reason::Held(StartHold::LeftCopy(..) | StartHold::Unfilled(_)) => {
+            agent.restore_stage() == Stage::Awaited
+        }
         Reason::Job(_) => {
             view.state.agents_of_instance(it.service.name(), it.index).any(|own| own.id == *id)
         }

@@ -1,11 +1,13 @@
 //! Backups of a service to a directory, through the command line.
 //!
+//! - `advice.rs`: the steps for a copy that is out of reach
 //! - `commands.rs`: restores, clones, permissions and failures
 //! - `pair.rs`: the backup and restore commands of a service
 //! - `mistakes.rs`: backups that lack the expected data
 //! - `runbook.rs`: the runbook of `docs/backups.md`
 //! - `unfinished.rs`: volumes that a job has not filled
 
+mod advice;
 mod commands;
 mod mistakes;
 mod pair;
@@ -17,6 +19,8 @@ use std::path::PathBuf;
 use std::process::Output;
 
 use chaos::client::wait;
+use chaos::cluster::Member;
+use chaos::cluster::process::{self, Signal};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -116,5 +120,35 @@ impl Operator {
         let text = fs::read_to_string(self.path("starts")).unwrap();
         fs::write(self.path("starts"), "").unwrap();
         text.lines().map(str::to_owned).collect()
+    }
+
+    /// Returns the position of the agent of `db-0`, which is one of two.
+    async fn agent(&self) -> usize {
+        let service = self.json("service inspect db");
+        usize::from(service["instances"][0]["agent_id"] != self.dev.agent_id(0).await)
+    }
+
+    async fn lose_disk(&mut self) {
+        let agent = self.agent().await;
+        self.power_off(agent).await;
+        fs::remove_dir_all(self.dev.work_dir(agent).join("volumes/roles")).unwrap();
+        self.dev.cluster.start(Member::Agent(agent)).unwrap();
+        self.until("doctor -o json", |text| text.contains("volume_unavailable")).await;
+    }
+
+    async fn power_off(&self, agent: usize) {
+        let work_dir = self.dev.work_dir(agent).canonicalize().unwrap();
+        self.dev.cluster.terminate(&[Member::Agent(agent)], &[Signal::KILL]).await.unwrap();
+        process::kill_all_in(&work_dir, DEADLINE).await.unwrap();
+    }
+
+    /// Replaces the only master with `masters.snap`.
+    async fn restore_master(&mut self) {
+        self.dev.cluster.stop_members(&[Member::Master(0)]).await.unwrap();
+        let master = &self.dev.cluster.layout().masters[0];
+        fs::remove_dir_all(&master.work_dir).unwrap();
+        let flags = format!("--id 1 --work-dir {} --peers 1={}", master.work_dir, master.peer);
+        self.run(&format!("snapshot restore masters.snap {flags}"));
+        self.dev.cluster.start(Member::Master(0)).unwrap();
     }
 }

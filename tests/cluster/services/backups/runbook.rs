@@ -44,22 +44,6 @@ impl Operator {
             }
         }
     }
-
-    /// Returns the position of the agent of `db-0`, which is one of two.
-    async fn agent(&self) -> usize {
-        let service = self.json("service inspect db");
-        usize::from(service["instances"][0]["agent_id"] != self.dev.agent_id(0).await)
-    }
-
-    async fn lose_disk(&mut self) {
-        let agent = self.agent().await;
-        let work_dir = self.dev.work_dir(agent).canonicalize().unwrap();
-        self.dev.cluster.terminate(&[Member::Agent(agent)], &[Signal::KILL]).await.unwrap();
-        process::kill_all_in(&work_dir, DEADLINE).await.unwrap();
-        fs::remove_dir_all(work_dir.join("volumes/roles")).unwrap();
-        self.dev.cluster.start(Member::Agent(agent)).unwrap();
-        self.until("doctor -o json", |text| text.contains("volume_unavailable")).await;
-    }
 }
 
 #[tokio::test]

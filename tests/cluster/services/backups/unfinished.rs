@@ -2,7 +2,6 @@
 
 use std::fs;
 
-use chaos::cluster::Member;
 use serde_json::json;
 
 use super::Operator;
@@ -25,12 +24,7 @@ async fn no_instance_starts_on_a_volume_that_was_not_filled() {
     it.until("service inspect db -o json", |text| text.contains("db-0-wal.2 is incomplete")).await;
     it.run("service stop db --wait");
 
-    it.dev.cluster.stop_members(&[Member::Master(0)]).await.unwrap();
-    let master = &it.dev.cluster.layout().masters[0];
-    fs::remove_dir_all(&master.work_dir).unwrap();
-    let flags = format!("--id 1 --work-dir {} --peers 1={}", master.work_dir, master.peer);
-    it.run(&format!("snapshot restore masters.snap {flags}"));
-    it.dev.cluster.start(Member::Master(0)).unwrap();
+    it.restore_master().await;
     it.until("agent reconcile S0", |text| text.contains("db-0-wal.2")).await;
     let acls = json!({
         "manage_acls": [{"principals": {"type": "ANY"}, "acls": {"type": "ANY"}}],

@@ -60,8 +60,8 @@ impl fmt::Display for StartHold {
                 return write!(
                     f,
                     "it had left {agent}, and the restored masters found no newer copy; bring back \
-                     its agent, use `holdfast service restore {name}`, or start it on the old copy \
-                     with `holdfast restore keep {role}/{id} --agent {agent}`"
+                     any missing agent, use `holdfast service restore {name}`, or start it on the \
+                     old copy with `holdfast restore keep {role}/{id} --agent {agent}`"
                 );
             }
             Self::Unlabeled(message) => return write!(f, "{message}"),
