@@ -15,6 +15,7 @@ use hickory_server::proto::op::{
 use hickory_server::proto::rr::{DNSClass, RecordType};
 use hickory_server::server::{Request, RequestHandler, ResponseHandler, ResponseInfo};
 use hickory_server::zone_handler::MessageResponseBuilder;
+use rand::seq::SliceRandom as _;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 use tracing::{debug, error, warn};
 
@@ -129,14 +130,17 @@ impl Handler {
         if is_transfer || query.query_class() != DNSClass::IN {
             return empty(ResponseCode::Refused);
         }
-        match &self.source {
+        let mut response = match &self.source {
             Source::Agent(directory) => directory.answer(query, &subject).await,
             Source::Standby { agent, file } => {
                 exchange(*agent, request, AGENT_WAIT).await.unwrap_or_else(|| {
                     Zone::decode(&fs::read(file).unwrap_or_default()).answer(query, &subject, false)
                 })
             }
-        }
+        };
+        // Many clients use only the first address.
+        response.answers.shuffle(&mut rand::rng());
+        response
     }
 }
 

@@ -161,6 +161,44 @@ async fn other_names_go_to_the_first_upstream_that_answers() {
     assert_eq!(summary(&ask(alone, "PTR 1.2.0.192.in-addr.arpa").await), "NXDomain");
 }
 
+#[tokio::test]
+async fn the_first_address_of_a_service_varies() {
+    let [_, tcp] = serve(None);
+    let mut firsts = std::collections::BTreeSet::new();
+    for _ in 0..10 {
+        firsts.insert(ask(tcp, "A db.holdfast").await.answers[0].data.to_string());
+    }
+    assert!(firsts.len() > 1, "{firsts:?}");
+}
+
+#[tokio::test]
+async fn a_slow_upstream_is_heard_and_a_silent_one_is_asked_last() {
+    let bind = async || tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let sockets = [bind().await, bind().await];
+    let servers = sockets.each_ref().map(|it| it.local_addr().unwrap());
+    let forwarder = Forwarder::new(Some(servers.into()));
+    let bytes = Message::query().add_query(query("A www.example")).to_vec().unwrap();
+    let request = Request::from_bytes(bytes, servers[0], Protocol::Udp).unwrap();
+    let question = query("A www.example");
+    for (answering, order) in [(0, [0, 1]), (1, [1, 0])] {
+        // The server answers only once both have been asked.
+        let answer = async {
+            let mut received = Vec::new();
+            for socket in &sockets {
+                let mut buffer = [0; 512];
+                let (length, client) = socket.recv_from(&mut buffer).await.unwrap();
+                received.push((Message::from_vec(&buffer[..length]).unwrap(), client));
+            }
+            let (message, client) = received.remove(answering);
+            let response = message.into_response().to_vec().unwrap();
+            sockets[answering].send_to(&response, client).await.unwrap();
+        };
+        let (response, ()) = tokio::join!(forwarder.forward(&request, &question), answer);
+        assert_eq!(response.metadata.response_code.to_str(), "No Error");
+        assert_eq!(forwarder.servers().0, order.map(|it| servers[it]));
+    }
+}
+
 #[test]
 fn a_task_keeps_the_search_list_and_options_of_the_host() {
     let resolver = |id| Resolver::new(Path::new("/w"), &CheckpointId::parse(id).unwrap(), None);
