@@ -8,7 +8,7 @@ use master_core::state::jobs::room::{Room, Want};
 use master_core::state::services::Service;
 use master_core::state::services::definition::{Definition, Volume};
 use master_core::state::services::holdings::{Owner, Part, split_serial};
-use master_core::state::services::ports::{database_ports, labeled_ports, port_set};
+use master_core::state::services::ports::{database_ports, default_ports, labeled_ports, port_set};
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::resource::value::{Ranges, Scalar, Value};
@@ -223,7 +223,10 @@ impl Tenant<'_> {
             .iter()
             .find(|(it, label)| *label == name && ordinary.contains(&port_set([**it])));
         let own = port_set(own.map(|(number, _)| *number));
-        let choices = [own, ordinary.difference(&port_set(former.into_keys())), ordinary, free];
+        let unused = ordinary.difference(&port_set(former.into_keys()));
+        // An operator adds ports outside the default range for services that fix them.
+        let dynamic = unused.difference(&unused.difference(&default_ports()));
+        let choices = [own, dynamic, unused, ordinary, free];
         Some(with_port(resource, choices.iter().find_map(|it| self.search_port(it, name))?))
     }
 

@@ -45,11 +45,16 @@ pub fn database_ports() -> Ranges {
     Ranges::from_unsorted(DATABASE_PORTS.map(|(begin, end)| Range { begin, end }).to_vec())
 }
 
+/// Returns an agent's default ports.
+#[must_use]
+pub fn default_ports() -> Ranges {
+    Ranges::from_unsorted(vec![Range { begin: 31_000, end: 32_000 }])
+}
+
 /// Returns an agent's default ports and those of databases, in the form of a flag.
 #[must_use]
 pub fn database_agent_ports() -> String {
-    let default = Ranges::from_unsorted(vec![Range { begin: 31_000, end: 32_000 }]);
-    database_ports().union(&default).to_string().replace(' ', "")
+    database_ports().union(&default_ports()).to_string().replace(' ', "")
 }
 
 /// Returns the set of these numbers.
