@@ -11,6 +11,7 @@
 //! - `emulated`: an agent without real disks or processes, for benchmarks and simulations
 //! - `session`: leader discovery and the gRPC stream to the leader
 //! - `secrets`: fetches the values of secrets from the leader
+//! - `watchdog`: notices hung disks and processes, and sends heartbeats
 //! - `storage`: the checkpoint, and the volumes with their limits, usage and archives
 //! - `exec`: the supervisor process of each executor, and the agent's side of it
 //! - `jobs`: runs the steps of moves and backups that the leader assigns
@@ -36,6 +37,7 @@ mod session;
 mod startup;
 mod storage;
 mod transfer;
+mod watchdog;
 
 use std::path::{Path, PathBuf};
 use std::pin::pin;

@@ -144,6 +144,14 @@ fn backup_health(view: &View, service: &Service, index: u32) -> BackupHealth {
     }
 }
 
+/// Returns the agent and path of the first disks that hang.
+pub(crate) fn hung_disks(view: &View) -> Vec<(String, String)> {
+    view.hung_disks()
+        .take(ENTRIES_MAX)
+        .map(|(id, path)| (id.to_string(), path.to_owned()))
+        .collect()
+}
+
 fn hosts(view: &View) -> Diagnostics {
     let (mut found, mut disks, mut certificates) = (Diagnostics::default(), Vec::new(), Vec::new());
     for id in view.sessions.keys() {

@@ -130,6 +130,13 @@ groups:
         annotations:
           summary: The disk of the work directory of agent {{ $labels.instance }} is full.
 
+      - alert: HoldfastAgentDiskHung
+        expr: max by (agent, path) (master_agent_disk_hung) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The disk of {{ $labels.path }} on agent {{ $labels.agent }} completes no writes.
+
       - alert: HoldfastServicesDown
         expr: sum(master_services_down) > 0
         for: 2m

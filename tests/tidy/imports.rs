@@ -36,8 +36,8 @@ const LAYERS: [(&str, &str); 15] = [
     ("common/resources/src", "containers types resource set operation task cluster format"),
     (
         "agent/src",
-        "core config secrets names jobs storage transfer exec backup startup driver session \
-         metrics http emulated",
+        "core config secrets watchdog names jobs storage transfer exec backup startup driver \
+         session metrics http emulated",
     ),
     (
         "agent/src/exec",

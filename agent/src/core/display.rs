@@ -23,6 +23,7 @@ impl fmt::Display for MessageDisplay<'_> {
                 write!(f, "total at {applied_seq}: {}", list(resources))
             }
             AgentMessage::Pong => f.write_str("pong"),
+            AgentMessage::Heartbeat(_) => f.write_str("heartbeat"),
             AgentMessage::Unregister => f.write_str("unregister"),
             AgentMessage::Usage(report) => write!(f, "usage of {} volumes", report.volumes.len()),
             AgentMessage::Statuses(updates) => {

@@ -1,7 +1,7 @@
 //! The agent's event loop: handles all inputs in order on the driver's thread.
 
 use std::collections::BTreeSet;
-use std::sync::mpsc as thread_channel;
+use std::sync::{Arc, mpsc as thread_channel};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use tokio::sync::{mpsc, watch};
@@ -34,6 +34,7 @@ use crate::storage::checkpoint::free_space::Headroom;
 use crate::storage::usage::{self, Usage, UsageMonitor};
 use crate::storage::volumes::Volumes;
 use crate::transfer::Transfers;
+use crate::watchdog::{Subject, Watchdog};
 
 /// Stop merging queued order messages once a batch has this many orders.
 const ORDERS_MAX: usize = 1_024;
@@ -57,6 +58,7 @@ pub(super) struct EventLoop {
     pub(super) state: watch::Sender<State>,
     pub(super) masters: watch::Sender<Vec<String>>,
     pub(super) runner: Runner,
+    pub(super) watchdog: Arc<Watchdog>,
     /// The start of recovery, and the origin of the core's monotonic clock.
     pub(super) started_at: Instant,
     pub(super) timer: thread_channel::Sender<Option<Instant>>,
@@ -79,6 +81,7 @@ impl EventLoop {
         self.check_disk();
         let mut next_input = None;
         while let Some(input) = next_input.take().or_else(|| inbox.blocking_recv()) {
+            let _watch = self.watchdog.watch(Subject::EventLoop);
             match input {
                 Input::Event(event @ Event::VolumesChecked(_)) => self.note_volumes(event),
                 Input::Event(event) => self.step(event),

@@ -22,6 +22,7 @@ use crate::core::volume_locks::Activity;
 use crate::names::Directory;
 use crate::secrets::Secrets;
 use crate::transfer::Transfers;
+use crate::watchdog::Watchdog;
 
 /// Distinguishes a stream from earlier ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,6 +127,8 @@ pub(crate) struct Handle {
     pub(crate) transfers: Option<Transfers>,
     /// `None` in an emulated agent.
     pub(crate) secrets: Option<Secrets>,
+    /// `None` in an emulated agent.
+    pub(crate) watchdog: Option<Arc<Watchdog>>,
     /// `None` if the agent has no DNS server.
     pub(crate) names: Option<Arc<Directory>>,
     /// `None` in an emulated agent.
@@ -154,6 +157,7 @@ impl Handle {
         Self {
             transfers: None,
             secrets: None,
+            watchdog: None,
             names: None,
             principals: None,
             master_hostname: Arc::default(),

@@ -14,6 +14,7 @@
 //! - `volume_locks.rs`: locks volumes for copies, and rolls back interrupted imports
 //! - `hints.rs`: hints that another master leads
 //! - `host_monitor.rs`: measures the disks and checks the certificate
+//! - `disk_probe.rs`: tests that the disks complete writes
 //! - `task_monitor.rs`: measures the CPU and memory use of instances
 //! - `volume_monitor.rs`: checks the volumes periodically
 //!
@@ -21,6 +22,7 @@
 
 mod agent_info;
 mod counters;
+mod disk_probe;
 mod event_loop;
 mod handle;
 mod hints;
@@ -33,7 +35,7 @@ mod volume_locks;
 pub(crate) mod volume_monitor;
 
 use std::collections::BTreeSet;
-use std::sync::mpsc as thread_channel;
+use std::sync::{Arc, mpsc as thread_channel};
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
@@ -63,6 +65,7 @@ use crate::storage::checkpoint::free_space::Headroom;
 use crate::storage::usage::{self, Usage, UsageMonitor};
 use crate::storage::volumes::Volumes;
 use crate::transfer::Transfers;
+use crate::watchdog::Watchdog;
 
 /// Capacity of the input queue. Senders wait when it is full.
 const INPUTS_MAX: usize = 1_024;
@@ -81,18 +84,20 @@ impl Driver {
         let (inputs, inbox) = mpsc::channel(INPUTS_MAX);
         let (state_tx, state) = watch::channel(State::Recovering);
         let (masters_tx, masters) = watch::channel(Vec::new());
-        let secrets = Secrets::default();
+        let (secrets, watchdog) = (Secrets::default(), Arc::<Watchdog>::default());
         let backups = start_backups(&recovered, program.clone(), secrets.clone(), inputs.clone())?;
         let Recovered { tls, core, checkpoint, volumes, launch_context, started_at, .. } =
             recovered;
         let work_dir = &launch_context.work_dir;
         host_monitor::start(work_dir, &core.identity().info, tls.clone(), inputs.clone())?;
+        disk_probe::start(work_dir, &core.identity().info, &watchdog, &inputs)?;
         let reports = inputs.clone();
         let report = move |report| drop(reports.try_send(Input::Event(Event::Transfer(report))));
         let transfers = Transfers::new(&launch_context.work_dir, volumes.clone(), tls, report);
         let handle = Handle {
             transfers: Some(transfers.clone()),
             secrets: Some(secrets.clone()),
+            watchdog: Some(Arc::clone(&watchdog)),
             ..Handle::new(inputs.clone(), state, masters)
         };
         let runtime = tokio::runtime::Handle::current();
@@ -121,7 +126,8 @@ impl Driver {
             trash,
             state: state_tx,
             masters: masters_tx,
-            runner: Runner::new(runtime, events, program, launch_context, secrets),
+            runner: Runner::new(runtime, events, program, launch_context, secrets, &watchdog),
+            watchdog,
             started_at,
             timer,
             alarm_at: None,
@@ -137,15 +143,8 @@ impl Driver {
             event_loop.runner.set_agent_id(agent_id.as_str());
         }
         event_loop.update_monitors();
-        let thread = spawn("agent-core", move || {
-            event_loop.run(inbox);
-            event_loop.transfers.assign(Vec::new(), &[]);
-            event_loop.backups.stop();
-            let (volumes, unused) = (event_loop.volumes.clone(), event_loop.core.unused_volumes());
-            drop(event_loop);
-            [worker, trash_thread, timer_thread].into_iter().for_each(join);
-            volumes.unmount_unused(&unused);
-        })?;
+        let helpers = [worker, trash_thread, timer_thread];
+        let thread = spawn("agent-core", move || run(event_loop, inbox, helpers))?;
         Ok(Self { thread, handle })
     }
 
@@ -163,6 +162,17 @@ impl Driver {
             error!("the agent's core panicked");
         }
     }
+}
+
+/// Runs the event loop, and then ends the threads that serve it.
+fn run(mut event_loop: EventLoop, inbox: mpsc::Receiver<Input>, helpers: [JoinHandle<()>; 3]) {
+    event_loop.run(inbox);
+    event_loop.transfers.assign(Vec::new(), &[]);
+    event_loop.backups.stop();
+    let (volumes, unused) = (event_loop.volumes.clone(), event_loop.core.unused_volumes());
+    drop(event_loop);
+    helpers.into_iter().for_each(join);
+    volumes.unmount_unused(&unused);
 }
 
 fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> std::io::Result<JoinHandle<()>> {

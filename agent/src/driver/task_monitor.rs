@@ -60,7 +60,9 @@ impl EventLoop {
             let run_dir = self.runner.run_directory(self.core.executor_row(&name)?);
             Some((name, run_dir))
         });
-        drop(self.task_monitor.runs.send(runs.collect()));
+        let runs: Runs = runs.collect();
+        self.watchdog.set_instances(runs.keys().cloned().collect());
+        drop(self.task_monitor.runs.send(runs));
     }
 }
 

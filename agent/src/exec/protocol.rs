@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use agent_protocol::message::StopNotice;
 use resources::task::restarts::Restarts;
+use resources::task::sidecars::SidecarFault;
 use resources::task::{StatusReason, TaskState};
 
 use super::extras::ProcessExtras;
@@ -31,8 +32,12 @@ use crate::secrets::SecretValues;
 pub(crate) const TASKS: &str = "tasks";
 /// The version in the supervisor's claim file. Version 1 knows only the users in `/etc/passwd`,
 /// runs the tasks of others as root, and fetches as root. Version 2 has no isolation, and fetches
-/// only local files.
-pub(crate) const SUPERVISOR_VERSION: u32 = 3;
+/// only local files. Version 3 never sends [`ALIVE`].
+pub(crate) const SUPERVISOR_VERSION: u32 = 4;
+/// The byte with which a supervisor tells the agent that its log has new events.
+pub(crate) const NEW_EVENTS: u8 = 0;
+/// The byte that the supervisor of an instance sends periodically, to show that its checks run.
+pub(crate) const ALIVE: u8 = 1;
 
 /// A message from the agent to the supervisor.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -321,6 +326,8 @@ pub(crate) enum EventKind {
         /// The crash before the task's last restart in place.
         #[serde(default)]
         restarted: Option<Box<Restarts>>,
+        #[serde(default)]
+        sidecar_fault: Option<SidecarFault>,
     },
     /// Nothing could be started, for this reason. Always the last event.
     Failed(String),

@@ -24,7 +24,8 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use thiserror::Error;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc::{self, WeakSender};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -33,10 +34,11 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 use tracing::debug;
 
-use agent_protocol::message::{Fence, MasterMessage, Retry};
+use agent_protocol::message::{AgentMessage, Fence, MasterMessage, Retry};
 use proto::convert::agent as convert;
 use proto::holdfast::agent::agent_service_client::AgentServiceClient;
 use proto::holdfast::agent::{AgentEnvelope, MasterEnvelope};
+use resources::cluster::capability::Features;
 use resources::types::id::Term;
 
 use self::leader_finder::{AttemptOutcome, LeaderFinder, Timeouts};
@@ -133,6 +135,13 @@ fn authorization(config: &Config) -> Option<MetadataValue<Ascii>> {
     Some(value)
 }
 
+/// The parts of a session that older masters lack.
+struct Extras {
+    names: Option<Channel>,
+    /// Weak, because the event loop ends the stream by dropping its sender.
+    heartbeats: Option<WeakSender<AgentMessage>>,
+}
+
 /// One connection to one master.
 struct Attempt<'a> {
     driver: &'a Handle,
@@ -170,7 +179,15 @@ impl Attempt<'_> {
         finder: &mut LeaderFinder,
     ) -> AttemptOutcome {
         let (outbox, outbox_rx) = mpsc::channel(OUTBOX_MAX);
-        let outgoing = ReceiverStream::new(outbox_rx).map(|message| AgentEnvelope::from(&message));
+        // The core knows nothing of heartbeats. A master that does not accept them ignores the bit.
+        let own =
+            if self.driver.watchdog.is_some() { Features::HEARTBEATS } else { Features::NONE };
+        let outgoing = ReceiverStream::new(outbox_rx).map(move |mut message| {
+            if let AgentMessage::Register(registration) = &mut message {
+                registration.features = registration.features.with(own);
+            }
+            AgentEnvelope::from(&message)
+        });
         let mut request = self.request(outgoing);
         let link = self.driver.secrets.as_ref().map(|_| Link::new(channel.clone()));
         if let Some(link) = &link {
@@ -187,6 +204,9 @@ impl Attempt<'_> {
         finder.set_reconnect_delay(reconnect_delay(response.metadata()));
         let channel = response.metadata().contains_key("holdfast-serves-names").then_some(channel);
         let accepts_usage = response.metadata().contains_key(convert::ACCEPTS_USAGE);
+        let accepts_heartbeats = response.metadata().contains_key(convert::ACCEPTS_HEARTBEATS);
+        let extras =
+            Extras { names: channel, heartbeats: accepts_heartbeats.then(|| outbox.downgrade()) };
         let hostname = response.metadata().get(convert::MASTER_HOSTNAME);
         let hostname = hostname.and_then(|name| name.to_str().ok()).unwrap_or(&target.host);
         *self.driver.master_hostname.lock() = Some(hostname.to_owned());
@@ -194,7 +214,7 @@ impl Attempt<'_> {
         let (signals, signals_rx) = mpsc::unbounded_channel();
         self.driver.opened(Stream { id: self.id, outbox, signals, accepts_usage }).await;
         let outcome =
-            self.forward_messages(response.into_inner(), signals_rx, channel, target, finder).await;
+            self.forward_messages(response.into_inner(), signals_rx, extras, target, finder).await;
         self.close().await;
         outcome
     }
@@ -235,6 +255,11 @@ impl Attempt<'_> {
         Some(JoinSet::from_iter([names.follow(channel?, header, agent_id.to_owned())]))
     }
 
+    /// Sends heartbeats until the result is dropped.
+    fn send_heartbeats(&self, outbox: Option<WeakSender<AgentMessage>>) -> Option<JoinSet<()>> {
+        Some(JoinSet::from_iter([self.driver.watchdog.clone()?.send_heartbeats(outbox?)]))
+    }
+
     async fn deliver(&self, fence: Fence, message: MasterMessage) {
         if let (Some(names), MasterMessage::Orders(_)) = (&self.driver.names, &message) {
             names.invalidate();
@@ -253,7 +278,7 @@ impl Attempt<'_> {
         &self,
         mut incoming: Streaming<MasterEnvelope>,
         mut signals: mpsc::UnboundedReceiver<Signal>,
-        names_channel: Option<Channel>,
+        extras: Extras,
         target: &Address,
         finder: &mut LeaderFinder,
     ) -> AttemptOutcome {
@@ -266,7 +291,7 @@ impl Attempt<'_> {
         // then, so that the core's signal decides the outcome and not the end of the stream.
         let mut is_finished = false;
         let mut term = Term::default();
-        let (mut _names, mut _principals) = (None, None);
+        let (mut _names, mut _principals, mut _heartbeats) = (None, None, None);
         loop {
             tokio::select! {
                 biased;
@@ -277,7 +302,8 @@ impl Attempt<'_> {
                         finder.registered(target, agent_id.as_str(), term);
                         self.pool.prefetch(&self.driver.masters());
                         _principals = self.driver.follow_principals();
-                        _names = self.follow_names(names_channel.clone(), agent_id.as_str());
+                        _names = self.follow_names(extras.names.clone(), agent_id.as_str());
+                        _heartbeats = self.send_heartbeats(extras.heartbeats.clone());
                     }
                     Some(Signal::Close { reason, pause: Pause::Short }) => {
                         return AttemptOutcome::Lost(reason);

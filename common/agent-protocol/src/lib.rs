@@ -6,6 +6,7 @@
 //! - `copy`: the stamps that tell the copies of a volume apart
 //! - `message`: messages between master and agent
 //! - `transfer`: messages about the volumes that agents copy for a move
+//! - `heartbeat`: confirms the health of instances
 //! - `usage`: the measured usage of volumes
 #![deny(
     clippy::disallowed_types,
@@ -18,6 +19,7 @@
 pub mod account;
 pub mod backup;
 pub mod copy;
+pub mod heartbeat;
 pub mod message;
 pub mod transfer;
 pub mod usage;

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::backup::{BackupReport, BackupWork};
 use crate::copy::{CopyReport, Stamping};
+use crate::heartbeat::Heartbeat;
 use crate::transfer::{Scheme, Transfer, TransferReport};
 use crate::usage::UsageReport;
 
@@ -208,6 +209,8 @@ pub enum AgentMessage {
     Unregister,
     /// The usage of all measured volumes. Replaces the previous report of the session.
     Usage(UsageReport),
+    /// Confirms the last statuses of the agent's instances, with these exceptions.
+    Heartbeat(Box<Heartbeat>),
 }
 
 /// An executor exit.

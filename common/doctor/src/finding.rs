@@ -40,6 +40,8 @@ pub enum Kind {
     RestoreUnfinished,
     /// A file system of an agent is full or nearly full.
     AgentDiskFull,
+    /// A file system of an agent completes no writes.
+    AgentDiskHung,
     /// An agent cannot use a volume.
     VolumeUnavailable,
     /// A volume is full or nearly full.

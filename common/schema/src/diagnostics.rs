@@ -127,6 +127,8 @@ string_enum! {
         Instance = "instance",
         /// An agent is not connected.
         AbsentAgent = "absent_agent",
+        /// A disk of an agent completes no writes. The detail is its path.
+        HungDisk = "hung_disk",
         /// An agent differs from the masters' state.
         DifferingAgent = "differing_agent",
         /// A volume, given as `AGENT/ROLE/ID`, is unavailable and was not given up.
@@ -162,6 +164,8 @@ string_enum! {
         Restarting = "restarting",
         /// It runs on a deactivated agent, and would stay down after a crash.
         CannotRestart = "cannot_restart",
+        /// It passes its checks, but a sidecar keeps failing.
+        SidecarFailing = "sidecar_failing",
         Other = "other",
     } else Other
 }

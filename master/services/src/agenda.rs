@@ -85,10 +85,11 @@ impl Agenda {
 /// Returns whether only a change of the service, its dependencies or its own agents, or a deadline,
 /// can end a decision. A new reason is polled until it is listed here.
 fn is_at_rest(it: &Instance<'_>) -> bool {
-    use Reason::{Agent, AgentGone, Backoff, MayStillRun};
+    use Reason::{Agent, AgentGone, Backoff, MayStillRun, Unconfirmed};
     let is_covered = matches!(
         it.decision,
-        Decision::Run | Decision::Wait(Agent(..) | AgentGone(_) | MayStillRun(_) | Backoff)
+        Decision::Run
+            | Decision::Wait(Agent(..) | AgentGone(_) | MayStillRun(_) | Unconfirmed(..) | Backoff)
     );
     (is_covered || it.awaits_turn()) && it.job.is_none()
 }

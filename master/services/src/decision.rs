@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use master_core::leader::types::confirmation::Lapse;
 use master_core::state::Task;
 use master_core::state::command::service::Disruption;
 use master_core::state::reservations::copies::CopyState;
@@ -254,11 +255,16 @@ impl<'a> Context<'a> {
     /// Returns what keeps an instance from serving or from changing, apart from its peers.
     pub(super) fn impediment(&self, it: &Facts<'_>, memory: &Memory) -> Option<Reason> {
         let of_task = |task: &Task| {
+            // An idle agent sends no heartbeats until it has received the launch.
+            let lapse = (self.lapse)(task)
+                .filter(|it| *it != Lapse::Silent || task.state != TaskState::Staging);
             let agent_id = task.agent_id.clone();
             if self.is_lost(&agent_id) {
                 Some(Reason::MayStillRun(agent_id))
-            } else if self.is_reconnecting(&agent_id) {
+            } else if self.is_reconnecting(&agent_id) || lapse == Some(Lapse::Awaited) {
                 Some(Reason::Agent(agent_id, AgentFault::Reconnecting))
+            } else if let Some(lapse) = lapse {
+                Some(Reason::Unconfirmed(agent_id, lapse))
             } else if self.service.is_frozen(&task.task_id, self.now) {
                 Some(Reason::Frozen)
             } else if it.is_up_to_date() || it.is_leaving() || it.is_locked() {

@@ -7,6 +7,7 @@ use master_core::state::operations::{OperationState, name};
 use master_core::state::services::Intent;
 use master_core::state::services::cycle::StartReason;
 use master_core::state::services::holdings::owner;
+use resources::task::sidecars::SidecarFault;
 use resources::task::{StatusSource, TaskState};
 
 use super::decision::{Decision, Instance, Want};
@@ -115,6 +116,8 @@ fn task_reason(context: &Context<'_>, instance: &Instance<'_>) -> Option<Reason>
     } else if !instance.is_healthy && instance.record.definition.has_check() {
         let is_unready = status.passes_check() == Some(false);
         Some(if is_unready { Reason::Unready(message) } else { Reason::Unhealthy(message) })
+    } else if instance.sidecar_fault() == Some(SidecarFault::Failing) {
+        message.map(Reason::SidecarFailing)
     } else if context.restart_obstacle(instance) == Some(AgentFault::Deactivated) {
         Some(Reason::CannotRestart(task.agent_id.clone()))
     } else {

@@ -4,12 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use agent_protocol::message::AgentInfo;
+use master_core::leader::types::confirmation::Lapse;
 use master_core::state::restore::StartHold;
 use master_core::state::services::holdings::{Holdings, Part, Site};
 use master_core::state::services::{Home, InstanceRecord, Intent, Service};
 use master_core::state::{Activation, Agent, AgentStatus, Framework, State, Task};
 use resources::cluster::capability::Features;
 use resources::resource::Resource;
+use resources::task::sidecars::SidecarFault;
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
 pub use schema::InstanceState as Phase;
@@ -31,6 +33,8 @@ pub struct Context<'a> {
     pub is_connected: &'a (dyn Fn(&AgentId) -> bool + Sync),
     /// Returns whether an agent has had a session with this leader.
     pub has_registered: &'a (dyn Fn(&AgentId) -> bool + Sync),
+    /// Returns why the heartbeats of its agent do not confirm a task's last status.
+    pub lapse: &'a (dyn Fn(&Task) -> Option<Lapse> + Sync),
     /// Returns whether an agent runs a release without containers.
     pub is_outdated: &'a (dyn Fn(&AgentId) -> bool + Sync),
     /// Returns the features of an agent, or `None` if it is not connected.
@@ -93,6 +97,15 @@ impl Facts<'_> {
         self.is_healthy && self.is_up_to_date() && !self.has_old_size() && !self.is_leaving()
     }
 
+    /// Returns whether its task has been ready, and now runs without passing its checks.
+    pub(super) fn has_lost_readiness(&self) -> bool {
+        self.task.is_some_and(|task| self.tenant.service.has_lost_readiness(self.index(), task))
+    }
+
+    pub(super) fn sidecar_fault(&self) -> Option<SidecarFault> {
+        SidecarFault::of(self.task?.status()?.wire)
+    }
+
     /// Returns whether an operator has stopped it, and its task has ended.
     pub(super) fn is_stopped(&self) -> bool {
         self.task.is_none() && self.record.intent == Intent::Stop
@@ -149,6 +162,11 @@ impl<'a> Context<'a> {
         !(self.is_connected)(id) && !self.is_reconnecting(id)
     }
 
+    /// Returns whether a task's last status is known to be current.
+    pub(super) fn is_confirmed(&self, task: &Task) -> bool {
+        (self.is_connected)(&task.agent_id) && (self.lapse)(task).is_none()
+    }
+
     /// Returns whether a drain lets an instance start on an agent that is not offered.
     pub(super) fn restarts_in_place(&self, it: &Facts<'_>, agent: &Agent) -> bool {
         self.state.restarts_in_place(agent, &self.service.framework_id, &it.record.id.to_string())
@@ -193,7 +211,7 @@ impl<'a> Context<'a> {
         let (replaced, own): (Vec<&Task>, Vec<&Task>) = live.partition(is_abandoned);
         let task = own.first().copied();
         let is_healthy = |task: &Task| {
-            (self.is_connected)(&task.agent_id)
+            self.is_confirmed(task)
                 && !service.is_frozen(&task.task_id, now)
                 && history.is_healthy(service, task, now)
         };

@@ -93,6 +93,11 @@ pub(super) fn was_unhealthy(task: &Task) -> bool {
     task.status().is_some_and(|status| status.healthy == Some(false))
 }
 
+/// Returns the time since a note about a task, unless the note is about another.
+fn since(note: Option<&(TaskId, Timestamp)>, task: &Task, now: Timestamp) -> Option<Duration> {
+    note.filter(|(id, _)| *id == task.task_id).map(|(_, at)| now.since(*at))
+}
+
 impl History {
     /// Returns the history as it applies to a revision. The failures of another do not count.
     pub(super) fn for_revision(&self, revision: u64) -> Self {
@@ -105,24 +110,28 @@ impl History {
 
     /// Returns whether the instance counts as healthy with this task.
     pub(super) fn is_healthy(&self, service: &Service, task: &Task, now: Timestamp) -> bool {
-        let has_settled = |(id, since): &(TaskId, Timestamp)| {
-            *id == task.task_id && now.since(*since) >= UNCHECKED_READY_AFTER
-        };
         service.is_passing(task)
             && (service.has_check(&task.task_id)
                 || self.skips_settling
-                || self.passing.as_ref().is_some_and(has_settled))
+                || self.has_settled(task, now))
     }
 
     /// Returns whether a task has yet to pass its checks for the first time, and is not overdue.
     pub(super) fn is_starting(&self, task: &Task, definition: &Definition, now: Timestamp) -> bool {
-        let since = |it: &Option<(TaskId, Timestamp)>| {
-            it.as_ref().filter(|(id, _)| *id == task.task_id).map(|(_, at)| now.since(*at))
-        };
+        !self.has_settled(task, now) && !self.is_overdue(task, definition, now)
+    }
+
+    /// Returns whether the grace period of a task's start is over.
+    pub(super) fn is_overdue(&self, task: &Task, definition: &Definition, now: Timestamp) -> bool {
         let grace =
             definition.health.as_ref().and_then(|it| it.grace_ms).unwrap_or(HEALTH_GRACE_MS);
-        since(&self.passing).is_none_or(|it| it < UNCHECKED_READY_AFTER)
-            && since(&self.starting).is_none_or(|it| it < Duration::from_millis(grace))
+        since(self.starting.as_ref(), task, now)
+            .is_some_and(|it| it >= Duration::from_millis(grace))
+    }
+
+    /// Returns whether a task has passed its checks long enough for a mistake to have ended it.
+    pub(super) fn has_settled(&self, task: &Task, now: Timestamp) -> bool {
+        since(self.passing.as_ref(), task, now).is_some_and(|it| it >= UNCHECKED_READY_AFTER)
     }
 
     /// Returns the times at which the history leads to another decision by itself.

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use master_core::state::State;
 use master_core::state::services::Service;
 use master_core::state::services::definition::PEERS_MAX;
 use master_core::state::services::holdings::Holdings;
 use master_core::state::services::ports::labeled_ports;
+use master_core::state::{State, Task};
 use resources::cluster::capability::Features;
 use resources::types::id::AgentId;
 
@@ -39,13 +39,13 @@ pub fn instance_name(service: &str, index: u32) -> String {
     format!("{service}-{index}.{}", service_name(service))
 }
 
-/// Returns the instances that have a name, by index. `is_silent` tells an agent that has been
-/// disconnected for longer than a restart takes.
+/// Returns the instances that have a name, by index. `is_unconfirmed` tells a task whose last
+/// status may be outdated, for longer than a restart of its agent takes.
 #[must_use]
 pub fn endpoints(
     state: &State,
     service: &Service,
-    is_silent: &dyn Fn(&AgentId) -> bool,
+    is_unconfirmed: &dyn Fn(&Task) -> bool,
 ) -> BTreeMap<u32, Endpoint> {
     let holdings = &Holdings::of(state, service.name());
     let own = state.live_tasks(service);
@@ -92,8 +92,9 @@ pub fn endpoints(
     let mut all: BTreeMap<u32, Endpoint> =
         indexes.into_iter().filter_map(|index| Some((index, endpoint(index)?))).collect();
     // Tasks outlive their agent's process, so a doubtful instance is better than none.
-    if all.values().any(|it| it.is_ready && !is_silent(&it.agent_id)) {
-        all.values_mut().for_each(|it| it.is_ready &= !is_silent(&it.agent_id));
+    let is_confirmed = |index: &u32| own.get(index).is_some_and(|task| !is_unconfirmed(task));
+    if all.iter().any(|(index, it)| it.is_ready && is_confirmed(index)) {
+        all.iter_mut().for_each(|(index, it)| it.is_ready &= is_confirmed(index));
     }
     all
 }

@@ -104,7 +104,7 @@ impl Context<'_> {
         let is_ready = |index: &u32| {
             tasks.get(index).is_some_and(|task: &&Task| {
                 other.is_passing(task)
-                    && (self.is_connected)(&task.agent_id)
+                    && self.is_confirmed(task)
                     && !other.is_left_over(*index, task)
             })
         };

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use agent_protocol::transfer::MoveId;
+use master_core::leader::types::confirmation::Lapse;
 use master_core::state::command::service::{Blocked, Disruption};
 use master_core::state::reservations::copies::CopyState;
 use master_core::state::restore::StartHold;
@@ -18,6 +19,8 @@ pub enum Reason {
     Agent(AgentId, AgentFault),
     /// Its agent is disconnected, and has not reported the end of its task.
     MayStillRun(AgentId),
+    /// Its agent is connected, but does not confirm its last status.
+    Unconfirmed(AgentId, Lapse),
     /// The host of its agent has registered as the second one, with an empty work directory.
     Displaced(AgentId, AgentId),
     /// Its agent was marked gone.
@@ -76,6 +79,8 @@ pub enum Reason {
     Unhealthy(Option<String>),
     /// Its readiness check does not pass, with the last result.
     Unready(Option<String>),
+    /// A sidecar keeps failing, with its agent's warning.
+    SidecarFailing(String),
     /// Its agent reports an init step or a warning.
     Reported(String),
 }
@@ -188,6 +193,17 @@ impl Reason {
                 "its agent {id} is disconnected, and it may still run there; bring the agent back, \
                  or {or_recover}give up its data with `holdfast service replace {name} --force`"
             ),
+            Self::Unconfirmed(id, Lapse::HungDisk(path)) => {
+                format!("the disk of {path} on its agent {id} does not complete writes")
+            }
+            Self::Unconfirmed(id, Lapse::Stalled) => {
+                format!(
+                    "its health is unknown, because its supervisor or its agent {id} is blocked"
+                )
+            }
+            Self::Unconfirmed(id, Lapse::Silent | Lapse::Awaited) => {
+                format!("its health is unknown, because its agent {id} sends no heartbeats")
+            }
             Self::Displaced(own, new) => format!(
                 "its agent {own} is disconnected, and that host started with an empty work \
                  directory as agent {new}; check that its data disk is mounted"
@@ -249,7 +265,7 @@ impl Reason {
             ),
             // The first instances get the allocator's explanation instead.
             Self::Offer => "it waits for an offer, like the instances before it".to_owned(),
-            Self::Refused(text) | Self::Reported(text) => text.clone(),
+            Self::Refused(text) | Self::Reported(text) | Self::SidecarFailing(text) => text.clone(),
             Self::Backoff => backoff(context, it),
             Self::Unhealthy(result) => format!("its health check does not pass{}", detail(result)),
             Self::Unready(result) => format!("its readiness check does not pass{}", detail(result)),

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use master_core::allocator::obstacle::{Evidence, Finding, Holder, Obstacle};
+use master_core::leader::types::confirmation::Lapse;
 use master_core::state::Agent;
 use master_core::state::command::service::Disruption;
 use master_core::state::services::Lifecycle;
 use resources::resource::value::Scalar;
 use resources::task::restarts::Restarts;
+use resources::task::sidecars::SidecarFault;
 use resources::types::id::{AgentId, VolumeId};
 pub use schema::ServiceState as Condition;
 use schema::{InstanceExit, InstanceStatus, KeptVolume, ServiceStatus};
@@ -82,9 +84,10 @@ fn condition(context: &Context<'_>, instances: &[Instance<'_>]) -> (Condition, O
             let history = &it.history;
             let was_unhealthy = history.last_exit.as_deref().is_some_and(was_unhealthy);
             let fails = history.failures > 1 || history.failures == 1 && was_unhealthy;
-            it.record.revision == service.revision
-                && !is_ready(it)
-                && (fails || history.is_stuck() || it.has_old_size())
+            let has_failed = !is_ready(it) && (fails || history.is_stuck() || it.has_old_size());
+            let lacks_sidecar =
+                it.is_up_to_date() && it.sidecar_fault() == Some(SidecarFault::Failing);
+            it.record.revision == service.revision && (has_failed || lacks_sidecar)
         });
         let cause = unready.or_else(|| find(&|it| context.lack_of_room(it).is_some()));
         return failing.map_or((Condition::Updating, cause), |at| (Condition::Halted, Some(at)));
@@ -95,7 +98,10 @@ fn condition(context: &Context<'_>, instances: &[Instance<'_>]) -> (Condition, O
             || it.has_old_size();
         let is_frozen = it.task.is_some_and(|task| service.is_frozen(&task.task_id, context.now));
         let has_failed = it.history.failures > 0 && !is_reconnecting;
-        !is_ready(it) && (is_stuck || is_frozen || has_failed)
+        let lapse = it.task.filter(|_| it.phase == Phase::Running).and_then(context.lapse);
+        let is_lapsed = lapse.is_some_and(|it| it != Lapse::Awaited);
+        !is_ready(it)
+            && (is_stuck || is_frozen || has_failed || is_lapsed || it.has_lost_readiness())
     });
     let is_restarting = |it: &Instance<'_>| {
         context.state.needs_stop(service, it.tenant.index, it.task, Disruption::Restart)

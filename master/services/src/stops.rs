@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use master_core::state::Task;
 use master_core::state::command::service::Disruption;
 use master_core::state::services::budget::Budget;
+use resources::task::TaskState;
 
 use super::decision::{Decision, Instance};
 use super::instance::{Context, Facts, Phase};
@@ -14,14 +15,42 @@ use super::reason::AgentFault;
 impl<'a> Context<'a> {
     /// Returns the budget, in which an instance is available only if this leader sees it healthy.
     pub(super) fn budget<'i>(&self, instances: impl Iterator<Item = &'i Facts<'i>>) -> Budget<'a> {
-        let healthy = instances.filter(|it| it.is_healthy).filter_map(|it| it.task);
+        let instances: Vec<_> = instances.collect();
+        let healthy = instances.iter().filter(|it| it.is_healthy).filter_map(|it| it.task);
         let healthy: BTreeSet<_> = healthy.map(|task| &task.task_id).collect();
         // The reconciliation of a restored agent may stop its tasks, regardless of the budget.
         let is_confirmed = |task: &Task| {
             healthy.contains(&task.task_id)
                 && self.state.agent(&task.agent_id).is_some_and(|it| !it.is_unreconciled())
         };
-        Budget::new(self.state, self.service, self.holdings, self.now, &is_confirmed)
+        let mut budget =
+            Budget::new(self.state, self.service, self.holdings, self.now, &is_confirmed);
+        for it in instances.iter().filter(|it| self.is_overdue(it)) {
+            budget.mark_overdue(it.index());
+        }
+        budget
+    }
+
+    /// Returns whether an updated instance runs, and has had its time to become ready.
+    fn is_overdue(&self, it: &Facts<'_>) -> bool {
+        let task =
+            it.task.filter(|task| task.state == TaskState::Running && self.is_confirmed(task));
+        task.is_some_and(|task| it.history.is_overdue(task, it.record.definition, self.now))
+            && self.service.rollout.is_some()
+            && it.is_up_to_date()
+            && it.history.failures == 0
+    }
+
+    /// Returns whether an instance shows that its revision works.
+    fn is_updated(&self, it: &Facts<'_>, ignores_sidecars: bool) -> bool {
+        // A check may pass before a sidecar has read its options.
+        let has_sidecars_up = || {
+            it.sidecar_fault().is_none()
+                && it.task.is_some_and(|task| it.history.has_settled(task, self.now))
+        };
+        it.is_ready()
+            && it.history.failures == 0
+            && (ignores_sidecars || it.record.definition.sidecars.is_empty() || has_sidecars_up())
     }
 
     /// Returns why a running instance would not start again in place after a stop.
@@ -69,6 +98,7 @@ impl<'a> Context<'a> {
         let is_down = |it: &&&Instance<'_>| {
             !it.is_locked()
                 && it.task.is_none_or(|task| !service.is_passing(task))
+                && !it.has_lost_readiness()
                 && self.lack_of_room(it).is_none()
         };
         let mut down = behind.iter().filter(is_down).map(|it| it.tenant.index).peekable();
@@ -79,7 +109,7 @@ impl<'a> Context<'a> {
         }
         switching.retain(|it| {
             let was_never_placed = it.home.site().is_none() && it.task.is_none();
-            !(was_never_placed || it.is_stopped() || it.is_ready() && it.history.failures == 0)
+            !(was_never_placed || it.is_stopped() || self.is_updated(it, rollout.overrides_budget))
         });
         if behind.is_empty() {
             return switching.is_empty().then(BTreeSet::new);
@@ -93,6 +123,10 @@ impl<'a> Context<'a> {
                     && (matches!(it.decision, Decision::Stop(_)) || is_underway)
             });
         }
+        if !instances.iter().any(|it| it.is_healthy) {
+            // The budget lets only an instance that is unready itself follow these.
+            switching.retain(|it| !self.is_overdue(it));
+        }
         let has_failed = switching.iter().any(|it| it.history.failures > 0 || it.has_old_size());
         if has_failed || switching.len() >= service.max_unavailable() as usize {
             return None;
@@ -101,7 +135,9 @@ impl<'a> Context<'a> {
             return Some([index].into());
         }
         // Until the budget has room, an instance that crashes restarts on the revision that works.
-        let next = behind.iter().find(|it| !it.is_locked())?;
+        // One that is not ready goes first, because it would keep the others waiting.
+        let next =
+            behind.iter().filter(|it| !it.is_locked()).min_by_key(|it| !it.has_lost_readiness())?;
         let next = self.lack_of_room(next).is_none().then_some(next.index())?;
         let budget = self.budget(instances.iter().map(|it| &it.facts));
         budget.check(next, Disruption::Update).ok().map(|()| [next].into())

@@ -60,5 +60,10 @@ pub(super) fn samples(inputs: &MetricInputs) -> Vec<Sample> {
         let sample = Sample::gauge("master_agent_disk_used_ratio", help, ratio);
         Some(sample.label("agent", disk.agent_id.clone()).label("path", disk.path.clone()))
     }));
+    samples.extend(inputs.hung_disks.iter().map(|(agent, path)| {
+        let sample =
+            Sample::gauge("master_agent_disk_hung", "A disk that completes no writes.", 1.0);
+        sample.label("agent", agent.clone()).label("path", path.clone())
+    }));
     samples
 }

@@ -45,6 +45,8 @@ pub(crate) struct MetricInputs {
     pub(crate) certificates: Vec<schema::Certificate>,
     /// The faults of agents and services. Empty on a follower.
     pub(crate) diagnostics: schema::Diagnostics,
+    /// The agent and path of each disk that hangs. Empty on a follower.
+    pub(crate) hung_disks: Vec<(String, String)>,
 }
 
 /// The Raft status of this master.

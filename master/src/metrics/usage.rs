@@ -6,6 +6,7 @@ use schema::InstanceUsage;
 
 use super::inputs::MetricInputs;
 use super::{Sample, count, flag};
+use crate::leader::types::confirmation::Lapse;
 use crate::leader::{MeasuredVolume, View};
 use crate::state::Task;
 use crate::state::services::Service;
@@ -108,8 +109,9 @@ fn measure(
         name: service.definition.instance_name(index),
         service: service.name().to_owned(),
         role: role.to_string(),
-        healthy: task.is_some_and(|it| service.is_passing(it))
-            && agent.is_some_and(|it| it.presence.is_present()),
+        healthy: task.is_some_and(|it| {
+            service.is_passing(it) && view.lapse(it).is_none_or(|it| it == Lapse::Awaited)
+        }) && agent.is_some_and(|it| it.presence.is_present()),
         cpus_used: processes.map(|it| count(it.milli_cpus) / 1_000.0),
         cpus: amount("cpus").map_or(0.0, Scalar::to_f64),
         mem_used_bytes: processes.map(|it| it.memory_bytes),

@@ -10,6 +10,7 @@
 //! - `definitions.rs`: several services in a file, templates, history and revert
 //! - `backups/`: backups, restores and recoveries
 //! - `examples.rs`: the files in `examples/`
+//! - `health.rs`: hung disks, blocked supervisors, and failing checks and sidecars
 //! - `hosts.rs`: overlapping drains and updates on separate hosts
 //! - `names.rs`: DNS names on separate hosts
 //! - `quorum.rs`: restarts, logs and exec without a quorum
@@ -23,6 +24,7 @@ mod cli;
 mod cycle;
 mod definitions;
 mod examples;
+mod health;
 mod hosts;
 mod lifecycle;
 mod logs;

@@ -25,6 +25,7 @@ pub(crate) mod volume_plan;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use tokio::runtime::Handle as Runtime;
@@ -53,6 +54,7 @@ use crate::exec::protocol::JobOrder;
 use crate::exec::run_dir::run_directory;
 use crate::exec::volumes::access;
 use crate::secrets::Secrets;
+use crate::watchdog::Watchdog;
 
 /// The connections to all supervisors and custom executors.
 pub(crate) struct Runner {
@@ -60,6 +62,7 @@ pub(crate) struct Runner {
     events: EventSender,
     program: SupervisorCommand,
     secrets: Secrets,
+    watchdog: Arc<Watchdog>,
     context: LaunchContext,
     executors: BTreeMap<ExecutorName, mpsc::UnboundedSender<JobOrder>>,
     streams: BTreeMap<ExecutorName, executor_stream::Stream>,
@@ -72,9 +75,11 @@ impl Runner {
         program: SupervisorCommand,
         context: LaunchContext,
         secrets: Secrets,
+        watchdog: &Arc<Watchdog>,
     ) -> Self {
-        let (executors, streams) = (BTreeMap::new(), BTreeMap::new());
-        Self { runtime, events, program, secrets, context, executors, streams }
+        let (executors, streams, watchdog) =
+            (BTreeMap::new(), BTreeMap::new(), Arc::clone(watchdog));
+        Self { runtime, events, program, secrets, watchdog, context, executors, streams }
     }
 
     /// Sets the agent id used in sandbox paths and task environments.
@@ -278,6 +283,7 @@ impl Runner {
             program: self.program.clone(),
             endpoint: self.context.endpoint.clone(),
             events: self.events.clone(),
+            watchdog: Arc::clone(&self.watchdog),
             name,
             row,
             last_event,

@@ -5,6 +5,7 @@ use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message as _;
@@ -16,6 +17,7 @@ use tokio::task::spawn_blocking;
 use tracing::{debug, error, info, warn};
 
 use proto::mesos::v1;
+use resources::task::labels::StatusLabels;
 use resources::task::{ExecutorName, StatusReason, StatusSource, TaskState, TaskStatus};
 use resources::types::id::TaskId;
 use resources::types::raw_message::RawMessage;
@@ -33,12 +35,14 @@ use crate::exec::isolation::host::Isolation;
 use crate::exec::isolation::runtime::BUNDLES;
 use crate::exec::program::SupervisorCommand;
 use crate::exec::protocol::{
-    self, Job, JobOrder, Probe, ProbeResult, Record, SUPERVISOR_VERSION, TaskPlan, events_after,
+    self, ALIVE, Job, JobOrder, Probe, ProbeResult, Record, SUPERVISOR_VERSION, TaskPlan,
+    events_after,
 };
 use crate::exec::run_dir::{Claim, SOCKET, SupervisorIdentity, make_run_directory};
 use crate::exec::system::process;
 use crate::secrets::{SecretValues, Secrets};
 use crate::storage::failpoint;
+use crate::watchdog::{Subject, Watch, Watchdog};
 
 /// Pause after a thread could not be started.
 const THREAD_RETRY: Duration = Duration::from_secs(1);
@@ -57,6 +61,7 @@ pub(super) struct ExecutorMonitor {
     pub(super) last_event: u64,
     pub(super) orders: mpsc::UnboundedReceiver<JobOrder>,
     pub(super) events: EventSender,
+    pub(super) watchdog: Arc<Watchdog>,
 }
 
 impl ExecutorMonitor {
@@ -176,15 +181,22 @@ impl ExecutorMonitor {
     }
 
     /// Forwards orders and events until the supervisor exits. Cancel-safe: a byte on the socket
-    /// only signals new events, and each order is written whole.
+    /// only signals progress or new events, and each order is written whole.
     async fn monitor(&mut self, stream: UnixStream, child: Option<Child>, version: u32) {
         let session = child.as_ref().and_then(Child::id);
         let (mut reader, mut writer) = stream.into_split();
         let mut bytes = [0; 64];
         let mut has_ended = false;
+        let subject = Subject::Supervisor(self.name.clone());
+        let watch = (version >= 4).then(|| self.watchdog.watch(subject));
         while !has_ended {
             tokio::select! {
                 read = reader.read(&mut bytes) => {
+                    watch.iter().for_each(Watch::renew);
+                    let has_no_events = |count| bytes[..count].iter().all(|it| *it == ALIVE);
+                    if matches!(read, Ok(count @ 1..) if has_no_events(count)) {
+                        continue;
+                    }
                     has_ended = self.forward_events().await;
                     if !matches!(read, Ok(1..)) {
                         break;
@@ -205,7 +217,7 @@ impl ExecutorMonitor {
                 }
             }
         }
-        drop((reader, writer));
+        drop((reader, writer, watch));
         if let Some(mut child) = child
             && let Err(error) = child.wait().await
         {
@@ -328,6 +340,7 @@ impl ExecutorMonitor {
             nested,
             limitation,
             restarted,
+            sidecar_fault,
             ..
         } = kind
         else {
@@ -346,7 +359,9 @@ impl ExecutorMonitor {
             limitation: limitation.map(|limitation| limitation.to_wire()),
             ..Default::default()
         };
-        let labels = restarted.map(|it| it.into_field()).unwrap_or_default();
+        let mut labels = StatusLabels::default();
+        restarted.into_iter().for_each(|it| it.add_to(&mut labels));
+        sidecar_fault.into_iter().for_each(|it| it.add_to(&mut labels));
         Some(TaskStatus {
             task_id: TaskId::parse(task_id).ok()?,
             state,
@@ -360,7 +375,7 @@ impl ExecutorMonitor {
             unreachable_at: None,
             healthy,
             data: RawMessage::default(),
-            wire: RawMessage::from([labels, wire.encode_to_vec()].concat()),
+            wire: RawMessage::from([labels.into_field(), wire.encode_to_vec()].concat()),
         })
     }
 }

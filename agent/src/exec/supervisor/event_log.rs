@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use rustix::fs::FallocateFlags;
 
 use crate::exec::frame::encode_frame;
-use crate::exec::protocol::{EventKind, Record};
+use crate::exec::protocol::{ALIVE, EventKind, NEW_EVENTS, Record};
 use crate::exec::run_dir::EVENT_LOG_FILE;
 
 /// Delay before retrying a failed write.
@@ -28,6 +28,8 @@ pub(super) struct EventLog {
     pending: Vec<u8>,
     retry_at: Option<Instant>,
     listeners: Vec<UnixStream>,
+    /// Whether a notification did not fit an agent's socket buffer.
+    is_agent_behind: bool,
 }
 
 impl EventLog {
@@ -38,7 +40,15 @@ impl EventLog {
             .mode(0o600)
             .open(run.join(EVENT_LOG_FILE))?;
         let (pending, listeners) = (Vec::new(), Vec::new());
-        Ok(Self { file, length: 0, number: 0, pending, retry_at: None, listeners })
+        Ok(Self {
+            file,
+            length: 0,
+            number: 0,
+            pending,
+            retry_at: None,
+            listeners,
+            is_agent_behind: false,
+        })
     }
 
     /// Adds an agent connection to notify of new events.
@@ -49,7 +59,7 @@ impl EventLog {
         {
             // Notify at once: the agent may have missed recent events.
             let mut stream = stream;
-            if stream.write(&[0]).is_ok() {
+            if stream.write(&[NEW_EVENTS]).is_ok() {
                 self.listeners.push(stream);
             }
         }
@@ -111,10 +121,21 @@ impl EventLog {
             RESERVED_BYTES,
         );
         self.retry_at = None;
-        // Drop closed connections. An agent with a full socket buffer is already notified.
-        self.listeners.retain(|mut listener| match listener.write(&[0]) {
-            Ok(_) => true,
-            Err(error) => error.kind() == io::ErrorKind::WouldBlock,
+        self.notify(NEW_EVENTS);
+    }
+
+    /// Sends a byte to the connected agents, and drops closed connections.
+    fn notify(&mut self, byte: u8) {
+        self.listeners.retain_mut(|listener| {
+            let written = listener.write(&[byte]);
+            self.is_agent_behind |= written.is_err();
+            written.err().is_none_or(|error| error.kind() == io::ErrorKind::WouldBlock)
         });
+    }
+
+    /// Shows the agent that the supervisor is not blocked. Any byte does that.
+    pub(super) fn confirm_alive(&mut self) {
+        let byte = if std::mem::take(&mut self.is_agent_behind) { NEW_EVENTS } else { ALIVE };
+        self.notify(byte);
     }
 }

@@ -12,11 +12,12 @@
 //! - `event_log.rs`: the event log
 //! - `prepare.rs`, `sandbox.rs`: images, URIs and sandbox setup
 //! - `launch.rs`, `process.rs`, `subreaper.rs`: starting, reaping and killing processes
-//! - `probe.rs`, `port_probe.rs`: checks and health checks
+//! - `probe.rs`, `port_probe.rs`, `check_output.rs`: checks and health checks
 //! - `exit_text.rs`: exit status messages
 //!
 //! The supervisor never contacts a master or a framework.
 
+mod check_output;
 mod enforce;
 mod event_log;
 mod exit_text;
@@ -44,6 +45,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use agent_protocol::heartbeat;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::iterator::Signals;
 
@@ -195,8 +197,14 @@ fn run_job(
     let events = processes.begin(job);
     processes.log_events(log, events);
     let mut reap_at = Instant::now() + REAP_INTERVAL;
+    let mut confirm_at = job.tasks.iter().any(|it| it.is_service).then(Instant::now);
     while !processes.has_ended() {
-        let deadline = processes.deadline().into_iter().chain(log.retry_at()).chain([reap_at]);
+        if confirm_at.is_some_and(|at| at <= Instant::now()) {
+            log.confirm_alive();
+            confirm_at = Some(Instant::now() + heartbeat::INTERVAL);
+        }
+        let deadline = [processes.deadline(), log.retry_at(), confirm_at, Some(reap_at)];
+        let deadline = deadline.into_iter().flatten();
         let wait =
             deadline.min().map_or(REAP_INTERVAL, |at| at.saturating_duration_since(Instant::now()));
         let input = inbox.recv_timeout(wait);
@@ -248,7 +256,7 @@ fn handle(
             return spawn(read_orders(orders, inputs.clone()));
         }
         Input::Exited(exit) => processes.exited(&exit),
-        Input::Probed { task, check, result } => processes.on_probe_result(task, check, result),
+        Input::Probed { task, check, result } => processes.on_probe_end(task, check, result),
         Input::Prepared(slot, result) => processes.on_prepared(slot, *result),
         Input::Measured(breaches) => processes.on_measured(breaches),
     };

@@ -1,6 +1,6 @@
 //! TCP and HTTP probes. They use the first address of this host at which the port is open.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs as _, UdpSocket};
 use std::time::{Duration, Instant};
@@ -13,6 +13,8 @@ use crate::exec::protocol::{Probe, ProbeResult};
 /// An HTTP probe fails after this many redirects.
 const REDIRECTS_MAX: usize = 10;
 const STATUS_LINE_BYTES_MAX: u64 = 1_024;
+/// How long a start waits to see whether a local port is open.
+const LISTENER_TIMEOUT: Duration = Duration::from_millis(100);
 /// Sockets reject a timeout of zero.
 const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 
@@ -26,12 +28,14 @@ pub(super) struct Finding {
 pub(super) struct Addresses {
     known: Mutex<Vec<IpAddr>>,
     unresolved: Mutex<Vec<String>>,
+    /// Where another server listened before the task started. Its answers do not count.
+    taken: Mutex<BTreeSet<SocketAddr>>,
 }
 
 impl Addresses {
     pub(super) fn new(environment: &BTreeMap<String, String>) -> Self {
         let known = Mutex::new(vec![Ipv4Addr::LOCALHOST.into()]);
-        let addresses = Self { known, unresolved: Mutex::default() };
+        let addresses = Self { known, unresolved: Mutex::default(), taken: Mutex::default() };
         let agent = environment.get("MESOS_AGENT_ENDPOINT").and_then(|it| it.rsplit_once(':'));
         let own = environment.get("HOLDFAST_HOST").map(String::as_str);
         for host in own.into_iter().chain(agent.map(|(host, _)| host)) {
@@ -60,14 +64,30 @@ impl Addresses {
         }
     }
 
+    /// Marks the addresses at which a port is open now as those of another server.
+    pub(super) fn exclude_listeners(&self, port: u16) {
+        let known = self.known.lock().clone();
+        let all = known.into_iter().map(|address| SocketAddr::from((address, port)));
+        let open = all.filter(|it| TcpStream::connect_timeout(it, LISTENER_TIMEOUT).is_ok());
+        self.taken.lock().extend(open);
+    }
+
     fn connect(&self, port: u16, timeout: Duration) -> io::Result<TcpStream> {
         let (known, started_at) = (self.known.lock().clone(), Instant::now());
         let mut failures = Vec::new();
         for address in known.into_iter().map(|address| SocketAddr::from((address, port))) {
             let left = timeout.saturating_sub(started_at.elapsed()).max(TIMEOUT_MIN);
             match TcpStream::connect_timeout(&address, left) {
+                Ok(_) if self.taken.lock().contains(&address) => failures.push(format!(
+                    "{address}: another server listened there before the instance started"
+                )),
                 Ok(stream) => return Ok(stream),
-                Err(error) => failures.push(format!("{address}: {}", error.kind())),
+                Err(error) => {
+                    if error.kind() == io::ErrorKind::ConnectionRefused {
+                        self.taken.lock().remove(&address);
+                    }
+                    failures.push(format!("{address}: {}", error.kind()));
+                }
             }
         }
         Err(io::Error::other(failures.join(", ")))
@@ -177,6 +197,19 @@ mod tests {
             probe("127.0.0.8").text,
             format!("TCP 127.0.0.1:{refused}, 127.0.0.8:{refused}")
         );
+    }
+
+    #[test]
+    fn a_server_from_before_the_start_does_not_pass_for_the_task() {
+        let other = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = other.local_addr().unwrap().port();
+        let addresses = Addresses::new(&[("HOLDFAST_HOST".into(), "127.0.0.9".into())].into());
+        addresses.exclude_listeners(port);
+        let probe = || probe_port(&Probe::Tcp(port), &addresses, Duration::MAX);
+        assert_eq!(probe().result, ProbeResult::Tcp(false));
+        assert!(probe().text.contains(&format!("127.0.0.1:{port}: another server")));
+        let _own = TcpListener::bind(("127.0.0.9", port)).unwrap();
+        assert_eq!(probe().result, ProbeResult::Tcp(true));
     }
 
     #[test]

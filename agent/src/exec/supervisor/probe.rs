@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
+use super::check_output::CheckOutput;
 use super::exit_text::describe_exit;
 use super::port_probe::{Addresses, Finding, probe_port};
 use super::process::{Exit, signal_group, watch};
@@ -18,16 +19,21 @@ use super::{Input, POLL_INTERVAL};
 use crate::exec::isolation::entry::{Confinement, Entry, Exec};
 use crate::exec::program::{Program, SupervisorCommand};
 use crate::exec::protocol::{CheckPlan, Probe, ProbeResult, TaskPlan};
+use crate::secrets::SecretValues;
 
 /// The HTTP status codes that count as healthy by default.
 const HEALTHY_STATUSES: std::ops::Range<u32> = 200..400;
 /// A service's instance that is not healthy after this time says why, even within its grace period.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(5);
+/// A port probe applies its timeout itself, and then says more about the failure.
+const PORT_PROBE_SLACK: Duration = Duration::from_secs(1);
 
 /// The checks of one task.
 pub(super) struct Probes {
     checks: Vec<Check>,
     addresses: Arc<Addresses>,
+    /// The values to mask in the output of commands.
+    secrets: Arc<SecretValues>,
     /// Frameworks, unlike services, expect no update during the grace period.
     is_service: bool,
     /// Whether this is an instance whose readiness check has yet to pass for the first time.
@@ -41,6 +47,13 @@ struct Check {
     /// The pid of the running command probe.
     pid: Option<u32>,
     is_running: bool,
+    /// Whether a probe that has timed out is still there. A process that waits for a hung disk
+    /// cannot be killed, so no other is started meanwhile.
+    is_abandoned: bool,
+    /// The output of an instance's running command probe.
+    output: Option<Arc<CheckOutput>>,
+    /// The last lines of the last command probe, if it failed.
+    last_lines: String,
     /// Whether the task was frozen during the running probe, whose result then means nothing.
     is_void: bool,
     started_at: Option<Instant>,
@@ -63,8 +76,8 @@ pub(super) enum ProbeOutcome {
 }
 
 impl Probes {
-    pub(super) fn of(task: &TaskPlan) -> Self {
-        Self::new(&task.checks, &task.process.environment, task.is_service)
+    pub(super) fn of(task: &TaskPlan, secrets: Arc<SecretValues>) -> Self {
+        Self { secrets, ..Self::new(&task.checks, &task.process.environment, task.is_service) }
     }
 
     fn new(plans: &[CheckPlan], environment: &BTreeMap<String, String>, is_service: bool) -> Self {
@@ -73,6 +86,9 @@ impl Probes {
             due: None,
             pid: None,
             is_running: false,
+            is_abandoned: false,
+            output: None,
+            last_lines: String::new(),
             is_void: false,
             started_at: None,
             failures: 0,
@@ -83,8 +99,18 @@ impl Probes {
         Self {
             checks: plans.iter().map(check).collect(),
             addresses: Arc::new(Addresses::new(environment)),
+            secrets: Arc::default(),
             is_service,
             awaits_readiness: is_service && plans.iter().any(|plan| plan.health.is_none()),
+        }
+    }
+
+    /// Notes the other servers on an instance's checked ports. Call it before the command starts.
+    pub(super) fn exclude_other_servers(&self) {
+        for check in self.checks.iter().filter(|_| self.is_service) {
+            if let Probe::Tcp(port) | Probe::Http { port, .. } = check.plan.probe {
+                self.addresses.exclude_listeners(port);
+            }
         }
     }
 
@@ -139,9 +165,11 @@ impl Probes {
     /// Returns the checks for the next run. A port probe cannot be interrupted, so the result
     /// of one that still runs is awaited and discarded.
     pub(super) fn renewed(&self, plan: &TaskPlan) -> Self {
-        let mut new = Self::of(plan);
+        let mut new = Self::of(plan, Arc::clone(&self.secrets));
         for (new, old) in new.checks.iter_mut().zip(&self.checks) {
-            new.is_running = old.is_running && !matches!(old.plan.probe, Probe::Command(..));
+            let is_thread = !matches!(old.plan.probe, Probe::Command(..));
+            (new.is_running, new.is_abandoned) =
+                (old.is_running && is_thread, old.is_abandoned && is_thread);
             new.is_void = new.is_running;
         }
         new
@@ -156,17 +184,18 @@ impl Probes {
     pub(super) fn failure(&self) -> Option<String> {
         let check = self.checks.iter().find(|check| check.failure.is_some())?;
         let kind = if check.plan.health.is_some() { "health" } else { "readiness" };
-        Some(format!("{kind} check failed: {}", check.failure.as_ref()?))
+        let separator = if check.last_lines.is_empty() { "" } else { ": " };
+        Some(format!(
+            "{kind} check failed: {}{separator}{}",
+            check.failure.as_ref()?,
+            check.last_lines
+        ))
     }
 
     /// Returns the last result of the task's check, or a failure of its type before the first.
     pub(super) fn finding(&self) -> Option<ProbeResult> {
         let check = self.checks.iter().find(|check| check.plan.health.is_none())?;
-        Some(check.last.clone().unwrap_or(match check.plan.probe {
-            Probe::Command(..) => ProbeResult::Command(None),
-            Probe::Tcp(_) => ProbeResult::Tcp(false),
-            Probe::Http { .. } => ProbeResult::Http(None),
-        }))
+        Some(check.last.clone().unwrap_or_else(|| no_answer(&check.plan.probe)))
     }
 
     /// Returns whether the task's check has no result yet.
@@ -174,31 +203,38 @@ impl Probes {
         self.checks.iter().all(|check| check.last.is_none())
     }
 
-    /// Starts the probes that are due and kills those that have timed out.
+    /// Starts the probes that are due. Returns the failures of those that have timed out.
     pub(super) fn run_due(
         &mut self,
         task: usize,
         entry: &Entry,
         now: Instant,
         inputs: &Sender<Input>,
-    ) {
+    ) -> Vec<(usize, Finding)> {
+        let mut timed_out = Vec::new();
         for (index, check) in self.checks.iter_mut().enumerate() {
             if check.due.is_none_or(|due| due > now) {
                 continue;
             }
             if check.is_running {
-                // Kill a command, whose exit becomes the result. A thread times out by itself.
-                check.due = None;
-                if let Some(pid) = check.pid {
-                    signal_group(pid, Signal::KILL);
-                }
+                timed_out.push((index, check.abandon(&self.secrets)));
                 continue;
             }
+            let is_command = matches!(check.plan.probe, Probe::Command(..));
+            let slack = if is_command { Duration::ZERO } else { PORT_PROBE_SLACK };
             check.is_running = true;
-            check.due = now.checked_add(check.plan.timeout);
+            check.due = now.checked_add(check.plan.timeout.saturating_add(slack));
+            if check.is_abandoned {
+                continue;
+            }
             match &check.plan.probe {
                 Probe::Command(program, environment) => {
-                    match start_command(program, environment, entry, [None, None], inputs) {
+                    // The check runs without its output if there is no thread or descriptor left.
+                    let (output, file) =
+                        self.is_service.then(CheckOutput::open).and_then(Result::ok).unzip();
+                    let files = [file.as_ref().and_then(|it| it.try_clone().ok()), file];
+                    check.output = output;
+                    match start_command(program, environment, entry, files, inputs) {
                         Ok(pid) => check.pid = Some(pid),
                         Err(error) => {
                             let text = format!("cannot start the command: {error}");
@@ -221,6 +257,18 @@ impl Probes {
                 }
             }
         }
+        timed_out
+    }
+
+    /// Notes the end of a probe, and returns whether its result is too late to count.
+    pub(super) fn is_late(&mut self, index: usize, now: Instant) -> bool {
+        let check = &mut self.checks[index];
+        let is_late = std::mem::take(&mut check.is_abandoned);
+        // The next probe is due already, and has waited for this one.
+        if is_late && std::mem::take(&mut check.is_running) {
+            check.due = check.due.map(|_| now);
+        }
+        is_late
     }
 
     /// Returns the check and its result if the process was a command probe.
@@ -229,11 +277,12 @@ impl Probes {
         let check = &mut self.checks[index];
         check.pid = None;
         let code = (exit.status & 0x7f == 0).then_some((exit.status >> 8) & 0xff);
+        if let Some(output) = check.output.take() {
+            let failed = (code != Some(0)).then(|| output.text(&self.secrets, code.is_some()));
+            check.last_lines = failed.unwrap_or_default();
+        }
         let text = match exit.status {
             -1 => "cannot start the command".to_owned(),
-            _ if code.is_none() && check.due.is_none() => {
-                format!("Command timed out after {:?}", check.plan.timeout)
-            }
             status => describe_exit(status),
         };
         Some((index, Finding { result: ProbeResult::Command(code), text }))
@@ -289,6 +338,28 @@ impl Probes {
     }
 }
 
+impl Check {
+    /// Gives up the running probe at its timeout, whether or not it can be ended.
+    fn abandon(&mut self, secrets: &SecretValues) -> Finding {
+        (self.is_abandoned, self.due) = (true, None);
+        self.pid.inspect(|pid| signal_group(*pid, Signal::KILL));
+        if let Some(output) = self.output.take() {
+            self.last_lines = output.text(secrets, false);
+        }
+        let kind = if matches!(self.plan.probe, Probe::Command(..)) { "Command" } else { "Probe" };
+        let text = format!("{kind} timed out after {:?}", self.plan.timeout);
+        Finding { result: no_answer(&self.plan.probe), text }
+    }
+}
+
+const fn no_answer(probe: &Probe) -> ProbeResult {
+    match probe {
+        Probe::Command(..) => ProbeResult::Command(None),
+        Probe::Tcp(_) => ProbeResult::Tcp(false),
+        Probe::Http { .. } => ProbeResult::Http(None),
+    }
+}
+
 /// Starts a command inside the task, without waiting: the task may be frozen. Its output is
 /// discarded unless a file is given.
 pub(super) fn start_command(
@@ -332,6 +403,25 @@ fn is_success(probe: &Probe, result: &ProbeResult) -> bool {
 mod tests {
     use super::*;
     use crate::exec::protocol::HealthPlan;
+
+    #[test]
+    fn a_probe_fails_at_its_timeout_and_its_late_result_is_ignored() {
+        let (second, now) = (Duration::from_secs(1), Instant::now());
+        let plan = CheckPlan {
+            probe: Probe::Tcp(1),
+            delay: second,
+            interval: second,
+            timeout: second,
+            health: None,
+        };
+        let mut probes = Probes::new(&[plan], &BTreeMap::new(), true);
+        probes.checks[0].is_running = true;
+        let finding = probes.checks[0].abandon(&SecretValues::default());
+        assert_eq!(probes.evaluate(0, finding, now), Some(ProbeOutcome::Changed));
+        assert_eq!(probes.failure().unwrap(), "readiness check failed: Probe timed out after 1s");
+        assert_eq!([probes.is_late(0, now), probes.is_late(0, now)], [true, false]);
+        assert_eq!(probes.due(), Some(now + second));
+    }
 
     #[test]
     fn health_kills_an_instance_only_after_it_has_been_ready() {

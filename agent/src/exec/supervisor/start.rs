@@ -134,6 +134,7 @@ impl ProcessSet {
             return started.map_or_else(|reason| self.fail(index, reason), |status| vec![status]);
         }
         let Phase::Prepared(prepared) = &task.phase else { return Vec::new() };
+        task.probes.exclude_other_servers();
         let request = Request {
             name: task.name(),
             task_id: Some(&task.plan.task_id),

@@ -2,6 +2,7 @@
 //! resulting events for the caller to log. `start.rs` and `enforce.rs` hold its other parts.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
@@ -106,7 +107,7 @@ impl ProcessSet {
                 group: self.group_count,
                 nested: self.runs_groups.then(|| format!("task-{}", self.tasks.len())),
                 phase: Phase::Preparing,
-                probes: Probes::of(plan),
+                probes: Probes::of(plan, Arc::clone(&self.launcher.files.secrets)),
                 instance: Instance::default(),
                 restarts: None,
                 warnings: Vec::new(),
@@ -255,7 +256,7 @@ impl ProcessSet {
         let found = self.tasks.iter_mut().enumerate().find_map(|(index, task)| {
             task.probes.exited(exit).map(|(check, finding)| (index, check, finding))
         });
-        found.map_or_else(Vec::new, |(i, check, found)| self.on_probe_result(i, check, found))
+        found.map_or_else(Vec::new, |(i, check, found)| self.on_probe_end(i, check, found))
     }
 
     fn all_running(&mut self) -> impl Iterator<Item = &mut Running> {
@@ -361,13 +362,21 @@ impl ProcessSet {
         cause
     }
 
-    /// Handles a probe result and reports any change.
-    pub(super) fn on_probe_result(
+    /// Handles the end of a probe's process or thread.
+    pub(super) fn on_probe_end(
         &mut self,
         index: usize,
         check: usize,
         result: Finding,
     ) -> Vec<EventKind> {
+        if self.tasks[index].probes.is_late(check, Instant::now()) {
+            return Vec::new();
+        }
+        self.on_probe_result(index, check, result)
+    }
+
+    /// Handles a probe result and reports any change.
+    fn on_probe_result(&mut self, index: usize, check: usize, result: Finding) -> Vec<EventKind> {
         let (task, now) = (&mut self.tasks[index], Instant::now());
         let Some(running) = task.phase.running().filter(|running| running.cause.is_none()) else {
             task.probes.discard(check);
@@ -406,7 +415,11 @@ impl ProcessSet {
             let Some(running) = task.phase.running() else { continue };
             let is_timed_out =
                 running.timeout_at.is_some_and(|at| at <= now) && running.cause.is_none();
-            task.probes.run_due(index, &running.process.entry, now, &self.inputs);
+            for (check, failure) in
+                task.probes.run_due(index, &running.process.entry, now, &self.inputs)
+            {
+                events.extend(self.on_probe_result(index, check, failure));
+            }
             if is_timed_out {
                 events.extend(self.stop(index, None, Cause::TimedOut));
             }
@@ -504,6 +517,7 @@ impl Task {
             limitation: None,
             crash: None,
             restarted: self.restarts.as_ref().and_then(|it| it.last.clone()),
+            sidecar_fault: self.instance.sidecar_fault(),
         }
     }
 

@@ -11,6 +11,7 @@ use crate::survey::{Survey, merged};
 pub(super) fn all(survey: &Survey) -> Vec<Finding> {
     let mut findings = states(survey);
     findings.extend(disks(&survey.diagnostics));
+    findings.extend(hung_disks(survey));
     findings.extend(survey.drains.iter().filter_map(|it| drain(survey, it)));
     findings
 }
@@ -73,6 +74,14 @@ fn states(survey: &Survey) -> Vec<Finding> {
         }),
     ];
     found.into_iter().flatten().collect()
+}
+
+fn hung_disks(survey: &Survey) -> Option<Finding> {
+    let all = || survey.remedies(RemedyTopic::HungDisk);
+    let names = listed(all().map(|it| format!("{} {}", short(&it.subject), it.detail)))?;
+    let message =
+        format!("disks that did not complete writes at their agent's last report: {names}");
+    Some(problem(Kind::AgentDiskHung, message, merged(all().take(NAMED_MAX))?))
 }
 
 fn disks(found: &Diagnostics) -> Vec<Finding> {

@@ -19,6 +19,7 @@ pub(super) fn all(survey: &Survey) -> Vec<Finding> {
     let mut findings: Vec<Finding> =
         services.iter().filter_map(|it| availability(survey, it)).collect();
     findings.extend(services.iter().filter_map(|it| at_risk(survey, it)));
+    findings.extend(services.iter().filter_map(|it| failing_sidecar(survey, it)));
     findings.extend(services.iter().filter_map(|it| crash_loop(it, &found.crashing_instances)));
     findings.extend(found.unauthorized_services.iter().map(unauthorized));
     findings.sort_by_key(|finding| (finding.severity, finding.kind != Kind::ServiceDown));
@@ -73,6 +74,18 @@ fn at_risk(survey: &Survey, service: &ServiceStatus) -> Option<Finding> {
         format!("instances that would not restart, because their agent is deactivated: {names}");
     let (subject, steps) = (Subject::Service(service.name.clone()), steps(survey, service, &all));
     Some(Finding::new(Severity::Warning, Kind::InstanceAtRisk, subject, message, steps))
+}
+
+fn failing_sidecar(survey: &Survey, service: &ServiceStatus) -> Option<Finding> {
+    let all = service.instances.iter();
+    let all: Vec<_> =
+        all.filter(|it| cause(survey, it) == Some(InstanceCause::SidecarFailing)).collect();
+    let (first, names) = (all.first()?, listed(all.iter().map(|it| &it.name))?);
+    let reason = first.reason.as_ref().map(|it| format!(" ({it})")).unwrap_or_default();
+    let message = format!("instances with a sidecar that keeps failing: {names}{reason}");
+    let advice = format!("read its output with `holdfast task logs {} --sidecar NAME`", first.name);
+    let subject = Subject::Service(service.name.clone());
+    Some(Finding::new(Severity::Warning, Kind::CrashLoop, subject, message, manual(&advice)))
 }
 
 fn availability(survey: &Survey, service: &ServiceStatus) -> Option<Finding> {

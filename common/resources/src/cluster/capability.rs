@@ -121,6 +121,8 @@ impl Features {
     pub const RESOLVES_NAMES: Self = Self(1 << 1);
     /// The agent runs backup and restore jobs.
     pub const BACKUPS: Self = Self(1 << 2);
+    /// The agent confirms the health of its instances with heartbeats.
+    pub const HEARTBEATS: Self = Self(1 << 3);
     /// The features that every agent of this release has.
     pub const BUILT_IN: Self = Self::TASK_EXTRAS.with(Self::BACKUPS);
 

@@ -5,7 +5,8 @@
 //! - `rules`: validation of task and executor resources
 //! - `status_view`: a borrowed `TaskStatus`
 //! - `restart_policy`: the backoff and the growing grace period of a failed instance
-//! - `restarts`: an agent's restarts of a service's task, in the labels of its statuses
+//! - `labels`: the labels of a status
+//! - `restarts`, `sidecars`: an instance's restarts in place and failed sidecars, in those labels
 //! - `header`: encodes the name and ids of a `TaskInfo`
 //! - `kill_policy`: reads the grace period and the executor type from encoded messages
 //! - `protobuf`: reads and appends single protobuf fields
@@ -14,10 +15,12 @@ pub mod framework;
 pub mod framework_rules;
 pub mod header;
 pub mod kill_policy;
+pub mod labels;
 mod protobuf;
 pub mod restart_policy;
 pub mod restarts;
 pub mod rules;
+pub mod sidecars;
 pub mod status_view;
 
 use std::fmt;

@@ -1,15 +1,12 @@
 //! An agent without a leader restarts a crashed instance as the same task. The labels of each later
 //! status of that task report it.
 
-use prost::Message;
 use serde::{Deserialize, Serialize};
 
-use super::protobuf::{last_field, put_bytes};
+use super::labels::StatusLabels;
 use super::{StatusReason, TaskState};
 use crate::types::time::Timestamp;
 
-/// The field `labels` of a `TaskStatus`.
-const LABELS: u32 = 12;
 const KEYS: [&str; 5] = [
     "holdfast.restarts",
     "holdfast.exit_state",
@@ -17,17 +14,6 @@ const KEYS: [&str; 5] = [
     "holdfast.exit_message",
     "holdfast.exit_time_ns",
 ];
-
-#[derive(Message)]
-struct Labels(#[prost(message, repeated, tag = "1")] Vec<Label>);
-
-#[derive(Message)]
-struct Label {
-    #[prost(string, tag = "1")]
-    key: String,
-    #[prost(string, tag = "2")]
-    value: String,
-}
 
 /// The number of a task's restarts in place, and the terminal status that the last one replaced.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,9 +34,8 @@ impl Restarts {
     /// Reads an encoded `TaskStatus`. Returns `None` if its task was never restarted in place.
     #[must_use]
     pub fn of(status: &[u8]) -> Option<Self> {
-        let Labels(labels) = Labels::decode(last_field(status, LABELS.into())?.message()?).ok()?;
-        let [count, state, reason, message, at] =
-            KEYS.map(|key| labels.iter().find(|it| it.key == key).map(|it| it.value.as_str()));
+        let labels = StatusLabels::of(status);
+        let [count, state, reason, message, at] = KEYS.map(|key| labels.get(key));
         Some(Self {
             count: count?.parse().ok()?,
             state: *TaskState::ALL.iter().find(|it| Some(it.as_str()) == state)?,
@@ -60,18 +45,13 @@ impl Restarts {
         })
     }
 
-    /// Returns the labels as a field to append to an encoded `TaskStatus`.
-    #[must_use]
-    pub fn into_field(self) -> Vec<u8> {
+    /// Adds the labels that report it.
+    pub fn add_to(self, labels: &mut StatusLabels) {
         let Self { count, state, reason, message, at } = self;
         let reason = reason.map(|it| it.to_string()).unwrap_or_default();
         let values =
             [count.to_string(), state.to_string(), reason, message, at.as_nanos().to_string()];
-        let labels =
-            KEYS.iter().zip(values).map(|(key, value)| Label { key: (*key).to_owned(), value });
-        let mut field = Vec::new();
-        put_bytes(&mut field, LABELS, &Labels(labels.collect()).encode_to_vec());
-        field
+        KEYS.into_iter().zip(values).for_each(|(key, value)| labels.add(key, value));
     }
 }
 
@@ -85,7 +65,9 @@ mod tests {
         for reason in [None, Some(StatusReason::ContainerLaunchFailed)] {
             let (message, at) = ("killed".to_owned(), Timestamp::from_nanos(7));
             let restarts = Restarts { count: 2, state: TaskState::Failed, reason, message, at };
-            assert_eq!(Restarts::of(&restarts.clone().into_field()), Some(restarts));
+            let mut labels = StatusLabels::default();
+            restarts.clone().add_to(&mut labels);
+            assert_eq!(Restarts::of(&labels.into_field()), Some(restarts));
         }
     }
 }

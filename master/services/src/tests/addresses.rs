@@ -29,7 +29,7 @@ fn move_to(world: &World, target: u32) -> MoveRequest {
 /// Lists the agent of each name, with `?` unless it is ready.
 fn names(world: &World) -> Vec<String> {
     let service = world.state.service("db").unwrap();
-    let all = endpoints(&world.state, service, &|id| world.disconnected.contains(id));
+    let all = endpoints(&world.state, service, &|it| world.disconnected.contains(&it.agent_id));
     all.values()
         .map(|it| format!("{}{}", it.agent_id, if it.is_ready { "" } else { "?" }))
         .collect()
@@ -191,4 +191,13 @@ fn a_host_with_an_empty_work_directory_is_no_reason_to_give_up_data() {
     let expected = "its agent c-S0 is disconnected, and that host started with an empty work \
                     directory as agent c-S2; check that its data disk is mounted";
     assert_eq!(world.reason(0), expected);
+}
+
+#[test]
+fn any_port_stays_in_the_default_range_while_that_has_one() {
+    let mut world = cluster(&["4369-4369,25672-25672,31000-31001"]);
+    world.deploy(&json!({"instances": 3}));
+    let ports = world.each("ports");
+    let is_default = [0, 1, 2].map(|it| ports[it]["main"].as_u64().unwrap() >= 31_000);
+    assert_eq!(is_default, [true, true, false]);
 }

@@ -6,6 +6,7 @@ use master_core::state::{Presence, Task};
 use prost::Message as _;
 use proto::mesos::v1;
 use resources::task::TaskStatus;
+use resources::task::labels::StatusLabels;
 
 use super::*;
 
@@ -58,15 +59,21 @@ impl World {
         {
             return status;
         }
-        let succeeded = Some(!self.unready.contains(&task.name.as_str()));
+        let is_unready = self.unready.contains(&task.name.as_str())
+            || self.unready_tasks.contains(task.task_id.as_str());
+        let succeeded = Some(!is_unready);
+        let revision = self.state.service("db").and_then(|it| it.parse_task_id(&task.task_id));
+        let mut labels = StatusLabels::default();
+        let failing = self.failing_sidecar.filter(|it| Some(it.0) == revision.map(|it| it.1));
+        failing.into_iter().for_each(|(_, fault)| fault.add_to(&mut labels));
         let tcp = Some(v1::check_status_info::Tcp { succeeded });
         let check_status = Some(v1::CheckStatusInfo { tcp, ..Default::default() });
         let wire = v1::TaskStatus { check_status, ..Default::default() };
-        TaskStatus { wire: wire.encode_to_vec().into(), ..status }
+        TaskStatus { wire: [labels.into_field(), wire.encode_to_vec()].concat().into(), ..status }
     }
 
     /// Settles, and returns the starts (`+`) and stops (`-`), with commas between the passes.
-    fn settled_events(&mut self) -> String {
+    pub(super) fn settled_events(&mut self) -> String {
         self.settle();
         std::mem::take(&mut self.events).join(", ")
     }
@@ -76,7 +83,7 @@ impl World {
         self.settled_events()
     }
 
-    fn events_of(&mut self, changes: &Value) -> String {
+    pub(super) fn events_of(&mut self, changes: &Value) -> String {
         self.define(changes, false).unwrap();
         self.settled_events()
     }

@@ -125,7 +125,9 @@ fn restarts_in_place_count_even_if_statuses_were_dropped() {
     let mut world = deployed(&json!({"instances": 1}));
     for count in [1, 4] {
         let (state, message) = (TaskState::Failed, "status 3".to_owned());
-        let wire = Restarts { count, state, reason: None, message, at: world.now }.into_field();
+        let mut labels = resources::task::labels::StatusLabels::default();
+        Restarts { count, state, reason: None, message, at: world.now }.add_to(&mut labels);
+        let wire = labels.into_field();
         world.send_status(TaskState::Running, "", |it| it.wire = wire.into());
     }
     let restart = |count| format!("restarted: restart {count} by agent c-S0 as no leader answered");

@@ -44,7 +44,7 @@ pub(super) fn check_index(state: &State) {
 #[derive(Default)]
 pub(super) struct Wakeups {
     agenda: Agenda,
-    sessions: BTreeSet<(AgentId, [bool; 3])>,
+    sessions: BTreeSet<(AgentId, [bool; 3], String)>,
 }
 
 impl Wakeups {
@@ -65,10 +65,14 @@ impl World {
         let sessions = self.state.agents().map(|it| {
             let (is_away, is_old) =
                 (self.disconnected.contains(&it.id), self.outdated.contains(&it.id));
-            (it.id.clone(), [is_away, is_old, self.is_new_leader])
+            (
+                it.id.clone(),
+                [is_away, is_old, self.is_new_leader],
+                format!("{:?}", self.confirmations.get(&it.id)),
+            )
         });
         let seen = std::mem::replace(&mut self.wakeups.sessions, sessions.collect());
-        let changed = seen.symmetric_difference(&self.wakeups.sessions).map(|(id, _)| id);
+        let changed = seen.symmetric_difference(&self.wakeups.sessions).map(|(id, ..)| id);
         self.wakeups.agenda.take_due(&self.state.snapshot(), changed, self.now)
     }
 

@@ -12,6 +12,7 @@
 //! - `jobs.rs`: every kind of job, interrupted in every phase
 //! - `overlaps.rs`: operations during moves and after failures
 //! - `principals.rs`: the deletion of owners and administrators
+//! - `readiness.rs`: lost and unconfirmed readiness, and failing sidecars
 //! - `secrets.rs`: secrets, and the updates that they start
 //! - `restores.rs`: the holds after a restore
 
@@ -26,15 +27,17 @@ mod instances;
 mod jobs;
 mod overlaps;
 mod principals;
+mod readiness;
 mod recoveries;
 mod restores;
 #[path = "../../../core/benches/rig/mod.rs"]
 mod rig;
 mod secrets;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use master_core::leader::types::confirmation::Confirmation;
 use master_core::leader::types::scheduler::Offer;
 use master_core::state::command::accept::{Accept, LaunchedTask, Step};
 use master_core::state::command::service::{ServiceAction, ServiceCommand};
@@ -47,6 +50,7 @@ use resources::cluster::capability::Features;
 use resources::format::parse::{attributes, resources_text};
 use resources::operation::Operation;
 use resources::resource::{Disk, DiskSource, DiskSourceKind, Labels, Resource};
+use resources::task::sidecars::SidecarFault;
 use resources::task::{StatusReason, StatusUpdate, TaskInfo, TaskState, TaskStatus};
 use resources::types::id::{AgentId, LogIndex, OfferId, OperationId, Principal};
 use resources::types::raw_message::RawMessage;
@@ -83,6 +87,10 @@ struct World {
     fails_resizes: bool,
     /// Whether the disconnected agents have never had a session with the leader.
     is_new_leader: bool,
+    confirmations: BTreeMap<AgentId, Confirmation>,
+    /// The tasks whose readiness check fails, and the revision whose sidecar does.
+    unready_tasks: BTreeSet<String>,
+    failing_sidecar: Option<(u64, SidecarFault)>,
 }
 
 fn agent(number: u32) -> AgentId {
@@ -124,6 +132,9 @@ impl World {
             events: Vec::new(),
             fails_resizes: false,
             is_new_leader: false,
+            confirmations: BTreeMap::new(),
+            unready_tasks: BTreeSet::new(),
+            failing_sidecar: None,
         };
         world.apply(CommandKind::FormCluster { cluster_id: "c".parse().unwrap() });
         world.apply(CommandKind::RaiseLevel { level: level::SERVICES });
@@ -211,6 +222,7 @@ impl World {
             service,
             is_connected: &is_connected,
             has_registered: &|_| !self.is_new_leader,
+            lapse: &|task| self.confirmations.get(&task.agent_id)?.lapse(task),
             is_outdated: &is_outdated,
             features: &features,
             now,
@@ -339,6 +351,7 @@ impl World {
             service,
             is_connected: &is_connected,
             has_registered: &|_| !self.is_new_leader,
+            lapse: &|task| self.confirmations.get(&task.agent_id)?.lapse(task),
             is_outdated: &is_outdated,
             features: &features,
             now,

@@ -42,6 +42,7 @@ impl Affected<'_> {
             Reason::Agent(_, AgentFault::Reconnecting) => Some(InstanceCause::AgentReconnecting),
             Reason::Restarting => Some(InstanceCause::Restarting),
             Reason::CannotRestart(_) => Some(InstanceCause::CannotRestart),
+            Reason::SidecarFailing(_) => Some(InstanceCause::SidecarFailing),
             _ => None,
         }
     }

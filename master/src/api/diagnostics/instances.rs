@@ -12,6 +12,7 @@ use super::adviser::{Adviser, Affected, REMEDIES_MAX, is_new_leader, start_agent
 use crate::api::extension::reconcile;
 use crate::api::moves::obstacle;
 use crate::api::services::write::check_stopped;
+use crate::leader::types::confirmation::Lapse;
 use crate::restore_report::mount_disk;
 use crate::services::reason::{AgentFault, Reason};
 use crate::state::command::backup::{DataSource, JobAction, JobError, RestoreRequest};
@@ -37,6 +38,11 @@ pub(super) fn all(adviser: &Adviser<'_>) -> Vec<Remedy> {
     let mut all: Vec<_> = instances.filter(|it| !it.steps.is_empty()).take(REMEDIES_MAX).collect();
     for agent in view.state.agents().filter(|it| !view.is_connected(&it.id)).take(REMEDIES_MAX) {
         all.push(Remedy::new(RemedyTopic::AbsentAgent, &agent.id, absent(adviser, agent)));
+    }
+    for (id, path) in view.hung_disks().take(REMEDIES_MAX) {
+        all.push(
+            Remedy::new(RemedyTopic::HungDisk, id, repair_disk(id, path)).because(path.to_owned()),
+        );
     }
     let differing = view.state.agents().filter(|it| it.status != AgentStatus::Registered);
     for agent in differing.take(REMEDIES_MAX) {
@@ -86,6 +92,10 @@ fn steps(adviser: &Adviser<'_>, instance: &Affected<'_>) -> Vec<Step> {
             let reactivate = adviser.checked(kind, action.step("put the agent back in service"));
             reactivate.into_iter().chain([move_away()]).collect()
         }
+        Reason::Unconfirmed(id, Lapse::HungDisk(path)) => vec![repair_disk(id, path)],
+        Reason::Unconfirmed(id, Lapse::Silent | Lapse::Stalled) => {
+            vec![Action::Manual.step(format!("check the host of agent {id}, and its network"))]
+        }
         Reason::Spread(_) => vec![move_away()],
         Reason::Job(job) => final_pass(adviser, job.id),
         Reason::Held(_) if adviser.view.state.is_restore_open() => vec![follow_restore()],
@@ -110,6 +120,14 @@ fn final_pass(adviser: &Adviser<'_>, id: MoveId) -> Vec<Step> {
     let cancel = Action::CancelMove { id: id.0 }.step(text);
     let cancel = adviser.checked(CommandKind::Move(MoveCommand::Cancel(id)), cancel);
     [wait].into_iter().chain(cancel).collect()
+}
+
+/// No command helps while the host runs, because its tasks can be neither stopped nor copied.
+fn repair_disk(id: &AgentId, path: &str) -> Step {
+    Action::Manual.step(format!(
+        "on the host of {id}, repair or thaw the file system of {path}; if that fails, switch the \
+         host off, and run `holdfast doctor` again"
+    ))
 }
 
 fn mount_work_dir(id: &AgentId) -> Step {

@@ -110,6 +110,7 @@ fn restore_inputs(
         service,
         is_connected: &|id| view.is_connected(id),
         has_registered: &|id| view.has_registered(id),
+        lapse: &|task| view.lapse(task),
         is_outdated: &|id| view.is_outdated(id),
         features: &|id| view.features(id),
         now: view.now,

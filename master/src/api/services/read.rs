@@ -88,6 +88,7 @@ fn with_context<T>(
         service,
         is_connected: &is_connected,
         has_registered: &has_registered,
+        lapse: &|task| view.lapse(task),
         is_outdated: &is_outdated,
         features: &features,
         now,

@@ -1,7 +1,8 @@
 //! Converts between `holdfast/agent.proto` and `agent_protocol::message`. Resources use the
 //! post-refinement format. `tasks.rs` covers the messages about tasks, `transfers.rs` those about
-//! moves, and `usage.rs` the usage of volumes.
+//! moves, `usage.rs` the usage of volumes, and `heartbeat.rs` heartbeats.
 
+mod heartbeat;
 mod tasks;
 mod transfers;
 mod usage;
@@ -31,6 +32,8 @@ use crate::holdfast::agent::refused;
 pub const PROTOCOL_VERSION: u32 = 1;
 /// The response metadata with which a master says that it understands `Usage` messages.
 pub const ACCEPTS_USAGE: &str = "holdfast-accepts-usage";
+/// The same for `Heartbeat` messages.
+pub const ACCEPTS_HEARTBEATS: &str = "holdfast-accepts-heartbeats";
 /// The response metadata with the leader's `--hostname`, if that is not its advertised host.
 pub const MASTER_HOSTNAME: &str = "holdfast-hostname";
 /// The metadata key and HTTP header with the term of a master's leader.
@@ -73,6 +76,7 @@ impl From<&AgentMessage> for wire::AgentEnvelope {
             }
             AgentMessage::Unregister => FromAgent::Unregister(wire::Unregister {}),
             AgentMessage::Usage(report) => FromAgent::Usage(usage::to_wire(report)),
+            AgentMessage::Heartbeat(it) => FromAgent::Heartbeat(heartbeat::to_wire(it)),
         };
         Self { message: Some(message) }
     }
@@ -113,6 +117,7 @@ impl TryFrom<wire::AgentEnvelope> for AgentMessage {
             }
             FromAgent::Unregister(wire::Unregister {}) => Self::Unregister,
             FromAgent::Usage(report) => Self::Usage(usage::from_wire(report)?),
+            FromAgent::Heartbeat(it) => Self::Heartbeat(Box::new(heartbeat::from_wire(it)?)),
         })
     }
 }

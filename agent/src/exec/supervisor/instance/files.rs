@@ -10,6 +10,7 @@ use std::io::{self, Write as _};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{DirBuilderExt as _, fchown};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
@@ -25,7 +26,7 @@ use crate::secrets::SecretValues;
 
 /// The files and secrets of one supervisor.
 pub(in super::super) struct Files {
-    secrets: SecretValues,
+    pub(in super::super) secrets: Arc<SecretValues>,
     run_dir: PathBuf,
     may_mount: bool,
     /// The secret files, whose links and mount points are removed at the end.
@@ -35,7 +36,7 @@ pub(in super::super) struct Files {
 impl Files {
     pub(in super::super) fn new(job: &Job) -> Self {
         Self {
-            secrets: job.secrets.clone(),
+            secrets: Arc::new(job.secrets.clone()),
             run_dir: job.run.clone(),
             may_mount: job.isolation.hidden.is_some(),
             placeholders: Vec::new(),
@@ -136,7 +137,7 @@ mod tests {
 
     fn write(work_dir: &Path, path: &str, content: Content) -> io::Result<Files> {
         let mut files = Files {
-            secrets: SecretValues([("key".to_owned(), b"value".to_vec())].into()),
+            secrets: SecretValues([("key".to_owned(), b"value".to_vec())].into()).into(),
             run_dir: work_dir.join("meta/runs/c"),
             may_mount: false,
             placeholders: Vec::new(),

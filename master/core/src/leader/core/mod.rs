@@ -361,6 +361,7 @@ impl Core {
     fn on_tick(&mut self, state: &State, now: Timestamp) -> Vec<Action> {
         self.report_batching.has_call_since_tick = false;
         self.sessions.retry_reports();
+        self.sessions.expire_heartbeats(now);
         self.tasks.retry();
         let mut actions = self.propose_term_start(state);
         actions.extend(self.sessions.ping(now));

@@ -80,11 +80,14 @@ pub(super) fn route(state: &State, agent_id: &AgentId, update: &StatusUpdate) ->
     let known = task.status();
     let is_repeat = status.uuid.is_some() && known.is_some_and(|known| known.uuid == status.uuid);
     // Reconciliation repeats the stored status, so it must have the current results of checks.
+    let is_of_check = matches!(
+        status.reason,
+        Some(StatusReason::TaskHealthCheckStatusUpdated | StatusReason::TaskCheckStatusUpdated)
+    );
     let is_same = known.is_some_and(|known| {
         known.state == status.state
             && known.healthy == status.healthy
-            && (known.message == status.message.as_deref()
-                || status.reason != Some(StatusReason::TaskHealthCheckStatusUpdated))
+            && (known.message == status.message.as_deref() || !is_of_check)
             && known.wire == status.wire.as_bytes()
     });
     let changes = *latest != task.state || !(is_repeat || is_same && !status.state.is_terminal());

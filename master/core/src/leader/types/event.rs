@@ -18,6 +18,7 @@ use super::request::{ProposeFailure, Request, RequestError, WaitError};
 use super::scheduler::{
     ExplainRequest, Findings, SchedulerCall, SchedulerError, SchedulerEvent, SubscribeRequest,
 };
+use crate::leader::types::confirmation::Confirmation;
 use crate::state::agents::reconcile::DiskState;
 use crate::state::command::accept::Accept;
 use crate::state::command::{CommandKind, Effect, Response, SourceAddr};
@@ -338,7 +339,7 @@ pub struct SessionViews {
     /// Live sessions.
     pub live: Trie<AgentId, SessionView>,
     /// Agents that have registered with this leader, live or not.
-    pub registered: Trie<AgentId, ()>,
+    pub registered: Trie<AgentId, Confirmation>,
     /// The last report of volume usage in each live session.
     pub usage: Trie<AgentId, UsageReport>,
 }

@@ -4,6 +4,7 @@
 //! - `request.rs`: operator requests and their errors
 //! - `scheduler.rs`: scheduler calls, events and offers
 //! - `view.rs`: the leadership and the results of reads
+//! - `confirmation.rs`: whether agents confirm the health of their instances
 //! - `display.rs`: one-line formatting for logs and golden scripts
 #![deny(
     clippy::disallowed_types,
@@ -13,6 +14,7 @@
     clippy::match_wildcard_for_single_variants
 )]
 
+pub mod confirmation;
 mod display;
 pub mod event;
 pub mod request;

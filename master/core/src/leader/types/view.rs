@@ -16,6 +16,7 @@ use resources::types::id::{AgentId, LogIndex, MasterId, Term};
 use resources::types::time::Timestamp;
 use thiserror::Error;
 
+use crate::leader::types::confirmation::{Confirmation, Lapse};
 use crate::leader::types::event::SessionView;
 use crate::state::command::backup::Unusable;
 use crate::state::jobs::backups::Job;
@@ -96,7 +97,7 @@ pub struct View {
     /// Agents connected to this master; empty unless it leads.
     pub sessions: Trie<AgentId, SessionView>,
     /// Agents that have registered with this leader, connected or not.
-    pub registered: Trie<AgentId, ()>,
+    pub registered: Trie<AgentId, Confirmation>,
     /// The volume usage that connected agents have reported.
     pub usage: Trie<AgentId, UsageReport>,
     /// The master that serves the read.
@@ -192,19 +193,33 @@ impl View {
         let mut reports = self.sessions.get(&agent.id)?.backups.iter();
         reports.find(|report| (report.job, report.pass) == (work.job, work.pass))
     }
-    /// Returns a service's disruption budget, against which disconnected agents count too.
+    /// Returns a service's disruption budget, against which unconfirmed instances count too.
     #[must_use]
     pub fn budget<'a>(&self, service: &'a Service) -> Budget<'a> {
         let holdings = Holdings::of(&self.state, service.name());
-        let is_connected = |task: &Task| self.is_connected(&task.agent_id);
-        Budget::new(&self.state, service, &holdings, self.now, &is_connected)
+        let is_confirmed =
+            |task: &Task| self.is_connected(&task.agent_id) && self.lapse(task).is_none();
+        Budget::new(&self.state, service, &holdings, self.now, &is_confirmed)
+    }
+    /// Returns why heartbeats do not confirm the last status of an instance. Only the leader knows.
+    #[must_use]
+    pub fn lapse(&self, task: &Task) -> Option<Lapse> {
+        self.registered.get(&task.agent_id)?.lapse(task)
+    }
+    /// Returns each disk that hung at its agent's last heartbeat, with that agent.
+    pub fn hung_disks(&self) -> impl Iterator<Item = (&AgentId, &str)> {
+        let disks = self
+            .registered
+            .iter()
+            .flat_map(|(id, it)| it.hung_disks().map(move |disk| (id, disk.path.as_str())));
+        disks.filter(|(id, _)| self.state.agent(id).is_some())
     }
     /// Returns whether the agent has registered with this leader.
     #[must_use]
     pub fn has_registered(&self, agent_id: &AgentId) -> bool {
         self.registered.contains_key(agent_id)
     }
-    /// Returns the agents that have connected or disconnected since an earlier view.
+    /// Returns the agents whose connection or confirmation has changed since an earlier view.
     #[must_use]
     pub fn sessions_changed_since<'a>(&'a self, earlier: &'a Self) -> Vec<&'a AgentId> {
         let key = |it: &SessionView| (it.connected_at, it.features, it.transfer_scheme);

@@ -79,3 +79,5 @@ pub const SECRETS: u32 = DISRUPTION_BUDGET;
 pub const BACKUP_TIMES: u32 = 15;
 /// Stamped copies of volumes, and one job that replaces them.
 pub const COPY_STATES: u32 = BACKUP_TIMES;
+/// A task that has been ready needs the disruption budget also while its checks fail.
+pub const LOST_READINESS: u32 = BACKUP_TIMES;

@@ -140,6 +140,7 @@ impl State {
             restarts: BTreeSet::new(),
             freezes: BTreeMap::new(),
             aliases: BTreeMap::new(),
+            unready: BTreeMap::new(),
         };
         // Volumes on gone agents belong to an earlier service of this name.
         let holdings = Holdings::of(self, &definition.name);

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Service;
 use super::holdings::Holdings;
+use super::readiness::Unready;
 use crate::state::command::service::{Blocked, Disruption, FreezeStep, Outage, ServiceRefusal};
 use crate::state::command::{Code, Effect, level};
 use crate::state::{Moment, State, Task};
@@ -42,6 +43,12 @@ pub struct Freeze {
 pub struct Budget<'a> {
     service: &'a Service,
     outages: BTreeMap<u32, Outage>,
+    /// The unhealthy instances whose task has been ready.
+    unready: BTreeMap<u32, Unready>,
+    /// The other unhealthy instances that an update need not wait for while none is available.
+    overdue: BTreeSet<u32>,
+    /// Whether any instance was available before the stops that are about to be proposed.
+    has_available: bool,
 }
 
 impl Service {
@@ -124,7 +131,29 @@ impl<'a> Budget<'a> {
             }
         };
         let outages = (0..service.desired()).filter_map(|index| Some((index, outage(index)?)));
-        Self { service, outages: outages.collect() }
+        let outages: BTreeMap<u32, Outage> = outages.collect();
+        let unready = service.unready.keys().filter_map(|index| {
+            let task =
+                tasks.get(index).filter(|_| outages.get(index) == Some(&Outage::Unhealthy))?;
+            Some((*index, service.unready_record(*index, task)?))
+        });
+        let has_available =
+            tasks.keys().any(|it| *it < service.desired() && !outages.contains_key(it));
+        Self {
+            service,
+            unready: unready.collect(),
+            outages,
+            overdue: BTreeSet::new(),
+            has_available,
+        }
+    }
+
+    /// Notes that a running instance has had its time to become ready. Members of a quorum become
+    /// ready only together, so a repair must go on without it.
+    pub fn mark_overdue(&mut self, index: u32) {
+        if self.outages.get(&index) == Some(&Outage::Unhealthy) {
+            self.overdue.insert(index);
+        }
     }
 
     /// Returns whether an instance does not count against the budget.
@@ -139,12 +168,15 @@ impl<'a> Budget<'a> {
         let outage = self.outages.get(&index);
         index >= self.service.desired()
             || self.service.is_stopped(index)
-            || matches!(outage, Some(Outage::Down | Outage::Stopping | Outage::Unhealthy))
+            || matches!(outage, Some(Outage::Down | Outage::Stopping))
+            || outage == Some(&Outage::Unhealthy) && !self.unready.contains_key(&index)
     }
 
     /// Counts a stop that is about to be proposed.
     pub fn spend(&mut self, index: u32) {
         self.outages.insert(index, Outage::Stopping);
+        self.unready.remove(&index);
+        self.overdue.remove(&index);
     }
 
     /// Checks that an instance may be disrupted now.
@@ -165,11 +197,21 @@ impl<'a> Budget<'a> {
             // one failed check while it waits must not turn into a lasting loss of the quorum.
             Disruption::Drain => service.is_stopped(index),
         };
-        let others = self.outages.len() - usize::from(!self.is_available(index));
-        if is_exempt || !is_frozen && others < max_unavailable as usize {
+        // If all instances have lost their readiness, none could ever stop. They then count only
+        // while they restart, so that they go one after the other.
+        let is_repair = cause != Disruption::Drain
+            && self.unready.get(&index).is_some_and(|it| it.awaits_repair || !self.has_available);
+        let skips_overdue = cause == Disruption::Update && !self.has_available;
+        let counts = |other: &u32| {
+            let is_excused =
+                self.unready.contains_key(other) || skips_overdue && self.overdue.contains(other);
+            *other != index && !(is_repair && is_excused)
+        };
+        let others = self.outages.keys().filter(|it| counts(it)).take(max_unavailable as usize);
+        if is_exempt || !is_frozen && others.count() < max_unavailable as usize {
             return Ok(());
         }
-        let named = self.outages.iter().filter(|(other, _)| **other != index || is_frozen);
+        let named = self.outages.iter().filter(|(other, _)| is_frozen || counts(other));
         let named =
             named.map(|(other, outage)| (service.definition.instance_name(*other), *outage));
         Err(Blocked { max_unavailable, instances: named.take(NAMED_MAX).collect() })
@@ -238,11 +280,18 @@ impl State {
     ) -> Vec<Effect> {
         let Some(service) = self.services.get(name).cloned() else { return Vec::new() };
         let task = self.live_tasks(&service).remove(&index);
-        if task.map(|it| &it.task_id) != task_id
-            || !self.needs_stop(&service, index, task, cause)
-            || self.budget(&service).check(index, cause).is_err()
-        {
+        if task.map(|it| &it.task_id) != task_id || !self.needs_stop(&service, index, task, cause) {
             return Vec::new();
+        }
+        let mut budget = self.budget(&service);
+        // Only the leader has the timers of starts, and it has checked them.
+        (0..service.desired()).for_each(|other| budget.mark_overdue(other));
+        if budget.check(index, cause).is_err() {
+            return Vec::new();
+        }
+        if !budget.has_available && budget.unready.contains_key(&index) {
+            let stored = self.services.get_mut(name).into_iter().map(Arc::make_mut);
+            stored.flat_map(|it| it.unready.values_mut()).for_each(|it| it.awaits_repair = true);
         }
         let mut effects = match task_id {
             _ if cause == Disruption::Drain => self.drain_instance(&service, index),

@@ -65,6 +65,11 @@ pub struct Cycle {
     may_be_new: bool,
 }
 
+/// Returns the end of a task's id, which is the log index of the state that it was planned on.
+pub(super) fn task_number(task: &Task) -> Option<u64> {
+    task.task_id.as_str().rsplit('.').next()?.parse().ok()
+}
+
 impl Cycle {
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -110,13 +115,10 @@ impl Service {
         self.cycle.is_stopped || !all.is_empty() && all.into_iter().all(|it| self.is_stopped(it))
     }
 
-    /// Returns whether a task was planned before its instance got its reason to start. A task's id
-    /// ends with the log index of the state that it was planned on.
+    /// Returns whether a task was planned before its instance got its reason to start.
     fn precedes_first_start(&self, index: u32, task: &Task) -> bool {
-        self.cycle.first_starts.get(&index).is_some_and(|(_, since)| {
-            let number = task.task_id.as_str().rsplit('.').next().and_then(|it| it.parse().ok());
-            number.is_some_and(|number| LogIndex(number) < *since)
-        })
+        let since = self.cycle.first_starts.get(&index).map(|(_, since)| *since);
+        since.is_some_and(|since| task_number(task).is_some_and(|it| LogIndex(it) < since))
     }
 
     /// Returns whether a task is left from a service that was deleted with its data and applied

@@ -9,6 +9,7 @@
 //! - `apply.rs`, `changes.rs`: applies and compares definitions
 //! - `history.rs`: the last definitions of a service
 //! - `budget.rs`: the disruption budget, which every voluntary stop passes
+//! - `readiness.rs`: the tasks that have been ready and no longer are
 //! - `cycle.rs`: the reasons for starts and stops, and stopped instances
 //! - `placement.rs`: checks agents against placement constraints
 //! - `ports.rs`: matches reserved ports with those of a definition
@@ -29,6 +30,7 @@ pub(super) mod index;
 mod instance;
 mod placement;
 pub mod ports;
+mod readiness;
 mod record;
 pub mod secrets;
 mod unlabeled;

@@ -14,6 +14,7 @@ use super::definition::Definition;
 use super::history::ServiceVersion;
 use super::holdings::{Holdings, Part, Site};
 use super::instance::InstanceId;
+use super::readiness::Unready;
 use crate::state::State;
 
 /// A service. The record says what should run, and never where it runs.
@@ -62,6 +63,9 @@ pub struct Service {
     /// and the equal revision that it counts as.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub aliases: BTreeMap<u32, (u64, u64)>,
+    /// The instances whose task has lost its readiness.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unready: BTreeMap<u32, Unready>,
 }
 
 /// Whether a service is wanted.

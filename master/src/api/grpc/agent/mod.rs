@@ -23,7 +23,7 @@ use futures::Stream;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Request, Response};
 use hyper::body::{Body as _, Incoming};
-use proto::convert::agent::{ACCEPTS_USAGE, MASTER_HOSTNAME, TERM};
+use proto::convert::agent::{ACCEPTS_HEARTBEATS, ACCEPTS_USAGE, MASTER_HOSTNAME, TERM};
 use proto::holdfast::agent::AgentEnvelope;
 use proto::holdfast::agent::agent_service_server::SERVICE_NAME;
 use resources::types::id::{Principal, Term};
@@ -128,8 +128,9 @@ impl AgentGrpcService {
         wait_ms.set_sensitive(true);
         response.headers_mut().insert(RECONNECT_DELAY_KEY, wait_ms);
         response.headers_mut().insert(TERM, term.0.into());
-        response.headers_mut().insert(ACCEPTS_USAGE, HeaderValue::from_static("1"));
-        response.headers_mut().insert(SERVES_NAMES_KEY, HeaderValue::from_static("1"));
+        for key in [ACCEPTS_USAGE, ACCEPTS_HEARTBEATS, SERVES_NAMES_KEY] {
+            response.headers_mut().insert(key, HeaderValue::from_static("1"));
+        }
         if let Some(hostname) = &self.hostname {
             response.headers_mut().insert(MASTER_HOSTNAME, hostname.clone());
         }

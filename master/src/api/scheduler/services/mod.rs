@@ -268,6 +268,7 @@ impl Driver {
             service,
             is_connected: &|id| view.is_connected(id),
             has_registered: &|id| view.has_registered(id),
+            lapse: &|task| view.lapse(task),
             is_outdated: &|id| view.is_outdated(id),
             features: &|id| view.features(id),
             now: view.now,

@@ -112,6 +112,7 @@ pub(crate) async fn samples(app: &App) -> Vec<Sample> {
             let offered = offers.iter().map(|offer| (&offer.role, &offer.resources));
             inputs.state = StateTotals::for_leader(&view.state, offered);
             inputs.diagnostics = diagnostics::collect(&view, &app.config.authorizer, None);
+            inputs.hung_disks = diagnostics::hung_disks(&view);
             inputs.backups = diagnostics::backups(&view, None);
             inputs.volumes = view.fullest_volumes(metrics::VOLUMES_MAX, |_| true);
         } else {

@@ -30,6 +30,10 @@ impl Core {
         if let AgentMessage::Register(registration) = message {
             return self.sessions.register(state, term, session_id, registration, now);
         }
+        if let AgentMessage::Heartbeat(heartbeat) = message {
+            self.sessions.on_heartbeat(session_id, *heartbeat, now);
+            return Vec::new();
+        }
         match self.sessions.on_message(state, session_id, message) {
             MessageOutcome::Done(actions) => actions,
             MessageOutcome::Statuses(agent_id, updates) => {

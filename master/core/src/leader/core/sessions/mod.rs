@@ -5,11 +5,13 @@
 //! - `duplicates.rs`: two processes with the same work directory
 //! - `backoff.rs`: retry delays for rejected registrations
 //! - `pings.rs`: health checks
+//! - `heartbeats.rs`: the confirmations of instances' health
 //! - `reports.rs`: batches order confirmations for the log
 //! - `stamping.rs`: tells agents which copies of a volume a launch replaces
 
 mod backoff;
 mod duplicates;
+mod heartbeats;
 mod pings;
 mod registration;
 mod reports;
@@ -28,6 +30,7 @@ use resources::types::time::Timestamp;
 
 use self::backoff::{RetryAdvice, RetrySchedule};
 use self::duplicates::{Peer, Probe};
+use self::heartbeats::Deadlines;
 pub use self::pings::Pings;
 use self::reports::Reports;
 use self::stamping::stamped_messages;
@@ -49,6 +52,7 @@ pub(crate) struct Sessions {
     /// The session that owns each work directory, live or still registering.
     by_checkpoint: BTreeMap<CheckpointId, SessionId>,
     reports: Reports,
+    deadlines: Deadlines,
     /// The live agents and those seen in this term, as published to readers.
     views: SessionViews,
     /// Incremented on every change of `views`.
@@ -130,6 +134,7 @@ impl Sessions {
             by_ping_time: BTreeSet::new(),
             by_checkpoint: BTreeMap::new(),
             reports: Reports::default(),
+            deadlines: Deadlines::default(),
             views: SessionViews::default(),
             revision: 0,
             liveness_changes: BTreeMap::new(),
@@ -218,6 +223,7 @@ impl Sessions {
     /// Clears the set of agents seen in this term.
     pub(super) fn clear_registered(&mut self) {
         self.views.registered = Trie::default();
+        self.deadlines = Deadlines::default();
         self.revision += 1;
     }
 
@@ -258,7 +264,8 @@ impl Sessions {
         live.missed_pings = 0;
         let agent_id = live.agent_id.clone();
         MessageOutcome::Done(match message {
-            AgentMessage::Register(_) => vec![self.close(id)],
+            // The core passes these to their own handlers.
+            AgentMessage::Register(_) | AgentMessage::Heartbeat(_) => vec![self.close(id)],
             AgentMessage::Pong => {
                 live.pongs_received += 1;
                 self.check_principal(state, id, &agent_id).into_iter().collect()

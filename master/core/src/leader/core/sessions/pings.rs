@@ -76,7 +76,7 @@ impl Sessions {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::collections::BTreeMap;
 
     use agent_protocol::message::AgentMessage;
@@ -88,11 +88,11 @@ mod tests {
     use crate::state::State;
     use crate::state::command::SourceAddr;
 
-    fn at(seconds: u64) -> Timestamp {
+    pub(in super::super) fn at(seconds: u64) -> Timestamp {
         Timestamp::default() + Duration::from_secs(seconds)
     }
 
-    fn live(sessions: &mut Sessions, number: u64, now: Timestamp) {
+    pub(in super::super) fn live(sessions: &mut Sessions, number: u64, now: Timestamp) {
         let (id, address) = (SessionId(number), SourceAddr("test".into()));
         sessions.on_opened(id, None, address.clone());
         let agent_id = AgentId::parse(format!("S{number}")).unwrap();

@@ -233,8 +233,8 @@ impl Sessions {
             address: session.address.clone(),
         };
         self.by_ping_time.insert((now, id));
+        self.await_heartbeat(&agent_id, view.features, now);
         self.views.live.insert(agent_id.clone(), view);
-        self.views.registered.insert(agent_id.clone(), ());
         self.liveness_changes.insert(agent_id.clone(), None);
         self.revision += 1;
         self.live.insert(agent_id, id);

@@ -77,6 +77,7 @@ impl State {
         let (task, mut effects) = (Arc::clone(slot), Vec::new());
         if let Some(old) = instance {
             self.log_task_change(&old, &task);
+            self.note_readiness(&old, &task);
         }
         self.note_instance_progress(&task, running_since);
         if task.state != before {

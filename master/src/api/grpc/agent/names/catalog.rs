@@ -10,9 +10,10 @@ use resources::types::id::AgentId;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::leader::types::confirmation::Lapse;
 use crate::leader::{Consistency, Handle, Leadership, View};
 use crate::services::names::{Endpoint, endpoints};
-use crate::state::StateSnapshot;
+use crate::state::Task;
 use crate::state::services::Lifecycle;
 
 /// The time between checks for new log entries.
@@ -122,8 +123,8 @@ impl Feed {
 struct Builder {
     /// The agents of instances that have no session, and since when.
     disconnected: BTreeMap<AgentId, Instant>,
-    /// The state and the silent agents that `catalog` reflects.
-    state: Option<Arc<StateSnapshot>>,
+    /// The view and the silent agents that `catalog` reflects.
+    view: Option<View>,
     silent: BTreeSet<AgentId>,
     catalog: Arc<Catalog>,
 }
@@ -135,16 +136,23 @@ impl Builder {
         self.disconnected = absent.map(since).collect();
         let silent = self.disconnected.iter().filter(|(_, since)| now - **since >= SILENT_AFTER);
         let silent: BTreeSet<AgentId> = silent.map(|(id, _)| id.clone()).collect();
-        let (state, earlier) = (&view.state, self.state.replace(Arc::clone(&view.state)));
+        let (state, seen) = (&view.state, self.view.replace(view.clone()));
+        let earlier = seen.as_ref().map(|it| &it.state);
         let mut changed = match &earlier {
             Some(earlier) => state.services_changed_since(earlier),
             None => state.services().map(|it| it.name()).collect(),
         };
-        changed
-            .extend(silent.symmetric_difference(&self.silent).flat_map(|id| state.services_on(id)));
+        let sessions = seen.iter().flat_map(|seen| view.sessions_changed_since(seen));
+        let agents = silent.symmetric_difference(&self.silent).chain(sessions);
+        changed.extend(agents.flat_map(|id| state.services_on(id)));
+        // A new leader or session changes no name.
+        let is_unconfirmed = |task: &Task| {
+            silent.contains(&task.agent_id)
+                || view.lapse(task).is_some_and(|it| it != Lapse::Awaited)
+        };
         for name in changed.into_iter().map(str::to_owned) {
             let service = state.service(&name).filter(|it| it.lifecycle != Lifecycle::Deleted);
-            let new = service.map(|it| Arc::new(endpoints(state, it, &|id| silent.contains(id))));
+            let new = service.map(|it| Arc::new(endpoints(state, it, &is_unconfirmed)));
             let versions = [earlier.as_ref().and_then(|it| it.service(&name)), service];
             let after = versions.map(|it| it.map_or(&[][..], |it| &it.definition.after));
             // Only a new allocation wakes the streams.
