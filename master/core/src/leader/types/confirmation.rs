@@ -20,7 +20,7 @@ pub enum Confirmation {
     Lapsed(Arc<Heartbeat>),
 }
 
-/// Why the last status of an instance may be outdated.
+/// The reason that the last status of an instance may be outdated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Lapse {
     /// Its agent has only just registered.
