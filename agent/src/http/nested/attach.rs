@@ -184,6 +184,10 @@ pub(in crate::http) async fn input(
     let request = Request { server, caller, headers, kind: Type::AttachContainerInput, peer: None };
     let container = request.find(&id, Action::AttachInput)?;
     let Ok(mut input) = container.input.try_lock() else {
+        // The agent takes the lock too, to close the input of a container that has ended.
+        if !container.is_running() {
+            return Ok(StatusCode::OK.into_response());
+        }
         let text = "Multiple input connections are not allowed";
         return Err(plain(StatusCode::CONFLICT, text).into());
     };
