@@ -1,9 +1,10 @@
 //! Computes the ports, directories and arguments of a new local cluster.
 
+use std::net::Ipv4Addr;
 use std::path::Path;
 
 use chaos::cluster::{AgentEntry, Layout, MasterEntry};
-use master::state::services::ports::database_agent_ports;
+use master::state::services::ports::fixable_ports;
 
 use super::Flags;
 use crate::exit::Failure;
@@ -12,7 +13,7 @@ use crate::{AGENT, MASTER};
 /// Each agent's resources; fixed, so that drills behave the same on every machine.
 const AMOUNTS_DEFAULT: &str = "cpus:4;mem:4096;disk:20480";
 
-const HOST: &str = "127.0.0.1";
+const HOST: Ipv4Addr = Ipv4Addr::LOCALHOST;
 const MASTERS_DEFAULT: u16 = 3;
 const AGENTS_DEFAULT: u16 = 2;
 const PORT_DEFAULT: u16 = 5050;
@@ -43,7 +44,7 @@ pub(super) fn layout(dir: &Path, flags: &Flags) -> Result<Layout, Failure> {
     let peers: Vec<String> = masters.clone().map(|id| format!("{id}={}", peer(id))).collect();
     let every_master: Vec<String> = masters.clone().map(http).collect();
     let mut layout = Layout::default();
-    for id in masters {
+    for id in masters.clone() {
         let work_dir = path(&format!("master{id}"))?;
         let log = path(&format!("master{id}.log"))?;
         let defaults = [
@@ -67,9 +68,19 @@ pub(super) fn layout(dir: &Path, flags: &Flags) -> Result<Layout, Failure> {
             argv: argv(&program, "master", arguments),
         });
     }
+    let agent_port = |number: u16| port + AGENT_OFFSET + number - 1;
+    let of_masters =
+        masters.flat_map(|id| [0, PEER_OFFSET, ZK_OFFSET].map(|it| port + it + id - 1));
+    let all_ports = fixable_ports(of_masters.chain(agents.clone().map(agent_port)));
     for number in agents {
         let name = format!("agent{number}");
-        let http = format!("{HOST}:{}", port + AGENT_OFFSET + number - 1);
+        let own = Ipv4Addr::from_bits(HOST.to_bits() + u32::from(number));
+        let host = if flags.separate_addresses { own } else { HOST };
+        let http = format!("{host}:{}", agent_port(number));
+        // Of the agents that share an address, only one can offer fixed ports.
+        let ports =
+            if number == 1 || flags.separate_addresses { &all_ports } else { "[31000-32000]" };
+        let resources = format!("{AMOUNTS_DEFAULT};ports:{ports}");
         let work_dir = path(&name)?;
         let log = path(&format!("{name}.log"))?;
         let defaults = [
@@ -77,7 +88,7 @@ pub(super) fn layout(dir: &Path, flags: &Flags) -> Result<Layout, Failure> {
             ("listen", http.clone()),
             ("work-dir", work_dir.clone()),
             ("backup-dirs", backup_dirs(&path("backups")?)),
-            ("resources", flags.agent_resources.clone().unwrap_or_else(|| resources(number))),
+            ("resources", flags.agent_resources.clone().unwrap_or(resources)),
             ("external-log-file", log.clone()),
         ];
         let arguments = arguments(&defaults, &flags.agent_flag);
@@ -92,12 +103,6 @@ pub(super) fn layout(dir: &Path, flags: &Flags) -> Result<Layout, Failure> {
         });
     }
     Ok(layout)
-}
-
-/// Returns an agent's default resources. All share this host, so only one offers fixed ports.
-fn resources(number: u16) -> String {
-    let ports = if number == 1 { database_agent_ports() } else { "[31000-32000]".to_owned() };
-    format!("{AMOUNTS_DEFAULT};ports:{ports}")
 }
 
 /// Lets services keep backups in the cluster's directory, and in one that outlasts it. The flag

@@ -67,9 +67,12 @@ struct Flags {
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=63000))]
     port: Option<u16>,
     /// Resources of each agent [default: 4 CPUs, 4 GiB of memory, 20 GiB of disk and the ports
-    /// 31000-32000; the first agent also offers the usual database ports]
+    /// 31000-32000; the first agent also offers the ports that a service can fix]
     #[arg(long, value_name = "TEXT")]
     agent_resources: Option<String>,
+    /// Put the agents on 127.0.0.2, 127.0.0.3 and so on, so that each offers fixed ports
+    #[arg(long)]
+    separate_addresses: bool,
     /// Extra flag for each master; may be repeated
     #[arg(long, value_name = "NAME[=VALUE]")]
     master_flag: Vec<String>,

@@ -138,7 +138,8 @@ impl Sandbox {
     ) -> io::Result<Self> {
         let mut task = task(script, command, volumes);
         if !inputs.files.is_empty() {
-            let extras = Extras { files: inputs.files.clone(), ..Extras::default() };
+            let extras =
+                Extras { files: inputs.files.clone(), has_placeholders: true, ..Extras::default() };
             task.wire = extras.appended_to(&task.wire);
         }
         let framework = v1::FrameworkInfo { user: "root".to_owned(), ..Default::default() };

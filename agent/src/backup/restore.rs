@@ -18,6 +18,7 @@ use super::job::Volume;
 use super::restic::{Call, Restic};
 use super::{fail, within};
 use crate::exec::helper::null;
+use crate::exec::runner::volume_plan::fill_paths;
 use crate::secrets::JobInputs;
 use crate::storage::archive::import::empty;
 use crate::storage::archive::mirror::measure;
@@ -164,16 +165,17 @@ async fn run_command(
     volumes: &[Volume],
     inputs: &JobInputs,
 ) -> io::Result<()> {
-    let mut environment = inputs.environment.clone();
-    environment.extend(command.environment.clone());
-    for (variable, name) in &command.secrets {
-        environment.insert(variable.clone(), inputs.secrets.text(name).or_else(fail)?.to_owned());
-    }
     let failed = within("backup.restore_command");
     let sandbox =
         Sandbox::start(restic.job.host(), &restic.job.work.role, (command, inputs), volumes)
             .map_err(&failed)?;
     let entry = sandbox.entry().await.map_err(&failed)?;
+    let mut environment = inputs.environment.clone();
+    environment.values_mut().try_for_each(|it| fill_paths(it, &entry.environment)).or_else(fail)?;
+    environment.extend(command.environment.clone());
+    for (variable, name) in &command.secrets {
+        environment.insert(variable.clone(), inputs.secrets.text(name).or_else(fail)?.to_owned());
+    }
     let (reader, writer) = io::pipe()?;
     let (streams, mut writer) = ([reader.into(), null()?], Sender::from_owned_fd(writer.into())?);
     let feed = async move { dump(restic, id, OUTPUT, Some(&mut writer)).await };

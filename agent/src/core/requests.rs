@@ -63,6 +63,9 @@ impl Core {
                 Instruction::Kill { framework_id, task_id, grace, stop } => {
                     self.tasks.kill(&TaskName { framework_id, task_id }, grace, stop);
                 }
+                Instruction::RunMemberCommand { framework_id, task_id, command } => {
+                    self.tasks.run_member_command(&TaskName { framework_id, task_id }, command);
+                }
                 Instruction::ShutDownExecutor(name) => self.tasks.shut_down(&name),
                 Instruction::ShutDownFramework(id) => self.tasks.shut_down_framework(&id),
                 Instruction::UpdateFramework { framework_id, info } => {
@@ -84,7 +87,8 @@ impl Core {
             Instruction::Kill { framework_id: owner, task_id, .. } => {
                 (owner == framework_id).then(|| task_id.clone())
             }
-            Instruction::ShutDownExecutor(_)
+            Instruction::RunMemberCommand { .. }
+            | Instruction::ShutDownExecutor(_)
             | Instruction::ShutDownFramework(_)
             | Instruction::UpdateFramework { .. }
             | Instruction::AcknowledgeStatus { .. }

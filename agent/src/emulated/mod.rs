@@ -393,6 +393,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
             }
             // No custom executors, and nothing survives the process.
             RunnerAction::ExecutorCommand(..)
+            | RunnerAction::RunMemberCommand(..)
             | RunnerAction::Recover(..)
             | RunnerAction::ResolveCrash(..)
             | RunnerAction::Retired => {}

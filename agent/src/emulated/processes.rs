@@ -88,8 +88,10 @@ impl Runner {
             }
             RunnerAction::ShutDown(name) => self.processes.terminate(&name, None),
             RunnerAction::Destroy(name) => self.processes.destroy(&name),
-            // There are no custom executors.
-            RunnerAction::ExecutorCommand(..) | RunnerAction::Retired => {}
+            // There are no custom executors, and no commands run.
+            RunnerAction::ExecutorCommand(..)
+            | RunnerAction::RunMemberCommand(..)
+            | RunnerAction::Retired => {}
         }
         self.poll_events().into_iter().chain(recovered).collect()
     }

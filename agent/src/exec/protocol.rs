@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use agent_protocol::message::StopNotice;
+use agent_protocol::message::{MemberCommand, StopNotice};
+use resources::task::membership::Membership;
 use resources::task::restarts::Restarts;
 use resources::task::sidecars::SidecarFault;
 use resources::task::{StatusReason, TaskState};
@@ -20,7 +21,7 @@ use super::frame::read_frame;
 use super::image::ImagePlan;
 use super::isolation::host::Isolation;
 use super::isolation::limits::{Allocation, Limitation};
-use super::isolation::mounts::{MountPlan, Source, VolumePlan};
+use super::isolation::mounts::{MountPlan, VolumePlan};
 use super::isolation::rlimits::Rlimit;
 use super::program::Program;
 use super::run_dir::EVENT_LOG_FILE;
@@ -70,6 +71,9 @@ pub(crate) enum JobOrder {
     /// End or restart the instance that waits after the crash with this number. Only a supervisor
     /// that has reported a crash gets this.
     ResolveCrash(u32, CrashOutcome),
+    /// Run a command in an instance. Only one whose definition has `members` gets this, and no
+    /// earlier release has started such an instance.
+    RunMemberCommand(Box<MemberCommand>),
 }
 
 /// The description of the executor that a supervisor runs.
@@ -152,10 +156,7 @@ pub(crate) struct ProcessPlan {
 impl ProcessPlan {
     /// Returns the path outside the sandbox at which a whole volume is also mounted.
     pub(crate) fn absolute_path_of(&self, volume: &VolumePlan) -> Option<&Path> {
-        let mount = self.mounts.iter().find(|mount| {
-            let Source::Path { base, beneath, .. } = &mount.source else { return false };
-            mount.target.is_absolute() && *base == volume.source && beneath.as_os_str().is_empty()
-        });
+        let mount = self.mounts.iter().find(|it| it.target.is_absolute() && it.shows(volume));
         mount.map(|mount| &*mount.target)
     }
 }
@@ -235,6 +236,23 @@ pub(crate) struct CheckPlan {
     pub(crate) timeout: Duration,
     /// The health policy; `None` for a check whose result is only reported.
     pub(crate) health: Option<HealthPlan>,
+    #[serde(default)]
+    pub(crate) purpose: Purpose,
+    /// Without a health policy, the consecutive failures that do not yet undo a success.
+    #[serde(default)]
+    pub(crate) tolerated_failures: u32,
+}
+
+/// The part of a status that the result of a probe goes to.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Purpose {
+    /// The health or the check, as in Mesos.
+    #[default]
+    Condition,
+    /// Whether the instance is the primary.
+    Primary,
+    /// The result of the `members` command with this number, which runs once.
+    Member(u64),
 }
 
 /// The failure policy of a health check.
@@ -328,6 +346,8 @@ pub(crate) enum EventKind {
         restarted: Option<Box<Restarts>>,
         #[serde(default)]
         sidecar_fault: Option<SidecarFault>,
+        #[serde(default)]
+        membership: Box<Membership>,
     },
     /// Nothing could be started, for this reason. Always the last event.
     Failed(String),

@@ -85,6 +85,16 @@ impl Directory {
         self.zone.read().answer(query, subject, is_confirmed)
     }
 
+    /// Returns whether a service is known to exist.
+    pub(super) async fn has_service(&self, service: &str) -> bool {
+        let is_known = || self.zone.read().services.contains_key(service);
+        if !is_known() {
+            // Without an answer, the name is treated like any other outside the zone.
+            let _reply = timeout(UNKNOWN_WAIT, self.ask(service)).await;
+        }
+        is_known()
+    }
+
     async fn ask(&self, service: &str) -> Option<()> {
         let (reply, replied) = oneshot::channel();
         self.questions.lock().as_ref()?.try_send((service.to_owned(), reply)).ok()?;

@@ -9,6 +9,7 @@
 //! - `link.rs`: the stream from the leader
 //! - `hosts.rs`: resolves the host names of agents
 //! - `server.rs`: sockets and the request handler
+//! - `wildcard.rs`: UDP on all addresses
 //! - `forward.rs`: passes other names to the host's servers
 //! - `resolver.rs`: the two addresses, and the files that point a task at them
 
@@ -18,6 +19,7 @@ mod hosts;
 mod link;
 pub(crate) mod resolver;
 mod server;
+mod wildcard;
 mod zone;
 
 use std::io;

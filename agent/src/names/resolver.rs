@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use resources::types::id::CheckpointId;
 use ring::digest::{SHA256, digest};
@@ -39,37 +40,53 @@ impl Resolver {
         Self { primary: address(1), standby: address(2), upstreams, work_dir: work_dir.to_owned() }
     }
 
-    pub(super) fn forwarder(&self) -> Forwarder {
-        Forwarder::new(self.upstreams.clone())
+    pub(super) fn forwarder(&self) -> Arc<Forwarder> {
+        Arc::new(Forwarder::new(self.upstreams.clone()))
     }
 
-    /// Returns a task's `resolv.conf`, given that of the host. `hostnames` are the host's and the
-    /// task's, if it has one.
-    pub(crate) fn resolv_conf(&self, of_host: &str, hostnames: Option<[&str; 2]>) -> String {
+    /// Returns a task's `resolv.conf`, given the host's file and name. `domains` are searched after
+    /// those of the host, whose short names thus keep their meaning.
+    pub(crate) fn resolv_conf(&self, [of_host, hostname]: [&str; 2], domains: &[String]) -> String {
         let mut lines =
             Vec::from([self.primary, self.standby].map(|it| format!("nameserver {}\n", it.ip())));
-        let mut search = None;
-        for line in of_host.lines() {
-            let mut words = line.split_whitespace().take_while(|it| !it.starts_with(['#', ';']));
-            match words.next() {
-                Some("search" | "domain") => search = Some(words.collect::<Vec<_>>()),
-                Some(key @ ("options" | "sortlist")) => {
-                    // These two concern the host's servers, which the forwarder tries in turn.
-                    let kept = words.filter(|it| *it != "rotate" && !it.starts_with("timeout:"));
-                    lines.extend(kept.map(|word| format!("{key} {word}\n")));
-                }
-                Some(_) | None => {}
+        for mut words in of_host.lines().map(words) {
+            if let Some(key @ ("options" | "sortlist")) = words.next() {
+                // These two concern the host's servers, which the forwarder tries in turn.
+                let kept = words.filter(|it| *it != "rotate" && !it.starts_with("timeout:"));
+                lines.extend(kept.map(|word| format!("{key} {word}\n")));
             }
         }
-        if let Some(hostnames) = hostnames {
-            // Without a list, the C library searches the domain of the hostname. The task's own
-            // domain makes its short name resolve.
-            let [of_host, own] = hostnames.map(|name| name.split_once('.').map(|(_, it)| it));
-            search.get_or_insert_with(|| Vec::from_iter(of_host)).extend(own);
+        let mut search = search_list(of_host, hostname);
+        for domain in domains {
+            search.extend((!search.contains(&domain.as_str())).then_some(domain.as_str()));
         }
-        lines.extend(search.map(|domains| format!("search {}\n", domains.join(" "))));
+        lines.extend(search.first().map(|_| format!("search {}\n", search.join(" "))));
         lines.concat()
     }
+}
+
+fn words(line: &str) -> impl Iterator<Item = &str> {
+    line.split_whitespace().take_while(|it| !it.starts_with(['#', ';']))
+}
+
+/// Returns the search domains of a `resolv.conf`. Without any, the C library takes the hostname's.
+fn search_list<'a>(text: &'a str, hostname: &'a str) -> Vec<&'a str> {
+    let mut lists = text.lines().map(words).filter_map(|mut words| {
+        matches!(words.next(), Some("search" | "domain")).then(|| words.collect())
+    });
+    lists.next_back().unwrap_or_else(|| Vec::from_iter(hostname.split_once('.').map(|it| it.1)))
+}
+
+pub(crate) fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+/// Returns whether the host's resolver appends this domain to names.
+pub(super) fn is_searched(domain: &str) -> bool {
+    let (file, hostname) = (host_file("resolv.conf"), host_name());
+    search_list(&file, &hostname)
+        .iter()
+        .any(|it| it.trim_end_matches('.').eq_ignore_ascii_case(domain))
 }
 
 /// Reads a file in `/etc`. A missing one counts as empty.

@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
+use futures::future::OptionFuture;
 use hickory_server::Server;
 use hickory_server::net::runtime::Time;
 use hickory_server::proto::op::{
-    Edns, Header, HeaderCounts, Message, Metadata, OpCode, ResponseCode,
+    Edns, Header, HeaderCounts, Message, Metadata, OpCode, Query, ResponseCode,
 };
 use hickory_server::proto::rr::{DNSClass, RecordType};
 use hickory_server::server::{Request, RequestHandler, ResponseHandler, ResponseInfo};
@@ -22,8 +23,9 @@ use tracing::{debug, error, warn};
 use super::ZONE_FILE;
 use super::directory::Directory;
 use super::forward::{Forwarder, exchange};
-use super::resolver::Resolver;
-use super::zone::{Subject, Zone, empty};
+use super::resolver::{Resolver, is_searched};
+use super::wildcard;
+use super::zone::{Subject, Zone, empty, searched_service};
 use crate::config::dns::PORT;
 
 const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -77,15 +79,22 @@ impl Sockets {
 
     /// Serves until the returned future is dropped.
     pub(super) fn serve(self, handler: Handler) -> io::Result<impl Future<Output = ()>> {
-        let mut server = Server::new(handler);
+        let mut server = Server::new(handler.clone());
         self.udp.set_nonblocking(true)?;
-        server.register_socket(self.udp.try_into()?);
+        let mut datagrams = None;
+        if self.udp.local_addr()?.ip().is_unspecified() {
+            datagrams = Some(wildcard::serve(self.udp.try_into()?, handler)?);
+        } else {
+            server.register_socket(self.udp.try_into()?);
+        }
         if let Some(tcp) = self.tcp {
             tcp.set_nonblocking(true)?;
             server.register_listener(tcp.try_into()?, TCP_IDLE_TIMEOUT, TCP_RESPONSES_MAX);
         }
         Ok(async move {
-            if let Err(error) = server.block_until_done().await {
+            let (served, _) =
+                tokio::join!(server.block_until_done(), OptionFuture::from(datagrams));
+            if let Err(error) = served {
                 error!(%error, "the DNS server has stopped; restart the agent");
             }
         })
@@ -100,6 +109,7 @@ pub(crate) fn serve_standby(resolver: &Resolver) -> io::Result<impl Future<Outpu
 }
 
 /// The origin of the answers for the zone.
+#[derive(Clone)]
 pub(super) enum Source {
     Agent(Arc<Directory>),
     /// The agent if it runs, and otherwise its file. Some resolvers ask both addresses at once.
@@ -109,10 +119,11 @@ pub(super) enum Source {
     },
 }
 
+#[derive(Clone)]
 pub(super) struct Handler {
     pub(super) source: Source,
     /// `None` refuses names outside the zone.
-    pub(super) forwarder: Option<Forwarder>,
+    pub(super) forwarder: Option<Arc<Forwarder>>,
 }
 
 impl Handler {
@@ -124,7 +135,12 @@ impl Handler {
         let query = query.original();
         let Some(subject) = Subject::of(query.name()) else {
             let Some(forwarder) = &self.forwarder else { return empty(ResponseCode::Refused) };
-            return forwarder.forward(request, query).await;
+            let denial = self.deny_search(request, query).await;
+            return if let Some(denial) = denial {
+                denial
+            } else {
+                forwarder.forward(request, query).await
+            };
         };
         let is_transfer = matches!(query.query_type(), RecordType::AXFR | RecordType::IXFR);
         if is_transfer || query.query_class() != DNSClass::IN {
@@ -141,6 +157,22 @@ impl Handler {
         // Many clients use only the first address.
         response.answers.shuffle(&mut rand::rng());
         response
+    }
+
+    /// Denies the name of a service with a search domain appended. Under `ndots:5`, a resolver asks
+    /// for those first, and an upstream server could be slow or answer with a wildcard record.
+    async fn deny_search(&self, request: &Request, query: &Query) -> Option<Message> {
+        let (service, _) = searched_service(query.name()).filter(|(_, it)| is_searched(it))?;
+        let exists = match &self.source {
+            Source::Agent(directory) => directory.has_service(&service).await,
+            Source::Standby { agent, file } => {
+                if let Some(response) = exchange(*agent, request, AGENT_WAIT).await {
+                    return Some(response);
+                }
+                Zone::decode(&fs::read(file).unwrap_or_default()).services.contains_key(&service)
+            }
+        };
+        exists.then(|| empty(ResponseCode::NXDomain))
     }
 }
 

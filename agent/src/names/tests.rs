@@ -14,12 +14,13 @@ use super::forward::{Forwarder, exchange};
 use super::zone::{Subject, Zone};
 use super::*;
 
-/// Returns a service with these hosts. Those that end in `?` are not ready.
+/// Returns a service with these hosts. A `?` marks an unready one, and `node` is the primary.
 fn update(name: &str, hosts: &[&str]) -> NamesUpdate {
     let instances = (0..).zip(hosts).map(|(index, host)| NamedInstance {
         index,
         host: host.trim_end_matches('?').to_owned(),
         is_ready: !host.ends_with('?'),
+        is_primary: *host == "node",
         ports: vec![NamedPort { name: "sql".to_owned(), number: 5432 + index }],
     });
     let (name, instances) = (name.to_owned(), instances.collect());
@@ -55,6 +56,9 @@ fn a_stored_zone_answers_each_form_of_name() {
         ("A DB-2.Db.HoldFast", "192.0.2.3", false),
         ("A db.holdfast", "192.0.2.1, 192.0.2.3", false),
         ("AAAA db-0.db.holdfast", "", false),
+        ("A primary.db.holdfast", "192.0.2.3", false),
+        ("SRV _sql._tcp.primary.db.holdfast", "0 1 5434 db-2.db.holdfast.", false),
+        ("AAAA primary.my_db-1.holdfast", "", true),
         ("TXT db.holdfast", "", false),
         ("SRV _sql._tcp.db.holdfast", ports, false),
         ("SRV db.holdfast", ports, false),
@@ -80,6 +84,8 @@ fn a_stored_zone_answers_each_form_of_name() {
         assert!(confirmed.authorities.iter().all(|it| it.ttl == 0), "{text}");
     }
     assert_eq!(Subject::of(query("A db.holdfast.example").name()), None);
+    let searched = zone::searched_service(query("A db-0.DB.holdfast.a.example").name());
+    assert_eq!(searched, Some(("db".to_owned(), "a.example".to_owned())));
     assert_eq!(Zone::decode(b"\xff damaged"), Zone::default());
 }
 
@@ -117,7 +123,7 @@ fn serve(upstreams: Option<Vec<SocketAddr>>) -> [(SocketAddr, Protocol); 2] {
     let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
     let bound =
         [(udp.local_addr().unwrap(), Protocol::Udp), (tcp.local_addr().unwrap(), Protocol::Tcp)];
-    let forwarder = upstreams.map(|all| Forwarder::new(Some(all)));
+    let forwarder = upstreams.map(|all| Arc::new(Forwarder::new(Some(all))));
     let handler = Handler { source: Source::Agent(directory), forwarder };
     tokio::spawn(Sockets { udp, tcp: Some(tcp) }.serve(handler).unwrap());
     bound
@@ -205,15 +211,15 @@ fn a_task_keeps_the_search_list_and_options_of_the_host() {
     assert_ne!(resolver("a").primary, resolver("b").primary);
     let host = "# x\r\ndomain old\nsearch\ta b # c\nnameserver 192.0.2.1;d\nnameserver e\n\
                 nameserver ::1\r\noptions rotate ndots:2 timeout:1";
-    let names = Some(["node.lan", "db-0.db.holdfast"]);
-    for (of_host, hostnames, rest) in [
-        (host, None, "options ndots:2\nsearch a b\n"),
-        (host, names, "options ndots:2\nsearch a b db.holdfast\n"),
-        ("", None, ""),
-        ("", names, "search lan db.holdfast\n"),
+    let own = ["db.holdfast", "db.holdfast", "holdfast"].map(str::to_owned);
+    for (of_host, domains, rest) in [
+        ([host, "node.lan"], &[][..], "options ndots:2\nsearch a b\n"),
+        ([host, "node.lan"], &own, "options ndots:2\nsearch a b db.holdfast holdfast\n"),
+        (["", "node"], &[], ""),
+        (["", "node.lan"], &own, "search lan db.holdfast holdfast\n"),
     ] {
         let expected = format!("nameserver 127.116.214.161\nnameserver 127.116.214.162\n{rest}");
-        assert_eq!(resolver("a").resolv_conf(of_host, hostnames), expected);
+        assert_eq!(resolver("a").resolv_conf(of_host, domains), expected);
     }
     let servers = [host, ""].map(resolver::servers);
     assert_eq!(format!("{servers:?}"), "[[192.0.2.1:53, [::1]:53], [127.0.0.1:53]]");

@@ -23,12 +23,19 @@ pub(super) enum Subject {
     Service(Selection),
 }
 
-/// A name of the form `[[_PORT.]_tcp.][INSTANCE.]SERVICE.holdfast`.
+/// The instances of a service that a name stands for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Instances {
+    Ready,
+    Primary,
+    One(u32),
+}
+
+/// A name of the form `[[_PORT.]_tcp.][INSTANCE.|primary.]SERVICE.holdfast`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Selection {
     pub(super) service: String,
-    /// `None` selects the ready instances.
-    index: Option<u32>,
+    instances: Instances,
     has_protocol: bool,
     port: Option<String>,
 }
@@ -44,15 +51,26 @@ impl Subject {
             let digits = label.strip_prefix(service.as_str())?.strip_prefix('-')?;
             digits.parse().ok().filter(|index: &u32| index.to_string() == digits)
         });
-        labels.next_if(|_| index.is_some());
+        let instances = match (index, labels.next_if(|it| index.is_some() || it == "primary")) {
+            (Some(index), _) => Instances::One(index),
+            (None, Some(_)) => Instances::Primary,
+            (None, None) => Instances::Ready,
+        };
         let has_protocol = labels.next_if(|it| it == "_tcp" || it == "_udp").is_some();
         let port = labels.next_if(|it| has_protocol && it.starts_with('_'));
         let port = port.map(|label| label[1..].to_owned());
         Some(match labels.next() {
-            None => Self::Service(Selection { service, index, has_protocol, port }),
+            None => Self::Service(Selection { service, instances, has_protocol, port }),
             Some(_) => Self::Invalid,
         })
     }
+}
+
+/// Splits a name of the form `[….]SERVICE.holdfast.DOMAIN` into the service and the domain.
+pub(super) fn searched_service(name: &Name) -> Option<(String, String)> {
+    let name = name.to_ascii().to_ascii_lowercase();
+    let (own, domain) = name.split_once(&format!(".{DOMAIN}."))?;
+    Some((own.rsplit('.').next()?.to_owned(), domain.trim_end_matches('.').to_owned()))
 }
 
 /// The known services. The leader limits their number.
@@ -129,9 +147,10 @@ impl Zone {
 
     fn select(&self, selection: &Selection) -> Vec<&NamedInstance> {
         let Some(all) = self.services.get(&selection.service) else { return Vec::new() };
-        let mut selected: Vec<_> = match selection.index {
-            Some(index) => all.get(&index).into_iter().collect(),
-            None => all.values().filter(|it| it.is_ready).collect(),
+        let mut selected: Vec<_> = match selection.instances {
+            Instances::One(index) => all.get(&index).into_iter().collect(),
+            Instances::Ready => all.values().filter(|it| it.is_ready).collect(),
+            Instances::Primary => all.values().filter(|it| it.is_primary).collect(),
         };
         if let Some(port) = &selection.port {
             selected.retain(|instance| instance.ports.iter().any(|it| it.name == *port));
@@ -163,7 +182,7 @@ impl Zone {
                 let instances = self.select(selection);
                 // NXDOMAIN for a service without ready instances would deny their own names too.
                 let exists = self.services.contains_key(&selection.service)
-                    && selection.index.is_none()
+                    && !matches!(selection.instances, Instances::One(_))
                     && selection.port.is_none();
                 if instances.iter().any(|it| !self.addresses(it).is_empty()) {
                     self.add_records(&mut response, query, selection, &instances);

@@ -261,6 +261,19 @@ impl fmt::Display for StopNotice {
     }
 }
 
+/// One attempt at a service's `members.join` or `members.leave`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberCommand {
+    /// Increases with each attempt. A task runs each number once.
+    pub number: u64,
+    /// The shell command.
+    pub script: String,
+    /// The variables that describe its subject, in addition to those of the task.
+    pub environment: BTreeMap<String, String>,
+    /// The time after which it has failed.
+    pub timeout: Duration,
+}
+
 /// A request from the leader that is not a sequenced order. It may be delivered more than once, and
 /// a new leader can derive it from the state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -275,6 +288,15 @@ pub enum Instruction {
         grace: Option<Duration>,
         /// For an instance. `None` means a restart, with the count that the task started with.
         stop: Option<StopNotice>,
+    },
+    /// Runs a command in an instance, whose status then has the result.
+    RunMemberCommand {
+        /// The task's framework.
+        framework_id: FrameworkId,
+        /// The task to run it in.
+        task_id: TaskId,
+        /// The command.
+        command: Box<MemberCommand>,
     },
     /// Shuts down an executor and its tasks.
     ShutDownExecutor(ExecutorName),
@@ -312,6 +334,9 @@ impl fmt::Display for Instruction {
                 write!(f, "kill {framework_id}/{task_id}")?;
                 stop.map_or(Ok(()), |stop| write!(f, " ({stop})"))?;
                 grace.map_or(Ok(()), |grace| write!(f, " within {grace:?}"))
+            }
+            Self::RunMemberCommand { framework_id, task_id, command } => {
+                write!(f, "run member command {} in {framework_id}/{task_id}", command.number)
             }
             Self::ShutDownExecutor(name) => write!(f, "shut down executor {name}"),
             Self::ShutDownFramework(id) => write!(f, "shut down framework {id}"),

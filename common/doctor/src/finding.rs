@@ -52,6 +52,8 @@ pub enum Kind {
     ServiceDown,
     /// A service lacks some instances, or a change to it has not finished.
     ServiceNotReady,
+    /// No instance passes a service's `primary` check, or several do.
+    NoPrimary,
     /// An instance keeps exiting.
     CrashLoop,
     /// A service's principal may no longer start its instances.

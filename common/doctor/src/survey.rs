@@ -9,7 +9,7 @@ use schema::routes::{self, Endpoint};
 use schema::{
     AgentPresence, AgentRow, BackupHealth, BackupJob, Certificate, Diagnostics, DiagnosticsReport,
     DrainStatus, Fitness, Found, InstanceCause, Leader, Member, MoveStatus, Remedy, RemedyTopic,
-    Row, SecretKeys, Server, ServiceStatus, Steps, VolumeRow,
+    Row, SecretKeys, Server, ServiceReportList, ServiceStatus, Steps, VolumeRow,
 };
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -103,6 +103,8 @@ pub struct Survey {
     pub(crate) causes: BTreeMap<String, InstanceCause>,
     /// `None` if they could not be read.
     pub(crate) services: Option<Vec<ServiceStatus>>,
+    /// The instances that pass the `primary` check of each service that has one.
+    pub(crate) primaries: BTreeMap<String, Vec<String>>,
     pub(crate) moves: Vec<MoveStatus>,
     pub(crate) drains: Vec<DrainStatus>,
     pub(crate) backups: Vec<BackupHealth>,
@@ -181,7 +183,7 @@ impl Survey {
             agents(source),
             search(source, &[("sort", "-used_percent"), ("limit", "100")]),
             get(source, None, routes::get_diagnostics().returning::<DiagnosticsReport>()),
-            get(source, None, routes::list_services()),
+            get(source, None, routes::list_services().returning::<ServiceReportList>()),
             get(source, None, routes::list_moves()),
             get(source, None, routes::list_drains()),
         );
@@ -196,7 +198,12 @@ impl Survey {
         (self.diagnostics, self.remedies, self.causes) =
             (report.basic, report.remedies, report.causes);
         let services = or_none(services.map(|list| list.services));
-        self.services = self.take(Subject::Services, "the services", services);
+        let reports = self.take(Subject::Services, "the services", services);
+        let primaries = reports.iter().flatten();
+        let primaries =
+            primaries.filter_map(|it| Some((it.status.name.clone(), it.primaries.clone()?)));
+        self.primaries = primaries.collect();
+        self.services = reports.map(|all| all.into_iter().map(Into::into).collect());
         self.moves = self.take(Subject::Volumes, "the moves", or_none(moves)).unwrap_or_default();
         let drains = or_none(drains.map(|list| list.drains));
         self.drains = self.take(Subject::Agents, "the drains", drains).unwrap_or_default();

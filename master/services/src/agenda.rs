@@ -101,7 +101,10 @@ pub(super) fn next_pass(
     instances: &[Instance<'_>],
 ) -> Option<Timestamp> {
     let Context { service, now, .. } = *context;
-    if service.rollout.is_some() || !instances.iter().all(is_at_rest) {
+    if service.rollout.is_some()
+        || instances.iter().any(|it| service.member_step(it.index()).is_some())
+        || !instances.iter().all(is_at_rest)
+    {
         return Some(now + POLL_INTERVAL);
     }
     let deadlines = memory.instances.values().flat_map(|history| history.deadlines());

@@ -107,6 +107,10 @@ struct Decider<'a, 'c> {
 
 impl<'a> Decider<'a, '_> {
     fn decide(&mut self, it: &Facts<'a>) -> Decision {
+        let leave = it.awaits_leave().then(|| self.context.member_reason(it, self.all.iter()));
+        if let Some(reason) = leave.flatten() {
+            return Decision::Wait(reason);
+        }
         match (it.task, &it.hold) {
             (Some(task), _) if it.is_leaving() => self
                 .turns
@@ -127,7 +131,7 @@ impl<'a> Decider<'a, '_> {
         // A kill for a disconnected agent would arrive at a time that nobody has checked.
         if (context.is_connected)(&task.agent_id) {
             let reserves = !it.layout.missing.is_empty()
-                && context.may_update(it)
+                && (context.may_update(it) || it.lacks_upcoming_port())
                 && context.now >= it.history.not_before;
             match self.disrupt(it, task) {
                 Some(Decision::Wait(_)) | None if reserves => return Decision::Wait(Reason::Offer),
@@ -234,6 +238,11 @@ impl<'a> Context<'a> {
     fn phase(&self, it: &Facts<'_>, decision: &Decision) -> Phase {
         match (it.task, decision) {
             (Some(task), _) if self.is_lost(&task.agent_id) => Phase::Waiting,
+            (Some(task), Decision::Wait(Reason::Member(..)))
+                if task.state == TaskState::Running =>
+            {
+                Phase::Running
+            }
             (Some(task), _)
                 if it.is_leaving() || task.kill.is_some() || task.state == TaskState::Killing =>
             {

@@ -36,10 +36,12 @@ pub(super) fn diagnose(
         let failure = failed.get(&it.index()).filter(|_| it.history.is_stuck());
         (displacement(context, it).or(specific))
             .or_else(|| context.impediment(it, memory))
+            .or_else(|| context.member_reason(it, instances.iter().map(|it| &it.facts)))
             .or_else(|| context.old_size_reason(it))
             .or_else(|| it.history.error.as_ref().or(failure).cloned().map(Reason::Refused))
             .or(routine)
             .or_else(|| task_reason(context, it))
+            .or_else(|| context.min_ready_left(it).map(Reason::MinReady))
     });
     reasons.collect()
 }
@@ -80,7 +82,10 @@ pub(super) fn restarting(context: &Context<'_>, instances: &[Instance<'_>]) -> B
 
 /// Explains the wait for an agent whose host runs another work directory. Scans all agents.
 fn displacement(context: &Context<'_>, instance: &Instance<'_>) -> Option<Reason> {
-    let waits = instance.phase == Phase::Waiting && !instance.is_locked() && !instance.is_stopped();
+    let waits = instance.phase == Phase::Waiting
+        && !instance.awaits_leave()
+        && !instance.is_locked()
+        && !instance.is_stopped();
     let own = instance.agent.filter(|it| waits && !(context.is_connected)(&it.id))?;
     let new =
         context.state.agents().find(|it| it.displaces(own) && (context.is_connected)(&it.id))?;

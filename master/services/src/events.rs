@@ -17,6 +17,8 @@ pub const fn is_warning(kind: &EventKind) -> bool {
         kind,
         EventKind::Warning(_)
             | EventKind::Failed(..)
+            | EventKind::StopFailed(_)
+            | EventKind::Member(_, Progress::Failed(_))
             | EventKind::AgentLost(_)
             | EventKind::Move(.., Progress::Failed(_))
             | EventKind::Drain(_, Progress::Failed(_))
@@ -45,6 +47,9 @@ pub fn sentence(kind: &EventKind, versions: &[ServiceVersion]) -> String {
             format!("restart {count} by agent {agent} as no leader answered")
         }
         EventKind::Ready => "its checks pass".to_owned(),
+        EventKind::Primary => "it passes the `primary` check".to_owned(),
+        EventKind::Member(command, step) => format!("{command} {}", progress(step)),
+        EventKind::StopFailed(detail) => with_detail("the stop command failed", detail.as_ref()),
         EventKind::Warning(None) => "a check fails".to_owned(),
         EventKind::Stopped(cause, detail) => {
             with_detail(cause.map_or("on request", stop_cause), detail.as_ref())

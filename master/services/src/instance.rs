@@ -16,7 +16,7 @@ use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
 pub use schema::InstanceState as Phase;
 
-use super::layout::{Layout, Tenant};
+use super::layout::{Layout, Need, Tenant};
 use super::memory::{History, Memory};
 use super::reason::{AgentFault, JobKind, Lack, RunningJob};
 
@@ -43,7 +43,7 @@ pub struct Context<'a> {
     pub now: Timestamp,
 }
 
-/// The facts about one instance that is desired or still has a task.
+/// The facts about one instance that is desired, still has a task or has yet to leave.
 pub(super) struct Facts<'a> {
     pub(super) record: InstanceRecord<'a>,
     pub(super) tenant: Tenant<'a>,
@@ -119,6 +119,13 @@ impl Facts<'_> {
         })
     }
 
+    /// Returns whether it runs an earlier revision, and has yet to reserve a port of the newest one
+    /// that its peers wait for.
+    pub(super) fn lacks_upcoming_port(&self) -> bool {
+        let mut upcoming = self.tenant.upcoming_ports();
+        self.task.is_some() && upcoming.any(|name| !self.layout.ports.contains_key(name))
+    }
+
     /// Returns whether it has all its reservations and volumes.
     pub(super) fn is_complete(&self) -> bool {
         self.layout.missing.is_empty() && self.layout.new_volumes.is_empty()
@@ -180,8 +187,10 @@ impl<'a> Context<'a> {
                 tasks.entry(index).or_default().push(task);
             }
         }
+        let leaving = self.service.member_changes.due.keys().copied();
+        let leaving = leaving.filter(|index| self.service.member_step(*index).is_some());
         let indexes: BTreeSet<u32> =
-            (0..self.service.desired()).chain(tasks.keys().copied()).collect();
+            (0..self.service.desired()).chain(tasks.keys().copied()).chain(leaving).collect();
         let instances = indexes.into_iter().map(|index| {
             // A read may see a new revision before the scheduler's next pass does.
             let (revision, _) = self.service.target(index);
@@ -237,6 +246,12 @@ impl<'a> Context<'a> {
             facts.tenant.keeps_sizes = true;
             facts.layout = facts.tenant.layout(&facts.held);
         }
+        if task.is_none() {
+            // A restart must not wait for the ports of a later revision.
+            let is_upcoming =
+                |need: &Need| matches!(need, Need::Port(it) if !definition.ports.contains(it));
+            facts.layout.missing.retain(|need| !is_upcoming(need));
+        }
         facts
     }
 
@@ -286,8 +301,9 @@ impl<'a> Context<'a> {
         if (definition.image.is_some() || has_mounts) && (self.is_outdated)(agent_id) {
             return Some(Lack::Containers);
         }
-        let is_old = (self.features)(agent_id).is_some_and(|it| !it.has(Features::TASK_EXTRAS));
-        (is_old && definition.has_task_extras()).then_some(Lack::TaskExtras)
+        let (features, needed) = ((self.features)(agent_id)?, definition.required_features());
+        let all = [(Features::TASK_EXTRAS, Lack::TaskExtras), (Features::MEMBERS, Lack::Members)];
+        all.into_iter().find(|(it, _)| needed.has(*it) && !features.has(*it)).map(|(_, lack)| lack)
     }
 }
 

@@ -103,6 +103,25 @@ impl Tenant<'_> {
                 }
             }
         }
+        for name in self.upcoming_ports() {
+            let part = Part::Port(name.clone());
+            let number = held.iter().find(|(_, label)| *label == name).map(|(number, _)| *number);
+            layout.ports.extend(number.map(|number| (name.clone(), number)));
+            layout.missing.extend(number.is_none().then(|| Need::Port(name.clone())));
+            for (_, resource) in spare.iter_mut().filter(|(own, _)| *own == part) {
+                resource.value = Value::Ranges(Ranges::default());
+            }
+        }
+    }
+
+    /// Returns the ports that an update adds and that need a number before any instance takes its
+    /// turn, because each start lists those of all peers.
+    pub(super) fn upcoming_ports(&self) -> impl Iterator<Item = &String> {
+        let newest = &self.service.definition;
+        let is_awaited = newest.wait_for_peers && newest.role == self.definition.role;
+        newest.ports.iter().filter(move |name| {
+            is_awaited && !self.definition.ports.contains(name) && newest.fixed_port(name).is_none()
+        })
     }
 
     /// Describes a need that an agent cannot meet, as a predicate of the agent.
@@ -236,7 +255,7 @@ impl Tenant<'_> {
         let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         let hash = self.service.name().bytes().fold(0xcbf2_9ce4_8422_2325, mix) >> 16;
         let ports = &self.definition.ports;
-        let position = ports.iter().position(|it| it == name)? as u64;
+        let position = ports.iter().position(|it| it == name).unwrap_or(ports.len()) as u64;
         let offset = hash + u64::from(self.index) * ports.len() as u64 + position;
         let (first, last) = (ranges.iter().next()?.begin, ranges.iter().last()?.end);
         let start = first + offset % (last - first).saturating_add(1);

@@ -24,6 +24,7 @@
 //! - `room.rs`: whether updates and resizes fit their agents
 //! - `order.rs`: the order of starts and stops
 //! - `stops.rs`: turns in an update, and stops within the disruption budget
+//! - `members.rs`: the commands that add and remove the members of a database
 //! - `offers.rs`: places and starts instances on offers
 //! - `template/`: renders the templates of a definition
 //! - `plan.rs`: one pass: updates, kills, releases and the demand for offers
@@ -51,6 +52,7 @@ pub mod events;
 pub mod file;
 pub mod instance;
 mod layout;
+mod members;
 pub mod memory;
 pub mod names;
 pub mod offers;

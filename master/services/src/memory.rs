@@ -12,6 +12,7 @@ use resources::task::restart_policy::{
     STABLE_AFTER, UNCHECKED_READY_AFTER, backoff, grown_grace, was_stable,
 };
 use resources::task::restarts::Restarts;
+use resources::task::sidecars::SidecarFault;
 use resources::types::id::TaskId;
 use resources::types::time::Timestamp;
 
@@ -74,6 +75,8 @@ pub(super) struct History {
     pub(super) not_before: Timestamp,
     /// The task that is running and passes its check, and since when.
     passing: Option<(TaskId, Timestamp)>,
+    /// The same without an interruption, by a failed check, a sidecar or a restart in place.
+    steady: Option<(TaskId, Timestamp)>,
     /// The last task that was seen not to pass its check, and when that first was.
     starting: Option<(TaskId, Timestamp)>,
     /// Whether a task without a check counts as healthy as soon as it runs.
@@ -134,6 +137,11 @@ impl History {
         since(self.passing.as_ref(), task, now).is_some_and(|it| it >= UNCHECKED_READY_AFTER)
     }
 
+    /// Returns for how long a task and its sidecars have been up without a failure.
+    pub(super) fn steady_for(&self, task: &Task, now: Timestamp) -> Duration {
+        since(self.steady.as_ref(), task, now).unwrap_or_default()
+    }
+
     /// Returns the times at which the history leads to another decision by itself.
     pub(super) fn deadlines(&self) -> impl Iterator<Item = Timestamp> + use<> {
         let since = self.passing.as_ref().map(|(_, since)| *since);
@@ -174,6 +182,12 @@ impl History {
     }
 
     fn observe_task(&mut self, service: &Service, task: &Task, since: Timestamp, now: Timestamp) {
+        let has_sidecars_up = task.status().is_none_or(|it| SidecarFault::of(it.wire).is_none());
+        if !service.is_passing(task) || !has_sidecars_up {
+            self.steady.take_if(|(id, _)| *id == task.task_id);
+        } else if self.steady.as_ref().is_none_or(|(id, _)| *id != task.task_id) {
+            self.steady = Some((task.task_id.clone(), since));
+        }
         if !service.is_passing(task) {
             if task.kill.is_none()
                 && self.starting.as_ref().is_none_or(|(id, _)| *id != task.task_id)

@@ -8,6 +8,8 @@ use master_core::state::services::holdings::Holdings;
 use master_core::state::services::ports::labeled_ports;
 use master_core::state::{State, Task};
 use resources::cluster::capability::Features;
+use resources::task::TaskState;
+use resources::task::membership::Membership;
 use resources::types::id::AgentId;
 
 use super::instance::{Context, host};
@@ -23,6 +25,8 @@ pub struct Endpoint {
     pub ports: BTreeMap<String, u64>,
     /// Whether the service's own name includes it.
     pub is_ready: bool,
+    /// Whether the primary's name points at it.
+    pub is_primary: bool,
     /// Whether it may be elsewhere, because the masters were restored from an older state.
     pub is_doubtful: bool,
 }
@@ -39,6 +43,29 @@ pub fn instance_name(service: &str, index: u32) -> String {
     format!("{service}-{index}.{}", service_name(service))
 }
 
+/// Returns the instances that pass their `primary` check. The last status of a lost primary says
+/// that it still does, so unconfirmed ones count only if there is no other.
+#[must_use]
+pub fn primaries(
+    state: &State,
+    service: &Service,
+    is_confirmed: &dyn Fn(&Task) -> bool,
+) -> Vec<u32> {
+    if !service.active_revisions().any(|(_, it)| it.primary.is_some()) {
+        return Vec::new();
+    }
+    let mut all = state.live_tasks(service);
+    all.retain(|_, task| {
+        task.state == TaskState::Running
+            && task.kill.is_none()
+            && task.status().is_some_and(|it| Membership::of(it.wire).is_primary)
+    });
+    if all.values().any(|task| is_confirmed(task)) {
+        all.retain(|_, task| is_confirmed(task));
+    }
+    all.into_keys().collect()
+}
+
 /// Returns the instances that have a name, by index. `is_unconfirmed` tells a task whose last
 /// status may be outdated, for longer than a restart of its agent takes.
 #[must_use]
@@ -46,6 +73,7 @@ pub fn endpoints(
     state: &State,
     service: &Service,
     is_unconfirmed: &dyn Fn(&Task) -> bool,
+    primaries: &[u32],
 ) -> BTreeMap<u32, Endpoint> {
     let holdings = &Holdings::of(state, service.name());
     let own = state.live_tasks(service);
@@ -85,6 +113,7 @@ pub fn endpoints(
             host: host(info).to_owned(),
             ports,
             is_ready,
+            is_primary: primaries == [index],
             is_doubtful,
         })
     };
@@ -100,6 +129,10 @@ pub fn endpoints(
 }
 
 impl Context<'_> {
+    pub(super) fn primaries(&self) -> Vec<u32> {
+        primaries(self.state, self.service, &|task| self.is_confirmed(task))
+    }
+
     /// Returns whether the templates of a launch on this agent get names as addresses. Members pass
     /// their addresses to each other, so the agents of its peers must resolve names too.
     #[must_use]

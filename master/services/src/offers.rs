@@ -19,7 +19,7 @@ use resources::types::role::Role;
 use super::decision::{Instance, Want};
 use super::instance::{Context, host};
 use super::memory::{Memory, task_id};
-use super::template::launch::{Addresses, LAUNCHES_MAX};
+use super::template::launch::{Addresses, LAUNCHES_MAX, with_fixed_ports};
 use super::template::{OUTPUT_BYTES_MAX, has_templates};
 
 /// An upper estimate of the log bytes that one resource of an instance takes in an ACCEPT.
@@ -65,8 +65,11 @@ pub struct Launch {
     pub ports: BTreeMap<String, u64>,
     /// The environment, apart from secrets.
     pub environment: BTreeMap<String, String>,
-    /// Volumes with a longer path: the name in the sandbox, and the path to mount it at.
+    /// Scratch directories, and volumes with a longer path: the name in the sandbox, and the path
+    /// to mount it at.
     pub mounts: Vec<(String, String)>,
+    /// Whether its templates have left the paths of volumes to the agent.
+    pub has_placeholders: bool,
     /// The same launch for `start == "restart"`, if its templates give another text then.
     pub once_ready: Option<Box<Self>>,
 }
@@ -281,9 +284,10 @@ impl<'a> Matcher<'a, '_> {
         let mut peers: BTreeMap<String, Vec<String>> = BTreeMap::new();
         let listed = self.addresses.iter().filter(|_| definition.instances <= PEERS_MAX);
         for (index, (_, host, ports)) in listed {
+            let ports = with_fixed_ports(definition, ports.clone());
             let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
             let host = if is_bare_ipv6 { format!("[{host}]") } else { (*host).to_owned() };
-            for (name, port) in ports {
+            for (name, port) in &ports {
                 let list = peers.entry(format!("HOLDFAST_PEERS_{}", port_variable(name)));
                 list.or_default()
                     .push(format!("{}={host}:{port}", definition.instance_name(*index)));
@@ -314,7 +318,10 @@ fn launch(
     number: u64,
 ) -> Launch {
     let (service, index) = (instance.tenant.service, instance.tenant.index);
-    let definition = instance.history.with_grown_grace(service.target(index).1);
+    let mut definition = instance.history.with_grown_grace(service.target(index).1);
+    if definition.has_indexed_secrets() {
+        Arc::make_mut(&mut definition).name_secrets_for(index);
+    }
     let name = definition.instance_name(index);
     let plain =
         definition.env.iter().filter_map(|(name, it)| Some((name.clone(), it.plain()?.to_owned())));
@@ -338,7 +345,20 @@ fn launch(
         environment.insert(format!("PORT_{}", port_variable(name)), port.to_string());
     }
     let mounts = definition.volumes.iter().map(|it| (it.sandbox_name(), it.path.clone()));
-    let mounts = mounts.filter(|(name, path)| name != path).collect();
+    let scratch = definition.scratch.iter().enumerate();
+    let scratch = scratch.map(|(number, path)| (format!(".scratch-{number}"), path.clone()));
+    let mounts = mounts.filter(|(name, path)| name != path).chain(scratch).collect();
     let task_id = task_id(&name, instance.record.revision, number);
-    Launch { task_id, index, definition, resources, ports, environment, mounts, once_ready: None }
+    let (has_placeholders, once_ready) = (false, None);
+    Launch {
+        task_id,
+        index,
+        definition,
+        resources,
+        ports,
+        environment,
+        mounts,
+        has_placeholders,
+        once_ready,
+    }
 }

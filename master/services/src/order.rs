@@ -2,11 +2,13 @@
 //! which starts are gated; a restart after a crash never is.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use master_core::state::Task;
 use master_core::state::services::Intent;
 use master_core::state::services::cycle::StartReason;
 use master_core::state::services::definition::StartOrder;
+use master_core::state::services::holdings::Holdings;
 use resources::task::restart_policy::UNCHECKED_READY_AFTER;
 
 use super::instance::{Context, Facts};
@@ -14,6 +16,9 @@ use super::layout::Need;
 use super::memory::Memory;
 use super::reason::{Dependency, Reason};
 use super::template;
+
+/// How long a start waits for those instances of a service in `after` that its budget can spare.
+const STRAGGLER_WAIT: Duration = Duration::from_secs(10);
 
 /// The instances and services that others may have to wait for.
 pub(super) struct Turns {
@@ -39,6 +44,7 @@ impl Turns {
         let unplaced = instances.iter().find(|it| {
             let lacks_port = it.layout.missing.iter().any(|need| matches!(need, Need::Port(_)));
             it.record.intent != Intent::Remove
+                && !it.awaits_leave()
                 && it.task.is_none()
                 && (it.home.site().is_none() || lacks_port)
         });
@@ -46,10 +52,10 @@ impl Turns {
         let dependency = definition.after.iter().find_map(|name| {
             let has_settled = memory.dependencies.get(name).is_some_and(|it| *it <= context.now);
             let cause = context.dependency_obstacle(name);
-            Some(Reason::After(
-                name.clone(),
-                cause.or((!has_settled).then_some(Dependency::Settling))?,
-            ))
+            if has_settled && cause.is_none_or(Dependency::is_tolerable) {
+                return None;
+            }
+            Some(Reason::After(name.clone(), cause.unwrap_or(Dependency::Settling)))
         });
         Self {
             leaving: leaving.map(Facts::index).collect(),
@@ -108,18 +114,30 @@ impl Context<'_> {
                     && !other.is_left_over(*index, task)
             })
         };
-        let late = (0..other.desired()).find(|it| !other.is_stopped(*it) && !is_ready(it))?;
-        Some(Dependency::Unready(late))
+        let (late, ready): (Vec<u32>, Vec<u32>) =
+            (0..other.desired()).filter(|it| !other.is_stopped(*it)).partition(|it| !is_ready(it));
+        let (first, holdings) = (*late.first()?, Holdings::of(self.state, name));
+        // Templates may list the service's instances, so all need an address.
+        let is_tolerable = late.len() <= other.max_unavailable() as usize
+            && !ready.is_empty()
+            && late.iter().all(|it| other.home(self.state, &holdings, *it).site().is_some());
+        Some(Dependency::Unready { index: first, is_tolerable })
     }
 
     /// Notes from when each service in `after` counts as ready.
     pub(super) fn observe_dependencies(&self, memory: &mut Memory) {
         let known = std::mem::take(&mut memory.dependencies);
         let names = self.service.definition.after.iter();
-        for name in names.filter(|name| self.dependency_obstacle(name).is_none()) {
+        for name in names {
             let has_check = self.state.service(name).is_some_and(|it| it.definition.has_check());
-            let from = if has_check { self.now } else { self.now + UNCHECKED_READY_AFTER };
-            memory.dependencies.insert(name.clone(), known.get(name).copied().unwrap_or(from));
+            let from = match self.dependency_obstacle(name) {
+                None if has_check => self.now,
+                None => self.now + UNCHECKED_READY_AFTER,
+                Some(cause) if cause.is_tolerable() => self.now + STRAGGLER_WAIT,
+                Some(_) => continue,
+            };
+            let earlier = known.get(name).copied().unwrap_or(from);
+            memory.dependencies.insert(name.clone(), from.min(earlier));
         }
     }
 }

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use master_core::leader::types::scheduler::Offer;
-use master_core::state::Agent;
 use master_core::state::command::service::ServiceAction;
+use master_core::state::{Agent, Task};
 use resources::resource::Resource;
 use resources::set::Resources;
 use resources::types::id::{AgentId, OfferId, TaskId};
@@ -86,6 +86,7 @@ pub fn plan(context: &Context<'_>, memory: &mut Memory, offers: &[Offer], number
         let indexes = indexes.into_iter().collect();
         plan.actions.push(ServiceAction::Advance { revision: service.revision, indexes });
     }
+    plan.actions.extend(context.next_member_command(&instances));
     if state.is_cleanup_due(service, holdings) {
         plan.actions.push(ServiceAction::CleanUp);
     }
@@ -100,7 +101,13 @@ pub fn plan(context: &Context<'_>, memory: &mut Memory, offers: &[Offer], number
             Decision::Stop(_) => instance.task,
             Decision::Run | Decision::Start | Decision::Wait(_) => None,
         };
-        let tasks = instance.replaced.iter().copied().chain(killed);
+        // A replaced member still votes on its own removal, unless an operator has written it off.
+        let may_stop = |task: &&Task| {
+            let place = state.agent(&task.agent_id).map(|it| &it.checkpoint_id);
+            let abandonment = place.and_then(|it| instance.record.abandonment(it));
+            !instance.awaits_leave() || abandonment.is_some_and(|it| it.is_forced)
+        };
+        let tasks = instance.replaced.iter().copied().filter(may_stop).chain(killed);
         plan.kills.extend(tasks.filter(|it| it.kill.is_none()).map(|it| it.task_id.clone()));
     }
     let surplus = surplus(context, &instances);

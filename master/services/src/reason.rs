@@ -1,16 +1,19 @@
 //! Why an instance waits or is not healthy, as data. Only this file turns a reason into a sentence.
 
 use std::fmt;
+use std::time::Duration;
 
 use agent_protocol::transfer::MoveId;
 use master_core::leader::types::confirmation::Lapse;
-use master_core::state::command::service::{Blocked, Disruption};
+use master_core::state::command::service::{Blocked, Disruption, MemberStep};
 use master_core::state::reservations::copies::CopyState;
 use master_core::state::restore::StartHold;
 use master_core::state::services::InstanceId;
+use master_core::state::services::cycle::StartReason;
 use resources::types::id::{AgentId, CheckpointId, VolumeId};
 
 use super::instance::{Context, Facts};
+pub use super::members::StepProgress;
 
 /// Why an instance waits or is not healthy. Numbers are the indexes of its peers.
 #[derive(Debug, Clone)]
@@ -51,6 +54,10 @@ pub enum Reason {
     StopsAfter(u32),
     /// A peer has no address yet.
     Peer(u32),
+    /// A `members` command for it has yet to succeed.
+    Member(MemberStep, StepProgress),
+    /// It is updated, and must stay healthy for this much longer.
+    MinReady(Duration),
     /// An export has frozen it.
     Frozen,
     /// The disruption budget does not allow its stop.
@@ -107,6 +114,8 @@ pub enum Lack {
     Containers,
     /// The parts of a task for which Mesos has no field.
     TaskExtras,
+    /// The keys for the members of a database.
+    Members,
 }
 
 /// Why a service in `after` is not ready.
@@ -118,10 +127,21 @@ pub enum Dependency {
     Empty,
     /// An operator has stopped it.
     Stopped,
-    /// This instance is not ready.
-    Unready(u32),
+    /// Some instances are not ready.
+    Unready {
+        /// The first of them.
+        index: u32,
+        /// Whether the service's budget can spare them.
+        is_tolerable: bool,
+    },
     /// It has no check, and has only just started.
     Settling,
+}
+
+impl Dependency {
+    pub(super) const fn is_tolerable(self) -> bool {
+        matches!(self, Self::Unready { is_tolerable: true, .. })
+    }
 }
 
 /// A job that replaces an instance's volumes.
@@ -161,6 +181,9 @@ impl fmt::Display for Lack {
             Self::TaskExtras => {
                 "must be upgraded for secrets, `files`, `init`, `sidecars`, `ready`, `stop`, \
                  `args`, `limits` and `capabilities`"
+            }
+            Self::Members => {
+                "must be upgraded for `primary`, `members`, `scratch` and `ready.failures`"
             }
         })
     }
@@ -237,12 +260,23 @@ impl Reason {
                     Dependency::Missing => "which does not exist",
                     Dependency::Empty => "which has no instances",
                     Dependency::Stopped => "which is stopped",
-                    Dependency::Unready(it) => {
-                        &format!("whose instance {service}-{it} is not ready")
+                    Dependency::Unready { index, .. } => {
+                        &format!("whose instance {service}-{index} is not ready")
                     }
                     Dependency::Settling => "which has only just started",
                 };
                 format!("it starts after the service {service}, {clause}")
+            }
+            // A member that stopped earlier than the others may be unable to start without them.
+            Self::StartsAfter(other) if it.record.start == StartReason::Restart => format!(
+                "it starts when {} is ready; if that needs this instance, run `holdfast service \
+                 start {} --force`",
+                peer(other),
+                name.service
+            ),
+            Self::Member(step, progress) => member(context, name, *step, progress),
+            Self::MinReady(left) => {
+                format!("it must stay healthy for another {} s (min_ready)", left.as_secs() + 1)
             }
             Self::StartsAfter(other) => format!("it starts when {} is ready", peer(other)),
             Self::StartsAfterStop(other) => format!("it starts when {} has stopped", peer(other)),
@@ -272,6 +306,37 @@ impl Reason {
             Self::Transition | Self::Restarting => return None,
         })
     }
+}
+
+fn member(
+    context: &Context<'_>,
+    id: InstanceId<'_>,
+    step: MemberStep,
+    progress: &StepProgress,
+) -> String {
+    let detail = match progress {
+        StepProgress::Underway => return format!("it waits for {step}"),
+        StepProgress::Behind(index) => {
+            let other = InstanceId { index: *index, ..id };
+            return format!("its {step} waits until {other} has joined and is ready");
+        }
+        StepProgress::NoMember => "no healthy member that has joined can run it".to_owned(),
+        StepProgress::Failing(count, error) => {
+            let error = if error.is_empty() { "the member that ran it has ended" } else { error };
+            format!("attempt {count} failed: {error}")
+        }
+    };
+    let advice = match context.service.desired() {
+        count if id.index >= count => format!(
+            "scale up again to keep the member, or remove it from the database yourself and then \
+             run `holdfast service scale {} {count} --force`",
+            id.service
+        ),
+        _ => {
+            format!("if you change the members yourself, run `holdfast service start {id} --force`")
+        }
+    };
+    format!("it waits for {step}; {detail}; {advice}")
 }
 
 /// Returns the advice for a lost instance that has a backup.

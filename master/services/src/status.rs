@@ -12,14 +12,14 @@ use resources::task::restarts::Restarts;
 use resources::task::sidecars::SidecarFault;
 use resources::types::id::{AgentId, VolumeId};
 pub use schema::ServiceState as Condition;
-use schema::{InstanceExit, InstanceStatus, KeptVolume, ServiceStatus};
+use schema::{InstanceExit, InstanceStatus, KeptVolume, ServiceReport, ServiceStatusWith};
 
 use super::decision::{Instance, Want};
 use super::diagnosis::{diagnose, restarting};
 use super::instance::{Context, Phase, host};
 use super::memory::{Memory, was_unhealthy};
 use super::names::{instance_name, service_name};
-use super::reason::Reason;
+use super::reason::{Reason, StepProgress};
 use super::room::shortage;
 
 /// Maximum number of agents that the reason of a pending instance considers.
@@ -73,7 +73,13 @@ impl ServiceCounts {
 fn condition(context: &Context<'_>, instances: &[Instance<'_>]) -> (Condition, Option<usize>) {
     let service = context.service;
     let find = |test: &dyn Fn(&Instance<'_>) -> bool| instances.iter().position(test);
-    let is_ready = |it: &Instance<'_>| it.is_ready() || it.is_stopped();
+    let is_ready = |it: &Instance<'_>| {
+        it.is_ready() && service.member_step(it.index()).is_none() || it.is_stopped()
+    };
+    let member_step = |it: &Instance<'_>| {
+        let reason = context.member_reason(it, instances.iter().map(|it| &it.facts))?;
+        if let Reason::Member(_, progress) = reason { Some(progress) } else { None }
+    };
     let unready = find(&|it| !is_ready(it) || it.tenant.index >= service.desired());
     if service.lifecycle != Lifecycle::Active {
         return (Condition::Deleting, unready);
@@ -90,9 +96,13 @@ fn condition(context: &Context<'_>, instances: &[Instance<'_>]) -> (Condition, O
             it.record.revision == service.revision && (has_failed || lacks_sidecar)
         });
         let cause = unready.or_else(|| find(&|it| context.lack_of_room(it).is_some()));
+        let cause = cause.or_else(|| find(&|it| context.min_ready_left(it).is_some()));
         return failing.map_or((Condition::Updating, cause), |at| (Condition::Halted, Some(at)));
     }
     let failing = find(&|it| {
+        if it.awaits_leave() {
+            return false;
+        }
         let is_reconnecting = it.agent.is_some_and(|agent| context.is_reconnecting(&agent.id));
         let is_stuck = matches!(it.phase, Phase::Waiting | Phase::Backoff) && !it.awaits_turn()
             || it.has_old_size();
@@ -103,6 +113,10 @@ fn condition(context: &Context<'_>, instances: &[Instance<'_>]) -> (Condition, O
         !is_ready(it)
             && (is_stuck || is_frozen || has_failed || is_lapsed || it.has_lost_readiness())
     });
+    let failing = failing.or_else(|| find(&|it| member_step(it).is_some_and(|it| it.is_stuck())));
+    // The steps go one at a time, so the one that has failed keeps the others waiting.
+    let unready =
+        find(&|it| matches!(member_step(it), Some(StepProgress::Failing(..)))).or(unready);
     let is_restarting = |it: &Instance<'_>| {
         context.state.needs_stop(service, it.tenant.index, it.task, Disruption::Restart)
     };
@@ -170,7 +184,7 @@ pub fn status(
     context: &Context<'_>,
     memory: &Memory,
     findings: &[Finding],
-) -> (ServiceStatus, Vec<AgentId>) {
+) -> (ServiceReport, Vec<AgentId>) {
     let (service, instances) = (context.service, context.survey(memory));
     let (state, cause) = visible_condition(context, &instances);
     let explainer = Explainer { context, findings, domains: context.domains() };
@@ -195,7 +209,7 @@ pub fn status(
         None => format!("{} is {:?}", it.name, it.state).to_lowercase(),
     });
     let release_error = memory.release_error.as_ref().map(|(error, _)| error.clone());
-    let status = ServiceStatus {
+    let status = ServiceStatusWith {
         name: service.name().to_owned(),
         dns_name: Some(service_name(service.name())),
         role: service.definition.role.to_string(),
@@ -209,12 +223,18 @@ pub fn status(
         settled: condition(context, &instances).0 == Condition::Ready,
         desired: service.desired(),
         running: instances.iter().filter(|it| it.phase == Phase::Running).count(),
-        ready: instances.iter().filter(|it| it.is_healthy).count(),
+        ready: instances.iter().filter(|it| it.is_healthy && !it.awaits_leave()).count(),
         definition: super::file::render(&service.definition),
         instances: described,
         kept_volumes: kept_volumes(context, &instances),
     };
-    (status, agents_to_explain(context, &instances))
+    let name = |index| service.definition.instance_name(index);
+    let primaries = service
+        .definition
+        .primary
+        .as_ref()
+        .map(|_| context.primaries().into_iter().map(name).collect());
+    (ServiceReport::new(status, primaries), agents_to_explain(context, &instances))
 }
 
 /// Returns the index and reason of each instance that has one. A healthy instance may too.

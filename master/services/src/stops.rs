@@ -2,13 +2,14 @@
 //! budget (`state/services/budget.rs`) allows.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use master_core::state::Task;
 use master_core::state::command::service::Disruption;
 use master_core::state::services::budget::Budget;
 use resources::task::TaskState;
 
-use super::decision::{Decision, Instance};
+use super::decision::{Decision, Instance, Want};
 use super::instance::{Context, Facts, Phase};
 use super::reason::AgentFault;
 
@@ -42,7 +43,7 @@ impl<'a> Context<'a> {
     }
 
     /// Returns whether an instance shows that its revision works.
-    fn is_updated(&self, it: &Facts<'_>, ignores_sidecars: bool) -> bool {
+    fn is_updated(&self, it: &Facts<'_>, is_forced: bool) -> bool {
         // A check may pass before a sidecar has read its options.
         let has_sidecars_up = || {
             it.sidecar_fault().is_none()
@@ -50,7 +51,16 @@ impl<'a> Context<'a> {
         };
         it.is_ready()
             && it.history.failures == 0
-            && (ignores_sidecars || it.record.definition.sidecars.is_empty() || has_sidecars_up())
+            && (is_forced || it.record.definition.sidecars.is_empty() || has_sidecars_up())
+            && (is_forced || self.min_ready_left(it).is_none())
+    }
+
+    /// Returns for how much longer an updated instance must stay healthy.
+    pub(super) fn min_ready_left(&self, it: &Facts<'_>) -> Option<Duration> {
+        let wanted = Duration::from_millis(self.service.definition.min_ready_ms?);
+        let is_updating = self.service.rollout.is_some() && !it.record.is_behind() && it.is_ready();
+        let steady = it.history.steady_for(it.task.filter(|_| is_updating)?, self.now);
+        wanted.checked_sub(steady).filter(|left| !left.is_zero())
     }
 
     /// Returns why a running instance would not start again in place after a stop.
@@ -94,6 +104,12 @@ impl<'a> Context<'a> {
         let desired = instances.iter().filter(|it| it.tenant.index < service.desired());
         let (behind, mut switching): (Vec<&Instance<'_>>, Vec<&Instance<'_>>) =
             desired.partition(|it| rollout.behind.contains_key(&it.tenant.index));
+        if behind
+            .iter()
+            .any(|it| it.lacks_upcoming_port() && it.want() == Want::Reserve && self.has_room(it))
+        {
+            return None;
+        }
         // This reads only the log: right after a failover, no agent is connected.
         let is_down = |it: &&&Instance<'_>| {
             !it.is_locked()
@@ -136,8 +152,15 @@ impl<'a> Context<'a> {
         }
         // Until the budget has room, an instance that crashes restarts on the revision that works.
         // One that is not ready goes first, because it would keep the others waiting.
-        let next =
-            behind.iter().filter(|it| !it.is_locked()).min_by_key(|it| !it.has_lost_readiness())?;
+        // The primary waits until all others are done, so that the role changes hands once.
+        let primaries = self.primaries();
+        let is_last =
+            switching.is_empty() && behind.iter().all(|it| primaries.contains(&it.index()));
+        let candidates = behind.iter().filter(|it| {
+            !it.is_locked()
+                && (is_last || it.has_lost_readiness() || !primaries.contains(&it.index()))
+        });
+        let next = candidates.min_by_key(|it| !it.has_lost_readiness())?;
         let next = self.lack_of_room(next).is_none().then_some(next.index())?;
         let budget = self.budget(instances.iter().map(|it| &it.facts));
         budget.check(next, Disruption::Update).ok().map(|()| [next].into())

@@ -75,5 +75,10 @@ fn redis_from_an_image_keeps_its_keys() {
 fn etcd_members_find_each_other_and_keep_their_keys() {
     test_support::require::programs(&["/usr/bin/etcd", "/usr/bin/etcdctl"]);
     let read = "etcdctl get k --print-value-only";
-    check(&cluster(2, &[]), "etcd", "etcdctl put k kept", (2, read));
+    check(
+        &DevCluster::start_with(1, 3, &["--separate-addresses"]),
+        "etcd",
+        "etcdctl put k kept",
+        (2, read),
+    );
 }

@@ -17,7 +17,7 @@ resources: {cpus: 0.1, mem: 32MiB}
 ";
 
 /// Waits until `db` has this state, and a reason that contains `text`.
-async fn expect(dev: &DevCluster, state: &str, text: &str) {
+pub(super) async fn expect(dev: &DevCluster, state: &str, text: &str) {
     let probe = async || {
         let service = inspect(dev, "db");
         let is_expected = service["state"] == state && service["reason"].to_string().contains(text);
@@ -26,7 +26,7 @@ async fn expect(dev: &DevCluster, state: &str, text: &str) {
     wait::until(state, DEADLINE, probe).await.unwrap();
 }
 
-fn doctor(dev: &DevCluster) -> String {
+pub(super) fn doctor(dev: &DevCluster) -> String {
     String::from_utf8(run(dev, &["doctor", "-o", "json"]).stdout).unwrap()
 }
 

@@ -12,6 +12,7 @@
 //! - `examples.rs`: the files in `examples/`
 //! - `health.rs`: hung disks, blocked supervisors, and failing checks and sidecars
 //! - `hosts.rs`: overlapping drains and updates on separate hosts
+//! - `members.rs`: the primary, `members` commands, and the paths of volumes
 //! - `names.rs`: DNS names on separate hosts
 //! - `quorum.rs`: restarts, logs and exec without a quorum
 //! - `readme.rs`: the README's example
@@ -28,6 +29,7 @@ mod health;
 mod hosts;
 mod lifecycle;
 mod logs;
+mod members;
 mod names;
 mod quorum;
 mod readme;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use agent_protocol::message::StopNotice;
+use agent_protocol::message::{MemberCommand, StopNotice};
 use agent_protocol::transfer::Scheme;
 use resources::resource::Resource;
 use resources::task::{ExecutorName, StatusReason, TaskInfo, TaskState, TaskStatus};
@@ -188,6 +188,8 @@ pub(crate) enum RunnerAction {
     },
     /// Kill a task, with an optional grace period.
     Kill(ExecutorName, TaskId, Option<Duration>, Option<StopNotice>),
+    /// Run a `members` command in an instance.
+    RunMemberCommand(ExecutorName, Box<MemberCommand>),
     /// End or restart an instance, if it still waits after the crash with this number.
     ResolveCrash(ExecutorName, u32, CrashOutcome),
     /// Kill all tasks, each with its grace period, then the executor.
@@ -240,6 +242,9 @@ impl fmt::Display for RunnerAction {
                 write!(f, "kill {task_id} of {name}")?;
                 stop.map_or(Ok(()), |stop| write!(f, " ({stop})"))?;
                 grace(f, grace_period.as_ref())
+            }
+            Self::RunMemberCommand(name, command) => {
+                write!(f, "run member command {} in {name}", command.number)
             }
             Self::ResolveCrash(name, number, outcome) => {
                 write!(f, "resolve crash {number} of {name}: {outcome:?}")

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use agent_protocol::message::{ExecutorExit, StopNotice};
+use agent_protocol::message::{ExecutorExit, MemberCommand, StopNotice};
 use resources::resource::Resource;
 use resources::task::{ExecutorName, StatusReason, TaskState, TaskStatus};
 use resources::types::id::{FrameworkId, TaskId};
@@ -94,6 +94,18 @@ impl Tasks {
             }
             // The kill is delivered when the executor resubscribes.
             (ExecutorKind::Custom, Phase::Recovering | Phase::Reregistering | Phase::Starting) => {}
+        }
+    }
+
+    /// Passes a `members` command to the supervisor of an instance, which ignores a repetition.
+    pub(in crate::core) fn run_member_command(
+        &mut self,
+        name: &TaskName,
+        command: Box<MemberCommand>,
+    ) {
+        if let Some(task) = self.tasks.get(name).filter(|it| is_live(it)) {
+            let executor = executor_name(&name.framework_id, &task.row.executor_id);
+            self.out.runs.push(RunnerAction::RunMemberCommand(executor, command));
         }
     }
 

@@ -11,7 +11,7 @@ use super::enter::{Launch, View};
 use super::entry::{Confinement, Entry};
 use super::mounts::{EtcFiles, NSSWITCH_CONF, RESOLV_CONF, attach_etc, detach_etc, identity};
 use crate::exec::run_dir::run_directory;
-use crate::names::resolver::{Resolver, host_file, nsswitch_conf};
+use crate::names::resolver::{Resolver, host_file, host_name, nsswitch_conf};
 use crate::names::serve_standby;
 
 /// The variable that gives a container its hostname.
@@ -41,18 +41,26 @@ pub(crate) fn configure(
         launch.environment.entry("HOSTNAME".to_owned()).or_insert_with(|| name.clone());
     }
     let directory = bundle.unwrap_or(run_dir).join(ETC);
-    write_files(resolver, &directory, hostname.as_deref())?;
+    // These make the task's own short name resolve, and those of instances and services.
+    let own = hostname.as_ref().and_then(|name| Some(name.split_once('.')?.1.to_owned()));
+    let service =
+        launch.environment.get("HOLDFAST_SERVICE").filter(|it| it.bytes().all(is_allowed));
+    let of_service = service.map(|name| [format!("{name}.holdfast"), "holdfast".to_owned()]);
+    let domains: Vec<String> = own.into_iter().chain(of_service.into_iter().flatten()).collect();
+    write_files(resolver, &directory, hostname.as_deref(), &domains)?;
     namespace.dns = Some(EtcFiles { directory, hostname });
     Ok(())
 }
 
 /// Writes the files, unless an earlier process of the run has mounted them.
-fn write_files(resolver: &Resolver, etc: &Path, hostname: Option<&str>) -> io::Result<()> {
-    let system = rustix::system::uname();
-    let of_host = system.nodename().to_string_lossy();
-    let hostnames = hostname.map(|own| [&*of_host, own]);
+fn write_files(
+    resolver: &Resolver,
+    etc: &Path,
+    hostname: Option<&str>,
+    domains: &[String],
+) -> io::Result<()> {
     let files = [
-        (RESOLV_CONF, Some(resolver.resolv_conf(&host_file(RESOLV_CONF), hostnames))),
+        (RESOLV_CONF, Some(resolver.resolv_conf([&host_file(RESOLV_CONF), &host_name()], domains))),
         (NSSWITCH_CONF, nsswitch_conf(&host_file(NSSWITCH_CONF))),
         ("hostname", hostname.map(|name| format!("{name}\n"))),
     ];

@@ -10,6 +10,7 @@ use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
+use resources::task::volume_paths::LASTING_PATHS;
 use rustix::fs::{CWD, FileType, StatVfsMountFlags};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags};
@@ -47,6 +48,9 @@ pub(crate) struct VolumePlan {
     /// Whether a new owner also gets the files inside, as with the volumes of services.
     #[serde(default)]
     pub(crate) hands_over_files: bool,
+    /// A second mount point, in [`LASTING_PATHS`].
+    #[serde(default)]
+    pub(crate) lasting_path: Option<PathBuf>,
 }
 
 /// The files that replace those in a process's `/etc`.
@@ -98,7 +102,27 @@ impl From<&VolumePlan> for MountPlan {
     }
 }
 
+impl VolumePlan {
+    /// Returns the mounts that repeat this volume at its lasting path, with those inside it.
+    pub(crate) fn lasting_mounts(&self, all: &[MountPlan]) -> Vec<MountPlan> {
+        let Some(lasting) = &self.lasting_path else { return Vec::new() };
+        let places: Vec<&Path> =
+            all.iter().filter(|it| it.shows(self)).map(|it| &*it.target).collect();
+        let inner = all.iter().filter(|it| !it.shows(self)).filter_map(|mount| {
+            let rest = places.iter().find_map(|place| mount.target.strip_prefix(place).ok())?;
+            Some(MountPlan { target: lasting.join(rest), ..mount.clone() })
+        });
+        inner.chain([MountPlan { target: lasting.clone(), ..self.into() }]).collect()
+    }
+}
+
 impl MountPlan {
+    /// Returns whether this mounts the whole of a volume.
+    pub(crate) fn shows(&self, volume: &VolumePlan) -> bool {
+        let Source::Path { base, beneath, .. } = &self.source else { return false };
+        *base == volume.source && beneath.as_os_str().is_empty()
+    }
+
     fn is_host(&self) -> bool {
         matches!(self.source, Source::Path { is_host: true, .. })
     }
@@ -137,9 +161,21 @@ impl Namespace {
     pub(super) fn enter(&self) -> io::Result<()> {
         unshare()?;
         self.dns.iter().try_for_each(|files| mount_etc(&files.directory))?;
-        let Detached { sandbox, volumes, covers } = self.detach()?;
+        let Detached { sandbox, volumes, mut covers } = self.detach()?;
+        let is_lasting =
+            |plan: &MountPlan| plan.target.starts_with(LASTING_PATHS) && !plan.is_host();
+        let (lasting, volumes): (Vec<_>, Vec<_>) =
+            volumes.iter().partition(|(plan, _)| is_lasting(plan));
+        if !lasting.is_empty() {
+            covers.push(cover(Path::new(LASTING_PATHS))?);
+        }
+        for (plan, tree) in lasting {
+            let creator = Some(self.user.owner());
+            attach_volume(plan, tree, Path::new("/"), &plan.target, creator)
+                .map_err(plan.failure())?;
+        }
         let (absolute, relative): (Vec<_>, Vec<_>) =
-            volumes.iter().partition(|(plan, _)| plan.target.is_absolute());
+            volumes.into_iter().partition(|(plan, _)| plan.target.is_absolute());
         // A set-user-id program would trust the task's files at a path such as `/etc`.
         if !absolute.is_empty() && self.user.owner().uid != 0 {
             rustix::thread::set_no_new_privs(true)?;

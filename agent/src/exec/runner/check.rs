@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use proto::holdfast::task::Extras;
 use proto::mesos::v1;
 use proto::mesos::v1::{check_info, health_check};
 
 use crate::exec::program::Program;
-use crate::exec::protocol::{CheckPlan, HealthPlan, Probe};
+use crate::exec::protocol::{CheckPlan, HealthPlan, Probe, Purpose};
 
-/// Returns the plans of a task's health check and check. `command` translates a `CommandInfo`.
+/// Returns the plans of a task's checks. `command` translates a `CommandInfo`.
 pub(super) fn plans(
     health: Option<&v1::HealthCheck>,
     check: Option<&v1::CheckInfo>,
+    extras: &Extras,
     command: impl Fn(&v1::CommandInfo) -> Result<(Program, BTreeMap<String, String>), String>,
 ) -> Result<Vec<CheckPlan>, String> {
     let mut plans = Vec::new();
@@ -44,9 +46,17 @@ pub(super) fn plans(
                 failures_max: health.consecutive_failures(),
                 grace: seconds(health.grace_period_seconds()),
             }),
+            purpose: Purpose::Condition,
+            tolerated_failures: 0,
         });
     }
-    if let Some(check) = check {
+    let tolerated = |failures: Option<u32>| failures.unwrap_or(1).saturating_sub(1);
+    let checks = [
+        (check, Purpose::Condition, tolerated(extras.ready_failures)),
+        (extras.primary.as_ref(), Purpose::Primary, tolerated(extras.primary_failures)),
+    ];
+    for (check, purpose, tolerated_failures) in checks {
+        let Some(check) = check else { continue };
         let probe = match check.r#type() {
             check_info::Type::Command => {
                 let info = check.command.as_ref().ok_or("the check has no command")?;
@@ -71,6 +81,8 @@ pub(super) fn plans(
             interval: seconds(check.interval_seconds()),
             timeout: timeout(check.timeout_seconds()),
             health: None,
+            purpose,
+            tolerated_failures,
         });
     }
     Ok(plans)

@@ -116,6 +116,9 @@ impl Runner {
                     JobOrder::Kill { task_id: task_id.to_string(), grace, stop },
                 );
             }
+            RunnerAction::RunMemberCommand(name, command) => {
+                self.send_order(&name, JobOrder::RunMemberCommand(command));
+            }
             RunnerAction::ResolveCrash(name, number, mut outcome) => {
                 if outcome == CrashOutcome::Restart
                     && let Err(reason) = self.verify_volumes(&name, live_tasks(core, &name), core)

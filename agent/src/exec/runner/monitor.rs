@@ -341,6 +341,7 @@ impl ExecutorMonitor {
             limitation,
             restarted,
             sidecar_fault,
+            membership,
             ..
         } = kind
         else {
@@ -362,6 +363,7 @@ impl ExecutorMonitor {
         let mut labels = StatusLabels::default();
         restarted.into_iter().for_each(|it| it.add_to(&mut labels));
         sidecar_fault.into_iter().for_each(|it| it.add_to(&mut labels));
+        membership.add_to(&mut labels);
         Some(TaskStatus {
             task_id: TaskId::parse(task_id).ok()?,
             state,

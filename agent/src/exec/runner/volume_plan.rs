@@ -3,11 +3,14 @@
 //! A sandbox path that leads into an earlier volume is resolved here to that volume's directory.
 //! Frameworks use this to show a persistent volume at an absolute path, or to a whole pod.
 
+use std::collections::BTreeMap;
+use std::fs;
 use std::path::{Component, Path, PathBuf};
 
 use proto::mesos::v1;
 use proto::mesos::v1::volume::source::{self, sandbox_path};
-use resources::resource::{Resource, VolumeMode};
+use resources::resource::{Label, Resource, VolumeMode};
+use resources::task::volume_paths::{self, LASTING_PATHS};
 
 use super::context::LaunchContext;
 use crate::exec::isolation::mounts::{MountPlan, Source, VolumePlan};
@@ -24,6 +27,8 @@ pub(super) struct Layout {
     pub(super) volumes: Vec<VolumePlan>,
     /// All others.
     pub(super) mounts: Vec<MountPlan>,
+    /// The lasting paths of a service's volumes, by variable.
+    pub(super) paths: BTreeMap<String, String>,
 }
 
 impl Layout {
@@ -38,7 +43,7 @@ impl Layout {
         for resource in resources.iter().filter(|resource| resource.is_persistent_volume()) {
             volumes.extend(persistent(context, resource, sandbox, unshared.contains(resource))?);
         }
-        Ok(Self { sandbox: sandbox.to_owned(), volumes, mounts: Vec::new() })
+        Ok(Self { sandbox: sandbox.to_owned(), volumes, ..Self::default() })
     }
 
     /// Adds the volumes of a container. A task of a group has its executor as `parent`, and also
@@ -64,6 +69,29 @@ impl Layout {
             }
         }
         Ok(self)
+    }
+
+    /// Gives each volume of a service a path that the next task has too, although its sandbox is
+    /// another. Some databases store the path of their files.
+    pub(super) fn with_lasting_paths(mut self, resources: &[Resource], has_mounts: bool) -> Self {
+        for resource in resources {
+            let mount = resource.disk.as_ref().and_then(|disk| disk.volume.as_ref());
+            let Some((name, mount)) = volume_name(resource).zip(mount) else { continue };
+            let target = self.sandbox.join(&mount.container_path);
+            let Some(volume) = self.volumes.iter_mut().find(|it| it.target == target) else {
+                continue;
+            };
+            let mut own = self.mounts.iter().filter(|it| it.target.is_absolute());
+            let path = match own.find(|it| it.shows(volume)) {
+                Some(own) => own.target.clone(),
+                None if !has_mounts => volume.source.clone(),
+                // A host with a read-only `/run` must still run the task.
+                None if fs::create_dir_all(LASTING_PATHS).is_err() => continue,
+                None => volume.lasting_path.insert(Path::new(LASTING_PATHS).join(name)).clone(),
+            };
+            self.paths.insert(volume_paths::variable(name), path.display().to_string());
+        }
+        self
     }
 
     fn all(&self) -> impl Iterator<Item = MountPlan> {
@@ -96,6 +124,7 @@ impl Layout {
                     group: None,
                     is_host_path: true,
                     hands_over_files: false,
+                    lasting_path: None,
                 });
             }
             source => self.mounts.push(MountPlan { source, target: mount.target, is_read_only }),
@@ -186,15 +215,42 @@ pub(super) fn persistent(
         source,
         is_host_path: false,
         hands_over_files: is_of_service(resource),
+        lasting_path: None,
     }))
 }
 
+fn label<'a>(resource: &'a Resource, key: &str) -> Option<&'a Label> {
+    let mut all = resource.reservations.iter().flat_map(|it| it.labels.as_slice());
+    all.rfind(|label| label.key.as_str() == key)
+}
+
 pub(crate) fn is_of_service(resource: &Resource) -> bool {
-    resource
-        .reservations
-        .iter()
-        .flat_map(|it| it.labels.as_slice())
-        .any(|label| label.key.as_str() == "holdfast.service")
+    label(resource, "holdfast.service").is_some()
+}
+
+/// Returns the name of a service's volume. A framework can set any label, so it is checked.
+fn volume_name(resource: &Resource) -> Option<&str> {
+    let name = label(resource, "holdfast.volume")?.value.as_ref()?.as_str();
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    (is_of_service(resource) && !name.is_empty() && name.bytes().all(is_allowed)).then_some(name)
+}
+
+/// Replaces the placeholders for the paths of volumes, given a process's variables.
+pub(crate) fn fill_paths(
+    text: &mut String,
+    variables: &BTreeMap<String, String>,
+) -> Result<(), String> {
+    if !volume_paths::has_placeholder(text) {
+        return Ok(());
+    }
+    *text = volume_paths::fill(text, variables);
+    if volume_paths::has_placeholder(text) {
+        return Err(format!(
+            "a template has changed the path of a volume with a filter, or the agent cannot create \
+             {LASTING_PATHS}"
+        ));
+    }
+    Ok(())
 }
 
 pub(crate) fn is_single_name(path: &Path) -> bool {
@@ -235,8 +291,9 @@ mod tests {
             group: None,
             is_host_path: false,
             hands_over_files: false,
+            lasting_path: None,
         };
-        let layout = Layout { sandbox: "/s".into(), volumes: vec![data], mounts: Vec::new() };
+        let layout = Layout { sandbox: "/s".into(), volumes: vec![data], ..Layout::default() };
         layout.with_container(Some(&v1::ContainerInfo { volumes, ..Default::default() }), None)
     }
 

@@ -12,7 +12,7 @@
 //! - `event_log.rs`: the event log
 //! - `prepare.rs`, `sandbox.rs`: images, URIs and sandbox setup
 //! - `launch.rs`, `process.rs`, `subreaper.rs`: starting, reaping and killing processes
-//! - `probe.rs`, `port_probe.rs`, `check_output.rs`: checks and health checks
+//! - `probe/`, `port_probe.rs`, `check_output.rs`: checks and health checks
 //! - `exit_text.rs`: exit status messages
 //!
 //! The supervisor never contacts a master or a framework.

@@ -181,6 +181,9 @@ impl SandboxBuilder {
         let mounts = plan.volumes.iter().map(MountPlan::from).chain(plan.mounts.clone());
         let mut mounts: Vec<MountPlan> = mounts.collect();
         if let Some(hidden) = self.hidden.clone() {
+            let lasting: Vec<_> =
+                plan.volumes.iter().flat_map(|it| it.lasting_mounts(&mounts)).collect();
+            mounts.extend(lasting);
             mounts.sort_by(|left, right| left.target.cmp(&right.target));
             let (sandbox, user, host_paths) =
                 (directory.clone(), user.clone(), self.host_paths.clone());
@@ -237,6 +240,21 @@ impl SandboxBuilder {
         }
         mounted.is_ok()
     }
+}
+
+/// Creates an instance's scratch directories. Its init steps and sidecars may have other users, so
+/// all can write there; the sandbox keeps the rest of the host out.
+pub(super) fn make_scratch(plan: &ProcessPlan, owner: Owner) -> Result<(), String> {
+    for mount in &plan.mounts {
+        let Source::Path { base, beneath, .. } = &mount.source else { continue };
+        if *base == plan.directory && is_single_name(beneath) {
+            let path = base.join(beneath);
+            // An archive may have left a link of this name, which this does not follow.
+            let made = open_beneath(base, beneath, Missing::Directory(owner));
+            made.and_then(|_| set_access(&path, owner, 0o777)).map_err(failure("make", &path))?;
+        }
+    }
+    Ok(())
 }
 
 /// Creates a sandbox and atomically points the `latest` link at it.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
+use resources::task::membership::Membership;
 use resources::task::{StatusReason, TaskState};
 use rustix::process::Signal;
 
@@ -148,6 +149,18 @@ impl ProcessSet {
             JobOrder::Begin(_) | JobOrder::Keep | JobOrder::Enter | JobOrder::Help => Vec::new(),
             JobOrder::Add(_) => self.prepare_group(self.group_count.saturating_sub(1)),
             JobOrder::ResolveCrash(number, outcome) => self.resolve_crash(number, outcome),
+            JobOrder::RunMemberCommand(command) => {
+                // The end of an instance that does not run tells the leader to ask another.
+                let is_running =
+                    |it: &&mut Task| matches!(&it.phase, Phase::Running(it) if it.cause.is_none());
+                let task = self.tasks.first_mut().filter(is_running);
+                let Some(task) = task else { return Vec::new() };
+                let outcome = task.probes.run_once(*command, Instant::now());
+                Vec::from_iter(
+                    outcome
+                        .map(|_| task.running_status(Some(StatusReason::TaskCheckStatusUpdated))),
+                )
+            }
             JobOrder::Kill { task_id, grace, stop } => {
                 // An ended task may have had the same id.
                 let position = self.tasks.iter().rposition(|task| task.plan.task_id == task_id);
@@ -518,6 +531,11 @@ impl Task {
             crash: None,
             restarted: self.restarts.as_ref().and_then(|it| it.last.clone()),
             sidecar_fault: self.instance.sidecar_fault(),
+            membership: Box::new(Membership {
+                is_primary: self.probes.is_primary(),
+                command: self.probes.member_result.clone(),
+                stop_error: self.instance.stop_failure.clone(),
+            }),
         }
     }
 

@@ -163,6 +163,7 @@ mod tests {
         fs::create_dir_all(&volume).unwrap();
         set_access(&volume, root, PRIVATE).unwrap();
         let plan = VolumePlan {
+            lasting_path: None,
             source: volume.clone(),
             target: "data".into(),
             is_read_only: false,

@@ -18,6 +18,7 @@ pub(super) fn all(survey: &Survey) -> Vec<Finding> {
     let (services, found) = (survey.services.as_deref().unwrap_or_default(), &survey.diagnostics);
     let mut findings: Vec<Finding> =
         services.iter().filter_map(|it| availability(survey, it)).collect();
+    findings.extend(services.iter().filter_map(|it| primary(survey, it)));
     findings.extend(services.iter().filter_map(|it| at_risk(survey, it)));
     findings.extend(services.iter().filter_map(|it| failing_sidecar(survey, it)));
     findings.extend(services.iter().filter_map(|it| crash_loop(it, &found.crashing_instances)));
@@ -63,6 +64,28 @@ fn steps(survey: &Survey, service: &ServiceStatus, instances: &[&str]) -> Steps 
     let see = Action::InspectService { service: service.name.clone() }.step("see each instance");
     let known = survey.steps(RemedyTopic::Instance, instances).unwrap_or_default();
     known.iter().cloned().chain([see]).collect()
+}
+
+fn primary(survey: &Survey, service: &ServiceStatus) -> Option<Finding> {
+    let name = &service.name;
+    let (severity, cause, advice) = match &survey.primaries.get(name)?[..] {
+        [] if service.ready > 0 => (
+            Severity::Warning,
+            "no instance passes the `primary` check".to_owned(),
+            "if no election is under way, try the check with `holdfast task exec`, and read \
+             the database's log",
+        ),
+        [] | [_] => return None,
+        all => (
+            Severity::Problem,
+            format!("{} pass the `primary` check together", listed(all.iter())?),
+            "with the database's own tools, find the one that has the writes to keep, and demote \
+             the others",
+        ),
+    };
+    let message = format!("primary.{name}.holdfast has no address: {cause}");
+    let subject = Subject::Service(name.clone());
+    Some(Finding::new(severity, Kind::NoPrimary, subject, message, manual(advice)))
 }
 
 fn at_risk(survey: &Survey, service: &ServiceStatus) -> Option<Finding> {

@@ -123,8 +123,10 @@ impl Features {
     pub const BACKUPS: Self = Self(1 << 2);
     /// The agent confirms the health of its instances with heartbeats.
     pub const HEARTBEATS: Self = Self(1 << 3);
+    /// The agent supports `primary`, `members`, `ready.failures`, `scratch` and lasting paths.
+    pub const MEMBERS: Self = Self(1 << 4);
     /// The features that every agent of this release has.
-    pub const BUILT_IN: Self = Self::TASK_EXTRAS.with(Self::BACKUPS);
+    pub const BUILT_IN: Self = Self::TASK_EXTRAS.with(Self::BACKUPS).with(Self::MEMBERS);
 
     /// Returns the union.
     #[must_use]

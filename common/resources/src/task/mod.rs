@@ -7,6 +7,8 @@
 //! - `restart_policy`: the backoff and the growing grace period of a failed instance
 //! - `labels`: the labels of a status
 //! - `restarts`, `sidecars`: an instance's restarts in place and failed sidecars, in those labels
+//! - `membership`: its part in a replicated database, in those labels
+//! - `volume_paths`: the variables with the paths of its volumes
 //! - `header`: encodes the name and ids of a `TaskInfo`
 //! - `kill_policy`: reads the grace period and the executor type from encoded messages
 //! - `protobuf`: reads and appends single protobuf fields
@@ -16,12 +18,14 @@ pub mod framework_rules;
 pub mod header;
 pub mod kill_policy;
 pub mod labels;
+pub mod membership;
 mod protobuf;
 pub mod restart_policy;
 pub mod restarts;
 pub mod rules;
 pub mod sidecars;
 pub mod status_view;
+pub mod volume_paths;
 
 use std::fmt;
 

@@ -11,7 +11,10 @@ use serde_json::{Value, json};
 use utoipa::ToSchema;
 
 use crate::routes::Route;
-use crate::{Diagnostics, DiagnosticsReport, RestoreReport, RestoreStatus};
+use crate::{
+    Diagnostics, DiagnosticsReport, ExtendedDefinition, RestoreReport, RestoreStatus,
+    ServiceDefinition, ServiceReport, ServiceStatus,
+};
 
 const DESCRIPTION: &str = "The routes that Holdfast adds to the HTTP APIs of a Mesos master. Each \
     also works with the prefix `/master`, and each GET route accepts HEAD. A follower answers 307 \
@@ -31,6 +34,8 @@ pub fn document() -> Value {
     tags.dedup();
     extend::<Diagnostics, DiagnosticsReport>(&mut schemas);
     extend::<RestoreStatus, RestoreReport>(&mut schemas);
+    extend::<ServiceStatus, ServiceReport>(&mut schemas);
+    extend::<ServiceDefinition, ExtendedDefinition>(&mut schemas);
     let schemas: BTreeMap<_, _> =
         schemas.iter().map(|(name, schema)| (name, flatten(schema, &schemas))).collect();
     let mut document = json!({

@@ -302,7 +302,8 @@ routes! {
             .query::<bool>("delete_volumes", "Also moves its volumes to the trash.");
         /// Scale a service
         ScaleService: POST "/api/v1/services/{name}/scale", ReadWrite, Leader,
-            scale_service(id: &str, body: ScaleService) -> ServiceResponse | ServiceResponse;
+            scale_service(id: &str, body: ScaleService) -> ServiceResponse | ServiceResponse
+            .query::<bool>("force", "Skips the `members` commands that have yet to succeed.");
         /// Stop instances and keep their reservations
         StopService: POST "/api/v1/services/{name}/stop", ReadWrite, Leader,
             stop_service(id: &str, body: InstanceChoice) -> ServiceResponse | ServiceResponse

@@ -1,11 +1,13 @@
 //! Services: their definitions, their status and the calls that change them.
 //!
 //! - `keys.rs`: the values of a definition's keys for processes, files and backups
+//! - `extended.rs`: definitions and statuses with the keys that are newer than 0.3.0
 //! - `history.rs`: earlier definitions, and files with several services
 //! - `activity.rs`: usage, events and targets for Prometheus
 //! - `secrets.rs`: secrets and their keys
 
 mod activity;
+mod extended;
 mod history;
 mod keys;
 mod secrets;
@@ -17,12 +19,13 @@ use serde_json::Number;
 use utoipa::ToSchema;
 
 pub use self::activity::*;
+pub use self::extended::*;
 pub use self::history::*;
 pub use self::keys::*;
 pub use self::secrets::*;
 
 /// A service file in its canonical form. Requests may also use YAML and the file's short forms.
-/// Releases add keys, so end a Rust literal of it with `..Default::default()`.
+/// In Rust, [`ExtendedDefinition`] has the keys that are newer than 0.3.0.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ServiceDefinition {
     /// The service's name.
@@ -236,9 +239,13 @@ pub struct ServiceList {
     pub services: Vec<ServiceStatus>,
 }
 
+/// A service with its instances. [`ServiceReport`] has the keys that are newer than 0.3.0.
+pub type ServiceStatus = ServiceStatusWith<ServiceDefinition>;
+
 /// A service with its instances.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct ServiceStatus {
+#[schema(as = ServiceStatus)]
+pub struct ServiceStatusWith<D> {
     /// The service's name.
     pub name: String,
     /// The DNS name of its ready instances.
@@ -268,14 +275,15 @@ pub struct ServiceStatus {
     /// The number of healthy instances.
     pub ready: usize,
     /// The current definition.
-    pub definition: ServiceDefinition,
+    #[schema(value_type = ServiceDefinition)]
+    pub definition: D,
     /// The instances that are desired or still have a task.
     pub instances: Vec<InstanceStatus>,
     /// Volumes that no desired instance uses.
     pub kept_volumes: Vec<KeptVolume>,
 }
 
-impl ServiceStatus {
+impl<D> ServiceStatusWith<D> {
     /// Returns the state to display: `stopped`, or else `state`.
     #[must_use]
     pub const fn shown_state(&self) -> &'static str {

@@ -50,8 +50,9 @@ impl Planner<'_> {
     /// Asks for an upgrade of the agent.
     pub fn check_release(self, subject: &MoveSubject, target: &AgentId) -> Result<(), Rejection> {
         let found = self.state.service_of_subject(subject);
-        let has_extras = found.is_some_and(|(it, index)| it.target(index).1.has_task_extras());
-        if has_extras && (self.features)(target).is_some_and(|it| !it.has(Features::TASK_EXTRAS)) {
+        let needed =
+            found.map_or(Features::NONE, |(it, index)| it.target(index).1.required_features());
+        if (self.features)(target).is_some_and(|it| !it.has(needed)) {
             return Err(refusal(target, format!("the agent must be upgraded to run {subject}")));
         }
         Ok(())

@@ -175,14 +175,16 @@ impl State {
     pub fn task(&self, framework_id: &FrameworkId, task_id: &TaskId) -> Option<&Task> {
         self.framework(framework_id)?.tasks.get(task_id).map(Arc::as_ref)
     }
-    /// Returns the instructions to send to an agent after its orders: kill tasks, stop processes
-    /// and shut down removed frameworks. Takes time linear in the agent's tasks and orders.
+    /// Returns the instructions to send to an agent after its orders: kill tasks, stop processes,
+    /// shut down removed frameworks and run `members` commands. Takes
+    /// time linear in the agent's tasks and orders.
     pub fn instructions(&self, agent_id: &AgentId) -> impl Iterator<Item = Instruction> {
         self.agent(agent_id)
             .map(|agent| self.pending_instructions(agent))
             .unwrap_or_default()
             .into_iter()
             .map(|instruction| self.with_stop_notice(instruction))
+            .chain(self.member_instructions(agent_id))
     }
     /// Looks up an operation by its framework-assigned id, until its final status is acknowledged.
     #[must_use]

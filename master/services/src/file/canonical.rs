@@ -1,5 +1,5 @@
 //! Reads the API's form of a definition. There `command`, `env`, `ports` and `volumes` keep the
-//! types that released clients decode, and four more keys hold the values that do not fit them.
+//! types that released clients decode, and further keys hold the values that do not fit them.
 
 use master_core::state::services::definition::ITEMS_MAX;
 
@@ -12,11 +12,13 @@ type Merge = fn(&mut Node, Field<'_>) -> Result<(), InvalidFile>;
 /// Moves the values of those keys to their places in a file.
 pub(super) fn merge(root: &mut Node) -> Result<(), InvalidFile> {
     let Value::Map(entries) = &mut root.value else { return Ok(()) };
-    let keys: [(&str, &str, Merge); 4] = [
+    let keys: [(&str, &str, Merge); 6] = [
         ("argv", "command", argv),
         ("env_from", "env", env_from),
         ("port_numbers", "ports", port_numbers),
         ("volume_disks", "volumes", volume_disks),
+        ("ready_failures", "ready", |ready, source| nest(ready, "failures", source)),
+        ("placement_hosts", "placement", |placement, source| nest(placement, "hosts", source)),
     ];
     for (from, to, merge) in keys {
         let Some(source) = take(entries, from) else { continue };
@@ -95,4 +97,20 @@ fn volume_disks(volumes: &mut Node, disks: Field<'_>) -> Result<(), InvalidFile>
         entries.push(entry("disk", disk.node.clone()));
     }
     Ok(())
+}
+
+fn nest(parent: &mut Node, key: &str, source: Field<'_>) -> Result<(), InvalidFile> {
+    if matches!(parent.value, Value::Omitted) {
+        parent.value = Value::Map(Vec::new());
+    }
+    let is_taken = parent.get(key).is_some();
+    match &mut parent.value {
+        Value::Map(_) if is_taken => Err(source.error(format!("repeats '{key}'; remove one"))),
+        Value::Map(entries) => {
+            entries.push(entry(key, source.node.clone()));
+            Ok(())
+        }
+        // The reader of that key reports it.
+        _ => Ok(()),
+    }
 }

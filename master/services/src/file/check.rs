@@ -7,8 +7,10 @@ use edge::input::closest;
 use master_core::state::services::definition::{
     Content, Definition, File, PEERS_MAX, Probe, Process, Volume, port_variable,
 };
+use resources::task::volume_paths::LASTING_PATHS;
 
 use super::quote;
+use super::read::overlap;
 
 /// The variables that every instance gets, after `HOLDFAST_`, apart from those of its ports.
 const INSTANCE_VARIABLES: [&str; 5] = ["SERVICE", "INSTANCE", "INDEX", "INSTANCES", "HOST"];
@@ -44,6 +46,8 @@ pub(super) fn violation(definition: &Definition) -> Option<Violation> {
     variables(&[], &definition.env, ports)
         .or_else(|| probe("health", &definition.health.as_ref()?.probe, ports))
         .or_else(|| probe("ready", &definition.ready.as_ref()?.probe, ports))
+        .or_else(|| probe("primary", &definition.primary.as_ref()?.probe, ports))
+        .or_else(|| scratch(definition))
         .or_else(|| processes("init", &definition.init, definition))
         .or_else(|| processes("sidecars", &definition.sidecars, definition))
         .or_else(|| files(definition))
@@ -76,6 +80,18 @@ fn processes(key: &str, all: &[Process], service: &Definition) -> Option<Violati
             return at(&path, format!("{key}: '{}' has no command; add one, or an image", it.name));
         }
         variables(&path, &it.env, &service.ports)
+    })
+}
+
+fn scratch(definition: &Definition) -> Option<Violation> {
+    definition.scratch.iter().enumerate().find_map(|(index, path)| {
+        let mut others =
+            definition.volumes.iter().map(|it| &it.path).chain(&definition.scratch[..index]);
+        let other = others.find(|other| overlap(path, other)).map(String::as_str);
+        let other = other.or(overlap(path, LASTING_PATHS).then_some(LASTING_PATHS))?;
+        let text =
+            format!("scratch: {} overlaps {}; choose another path", quote(path), quote(other));
+        at(&["scratch", &index.to_string()], text)
     })
 }
 

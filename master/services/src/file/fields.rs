@@ -26,6 +26,7 @@ const SYNONYMS: &[(&str, &str)] = &[
     ("limits", "ulimit ulimits shmsize"),
     ("max_unavailable", "maxparallel update updatestrategy"),
     ("mem", "memory ram"),
+    ("min_ready", "minreadyseconds minhealthytime"),
     ("mode", "perms defaultmode"),
     ("name", "id"),
     ("order", "podmanagementpolicy"),
@@ -33,6 +34,7 @@ const SYNONYMS: &[(&str, &str)] = &[
     ("placement", "affinity constraint constraints nodeselector"),
     ("ports", "expose network"),
     ("ready", "readinessprobe"),
+    ("scratch", "emptydir ephemeraldisk tmpfs"),
     ("secret", "secretkeyref valuefrom"),
     ("sidecars", "containers"),
     ("size", "storage"),
@@ -52,10 +54,11 @@ const FOREIGN_FILES: [&str; 7] =
     ["apiVersion", "kind", "metadata", "spec", "services", "version", "job"];
 
 /// Keys that are often indented wrongly, with the place where they belong.
-const PLACES: [(&[&str], &str); 7] = [
+const PLACES: [(&[&str], &str); 8] = [
     (&["cpus", "mem", "disk", "gpus"], "under resources"),
     (&["tcp", "http", "interval", "timeout", "grace", "failures"], "under health"),
-    (&["spread", "attributes"], "under placement"),
+    (&["spread", "attributes", "hosts"], "under placement"),
+    (&["join", "leave"], "under members"),
     (&["signal"], "under stop"),
     (&["nofile", "memlock", "shm"], "under limits"),
     (&["size"], "in an entry of volumes"),

@@ -2,7 +2,7 @@
 //! stored or the public type that is not handled does not compile.
 
 use master_core::state::services::definition::{Definition, Program, StartOrder};
-use schema::ServiceDefinition;
+use schema::{ExtendedDefinition, ServiceDefinition};
 
 use super::fields::Field;
 use super::tree::Node;
@@ -12,9 +12,9 @@ use super::{InvalidFile, backup, process, read, write};
 #[rustfmt::skip]
 pub(super) const KEYS: &[&str] = &[
     "name", "role", "instances", "user", "image", "command", "args", "env", "files", "uris",
-    "resources", "ports", "volumes", "init", "sidecars", "health", "ready", "placement",
-    "wait_for_peers", "order", "after", "stop", "stop_grace", "max_unavailable", "limits",
-    "capabilities", "backup",
+    "resources", "ports", "volumes", "scratch", "init", "sidecars", "health", "ready", "min_ready",
+    "primary", "members", "placement", "wait_for_peers", "order", "after", "stop", "stop_grace",
+    "max_unavailable", "limits", "capabilities", "backup",
 ];
 
 /// The paths whose values may appear in differences, and so in the audit log. The others may
@@ -23,7 +23,8 @@ pub(super) const KEYS: &[&str] = &[
 pub(super) const SHOWN: &[&str] = &[
     "name", "role", "instances", "user", "image", "resources", "ports", "volumes", "placement",
     "wait_for_peers", "order", "after", "stop.signal", "stop_grace", "max_unavailable", "limits",
-    "capabilities", "backup.every", "backup.keep", "backup.max_pause",
+    "capabilities", "backup.every", "backup.keep", "backup.max_pause", "scratch", "min_ready",
+    "members.timeout",
 ];
 
 pub(super) fn definition(node: &Node) -> Result<Definition, InvalidFile> {
@@ -58,17 +59,22 @@ pub(super) fn definition(node: &Node) -> Result<Definition, InvalidFile> {
         limits: file.or_default("limits", process::limits)?,
         capabilities: file.or_default("capabilities", process::capabilities)?,
         backup: file.optional("backup", backup::read)?,
+        min_ready_ms: file.optional("min_ready", read::duration)?.filter(|ms| *ms > 0),
+        primary: file.optional("primary", read::ready)?,
+        members: file.optional("members", read::members)?,
+        scratch: file.or_default("scratch", read::scratch)?,
     })
 }
 
 /// Returns the definition in a form that [`super::parse`] accepts. Unset keys are left out.
 #[must_use]
-pub fn render(definition: &Definition) -> ServiceDefinition {
+pub fn render(definition: &Definition) -> ExtendedDefinition {
     #[rustfmt::skip]
     let Definition {
         name, role, instances, user, image, command, args, env, files, uris, resources, ports,
         fixed_ports, volumes, init, sidecars, health, ready, placement, wait_for_peers, order,
-        after, stop, stop_grace_ms, max_unavailable, limits, capabilities, backup,
+        after, stop, stop_grace_ms, max_unavailable, limits, capabilities, backup, min_ready_ms,
+        primary, members, scratch,
     } = definition.clone();
     let (command, argv) = match command {
         None => (None, Vec::new()),
@@ -77,7 +83,14 @@ pub fn render(definition: &Definition) -> ServiceDefinition {
     };
     let plain = env.iter().filter_map(|(name, it)| Some((name.clone(), it.plain()?.to_owned())));
     let disks = volumes.iter().filter_map(|it| Some((&it.name, it.disk.as_ref()?)));
-    ServiceDefinition {
+    let mut all = ExtendedDefinition::default();
+    all.ready_failures = ready.as_ref().and_then(|it| it.failures);
+    all.min_ready = min_ready_ms.map(format_duration);
+    all.primary = primary.map(write::primary);
+    all.members = members.map(write::members);
+    all.scratch = scratch;
+    all.placement_hosts.clone_from(&placement.hosts);
+    all.base = ServiceDefinition {
         name,
         role: role.to_string(),
         instances: Some(instances),
@@ -109,5 +122,6 @@ pub fn render(definition: &Definition) -> ServiceDefinition {
         limits: write::limits(limits),
         capabilities,
         backup: backup.map(super::backup::write),
-    }
+    };
+    all
 }

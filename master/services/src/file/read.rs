@@ -5,8 +5,8 @@ use std::path::{Component, Path, PathBuf};
 
 use edge::auth::user::UserSpec;
 use master_core::state::services::definition::{
-    DiskChoice, Health, INSTANCES_MAX, ITEMS_MAX, Placement, Probe, Ready, Spread, StartOrder, Uri,
-    Volume, check_name, port_variable,
+    DiskChoice, Health, INSTANCES_MAX, ITEMS_MAX, Members, PEERS_MAX, Placement, Probe, Ready,
+    Spread, StartOrder, Uri, Volume, check_name, port_variable,
 };
 use resources::resource::value::Scalar;
 use resources::types::role::Role;
@@ -308,12 +308,37 @@ pub(super) fn positive_duration(field: Field<'_>) -> Result<u64, InvalidFile> {
 }
 
 pub(super) fn ready(field: Field<'_>) -> Result<Ready, InvalidFile> {
-    let fields = field.fields("{tcp: main}", &["tcp", "http", "command", "interval", "timeout"])?;
+    let keys = ["tcp", "http", "command", "interval", "timeout", "failures"];
+    let fields = field.fields("{tcp: main}", &keys)?;
+    let failures = |field: Field<'_>| match field.count(u16::MAX.into())? {
+        0 => Err(field.error("must be at least 1")),
+        count => Ok(count),
+    };
     Ok(Ready {
         probe: probe(field, fields)?,
         interval_ms: fields.optional("interval", positive_duration)?,
         timeout_ms: fields.optional("timeout", positive_duration)?,
+        failures: fields.optional("failures", failures)?,
     })
+}
+
+pub(super) fn members(field: Field<'_>) -> Result<Members, InvalidFile> {
+    let fields = field.fields("{join: ./add, leave: ./remove}", &["join", "leave", "timeout"])?;
+    let (join, leave) = (fields.optional("join", command)?, fields.optional("leave", command)?);
+    if join.is_none() && leave.is_none() {
+        return Err(field.error("needs join, leave or both"));
+    }
+    Ok(Members { join, leave, timeout_ms: fields.optional("timeout", positive_duration)? })
+}
+
+pub(super) fn scratch(field: Field<'_>) -> Result<Vec<String>, InvalidFile> {
+    let path = |text: &str| {
+        let path = volume_path(text)?;
+        let hint = "must be absolute; all processes share the sandbox already";
+        if path.starts_with('/') { Ok(path) } else { Err(format!("{} {hint}", quote(text))) }
+    };
+    let items = field.list("[/etc/app]", ITEMS_MAX)?;
+    items.into_iter().map(|item| item.parse("an absolute path", path)).collect()
 }
 
 pub(super) fn health(field: Field<'_>) -> Result<Health, InvalidFile> {
@@ -345,7 +370,7 @@ fn port(field: Field<'_>) -> Result<String, InvalidFile> {
 }
 
 pub(super) fn placement(field: Field<'_>) -> Result<Placement, InvalidFile> {
-    let fields = field.fields("{spread: agent}", &["spread", "attributes"])?;
+    let fields = field.fields("{spread: agent}", &["spread", "attributes", "hosts"])?;
     let spread =
         |field: Field<'_>| match word(field, "agent or the name of an attribute")? {
             name if name == "agent" => Ok(Spread::Agent),
@@ -357,5 +382,10 @@ pub(super) fn placement(field: Field<'_>) -> Result<Placement, InvalidFile> {
     for entry in fields.or_default("attributes", |it| it.entries("{rack: r1}"))? {
         attributes.insert(entry.key.to_owned(), entry.text("the attribute's value")?.to_owned());
     }
-    Ok(Placement { spread: fields.optional("spread", spread)?, attributes })
+    let hosts = |field: Field<'_>| match field.list("[db1, db2]", PEERS_MAX as usize)? {
+        items if items.is_empty() => Err(field.error("is empty; name a host, or remove the key")),
+        items => items.into_iter().map(|it| word(it, "a hostname or an address")).collect(),
+    };
+    let hosts = fields.or_default("hosts", hosts)?;
+    Ok(Placement { spread: fields.optional("spread", spread)?, attributes, hosts })
 }

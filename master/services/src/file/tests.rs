@@ -76,6 +76,43 @@ capabilities: [IPC_LOCK]
 backup: {to: /mnt/backups, password: {secret: p}, every: 1h, keep: {last: 24}, max_pause: 1s}
 ";
 
+const MEMBERS: &str = "\
+name: db
+role: db
+command: ./serve
+resources: {cpus: 1}
+ports: [sql]
+scratch: [/etc/db/]
+ready: {tcp: sql, failures: 3}
+min_ready: 10s
+primary: {http: {port: sql, path: /primary}, failures: 2}
+members: {join: ./add, leave: ./remove, timeout: 5m}
+placement: {hosts: [db1, db2]}
+";
+
+#[test]
+fn the_keys_for_members_are_read_and_checked() {
+    let json = render(&parse(MEMBERS).unwrap());
+    let keys = ["scratch", "ready_failures", "min_ready", "primary", "members", "placement_hosts"];
+    let expected = json!([
+        ["/etc/db"], 3, "10s", {"http": {"port": "sql", "path": "/primary"}, "failures": 2},
+        {"join": "./add", "leave": "./remove", "timeout": "300s"}, ["db1", "db2"],
+    ]);
+    assert_eq!(json!(keys.map(|key| &json[key])), expected);
+    for (from, to, expected) in [
+        ("/etc/db/", "etc", "line 6: scratch: 'etc' must be absolute"),
+        ("/etc/db/", "/a, /a/b", "line 6: scratch: '/a/b' overlaps '/a'"),
+        ("/etc/db/", "/run", "line 6: scratch: '/run' overlaps '/run/holdfast-volumes'"),
+        ("failures: 3", "failures: 0", "line 7: failures: must be at least 1"),
+        ("port: sql", "port: api", "line 9: http: no port is named 'api'"),
+        ("join: ./add, leave: ./remove, ", "", "line 10: members: needs join, leave or both"),
+        ("db1, db2", "", "line 11: hosts: is empty"),
+    ] {
+        let error = parse(&MEMBERS.replace(from, to)).unwrap_err().to_string();
+        assert!(error.starts_with(expected), "{error}");
+    }
+}
+
 #[test]
 fn released_keys_keep_their_types_in_the_api() {
     let definition = parse(DATABASE).unwrap();
@@ -85,7 +122,7 @@ fn released_keys_keep_their_types_in_the_api() {
         json!(["command", "env", "ports", "volumes"].map(|key| &json[key])),
         json!([null, {"A": "{{ plain }}"}, ["admin", "sql"], volumes])
     );
-    assert_eq!(definition.secrets(), ["b", "d", "key", "p"].into());
+    assert_eq!(definition.secrets(), ["b", "d", "key", "p"].map(str::to_owned).into());
     assert_eq!(definition.total_resources()["cpus"].milli(), 1500);
 }
 
@@ -168,7 +205,7 @@ fn every_key_is_read() {
 #[test]
 fn other_spellings_give_the_same_definition() {
     let script = CACHE.replace("command: exec", "command: |\n  cd .\n  exec");
-    for text in [CACHE, EVERY_KEY, DATABASE, &script] {
+    for text in [CACHE, EVERY_KEY, DATABASE, MEMBERS, &script] {
         let definition = parse(text).unwrap();
         let json = render(&definition);
         for variant in [
@@ -377,6 +414,11 @@ fn each_key_has_its_difference_and_its_effect_on_instances() {
             true,
         ),
         ("ready: {command: hidden}", "ready.command: changed", true),
+        ("scratch: [/a]", "scratch: none -> /a", true),
+        ("min_ready: 10s", "min_ready: none -> 10s", false),
+        ("primary: {command: hidden}", "primary.command: changed", true),
+        ("members: {join: hidden}", "members.join: changed", true),
+        ("placement: {hosts: [a]}", "placement.hosts: none -> a", false),
         ("order: serial", "order: none -> serial", false),
         ("after: [a, b]", "after: none -> a, b", false),
         ("stop: {signal: int}", "stop.signal: none -> SIGINT", true),

@@ -4,19 +4,21 @@
 use std::collections::BTreeMap;
 
 use master_core::state::services::definition::{
-    Content, File, Health, Limits, Placement, Probe, Process, Program, Ready, Spread, Stop, Uri,
-    Volume,
+    Content, File, Health, Limits, Members, Placement, Probe, Process, Program, Ready, Spread,
+    Stop, Uri, Volume,
 };
 use resources::resource::value::Scalar;
 use schema::{
-    HealthCheck, HttpProbe, ReadyCheck, ServiceFile, ServiceProcess, ServiceProgram,
-    ServiceResources, ServiceStop, ServiceUri, ServiceValue, ServiceVolume,
+    HealthCheck, HttpProbe, MemberCommands, PrimaryCheck, ReadyCheck, ServiceFile, ServiceProcess,
+    ServiceProgram, ServiceResources, ServiceStop, ServiceUri, ServiceValue, ServiceVolume,
 };
 use serde_json::Number;
 
 use super::units::{format_duration, format_size};
 
-pub(super) fn placement(Placement { spread, attributes }: Placement) -> Option<schema::Placement> {
+pub(super) fn placement(
+    Placement { spread, attributes, hosts: _ }: Placement,
+) -> Option<schema::Placement> {
     let spread = spread.map(|spread| match spread {
         Spread::Agent => "agent".to_owned(),
         Spread::Attribute(name) => name,
@@ -57,10 +59,22 @@ pub(super) fn health(health: Health) -> HealthCheck {
     HealthCheck { tcp, http, command, interval, timeout, grace, failures }
 }
 
-pub(super) fn ready(Ready { probe, interval_ms, timeout_ms }: Ready) -> ReadyCheck {
+pub(super) fn ready(Ready { probe, interval_ms, timeout_ms, failures: _ }: Ready) -> ReadyCheck {
     let [interval, timeout] = [interval_ms, timeout_ms].map(|ms| ms.map(format_duration));
     let (tcp, http, command) = probe_keys(probe);
     ReadyCheck { tcp, http, command, interval, timeout }
+}
+
+pub(super) fn primary(check: Ready) -> PrimaryCheck {
+    let mut written = PrimaryCheck::default();
+    (written.failures, written.check) = (check.failures, ready(check));
+    written
+}
+
+pub(super) fn members(Members { join, leave, timeout_ms }: Members) -> MemberCommands {
+    let mut written = MemberCommands::default();
+    (written.join, written.leave, written.timeout) = (join, leave, timeout_ms.map(format_duration));
+    written
 }
 
 fn probe_keys(probe: Probe) -> (Option<String>, Option<HttpProbe>, Option<String>) {

@@ -62,6 +62,39 @@ impl Engine {
         Self { environment, bytes: OUTPUT_BYTES_MAX }
     }
 
+    /// Returns an engine that also refuses an undefined value inside a list or mapping, and a
+    /// filter by an attribute that no item has. A start cannot use it: an instance whose file an
+    /// earlier release accepted would stay down.
+    pub(super) fn strict() -> Self {
+        let mut engine = Self::new();
+        let environment = &mut engine.environment;
+        environment.set_formatter(|output, state, value| {
+            if value.as_object().is_some() {
+                check_defined(value, 0)?;
+            }
+            minijinja::escape_formatter(output, state, value)
+        });
+        let all = [
+            ("tojson", Value::from_function(tojson), check_input as Check),
+            ("sort", Value::from_function(sort), check_input),
+            ("string", Value::from_function(filters::string), check_input),
+            ("unique", Value::from_function(filters::unique), check_input),
+            ("min", Value::from_function(filters::min), check_input),
+            ("max", Value::from_function(filters::max), check_input),
+            ("sum", Value::from_function(filters::sum), check_input),
+            ("selectattr", Value::from_function(filters::selectattr), check_attribute),
+            ("rejectattr", Value::from_function(filters::rejectattr), check_attribute),
+        ];
+        for (name, function, check) in all {
+            let checked = move |state: &mut State<'_, '_>, arguments: Rest<ValueOrKwargs>| {
+                let arguments = arguments.into_values();
+                check(&arguments).and_then(|()| function.call(state, &arguments))
+            };
+            environment.add_filter(name, metered(Value::from_function(checked)));
+        }
+        engine
+    }
+
     /// Returns the text, or the line and text of an error.
     pub(super) fn render(
         &mut self,
@@ -92,6 +125,42 @@ impl Engine {
         let (_, left) = result.state().fuel_levels().unwrap_or_default();
         Ok((result.into_output(), left))
     }
+}
+
+/// Checks the arguments of a filter.
+type Check = fn(&[Value]) -> Result<(), Error>;
+
+fn check_defined(value: &Value, depth: usize) -> Result<(), Error> {
+    if value.is_undefined() {
+        return Err(ErrorKind::UndefinedError.into());
+    }
+    let items = value.as_object().and_then(|it| it.try_iter()).filter(|_| depth < DEPTH_MAX);
+    items.into_iter().flatten().try_for_each(|item| {
+        let item = if value.kind() == ValueKind::Map { value.get_item(&item)? } else { item };
+        check_defined(&item, depth + 1)
+    })
+}
+
+fn check_input(arguments: &[Value]) -> Result<(), Error> {
+    arguments.first().map_or(Ok(()), |input| check_defined(input, 0))
+}
+
+fn check_attribute(arguments: &[Value]) -> Result<(), Error> {
+    let [list, path, test @ ..] = arguments else { return Ok(()) };
+    let (path, test) = (path.to_string(), test.first().and_then(Value::as_str));
+    let has_it = |item: Value| {
+        let found = path.split('.').try_fold(item, |it, name| match name.parse() {
+            Ok(index) => it.get_item_by_index(index),
+            Err(_) => it.get_attr(name),
+        });
+        found.is_ok_and(|it| !it.is_undefined())
+    };
+    let mut items = list.try_iter()?.peekable();
+    if matches!(test, Some("defined" | "undefined")) || items.peek().is_none() || items.any(has_it)
+    {
+        return Ok(());
+    }
+    Err(Error::new(ErrorKind::InvalidOperation, format!("no item has the attribute '{path}'")))
 }
 
 /// Consumes fuel for a value and all that it contains, and returns the amount.

@@ -3,14 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use master_core::state::services::Service;
 use master_core::state::services::cycle::StartReason;
 use master_core::state::services::definition::Definition;
 use master_core::state::services::holdings::Holdings;
+use master_core::state::services::{Service, attribute_text};
 use minijinja::Value;
+use resources::cluster::capability::Features;
+use resources::task::volume_paths::has_placeholder;
 use resources::types::id::AgentId;
 
-use super::{TemplateError, Variables, has_templates, member, members, reads};
+use super::engine::Engine;
+use super::{Place, TemplateError, Variables, has_templates, member, members, reads, reads_places};
 use crate::decision::Instance;
 use crate::instance::{Context, host};
 use crate::memory::Memory;
@@ -20,13 +23,16 @@ use crate::offers::Launch;
 /// Maximum number of launches that one pass over a service renders, which bounds its time.
 pub(crate) const LAUNCHES_MAX: usize = 16;
 
-/// The agent, host and ports of each placed instance, by index.
-pub(crate) type Addresses<'a> = BTreeMap<u32, (&'a AgentId, &'a str, BTreeMap<String, u64>)>;
+/// The agent, host and ports of a placed instance.
+type Address<'a> = (&'a AgentId, &'a str, BTreeMap<String, u64>);
+/// The addresses by index.
+pub(crate) type Addresses<'a> = BTreeMap<u32, Address<'a>>;
 
 impl<'a> Context<'a> {
-    /// Returns the addresses of the desired instances.
+    /// Returns the addresses of the desired instances, and of those that are still members.
     pub(crate) fn addresses(&self, instances: &[Instance<'a>]) -> Addresses<'a> {
-        let desired = instances.iter().filter(|it| it.tenant.index < self.service.desired());
+        let desired =
+            instances.iter().filter(|it| it.index() < self.service.desired() || it.awaits_leave());
         let addresses = desired.filter_map(|it| {
             let agent_id = &it.home.site()?.agent_id;
             // An instance on a gone agent stays a member until it is replaced.
@@ -71,6 +77,17 @@ impl<'a> Context<'a> {
             addresses,
             hidden,
         )?;
+        let sources = launch.definition.contents().zip(rendered.contents());
+        let mut texts = sources.filter_map(|(source, text)| source.template().and(text.plain()));
+        launch.has_placeholders =
+            reads(&launch.definition, "volumes") && texts.any(has_placeholder);
+        drop(texts);
+        let features = addresses.get(&launch.index).and_then(|(id, ..)| (self.features)(id));
+        if launch.has_placeholders && features.is_some_and(|it| !it.has(Features::MEMBERS)) {
+            return Err(
+                "its agent must be upgraded for the paths of volumes in templates".to_owned()
+            );
+        }
         let plain = rendered.env.iter().filter_map(|(name, it)| Some((name, it.plain()?)));
         launch.environment.extend(plain.map(|(name, text)| (name.clone(), text.to_owned())));
         launch.definition = Arc::new(rendered);
@@ -86,6 +103,7 @@ impl<'a> Context<'a> {
         let mut definition = Definition::clone(self.service.target(index).1);
         (definition.command, definition.args, definition.init, definition.sidecars) =
             Default::default();
+        definition.name_secrets_for(index);
         // The command expects empty volumes, and the start writes these files anyway.
         let Definition { files, volumes, .. } = &mut definition;
         files.retain(|file| {
@@ -119,6 +137,11 @@ impl<'a> Context<'a> {
         let service = self.service;
         let (agent_id, host, _) = addresses.get(&index).ok_or("it has no address yet")?;
         let uses_names = self.uses_names(agent_id);
+        let has_places = reads_places(definition);
+        let describe = |service: &str, index, (agent_id, host, ports): Address<'_>| {
+            let place = has_places.then(|| self.place(agent_id));
+            member(service, (index, host), Value::from_pairs(ports), uses_names, place)
+        };
         let mut services = Vec::new();
         for name in if reads(definition, "services") { &definition.after[..] } else { &[] } {
             if hidden.contains(name) {
@@ -129,11 +152,10 @@ impl<'a> Context<'a> {
             let all = self.state.service(name).map(|service| {
                 let holdings = &Holdings::of(self.state, name);
                 let other = Context { service, holdings, ..*self };
-                list(service, || other.addresses(&other.survey(&Memory::default())), uses_names)
+                list(service, || other.addresses(&other.survey(&Memory::default())), &describe)
             });
             services.push((name.as_str(), all.unwrap_or_else(|| members(0, Vec::new))));
         }
-        let ports = Value::from_pairs(ports.clone());
         let first_host = addresses.values().next().map_or(*host, |(_, host, _)| *host);
         let variables = Variables {
             instances: service.desired(),
@@ -142,30 +164,50 @@ impl<'a> Context<'a> {
             } else {
                 first_host.to_owned()
             },
-            instance: member(service.name(), index, host, ports, uses_names),
-            peers: list(service, || addresses.clone(), uses_names),
+            instance: describe(service.name(), index, (agent_id, host, ports.clone())),
+            peers: list(service, || addresses.clone(), &describe),
             services: Value::from_pairs(services),
             start: start.as_str(),
         };
-        super::render(definition, variables).map_err(|error| {
+        super::render(definition, variables, Engine::new()).map_err(|error| {
             let TemplateError { path, line, message } = error;
             format!("line {line} of the template in {}: {message}", path.join("."))
         })
     }
+
+    fn place(&self, agent_id: &AgentId) -> Place {
+        let gone = || Some(&self.state.gone_agent(agent_id)?.info);
+        let info = self.state.agent(agent_id).map(|it| &it.info).or_else(gone);
+        let attributes = info.into_iter().flat_map(|it| &it.attributes);
+        let attributes = attributes.map(|it| (it.name.as_str(), attribute_text(&it.value)));
+        let domain = info.and_then(|it| it.domain.as_ref());
+        Place {
+            domain: domain.map(|it| (it.region.clone(), it.zone.clone())),
+            attributes: Value::from_pairs(attributes),
+        }
+    }
+}
+
+/// Adds the fixed ports that an instance reserves only at its turn in an update.
+pub(crate) fn with_fixed_ports(
+    definition: &Definition,
+    mut ports: BTreeMap<String, u64>,
+) -> BTreeMap<String, u64> {
+    for (name, number) in &definition.fixed_ports {
+        ports.entry(name.clone()).or_insert(u64::from(*number));
+    }
+    ports
 }
 
 fn list<'a>(
     service: &Service,
     addresses: impl FnOnce() -> Addresses<'a>,
-    uses_names: bool,
+    describe: &dyn Fn(&str, u32, Address<'_>) -> Value,
 ) -> Value {
     members(service.desired(), || {
-        let all = addresses().into_iter().map(|(index, (_, host, mut ports))| {
-            // An instance reserves a new port only at its turn in an update.
-            for (name, number) in &service.definition.fixed_ports {
-                ports.entry(name.clone()).or_insert(u64::from(*number));
-            }
-            member(service.name(), index, host, Value::from_pairs(ports), uses_names)
+        let all = addresses().into_iter().map(|(index, (agent_id, host, ports))| {
+            let ports = with_fixed_ports(&service.definition, ports);
+            describe(service.name(), index, (agent_id, host, ports))
         });
         all.collect()
     })

@@ -16,6 +16,8 @@ use std::collections::BTreeMap;
 
 use master_core::state::services::definition::{Content, Definition, PEERS_MAX, Program};
 use minijinja::{Error, ErrorKind, Value, context};
+use resources::resource::value::Scalar;
+use resources::task::volume_paths::placeholder;
 
 use self::engine::Engine;
 use super::names;
@@ -55,10 +57,43 @@ pub(super) fn reads(definition: &Definition, variable: &str) -> bool {
     guarded.flat_map(|it| it.reads).any(|(_, path)| path.split('.').next() == Some(variable))
 }
 
+/// Returns whether the instances need their [`Place`]. Other templates are spared its cost, and
+/// print an instance as they always have.
+fn reads_places(definition: &Definition) -> bool {
+    let mut sources = definition.contents().filter_map(Content::template);
+    sources.any(|source| ["zone", "region", "attributes"].iter().any(|key| source.contains(key)))
+}
+
+/// The region and zone of an instance's agent, and its attributes.
+struct Place {
+    domain: Option<(String, String)>,
+    attributes: Value,
+}
+
 /// Returns an instance as templates see it.
-fn member(service: &str, index: u32, host: &str, ports: Value, uses_names: bool) -> Value {
+fn member(
+    service: &str,
+    (index, host): (u32, &str),
+    ports: Value,
+    uses_names: bool,
+    place: Option<Place>,
+) -> Value {
     let address = if uses_names { names::instance_name(service, index) } else { host.to_owned() };
-    context! { name => format!("{service}-{index}"), index, address, host, ports }
+    let name = format!("{service}-{index}");
+    match place {
+        None => context! { name, index, address, host, ports },
+        Some(Place { domain: None, attributes }) => {
+            context! { name, index, address, host, ports, attributes }
+        }
+        Some(Place { domain: Some((region, zone)), attributes }) => {
+            context! { name, index, address, host, ports, attributes, region, zone }
+        }
+    }
+}
+
+/// Returns an amount as a whole number if it is one, so that it prints without a fraction.
+fn amount(amount: Scalar) -> Value {
+    if amount.is_whole() { (amount.milli() / 1000).into() } else { amount.to_f64().into() }
 }
 
 /// Returns the instances of a service that has `count`, or a value that fails when it is read.
@@ -71,13 +106,22 @@ fn members(count: u32, all: impl FnOnce() -> Vec<Value>) -> Value {
 }
 
 /// Returns the definition with plain text in place of each template.
-fn render(definition: &Definition, variables: Variables<'_>) -> Result<Definition, TemplateError> {
+fn render(
+    definition: &Definition,
+    variables: Variables<'_>,
+    engine: Engine,
+) -> Result<Definition, TemplateError> {
     let Variables { instances, address, instance, peers, services, start } = variables;
     let (name, role) = (definition.name.as_str(), definition.role.as_str());
     let service = context! { name, role, instances, address };
-    let variables = context! { service, instance, peers, services, start };
-    let (mut renderer, mut new) =
-        (Renderer { engine: Engine::new(), variables }, definition.clone());
+    let resources = definition.resources.iter().map(|(name, it)| (name.as_str(), amount(*it)));
+    let volumes = definition.volumes.iter().map(|it| {
+        let path = if it.path.starts_with('/') { it.path.clone() } else { placeholder(&it.name) };
+        (it.name.as_str(), context! { path, size => amount(it.size) })
+    });
+    let (resources, volumes) = (Value::from_pairs(resources), Value::from_pairs(volumes));
+    let variables = context! { service, instance, peers, services, start, resources, volumes };
+    let (mut renderer, mut new) = (Renderer { engine, variables }, definition.clone());
     renderer.process(&[], &mut new.command, &mut new.args, &mut new.env)?;
     for (index, file) in new.files.iter_mut().enumerate() {
         renderer.content(&[], ["files", &index.to_string()], &mut file.content)?;

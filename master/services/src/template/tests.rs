@@ -3,9 +3,9 @@
 use super::*;
 
 fn text(source: &str) -> Result<String, (usize, String)> {
-    let one = |index| member("db", index, "h", Value::from_pairs([("sql", 5432)]), true);
+    let one = |index| member("db", (index, "h"), Value::from_pairs([("sql", 5432)]), true, None);
     let peers: Value = (0..3).map(one).collect();
-    Engine::new().render(source, &context! { instance => one(1), peers })
+    Engine::strict().render(source, &context! { instance => one(1), peers })
 }
 
 #[test]
@@ -21,6 +21,8 @@ fn rewriting_keeps_the_meaning() {
         ("{{ peers[1:] | join(' ', attribute='ports.sql') }}", "5432 5432"),
         ("{{ [10, 9]|sort|join(',') }} {{ {'a': 1, 'b': 2}|length }}", "9,10 2"),
         (&format!("{{% set a = [] %}}{}{{{{ a }}}}", "{% set a = a[:] + a %}".repeat(2000)), "[]"),
+        ("{{ peers | selectattr('zone', 'defined') | list }}", "[]"),
+        ("{{ peers | map(attribute='zone', default='a') | unique | list | tojson }}", "[\"a\"]"),
         ("{{ peers | rejectattr('index', 'eq', 1) | list | length }}", "2"),
         ("{{ 100 * instance.index + 2 * -peers[2].index * (1 + 1) ** 2 }}", "84"),
         ("{{ '-' * peers|length }} {{ 2 * 1.5 -}}  !", "--- 3.0!"),
@@ -47,6 +49,13 @@ fn mistakes_and_excess_are_refused() {
     let cases = [
         ("{{ instance.nmae }}", "undefined value in instance.nmae"),
         ("{{ peers|map(attribute='nmae')|join }}", "undefined value"),
+        ("{{ peers|map(attribute='nmae')|list|tojson }}", "undefined value"),
+        ("{{ peers|map(attribute='nmae')|list }}", "undefined value"),
+        ("{{ instance.nmae|tojson }}", "undefined value"),
+        ("{{ [instance.nmae] }}", "undefined value"),
+        ("{{ {'a': [instance.nmae]}|tojson }}", "undefined value"),
+        ("{{ peers|selectattr('nmae', 'eq', 'db-1')|list }}", "no item has the attribute 'nmae'"),
+        ("{{ peers|rejectattr('ports.slq')|list }}", "no item has the attribute 'ports.slq'"),
         ("{{ instance.name }", "syntax error"),
         ("{% if true %}", "syntax error"),
         ("${#list}", "{% raw %}"),

@@ -4,11 +4,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use master_core::state::services::definition::Definition;
+use master_core::state::services::definition::{Content, Definition};
 use minijinja::Value;
 use minijinja::value::Object;
 
-use super::{TemplateError, Variables, has_templates, member, members, reads, render};
+use super::engine::Engine;
+use super::{
+    Place, TemplateError, Variables, has_templates, member, members, reads, reads_places, render,
+};
 use crate::names;
 
 const HOST: &str = "192.0.2.1";
@@ -16,13 +19,14 @@ const PORT: u16 = 31_000;
 /// The number of instances that is assumed for a service that has none yet.
 const UNKNOWN_INSTANCES: u32 = 9;
 
-/// The ports of a service that does not exist yet, which may have any name.
+/// A mapping with this value for any key: the attributes of an agent, or the ports of a service
+/// that does not exist yet.
 #[derive(Debug)]
-struct UnknownPorts;
+struct AnyKey(Value);
 
-impl Object for UnknownPorts {
+impl Object for AnyKey {
     fn get_value(self: &Arc<Self>, _: &Value) -> Option<Value> {
-        Some(PORT.into())
+        Some(self.0.clone())
     }
 }
 
@@ -35,10 +39,27 @@ pub(crate) fn run<'a>(
     if !has_templates(new) {
         return Ok(());
     }
+    let has_places = reads_places(new);
+    let sample = |service: &str, index, ports: &Value| {
+        // An attribute may be used as a number.
+        let attributes = Value::from_object(AnyKey("1".into()));
+        let place = Place { domain: Some(("region".to_owned(), "zone".to_owned())), attributes };
+        member(service, (index, HOST), ports.clone(), true, has_places.then_some(place))
+    };
+    let list = |service: &str, count, ports: &Value| {
+        members(count, || (0..count).map(|index| sample(service, index, ports)).collect())
+    };
+    // Earlier releases accepted such templates, and their services must still scale.
+    let is_unchanged = find(&new.name).is_some_and(|old| {
+        old.contents()
+            .filter_map(Content::template)
+            .eq(new.contents().filter_map(Content::template))
+    });
+    let engine = if is_unchanged { Engine::new } else { Engine::strict };
     let services = Value::from_pairs(new.after.iter().map(|name| {
         let all = match find(name) {
             Some(other) => list(name, count(other), &ports(other, |_| true)),
-            None => list(name, UNKNOWN_INSTANCES, &Value::from_object(UnknownPorts)),
+            None => list(name, UNKNOWN_INSTANCES, &Value::from_object(AnyKey(PORT.into()))),
         };
         (name.as_str(), all)
     }));
@@ -47,12 +68,12 @@ pub(crate) fn run<'a>(
         let variables = Variables {
             instances,
             address: names::service_name(&new.name),
-            instance: member(&new.name, index, HOST, own_ports.clone(), true),
+            instance: sample(&new.name, index, &own_ports),
             peers: list(&new.name, instances, peer_ports),
             services: services.clone(),
             start,
         };
-        render(new, variables).map(drop)
+        render(new, variables, engine()).map(drop)
     };
     let starts = ["restart", "bootstrap", "join", "replace"];
     for start in if reads(new, "start") { &starts[..] } else { &starts[..1] } {
@@ -64,10 +85,12 @@ pub(crate) fn run<'a>(
     let Some(old) = find(&new.name).filter(|old| old.instances.min(new.instances) > 1) else {
         return Ok(());
     };
-    let known = ports(new, |name| old.ports.contains(name) || new.fixed_ports.contains_key(name));
+    let known = ports(new, |name| {
+        new.wait_for_peers || old.ports.contains(name) || new.fixed_ports.contains_key(name)
+    });
     attempt(0, "restart", &known).map_err(|error| {
-        let hint = "peers get a new port only during the update, so apply the port first, or give \
-                    it a fixed number";
+        let hint = "peers get a new port only during the update, so apply the port first, give \
+                    it a fixed number, or set wait_for_peers";
         TemplateError { message: format!("{}; {hint}", error.message), ..error }
     })
 }
@@ -80,8 +103,4 @@ fn ports(definition: &Definition, is_known: impl Fn(&String) -> bool) -> Value {
     let number = |name| definition.fixed_ports.get(name).copied().unwrap_or(PORT);
     let known = definition.ports.iter().filter(|name| is_known(name));
     Value::from_pairs(known.map(|name| (name.as_str(), number(name))))
-}
-
-fn list(service: &str, count: u32, ports: &Value) -> Value {
-    members(count, || (0..count).map(|it| member(service, it, HOST, ports.clone(), true)).collect())
 }

@@ -29,7 +29,8 @@ fn move_to(world: &World, target: u32) -> MoveRequest {
 /// Lists the agent of each name, with `?` unless it is ready.
 fn names(world: &World) -> Vec<String> {
     let service = world.state.service("db").unwrap();
-    let all = endpoints(&world.state, service, &|it| world.disconnected.contains(&it.agent_id));
+    let all =
+        endpoints(&world.state, service, &|it| world.disconnected.contains(&it.agent_id), &[]);
     all.values()
         .map(|it| format!("{}{}", it.agent_id, if it.is_ready { "" } else { "?" }))
         .collect()

@@ -44,10 +44,20 @@ impl World {
             .collect();
         let agents = self.state.agents().filter(|it| !self.disconnected.contains(&it.id));
         for instruction in agents.flat_map(|agent| self.state.instructions(&agent.id)) {
-            if let Instruction::Kill { task_id, stop: Some(stop), .. } = instruction {
-                let index = task_id.as_str().split(['-', '.']).nth(1).unwrap();
-                events.push(format!("-{index} {}/{}", stop.reason.as_str(), stop.instances));
-            }
+            let index = |id: &str| id.split(['-', '.']).nth(1).unwrap().to_owned();
+            events.extend(match instruction {
+                Instruction::Kill { task_id, stop: Some(stop), .. } => Some(format!(
+                    "-{} {}/{}",
+                    index(task_id.as_str()),
+                    stop.reason.as_str(),
+                    stop.instances
+                )),
+                Instruction::RunMemberCommand { task_id, command, .. } => {
+                    let subject = index(&command.environment["HOLDFAST_MEMBER"]);
+                    Some(format!("{} {subject} on {}", command.script, index(task_id.as_str())))
+                }
+                _ => None,
+            });
         }
         events.sort();
         self.events.extend((!events.is_empty()).then(|| events.join(" ")));
@@ -66,6 +76,7 @@ impl World {
         let mut labels = StatusLabels::default();
         let failing = self.failing_sidecar.filter(|it| Some(it.0) == revision.map(|it| it.1));
         failing.into_iter().for_each(|(_, fault)| fault.add_to(&mut labels));
+        self.membership(task).add_to(&mut labels);
         let tcp = Some(v1::check_status_info::Tcp { succeeded });
         let check_status = Some(v1::CheckStatusInfo { tcp, ..Default::default() });
         let wire = v1::TaskStatus { check_status, ..Default::default() };
@@ -78,7 +89,7 @@ impl World {
         std::mem::take(&mut self.events).join(", ")
     }
 
-    fn events_after(&mut self, action: ServiceAction) -> String {
+    pub(super) fn events_after(&mut self, action: ServiceAction) -> String {
         self.request(action).unwrap();
         self.settled_events()
     }

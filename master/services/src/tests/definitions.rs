@@ -92,3 +92,34 @@ fn an_edit_applies_only_to_the_definition_that_it_is_based_on() {
     world.request(ServiceAction::Delete { deletes_volumes: false }).unwrap();
     assert!(world.request(edit(&before_deletion)).unwrap_err().contains("does not exist"));
 }
+
+#[test]
+fn templates_read_attributes_resources_and_volumes() {
+    let mut world = current(&["rack:a", "rack:b"]);
+    let template = "{{ instance.attributes.rack }}/\
+                    {{ peers|join('', attribute='attributes.rack') }} \
+                    {{ instance.zone|default('-') }} {{ resources.cpus }} {{ resources.mem // 2 }} \
+                    {{ volumes.data.size }} {{ volumes.data.path }}";
+    let keys =
+        json!({"env": {"A": {"template": template}}, "resources": {"cpus": 0.5, "mem": 512}});
+    world.define(&keys, false).unwrap();
+    let expected = ["a", "b"].map(|it| format!("{it}/ab - 0.5 256 64 @HOLDFAST_VOLUME_DATA@"));
+    assert_eq!(launched(&mut world), expected);
+}
+
+#[test]
+fn an_update_that_adds_ports_starts_instances_with_those_of_all_peers() {
+    let mut world = current(&["", ""]);
+    world.deploy(&json!({"wait_for_peers": true}));
+    let ports = json!({"main": "any", "new": "any", "fixed": 150});
+    world.define(&json!({"wait_for_peers": true, "ports": ports}), false).unwrap();
+    let launch = (0..10).find_map(|_| {
+        let accepts = world.plan().accepts;
+        world.run_passes(1);
+        accepts.into_iter().flat_map(|it| it.launches).next()
+    });
+    let environment = launch.unwrap().environment;
+    for variable in ["HOLDFAST_PEERS_NEW", "HOLDFAST_PEERS_FIXED"] {
+        assert_eq!(environment[variable].split(',').count(), 2, "{environment:?}");
+    }
+}

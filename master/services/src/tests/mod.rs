@@ -10,6 +10,7 @@
 //! - `events.rs`: events and restart counts
 //! - `instances.rs`: typed reasons, and the checks of the index and of wake-ups in all tests
 //! - `jobs.rs`: every kind of job, interrupted in every phase
+//! - `members.rs`: the primary, and the commands that add and remove members
 //! - `overlaps.rs`: operations during moves and after failures
 //! - `principals.rs`: the deletion of owners and administrators
 //! - `readiness.rs`: lost and unconfirmed readiness, and failing sidecars
@@ -25,6 +26,7 @@ mod definitions;
 mod events;
 mod instances;
 mod jobs;
+mod members;
 mod overlaps;
 mod principals;
 mod readiness;
@@ -91,6 +93,7 @@ struct World {
     /// The tasks whose readiness check fails, and the revision whose sidecar does.
     unready_tasks: BTreeSet<String>,
     failing_sidecar: Option<(u64, SidecarFault)>,
+    database: members::Database,
 }
 
 fn agent(number: u32) -> AgentId {
@@ -135,6 +138,7 @@ impl World {
             confirmations: BTreeMap::new(),
             unready_tasks: BTreeSet::new(),
             failing_sidecar: None,
+            database: members::Database::default(),
         };
         world.apply(CommandKind::FormCluster { cluster_id: "c".parse().unwrap() });
         world.apply(CommandKind::RaiseLevel { level: level::SERVICES });
@@ -397,6 +401,7 @@ fn placement_follows_attributes_and_spread() {
         (json!({"attributes": {"rack": "a"}}), json!(["c-S0", "c-S1", "c-S0"])),
         (json!({"spread": "rack", "attributes": {"disk": "ssd"}}), json!(["c-S0", "c-S3", null])),
         (json!({"spread": "zone"}), json!([null, null, null])),
+        (json!({"hosts": ["elsewhere"]}), json!([null, null, null])),
     ] {
         let mut world = World::new(&agents);
         world.deploy(&json!({"instances": 3, "placement": placement}));

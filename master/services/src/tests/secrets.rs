@@ -180,3 +180,22 @@ fn the_password_of_a_deleted_services_backups_is_deleted_only_by_force() {
     assert!(error.contains("the backups of service 'db'"), "{error}");
     world.change_secret(forced).unwrap();
 }
+
+#[test]
+fn each_instance_gets_only_its_own_secret_and_restarts_for_that_alone() {
+    let mut world = World::new(&[""; 4]);
+    world.apply(CommandKind::RaiseLevel { level: level::MEMBER_KEYS });
+    for name in ["key-0", "key-1"] {
+        world.set_secret("data", name, "one").unwrap();
+    }
+    assert!(world.define(&uses("key-{index}"), false).unwrap_err().contains("key-2"));
+    world.set_secret("data", "key-2", "one").unwrap();
+    world.events_of(&uses("key-{index}"));
+    let (agent_id, framework_id, task_id) = world.secret_holder(1);
+    let own = world.state.secrets_of_task(&agent_id, &framework_id, &task_id).unwrap();
+    assert_eq!(Vec::from_iter(own.iter().map(|it| it.id.name.as_str())), ["key-1"]);
+    world.set_secret("data", "key-1", "two").unwrap();
+    assert_eq!(world.settled_events(), "-1 restart/3, +1 restart");
+    assert!(world.request(ServiceAction::Scale { instances: 4 }).unwrap_err().contains("key-3"));
+    assert!(world.change_secret(SecretCommand::Delete(id("data", "key-2"))).is_err());
+}

@@ -14,7 +14,7 @@ use crate::api::moves::obstacle;
 use crate::api::services::write::check_stopped;
 use crate::leader::types::confirmation::Lapse;
 use crate::restore_report::mount_disk;
-use crate::services::reason::{AgentFault, Reason};
+use crate::services::reason::{AgentFault, Reason, StepProgress};
 use crate::state::command::backup::{DataSource, JobAction, JobError, RestoreRequest};
 use crate::state::command::moves::MoveCommand;
 use crate::state::command::restore::RestoreCommand;
@@ -74,6 +74,10 @@ fn steps(adviser: &Adviser<'_>, instance: &Affected<'_>) -> Vec<Step> {
         Action::Move { instance: instance.name() }.step("move it to another agent, if one has room")
     };
     match reason {
+        // Skipping the command is left to an operator, who must then change the members by hand.
+        Reason::Member(step, StepProgress::Failing(..)) => vec![Action::Manual.step(format!(
+            "remove the cause, or apply a file with a corrected {step}; the command is repeated"
+        ))],
         _ if *index >= service.desired() => Vec::new(),
         Reason::Agent(id, Disconnected) | Reason::MayStillRun(id) => {
             or_rescue(Some(start_agent(id)))

@@ -62,7 +62,7 @@ pub(crate) async fn targets(app: &App, request: &ApiRequest) -> Result<Response,
     let mut groups = Vec::new();
     for service in view.state.services().filter(|it| is_selected(it)) {
         // An instance that is down stays a target, so that Prometheus reports it as down.
-        let mut placed = endpoints(&view.state, service, &|_| false);
+        let mut placed = endpoints(&view.state, service, &|_| false, &[]);
         placed.retain(|index, _| *index < service.desired() && !service.is_stopped(*index));
         for (index, endpoint) in &placed {
             let ports = endpoint.ports.iter().filter(|it| port.is_none_or(|name| name == it.0));

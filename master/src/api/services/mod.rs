@@ -1,6 +1,7 @@
 //! The endpoints of services and drains. See docs/services.md.
 //!
 //! - `read.rs`, `write.rs`, `definitions.rs`: `/api/v1/services`
+//! - `warnings.rs`: the warnings in their responses
 //! - `activity.rs`: usage, events and targets for Prometheus
 //! - `backups/`: backups and their jobs
 //! - `drains.rs`: `/api/v1/drains`
@@ -14,4 +15,5 @@ pub(super) mod drains;
 pub(super) mod read;
 pub(super) mod secrets;
 pub(super) mod waits;
+mod warnings;
 pub(super) mod write;

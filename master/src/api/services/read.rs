@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::response::Response;
 use resources::types::id::AgentId;
 use resources::types::truncate;
-use schema::{ServiceList, ServiceStatus};
+use schema::{ServiceReport, ServiceReportList};
 
 use crate::api::app::App;
 use crate::api::render::respond;
@@ -33,19 +33,19 @@ pub(crate) async fn call(
         let service = service.ok_or_else(|| ApiError::NotFound(text()))?;
         respond::json(request, &describe(app, &view, service).await)?
     } else {
-        let mut services = Vec::new();
+        let mut list = ServiceReportList::default();
         let visible: Vec<&Service> =
             view.state.services().filter(|it| is_visible(&viewer, it)).collect();
         for service in visible {
-            services.push(describe(app, &view, service).await);
+            list.services.push(describe(app, &view, service).await);
         }
-        respond::json(request, &ServiceList { services })?
+        respond::json(request, &list)?
     };
     staleness::add_headers(&app.handle, consistency, view.applied, &mut response);
     Ok(response)
 }
 
-async fn describe(app: &App, view: &View, service: &Service) -> ServiceStatus {
+async fn describe(app: &App, view: &View, service: &Service) -> ServiceReport {
     let (described, agents) =
         with_context(app, view, service, |context, memory| status(context, memory, &[]));
     if agents.is_empty() {

@@ -11,6 +11,7 @@ use schema::{InstanceChoice, ReplaceInstance, RestartService, ScaleService, Serv
 use serde::de::DeserializeOwned;
 
 use super::definitions::try_templates;
+use super::warnings;
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::request::error::{ApiError, RejectionError};
@@ -80,7 +81,7 @@ async fn check_decryptable(
         return Ok(());
     };
     let (keys, (revision, definition)) = (app.keyring().await, service.target(index));
-    for secret in state.secrets_of_revision(service, (revision, &**definition)) {
+    for secret in state.secrets_of_revision(service, (revision, &**definition), Some(index)) {
         if let Err(reason) = keys.check([secret]) {
             let refusal = SecretRefusal::Undecryptable(instance.clone(), reason);
             let rejection = Rejection::Secret { id: secret.id.clone(), refusal };
@@ -102,7 +103,10 @@ pub(super) fn prepare(
     action: ServiceAction,
 ) -> Result<ServiceCommand, ApiError> {
     let authorized_role = state.service(&name).map(|it| it.definition.role.clone());
-    let may_force = matches!(action, ServiceAction::Apply { .. } | ServiceAction::Restart { .. });
+    let may_force = matches!(
+        action,
+        ServiceAction::Apply { .. } | ServiceAction::Restart { .. } | ServiceAction::Scale { .. }
+    );
     let overrides_budget = may_force && request.flag("force")?;
     let command = ServiceCommand { name, authorized_role, action, overrides_budget };
     // Of several services, the audit log names the one that is refused.
@@ -131,7 +135,7 @@ pub(super) async fn execute(
         Ok(()) => admin::execute_cluster(app, request, options, kind).await?,
     };
     app.services.changed.notify_one();
-    describe(app, request, command.name, response, false)
+    describe(app, request, (&view.state, &command), response, false)
 }
 
 /// Applies a command to a copy of the state.
@@ -142,23 +146,27 @@ pub(super) fn simulate(
     state: &mut State,
     command: ServiceCommand,
 ) -> Result<ServiceResponse, ApiError> {
-    let (name, kind) = (command.name.clone(), CommandKind::Service(Box::new(command)));
+    let kind = CommandKind::Service(Box::new(command.clone()));
     app.check_level(kind.required_level())?;
     let now = Moment { index: view.applied, clock: view.now, wall: view.now };
-    let command = request.caller(None).command(Default::default(), kind.clone());
-    describe(app, request, name, state.apply(now, &command).0, true)
+    let proposed = request.caller(None).command(Default::default(), kind.clone());
+    describe(app, request, (&view.state, &command), state.apply(now, &proposed).0, true)
         .inspect_err(|_| request.set_command(&kind))
 }
 
 fn describe(
     app: &App,
     request: &ApiRequest,
-    name: String,
+    (before, command): (&State, &ServiceCommand),
     response: state::Response,
     dry_run: bool,
 ) -> Result<ServiceResponse, ApiError> {
     let (change, outcome) = outcome(app, request, response)?;
-    let (revision, differences) = (outcome.revision, outcome.lines(file::differences));
+    let (name, revision) = (command.name.clone(), outcome.revision);
+    let mut differences = outcome.lines(file::differences);
+    if outcome.change != ServiceChange::Unchanged {
+        differences.extend(warnings::of(&app.viewer(request), before, command));
+    }
     Ok(ServiceResponse { name, change, revision, differences, dry_run })
 }
 

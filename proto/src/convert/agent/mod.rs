@@ -181,6 +181,7 @@ pub fn master_from_wire(
     let fence = envelope.fence.ok_or(InvalidWire::Absent("fence"))?.try_into()?;
     let message = match envelope.message.ok_or(InvalidWire::Absent("message"))? {
         message @ (FromMaster::Kill(_)
+        | FromMaster::MemberCommand(_)
         | FromMaster::ShutDownExecutor(_)
         | FromMaster::ShutDownFramework(_)
         | FromMaster::UpdateFramework(_)

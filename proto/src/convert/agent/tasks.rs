@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use agent_protocol::message::{ExecutorExit, Instruction, StopNotice, StopReason};
+use agent_protocol::message::{ExecutorExit, Instruction, MemberCommand, StopNotice, StopReason};
 use resources::format::wire::Format;
 use resources::operation::Operation;
 use resources::task::{ExecutorInfo, ExecutorName, Launch, StatusUpdate, TaskInfo, TaskReport};
@@ -203,6 +203,16 @@ pub(super) fn instruction_to_wire(instruction: &Instruction) -> FromMaster {
             grace_ns: grace.map(|grace| u64::try_from(grace.as_nanos()).unwrap_or(u64::MAX)),
             stop: stop.map(Into::into),
         }),
+        Instruction::RunMemberCommand { framework_id, task_id, command } => {
+            FromMaster::MemberCommand(wire::MemberCommand {
+                framework_id: framework_id.to_string(),
+                task_id: task_id.to_string(),
+                number: command.number,
+                script: command.script.clone(),
+                environment: command.environment.clone(),
+                timeout_ns: u64::try_from(command.timeout.as_nanos()).unwrap_or(u64::MAX),
+            })
+        }
         Instruction::ShutDownExecutor(name) => FromMaster::ShutDownExecutor(name.into()),
         Instruction::ShutDownFramework(id) => {
             FromMaster::ShutDownFramework(wire::ShutDownFramework { framework_id: id.to_string() })
@@ -236,6 +246,16 @@ pub(super) fn instruction_from_wire(message: FromMaster) -> Result<Instruction, 
             task_id: task(kill.task_id)?,
             grace: kill.grace_ns.map(Duration::from_nanos),
             stop: kill.stop.map(Into::into),
+        },
+        FromMaster::MemberCommand(it) => Instruction::RunMemberCommand {
+            framework_id: framework(it.framework_id)?,
+            task_id: task(it.task_id)?,
+            command: Box::new(MemberCommand {
+                number: it.number,
+                script: it.script,
+                environment: it.environment,
+                timeout: Duration::from_nanos(it.timeout_ns),
+            }),
         },
         FromMaster::ShutDownExecutor(name) => Instruction::ShutDownExecutor(name.try_into()?),
         FromMaster::ShutDownFramework(wire::ShutDownFramework { framework_id }) => {

@@ -1,6 +1,6 @@
 //! The TOML files of masters, agents and the operator.
 
-use ::master::state::services::ports::database_agent_ports;
+use ::master::state::services::ports::fixable_ports;
 use toml_edit::{Array, DocumentMut, Key, value};
 
 use super::access::{Credential, OPERATOR};
@@ -65,7 +65,8 @@ pub(super) fn agent(inventory: &Inventory, host: &Host, paths: &Paths) -> String
     if !inventory.in_place {
         config["isolation"] = value("auto");
     }
-    config["default-ports"] = value(database_agent_ports());
+    config["default-ports"] =
+        value(fixable_ports([0, 1, PEER_PORT_OFFSET].map(|it| inventory.port + it)));
     config["allowed-host-paths"] = value("none");
     let files = [("credential", "credential.json"), ("http-credentials", "credentials.json")];
     secure(&mut config, paths, &files, &["http-readonly", "http-readwrite", "http-executors"]);

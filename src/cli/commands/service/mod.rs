@@ -114,6 +114,9 @@ pub(crate) enum Command {
         service: String,
         /// Number of instances
         instances: u32,
+        /// Skip the `members` commands that have yet to succeed
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         change: Change,
     },
@@ -135,7 +138,7 @@ pub(crate) enum Command {
         /// Name of the service or of one instance
         #[arg(value_parser = name, value_name = "NAME")]
         service: String,
-        /// Start without waiting for the service's `order` and `after`
+        /// Start without waiting for the service's `order`, `after` and `members`
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -229,9 +232,10 @@ pub(crate) async fn run(
                 routes::apply_service(&ServiceDefinition::default()).text(file::read(&file)?);
             (change, request.flag("allow_data_loss", allow_data_loss).flag("force", force))
         }
-        Command::Scale { service, instances, change } => {
-            (change, routes::scale_service(&service, &ScaleService { instances }))
-        }
+        Command::Scale { service, instances, force, change } => (
+            change,
+            routes::scale_service(&service, &ScaleService { instances }).flag("force", force),
+        ),
         Command::Stop { service: name, force, change } => {
             let (service, instance) = resolve(client, &name).await?;
             let change = change.until(Goal::Stopped(instance.clone()));

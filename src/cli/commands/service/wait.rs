@@ -5,7 +5,10 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
 use client::Reply;
-use schema::{InstanceStatus, ServiceChange, ServiceResponse, ServiceState, ServiceStatus, routes};
+use schema::{
+    InstanceStatus, ServiceChange, ServiceEvent, ServiceResponse, ServiceState, ServiceStatus,
+    routes,
+};
 
 use super::show;
 use crate::cli::client::Client;
@@ -52,7 +55,11 @@ pub(crate) async fn until_done(
             Ok(None) if is_deletion => return Ok(None),
             Ok(None) => return Err(Failure::Conflict(format!("service {name} has been deleted"))),
             Ok(Some(service)) => match watcher.judge(&service, is_deletion, is_late) {
-                Verdict::Done => return Ok(Some(service)),
+                Verdict::Done => {
+                    drop(reporter);
+                    warn_of_failed_stops(client, name).await;
+                    return Ok(Some(service));
+                }
                 Verdict::Failed(cause) => {
                     return Err(Failure::Refused(explain(client, &service, &cause).await));
                 }
@@ -70,6 +77,21 @@ pub(crate) async fn until_done(
             Err(failure) => return Err(failure),
         }
         tokio::time::sleep(POLL_INTERVAL + polled_at.elapsed().min(REPORT_DELAY)).await;
+    }
+}
+
+/// Prints the stop commands that have failed since the last request. The change is complete without
+/// them, but a database may still count such a member.
+async fn warn_of_failed_stops(client: &mut Client, name: &str) {
+    // A leader of 0.2.0 has no events.
+    let Ok(all) = client.get(routes::get_service_events(name)).await else { return };
+    let is_request =
+        |it: &ServiceEvent| ["applied", "scaled", "requested"].contains(&it.kind.as_str());
+    let recent = all.events.rsplit(is_request).next().unwrap_or_default();
+    for event in recent.iter().filter(|it| it.kind == "stop_failed") {
+        let text =
+            format!("warning: {}: {}", event.instance.as_deref().unwrap_or(name), event.message);
+        let _ = writeln!(StderrWriter, "{}", escape::line(text));
     }
 }
 
@@ -148,7 +170,8 @@ fn progress(service: &ServiceStatus) -> String {
     let ready = show::ready_count(service);
     let summary = format!("{}: {}, {ready} ready", service.name, service.state);
     let Some(instance) = service.instances.iter().find(|it| !it.healthy && !it.stopped) else {
-        return summary;
+        let reason = human::list(&service.reason);
+        return if reason.is_empty() { summary } else { format!("{summary}; {reason}") };
     };
     let reason = human::list(&instance.reason);
     let separator = if reason.is_empty() { "" } else { ": " };

@@ -10,7 +10,9 @@ mod usage;
 
 use std::collections::BTreeMap;
 
-use schema::{InstanceStatus, InstanceUsage, ServiceState, ServiceStatus, ServiceText, routes};
+use schema::{
+    InstanceStatus, InstanceUsage, ServiceReport, ServiceState, ServiceStatus, ServiceText, routes,
+};
 use serde_json::json;
 
 use super::list::List;
@@ -144,7 +146,8 @@ fn subpage(service: &str, title: &str) -> Page {
 }
 
 pub(super) async fn detail(cx: &Context, name: &str) -> Result<Page, Error> {
-    let service = cx.api.get(routes::get_service(name)).await?;
+    let report = cx.api.get(routes::get_service(name).returning::<ServiceReport>()).await?;
+    let (primary, service) = (report.shown_primary(), ServiceStatus::from(report));
     let (file, used, events, recovery, (problems, backups), history) = futures::join!(
         cx.api.optional::<ServiceText>(routes::get_service_file(name).into()),
         usage::read(cx, name),
@@ -180,7 +183,7 @@ pub(super) async fn detail(cx: &Context, name: &str) -> Result<Page, Error> {
         .with(why_not_ready(&service))
         .with(recovery)
         .with(problems)
-        .section("", facts(&service))
+        .section("", facts(&service, primary))
         .section("Instances", INSTANCES.paged(cx, &instances)?)
         .with((!shown.is_empty()).then(|| Section::new("Usage", USAGE.plain(&shown))))
         .with(events);
@@ -202,17 +205,18 @@ fn why_not_ready(service: &ServiceStatus) -> Option<Section> {
     Some(Section::new(title, Body::Notices(vec![notice])))
 }
 
-fn facts(service: &ServiceStatus) -> Body {
+fn facts(service: &ServiceStatus, primary: Option<String>) -> Body {
     let label = format!("holdfast.service={}", service.name);
     let labelled = |path| cell::link("View all", url::query(path, &[("labels", &label)]));
-    Body::facts(vec![
-        ("Ready", readiness(service)),
-        ("DNS name", field(&service.dns_name)),
+    let mut all = vec![("Ready", readiness(service)), ("DNS name", field(&service.dns_name))];
+    all.extend(primary.map(|it| ("Primary", field(&it))));
+    all.extend([
         ("Role", cell::role(&service.role)),
         ("Revision", field(&service.revision)),
         ("Principal", field(&service.principal)),
         ("Framework", cell::framework(&service.framework_id, &format!("service:{}", service.name))),
         ("Reservations", labelled("/ui/reservations")),
         ("Volumes", labelled("/ui/volumes")),
-    ])
+    ]);
+    Body::facts(all)
 }

@@ -13,9 +13,12 @@ use super::{Planner, environment, program};
 use crate::exec::extras::{ConfigFile, Content, ProcessExtras, log_prefix};
 use crate::exec::image::parse_signal;
 use crate::exec::isolation::capabilities::Capabilities;
+use crate::exec::program::Program;
 use crate::exec::protocol::{Companion, Probe, ProcessPlan, TaskExtras, TaskPlan};
 use crate::exec::runner::context::decode;
-use crate::exec::runner::volume_plan::{Layout, is_of_service, is_single_name, normalized};
+use crate::exec::runner::volume_plan::{
+    Layout, fill_paths, is_of_service, is_single_name, normalized,
+};
 use crate::exec::script;
 
 /// The directory in the sandbox for the files that are mounted into an image.
@@ -25,13 +28,12 @@ impl Planner<'_> {
     /// Completes the plan of a task's process, and returns the plans of its other processes.
     pub(super) fn add_extras(
         &self,
-        task: &TaskInfo,
+        extras: Extras,
         command: &v1::CommandInfo,
         layout: &Layout,
         main: &mut ProcessPlan,
     ) -> Result<TaskExtras, String> {
-        let extras = Extras::of(&task.wire).map_err(|error| format!("undecodable: {error}"))?;
-        let Some(Extras {
+        let Extras {
             secret_env,
             files,
             init,
@@ -39,10 +41,12 @@ impl Planner<'_> {
             stop_signal,
             stop_command,
             capabilities,
-        }) = extras
-        else {
-            return Ok(TaskExtras::default());
-        };
+            has_placeholders,
+            // These become checks.
+            ready_failures: _,
+            primary: _,
+            primary_failures: _,
+        } = extras;
         let files = files.into_iter().map(|file| config_file(file, layout, main));
         let files = files.collect::<Result<_, _>>()?;
         let stop_signal = stop_signal.map(|name| {
@@ -61,7 +65,11 @@ impl Planner<'_> {
         let plan_all = |all: Vec<wire::Companion>| -> Result<Vec<Companion>, String> {
             all.into_iter().map(|it| self.companion(it, command, layout, main)).collect()
         };
-        let (init, mut sidecars) = (plan_all(init)?, plan_all(sidecars)?);
+        let (mut init, mut sidecars) = (plan_all(init)?, plan_all(sidecars)?);
+        if has_placeholders {
+            let companions = init.iter_mut().chain(&mut sidecars).map(|it| &mut it.process);
+            companions.chain([main]).try_for_each(|it| fill_placeholders(it, &layout.paths))?;
+        }
         for sidecar in &mut sidecars {
             sidecar.process.extras.log_prefix = log_prefix(&sidecar.name);
         }
@@ -135,6 +143,23 @@ pub(super) fn is_service(
 ) -> bool {
     decode::<Restartable>(task).is_ok_and(|it| it.once_ready.is_some())
         || resources.iter().any(is_of_service) && environment.contains_key("HOLDFAST_INSTANCE")
+}
+
+fn fill_placeholders(
+    plan: &mut ProcessPlan,
+    paths: &BTreeMap<String, String>,
+) -> Result<(), String> {
+    let words: Vec<&mut String> = match &mut plan.program {
+        Program::Shell(_) => Vec::new(),
+        Program::Exec(path, words) => words.iter_mut().chain([path]).collect(),
+        Program::Entrypoint(words) => words.iter_mut().collect(),
+    };
+    let files = plan.extras.files.iter_mut().filter_map(|file| match &mut file.content {
+        Content::Text(text) => Some(text),
+        Content::Secret(_) => None,
+    });
+    let mut texts = plan.environment.values_mut().chain(words).chain(files);
+    texts.try_for_each(|text| fill_paths(text, paths))
 }
 
 fn config_file(

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use proto::convert::task::unsupported::{self, RunBy};
+use proto::holdfast::task::Extras;
 use proto::mesos::v1;
 use proto::mesos::v1::environment::variable;
 use proto::mesos::v1::framework_info::capability::Type as Capability;
@@ -207,9 +208,13 @@ impl Planner<'_> {
         let container = wire.container.as_ref();
         let layout = self.layout(&task.resources, &directory)?;
         let layout = layout.with_container(container, parent.map(|parent| &parent.layout))?;
+        let layout =
+            layout.with_lasting_paths(&task.resources, self.context.isolation.hidden.is_some());
         let mut process = self.process(command, container, &directory, layout.clone())?;
         process.environment.entry("MESOS_TASK_ID".to_owned()).or_insert(task_id.to_owned());
-        let extras = self.add_extras(task, command, &layout, &mut process)?;
+        let given = Extras::of(&task.wire).map_err(|error| format!("undecodable: {error}"))?;
+        let extras = given.clone().map(|it| self.add_extras(it, command, &layout, &mut process));
+        let (extras, given) = (extras.transpose()?.unwrap_or_default(), given.unwrap_or_default());
         for limit in parent.into_iter().flat_map(|parent| &parent.rlimits) {
             if process.rlimits.iter().all(|own| own.kind != limit.kind) {
                 process.rlimits.push(*limit);
@@ -221,11 +226,12 @@ impl Planner<'_> {
             || !wire.limits.is_empty()
             || linux.is_some_and(|linux| !linux.share_cgroups());
         let grace = wire.kill_policy.and_then(|policy| policy.grace_period);
-        let checks = check::plans(wire.health_check.as_ref(), wire.check.as_ref(), |command| {
-            let environment = environment(command)?;
-            let all = process.environment.clone().into_iter().chain(environment).collect();
-            Ok((program(command)?, all))
-        })?;
+        let checks =
+            check::plans(wire.health_check.as_ref(), wire.check.as_ref(), &given, |command| {
+                let environment = environment(command)?;
+                let all = process.environment.clone().into_iter().chain(environment).collect();
+                Ok((program(command)?, all))
+            })?;
         Ok(TaskPlan {
             task_id: task_id.to_owned(),
             is_service: extras::is_service(&task.wire, &task.resources, &process.environment),
@@ -264,6 +270,7 @@ impl Planner<'_> {
         if image.is_none() {
             set("MESOS_SANDBOX", path);
         }
+        all.extend(layout.paths);
         all.extend(environment(command)?);
         let user = command.user.clone().unwrap_or_else(|| self.framework.user.clone());
         let files = command.uris.iter().map(|uri| fetch::plan(uri, &context.fetcher));

@@ -28,6 +28,7 @@ use super::phase::{Phase, Running};
 use super::prepare::Prepared;
 use super::probe::start_command;
 use super::process::Exit;
+use super::sandbox::make_scratch;
 use super::tasks::Task;
 use crate::exec::isolation::limits::Allocation;
 use crate::exec::logs;
@@ -41,7 +42,8 @@ pub(super) struct Instance {
     pub(super) sidecars: Vec<Sidecar>,
     /// The leader's reason for the stop.
     pub(super) notice: Option<StopNotice>,
-    stop_failure: Option<String>,
+    /// The cause of the stop command's failure.
+    pub(super) stop_failure: Option<String>,
 }
 
 impl Task {
@@ -72,6 +74,9 @@ impl Task {
         let sidecars =
             extras.sidecars.iter().zip(prepared.companions.iter().skip(extras.init.len()));
         self.instance.sidecars = sidecars.map(|(plan, it)| Sidecar::new(plan, it)).collect();
+        if self.plan.is_service {
+            make_scratch(plan, prepared.user.owner())?;
+        }
         if plan.extras.files.is_empty() && extras.init.is_empty() {
             return Ok(());
         }
@@ -112,7 +117,7 @@ impl Task {
     pub(super) fn describe_end(&self, text: String) -> String {
         match (self.step(), &self.instance.stop_failure) {
             (Some(step), _) => format!("Init step '{}': {text}", step.name),
-            (None, Some(failure)) => format!("{text}; {failure}"),
+            (None, Some(failure)) => format!("{text}; the stop command failed: {failure}"),
             (None, None) => text,
         }
     }
@@ -169,7 +174,7 @@ impl Task {
             // The final status has the text too.
             let _written = stderr.and_then(|mut file| writeln!(file, "holdfast: {text}"));
         }
-        self.instance.stop_failure = Some(text);
+        self.instance.stop_failure = Some(reason.to_owned());
     }
 }
 

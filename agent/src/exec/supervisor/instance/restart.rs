@@ -66,7 +66,7 @@ impl Task {
     /// Takes note of a new result of a check.
     pub(in super::super) fn note_readiness(&mut self) {
         if let Some(restarts) = &mut self.restarts {
-            restarts.run.was_ready |= self.probes.all_pass();
+            restarts.run.was_ready |= self.probes.has_condition() && self.probes.all_pass();
         }
     }
 
@@ -80,7 +80,7 @@ impl Task {
             restarts.failures = 0;
         }
         let was_ready =
-            was_ready || self.plan.checks.is_empty() && ran_for >= UNCHECKED_READY_AFTER;
+            was_ready || !self.probes.has_condition() && ran_for >= UNCHECKED_READY_AFTER;
         if let Some(plan) = restarts.once_ready.as_ref().filter(|_| was_ready) {
             self.plan.clone_from(plan);
         } else if was_unhealthy {

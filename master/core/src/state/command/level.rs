@@ -81,3 +81,5 @@ pub const BACKUP_TIMES: u32 = 15;
 pub const COPY_STATES: u32 = BACKUP_TIMES;
 /// A task that has been ready needs the disruption budget also while its checks fail.
 pub const LOST_READINESS: u32 = BACKUP_TIMES;
+/// The keys `min_ready`, `primary`, `members`, `scratch` and `hosts`, and per-instance secrets.
+pub const MEMBER_KEYS: u32 = BACKUP_TIMES;

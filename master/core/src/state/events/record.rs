@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::command::Message;
 use crate::state::command::backup::{JobError, JobId};
+use crate::state::command::service::MemberStep;
 use crate::state::jobs::backups::JobKind;
 use crate::state::services::cycle::StartReason;
 use crate::state::values::encoded_bytes;
@@ -64,6 +65,12 @@ pub enum EventKind {
     Job(JobKind, Option<JobId>, Progress<Box<JobError>>),
     /// The masters were restored from an older state.
     MastersRestored,
+    /// A `members` command has succeeded, or failed for the first time.
+    Member(MemberStep, Progress<Message>),
+    /// The task's stop command has failed.
+    StopFailed(Option<Message>),
+    /// The task began to pass its `primary` check.
+    Primary,
 }
 
 /// A request, after the `ServiceAction` of the same name.
@@ -140,6 +147,9 @@ impl EventKind {
             Self::Started(..) => "started",
             Self::Restarted(..) | Self::RestartedInPlace(..) => "restarted",
             Self::Ready => "ready",
+            Self::Primary => "primary",
+            Self::Member(..) => "member",
+            Self::StopFailed(_) => "stop_failed",
             Self::Warning(_) => "warning",
             Self::Stopped(..) => "stopped",
             Self::Failed(Failure::Crash, _) => "crashed",

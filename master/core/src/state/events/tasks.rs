@@ -1,11 +1,13 @@
 //! Derives the events of an instance from the changes of its task.
 
+use resources::task::membership::Membership;
 use resources::task::restarts::Restarts;
 use resources::task::{StatusReason, StatusSource, TaskState};
 use resources::types::time::Timestamp;
 
-use super::record::{Event, EventKind, Failure, StopCause, shortened};
-use crate::state::command::Message;
+use super::record::{Event, EventKind, Failure, Progress, StopCause, shortened};
+use crate::state::command::{Message, level};
+use crate::state::services::members::StepResult;
 use crate::state::services::{Lifecycle, Service};
 use crate::state::{State, Task, TaskName};
 
@@ -49,6 +51,18 @@ fn check_events(service: &Service, old: &Task, new: &Task) -> Vec<EventKind> {
     is_ready.then_some(EventKind::Ready).into_iter().chain(warning).collect()
 }
 
+/// Returns the changes in a task's report of its membership.
+fn membership_events(old: &Task, new: &Task) -> Vec<EventKind> {
+    let [old, new] = [old, new].map(|it| Membership::of(it.status().map_or(&[], |it| it.wire)));
+    let error = new.stop_error.filter(|_| old.stop_error.is_none());
+    let failed = error.map(|it| EventKind::StopFailed(shortened(&Message::Verbatim(it))));
+    (new.is_primary && !old.is_primary)
+        .then_some(EventKind::Primary)
+        .into_iter()
+        .chain(failed)
+        .collect()
+}
+
 impl State {
     /// Returns a copy of a task if it belongs to a service, for [`Self::log_task_change`].
     pub(crate) fn instance_task(&self, name: &TaskName) -> Option<Task> {
@@ -66,6 +80,18 @@ impl State {
         let Some((service, index)) = self.instance_of(task) else { return };
         let (name, task_id) = (service.name().to_owned(), Some(task.task_id.clone()));
         self.add_event(&name, Event { task_id, ..Event::new(at, Some(index), kind) });
+    }
+
+    /// Records the result of a `members` command that this task has run.
+    pub(crate) fn log_member_result(&mut self, task: &Task, result: StepResult) {
+        let Some(((service, _), status)) = self.instance_of(task).zip(task.status()) else {
+            return;
+        };
+        let progress = result.error.map_or(Progress::Finished, |text| {
+            Progress::Failed((!text.is_empty()).then_some(Message::Verbatim(text)))
+        });
+        let (name, kind) = (service.name().to_owned(), EventKind::Member(result.step, progress));
+        self.add_event(&name, Event::new(status.at, Some(result.index), kind));
     }
 
     pub(super) fn log_launch(&mut self, task: &Task) {
@@ -89,6 +115,9 @@ impl State {
         let is_killed = old.kill.is_none() && new.kill.is_some();
         let cause = is_killed.then(|| self.stop_cause(service, index, new));
         let (name, mut kinds) = (service.name().to_owned(), check_events(service, old, new));
+        if self.level >= level::MEMBER_KEYS {
+            kinds.extend(membership_events(old, new));
+        }
         let Some(instance) = self.instance_log(&name, index) else { return };
         instance.stop = cause.or(instance.stop);
         instance.failed |= new.is_ended() && !old.is_ended() && new.kill.is_none();

@@ -109,6 +109,8 @@ impl State {
             service.shrinkable.clear();
             // The instances may have been ready since, and must not found a second cluster.
             service.cycle.forget_starts();
+            // These may have been undone since, and a leave would then remove a wanted member.
+            service.member_changes = Default::default();
             if let Lifecycle::Deleting { deletes_volumes } = &mut service.lifecycle {
                 *deletes_volumes = false;
             }

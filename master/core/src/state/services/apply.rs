@@ -62,7 +62,9 @@ impl Service {
             let (revision, definition) = self.target(index);
             let is_unchanged = revision != self.revision
                 && self.parse_task_id(&task.task_id) == Some((index, revision))
-                && self.pinned_secrets(revision).is_none()
+                && self.pinned_secrets(revision).is_none_or(|pins| {
+                    !definition.task_secrets(Some(index)).iter().any(|it| pins.contains_key(it))
+                })
                 && !definition.needs_restart(&self.definition);
             let written = self.split_task_id(&task.task_id);
             if let Some((_, written)) = written.filter(|_| is_unchanged && is_selected(index)) {
@@ -105,6 +107,12 @@ pub(super) fn check(definition: &Definition) -> Result<(), ServiceRefusal> {
         count if count > PEERS_MAX && definition.wait_for_peers => {
             Code::TooManyPeers(count, PEERS_MAX)
         }
+        count
+            if count > PEERS_MAX
+                && (definition.members.is_some() || definition.has_indexed_secrets()) =>
+        {
+            Code::TooManyMembers(count, PEERS_MAX)
+        }
         _ if bytes > DEFINITION_BYTES_MAX => Code::DefinitionTooLarge(bytes, DEFINITION_BYTES_MAX),
         _ => return Ok(()),
     };
@@ -141,6 +149,7 @@ impl State {
             freezes: BTreeMap::new(),
             aliases: BTreeMap::new(),
             unready: BTreeMap::new(),
+            member_changes: Default::default(),
         };
         // Volumes on gone agents belong to an earlier service of this name.
         let holdings = Holdings::of(self, &definition.name);

@@ -126,6 +126,8 @@ impl<'a> Budget<'a> {
                 Some(Outage::Unconfirmed)
             } else if !service.is_passing(task) {
                 Some(Outage::Unhealthy)
+            } else if service.member_step(index).is_some() {
+                Some(Outage::Unjoined)
             } else {
                 (!is_confirmed(task)).then_some(Outage::Unconfirmed)
             }

@@ -80,6 +80,14 @@ impl Cycle {
         self.first_starts.remove(&index);
     }
 
+    pub(super) fn start_as(&mut self, index: u32, reason: StartReason, now: Moment) {
+        self.first_starts.insert(index, (reason, now.index));
+    }
+
+    pub(super) const fn last_size(&self) -> Option<u32> {
+        self.last_size
+    }
+
     /// Makes every start a `restart` that waits for nothing.
     pub(crate) fn forget_starts(&mut self) {
         self.first_starts.clear();
@@ -210,7 +218,7 @@ impl State {
             && old.is_some_and(|old| old.abandoned != service.abandoned)
             && let Some(index) = service.index_of(instance)
         {
-            service.cycle.first_starts.insert(index, (StartReason::Replace, now.index));
+            service.cycle.start_as(index, StartReason::Replace, now);
             service.cycle.may_be_new = false;
         }
     }
@@ -270,7 +278,7 @@ impl State {
             if is_new || !was_member {
                 let founds = is_new || is_unfounded;
                 let reason = if founds { StartReason::Bootstrap } else { StartReason::Join };
-                service.cycle.first_starts.insert(index, (reason, now.index));
+                service.cycle.start_as(index, reason, now);
             }
         }
     }

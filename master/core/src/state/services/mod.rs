@@ -11,6 +11,7 @@
 //! - `budget.rs`: the disruption budget, which every voluntary stop passes
 //! - `readiness.rs`: the tasks that have been ready and no longer are
 //! - `cycle.rs`: the reasons for starts and stops, and stopped instances
+//! - `members.rs`: the commands that add and remove the members of a database
 //! - `placement.rs`: checks agents against placement constraints
 //! - `ports.rs`: matches reserved ports with those of a definition
 //! - `secrets.rs`: encrypted secrets, and the updates that their changes start
@@ -28,6 +29,7 @@ mod history;
 pub mod holdings;
 pub(super) mod index;
 mod instance;
+pub mod members;
 mod placement;
 pub mod ports;
 mod readiness;
@@ -46,6 +48,7 @@ pub(crate) use self::cleanup::TRASH_GRACE;
 pub use self::history::ServiceVersion;
 use self::holdings::Holdings;
 pub use self::instance::{InstanceId, InstanceRecord, Intent};
+pub use self::placement::attribute_text;
 pub use self::record::{Abandoned, Discarded, Home, Lifecycle, Rollout, Service};
 use super::command::rejection::Rejection;
 pub use super::command::service::definition;
@@ -133,14 +136,27 @@ impl State {
             self.record_freeze(name, (token, step), command.overrides_budget).map_err(refuse)?;
             return Ok((Response::Done, Vec::new()));
         }
-        let Revised { mut service, change, differences } =
+        if let ServiceAction::RunMemberCommand { index, step, task_id, environment } =
+            &command.action
+        {
+            let effect =
+                self.begin_member_attempt(now, name, (*index, *step), (task_id, environment));
+            return Ok((Response::Done, Vec::from_iter(effect)));
+        }
+        let Revised { mut service, mut change, mut differences } =
             self.revise(principal, command).map_err(refuse)?;
         self.revise_cycle(now, &mut service, &command.action);
+        let skipped = self.revise_members(now, &mut service, command);
+        if change == ServiceChange::Unchanged && !skipped.is_empty() {
+            change = ServiceChange::Updated;
+        }
+        differences.extend(skipped);
         let mut effects = self.sync_framework(now, &mut service).map_err(refuse)?;
         if let ServiceAction::Restart { instance: Some(instance) } = &command.action {
             effects.extend(self.restart(&mut service, instance, command.overrides_budget));
         } else if let Some(rollout) = &mut service.rollout {
-            rollout.overrides_budget |= command.overrides_budget;
+            let is_scaling = matches!(command.action, ServiceAction::Scale { .. });
+            rollout.overrides_budget |= command.overrides_budget && !is_scaling;
         }
         if matches!(command.action, ServiceAction::Apply { .. }) {
             self.record_version(now, &mut service);
@@ -299,6 +315,9 @@ impl State {
                 }
                 service.scale(*instances);
                 apply::check(&service.definition)?;
+                if service.definition.has_indexed_secrets() {
+                    self.check_secrets(&service.definition)?;
+                }
                 let before = old.definition.instances;
                 Vec::from_iter(
                     (before != *instances).then(|| Code::Scaled(before, *instances).into()),
@@ -330,6 +349,7 @@ impl State {
             | ServiceAction::Delete { .. }
             | ServiceAction::Stop { .. }
             | ServiceAction::Freeze { .. }
+            | ServiceAction::RunMemberCommand { .. }
             | ServiceAction::Advance { .. }
             | ServiceAction::CleanUp => Vec::new(),
         };

@@ -13,13 +13,19 @@ use crate::state::agents::Agent;
 use crate::state::command::level;
 use crate::state::{Code, Message, State};
 
-fn attribute(agent: &Agent, name: &str) -> Option<String> {
-    let found = agent.info.attributes.iter().find(|attribute| attribute.name == name)?;
-    Some(match &found.value {
+/// Returns the value of an attribute as `placement` and templates see it.
+#[must_use]
+pub fn attribute_text(value: &AttributeValue) -> String {
+    match value {
         AttributeValue::Scalar(number) => number.to_string(),
         AttributeValue::Ranges(ranges) => ranges.to_string(),
         AttributeValue::Text(text) => text.clone(),
-    })
+    }
+}
+
+fn attribute(agent: &Agent, name: &str) -> Option<String> {
+    let found = agent.info.attributes.iter().find(|attribute| attribute.name == name)?;
+    Some(attribute_text(&found.value))
 }
 
 impl Placement {
@@ -37,6 +43,12 @@ impl Placement {
     /// # Errors
     /// States the constraint that the agent fails, as a predicate of the agent.
     pub fn check(&self, agent: &Agent, taken: &BTreeSet<String>) -> Result<(), Message> {
+        let is_own = |host: &String| {
+            [&agent.info.hostname, &agent.info.host].iter().any(|it| it.eq_ignore_ascii_case(host))
+        };
+        if !self.hosts.is_empty() && !self.hosts.iter().any(is_own) {
+            return Err(Code::HostNotListed.into());
+        }
         for (name, value) in &self.attributes {
             if attribute(agent, name).as_ref() != Some(value) {
                 return Err(Code::LacksAttribute(name.clone(), Some(value.clone())).into());

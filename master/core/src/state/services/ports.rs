@@ -51,10 +51,14 @@ pub fn default_ports() -> Ranges {
     Ranges::from_unsorted(vec![Range { begin: 31_000, end: 32_000 }])
 }
 
-/// Returns an agent's default ports and those of databases, in the form of a flag.
+/// Returns the unprivileged ports outside Linux's ephemeral range, without those that Holdfast
+/// itself listens on, in the form of a flag.
 #[must_use]
-pub fn database_agent_ports() -> String {
-    database_ports().union(&default_ports()).to_string().replace(' ', "")
+pub fn fixable_ports(own: impl IntoIterator<Item = u16>) -> String {
+    let all = [(1_024, 32_767), (61_000, 65_535)].map(|(begin, end)| Range { begin, end });
+    let all =
+        Ranges::from_unsorted(all.to_vec()).difference(&port_set(own.into_iter().map(u64::from)));
+    all.to_string().replace(' ', "")
 }
 
 /// Returns the set of these numbers.

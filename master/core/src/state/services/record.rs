@@ -14,6 +14,7 @@ use super::definition::Definition;
 use super::history::ServiceVersion;
 use super::holdings::{Holdings, Part, Site};
 use super::instance::InstanceId;
+use super::members::MemberChanges;
 use super::readiness::Unready;
 use crate::state::State;
 
@@ -66,6 +67,9 @@ pub struct Service {
     /// The instances whose task has lost its readiness.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub unready: BTreeMap<u32, Unready>,
+    /// The `members` commands that have yet to succeed.
+    #[serde(default, skip_serializing_if = "MemberChanges::is_empty")]
+    pub member_changes: MemberChanges,
 }
 
 /// Whether a service is wanted.

@@ -14,7 +14,7 @@ use resources::types::role::Role;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::definition::{BackupPolicy, Content, Definition};
+use super::definition::{BackupPolicy, Content, Definition, INDEX_PLACEHOLDER, secret_of_instance};
 use super::{Lifecycle, Service};
 use crate::state::command::backup::JobId;
 pub use crate::state::command::service::secret::*;
@@ -24,7 +24,7 @@ use crate::state::{Moment, State};
 
 /// Maximum number of secrets in the cluster.
 const SECRETS_MAX: usize = 10_000;
-/// Maximum number of secrets of one service, so that their values fit one message.
+/// Maximum number of secrets of one instance, so that their values fit one message.
 const PER_SERVICE_MAX: usize = 32;
 
 /// One version of a secret.
@@ -83,14 +83,19 @@ impl Secrets {
 
 impl Definition {
     fn gives_tasks(&self, id: &SecretId) -> bool {
-        self.role == id.role && self.task_secrets().contains(id.name.as_str())
+        self.role == id.role && self.task_secrets(None).contains(&id.name)
     }
 
     /// Returns whether a secret is used in a variable or by `backup`.
     fn needs_text(&self, name: &str) -> bool {
         let variables = self.processes().flat_map(|it| it.env.values()).chain(self.env.values());
-        let of_backup = self.backup.iter().flat_map(BackupPolicy::secrets);
-        variables.filter_map(Content::secret).chain(of_backup).any(|it| it == name)
+        let is_meant = |pattern: &str| {
+            pattern == name
+                || pattern.contains(INDEX_PLACEHOLDER)
+                    && (0..self.instances).any(|index| secret_of_instance(pattern, index) == name)
+        };
+        variables.filter_map(Content::secret).any(is_meant)
+            || self.backup.iter().flat_map(BackupPolicy::secrets).any(|it| it == name)
     }
 }
 
@@ -150,7 +155,7 @@ impl State {
         let mut users = BTreeMap::<_, BTreeSet<_>>::new();
         for (_, definition) in self.services().flat_map(Service::active_revisions) {
             for name in definition.secrets() {
-                let id = SecretId::new(&definition.role, name);
+                let id = SecretId::new(&definition.role, &name);
                 users.entry(id).or_default().insert(definition.name.as_str());
             }
         }
@@ -165,21 +170,22 @@ impl State {
         users
     }
 
-    /// Returns the versions that the tasks of one of a service's active revisions get.
+    /// Returns the versions that one instance, or all, get on one of a service's active revisions.
     #[must_use]
     pub fn secrets_of_revision(
         &self,
         service: &Service,
         (revision, definition): (u64, &Definition),
+        only: Option<u32>,
     ) -> Vec<&Secret> {
-        let find = |name: &str| {
+        let find = |name: &String| {
             let id = SecretId::new(&definition.role, name);
             match service.pinned_secrets(revision).and_then(|pins| pins.get(name)) {
                 Some(version) => self.secrets.earlier.get(&(id, *version)),
                 None => self.secrets.current.get(&id),
             }
         };
-        definition.task_secrets().into_iter().filter_map(find).collect()
+        definition.task_secrets(only).iter().filter_map(find).collect()
     }
 
     /// Returns the secrets of a task, if it is an instance that should run on this agent. They
@@ -193,9 +199,9 @@ impl State {
     ) -> Option<Vec<&Secret>> {
         self.task(framework_id, task_id).filter(|it| it.agent_id == *agent_id && !it.is_ended())?;
         let service = self.service_of(framework_id)?;
-        let (_, revision) = service.parse_task_id(task_id)?;
+        let (index, revision) = service.parse_task_id(task_id)?;
         let revision = service.active_revisions().find(|(number, _)| *number == revision)?;
-        Some(self.secrets_of_revision(service, revision))
+        Some(self.secrets_of_revision(service, revision, Some(index)))
     }
 
     /// Returns the secrets of a job, if this agent should be working on it now.
@@ -207,7 +213,9 @@ impl State {
         let mut secrets: Vec<_> = job.current_work()?.secrets().filter_map(find).collect();
         if let Some(service) = self.service(&job.service).filter(|_| job.runs_restore_command()) {
             let files = service.target(job.index).1.files.iter();
-            secrets.extend(files.filter_map(|it| find(&it.content.secret()?.to_owned())));
+            let names =
+                files.filter_map(|it| Some(secret_of_instance(it.content.secret()?, job.index)));
+            secrets.extend(names.filter_map(|name| find(&name)));
         }
         Some(secrets)
     }
@@ -231,13 +239,15 @@ impl State {
     }
 
     pub(super) fn check_secrets(&self, definition: &Definition) -> Result<(), ServiceRefusal> {
-        let names = definition.secrets();
-        if names.len() > PER_SERVICE_MAX {
-            let code = Code::TooManySecrets(names.len(), PER_SERVICE_MAX);
+        let mut written = definition.secret_patterns();
+        written.extend(definition.backup.iter().flat_map(BackupPolicy::secrets));
+        if written.len() > PER_SERVICE_MAX {
+            let code = Code::TooManySecrets(written.len(), PER_SERVICE_MAX);
             return Err(ServiceRefusal::Invalid(code.into()));
         }
-        let check = |name| self.check_secret(&definition.role, name, definition.needs_text(name));
-        names.into_iter().try_for_each(check)
+        let check =
+            |name: &String| self.check_secret(&definition.role, name, definition.needs_text(name));
+        definition.secrets().iter().try_for_each(check)
     }
 
     pub(crate) fn change_secret(

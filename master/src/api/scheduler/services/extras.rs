@@ -57,7 +57,7 @@ fn restartable(call: &Acceptance, launch: &Launch) -> Restartable {
 /// Returns the extras of a launch, unless its Mesos task says everything.
 pub(super) fn of(launch: &Launch) -> Option<Extras> {
     let definition = &launch.definition;
-    definition.has_task_extras().then(|| Extras {
+    (definition.has_task_extras() || launch.has_placeholders).then(|| Extras {
         secret_env: variables(&definition.env, Content::secret),
         files: files(definition),
         init: definition.init.iter().map(|it| companion(it, launch)).collect(),
@@ -65,6 +65,10 @@ pub(super) fn of(launch: &Launch) -> Option<Extras> {
         stop_signal: definition.stop.signal.clone(),
         stop_command: definition.stop.command.as_deref().map(wire::shell),
         capabilities: definition.capabilities.clone(),
+        ready_failures: definition.ready.as_ref().and_then(|it| it.failures),
+        primary: definition.primary.as_ref().map(|it| wire::check(it, launch)),
+        primary_failures: definition.primary.as_ref().and_then(|it| it.failures),
+        has_placeholders: launch.has_placeholders,
     })
 }
 

@@ -257,7 +257,7 @@ impl Driver {
             }
         }
         let key_errors = service.active_revisions().filter_map(|revision| {
-            let secrets = view.state.secrets_of_revision(service, revision);
+            let secrets = view.state.secrets_of_revision(service, revision, None);
             let secrets = Some(secrets).filter(|it| !it.is_empty())?;
             Some((revision.0, keys.check(secrets).err()?))
         });

@@ -97,6 +97,8 @@ pub(super) fn task_info(call: &Acceptance, launch: &Launch) -> v1::TaskInfo {
         sidecars: _,
         stop: _,
         capabilities: _,
+        primary: _,
+        scratch: _,
         // The scheduler handles these.
         role: _,
         instances: _,
@@ -110,6 +112,8 @@ pub(super) fn task_info(call: &Acceptance, launch: &Launch) -> v1::TaskInfo {
         order: _,
         after: _,
         backup: _,
+        min_ready_ms: _,
+        members: _,
     } = &*launch.definition;
     let resources = launch.resources.iter().map(|resource| {
         convert::resource::to_wire(&resource.clone().allocated_to(&call.role), Format::Post)
@@ -138,7 +142,7 @@ pub(super) fn task_info(call: &Acceptance, launch: &Launch) -> v1::TaskInfo {
         }),
         container: container(image.as_ref(), launch),
         health_check: health.as_ref().map(|health| health_check(health, launch)),
-        check: ready.as_ref().map(|ready| readiness_check(ready, launch)),
+        check: ready.as_ref().map(|ready| check(ready, launch)),
         kill_policy: Some(v1::KillPolicy { grace_period: Some(grace) }),
         discovery: Some(v1::DiscoveryInfo {
             visibility: v1::discovery_info::Visibility::Cluster.into(),
@@ -225,8 +229,8 @@ fn rlimit(name: &str, limit: Option<u64>) -> RLimit {
     RLimit { r#type: kind.map(Into::into), hard: limit, soft: limit }
 }
 
-fn readiness_check(ready: &Ready, launch: &Launch) -> v1::CheckInfo {
-    let Ready { probe, interval_ms, timeout_ms } = ready.clone();
+pub(super) fn check(ready: &Ready, launch: &Launch) -> v1::CheckInfo {
+    let Ready { probe, interval_ms, timeout_ms, failures: _ } = ready.clone();
     let kind = match probe {
         Probe::Tcp { .. } => check_info::Type::Tcp,
         Probe::Http { .. } => check_info::Type::Http,

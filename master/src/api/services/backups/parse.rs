@@ -7,7 +7,7 @@ use agent_protocol::transfer::MoveId;
 use resources::types::id::AgentId;
 use resources::types::role::Role;
 use resources::types::truncate;
-use schema::{KeptCopy, ServiceDefinition, StartBackupJob};
+use schema::{KeptCopy, StartBackupJob};
 use serde_json::json;
 
 use crate::api::request::error::ApiError;
@@ -121,7 +121,8 @@ impl Parser<'_> {
             return Err(ApiError::bad_request(text));
         }
         // A scan has read this from a repository, so it must pass the checks of a file.
-        let renamed = ServiceDefinition { name, ..file::render(stored) };
+        let mut renamed = file::render(stored);
+        renamed.base.name = name;
         let definition = file::parse(&json!(renamed).to_string()).map_err(|error| {
             ApiError::bad_request(format!("The backup's definition is invalid: {}", error.message))
         })?;

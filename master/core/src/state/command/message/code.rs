@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Message;
 use crate::state::command::moves::MoveSubject;
+use crate::state::command::service::MemberStep;
 use crate::state::command::service::definition::Definition;
 use crate::state::command::{RegistrationRefusal, Rejection};
 use crate::state::values::{Activation, SafeguardKind, TaskName};
@@ -157,4 +158,8 @@ pub enum Code {
     AgentUnreconciled,
     CopyUnchosen(Role, VolumeId),
     CopyIncomplete(Role, VolumeId),
+    // Members
+    MemberStepSkipped(MemberStep, String),
+    TooManyMembers(u32, u32),
+    HostNotListed,
 }

@@ -19,6 +19,13 @@ pub(super) fn sentence(code: &Code) -> String {
         Stops(None) => "all instances stop, and keep their reservations".into(),
         Starts(Some(instance)) => format!("{instance} starts"),
         Starts(None) => "the instances start".into(),
+        MemberStepSkipped(step, instance) => {
+            format!("warning: {step} is skipped for {instance}; correct the database's members")
+        }
+        TooManyMembers(count, limit) => format!(
+            "`members` and secrets for each instance allow at most {limit} instances, not {count}"
+        ),
+        HostNotListed => "is not in `placement.hosts`".into(),
         Stopped(name) => {
             format!("cannot restart {name}, which is stopped; use `holdfast service start {name}`")
         }

@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use resources::cluster::capability::Features;
 use resources::resource::value::Scalar;
 use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
 
 pub use super::backup_policy::{BackupPolicy, Keep};
+pub use super::checks::{Health, Members, Probe, Ready};
 pub use super::process::{Content, File, Limits, Process, Program, Stop};
 use crate::state::command::level;
 
@@ -20,6 +22,9 @@ pub const PEERS_MAX: u32 = 100;
 pub const ITEMS_MAX: usize = 32;
 /// Maximum size of a definition file.
 pub const DEFINITION_BYTES_MAX: usize = 64 * 1024;
+
+/// The part of a secret's name that each instance replaces by its index.
+pub const INDEX_PLACEHOLDER: &str = "{index}";
 
 /// The user of a definition that names none. An agent that is not root uses its own instead, and
 /// an image may choose another.
@@ -98,6 +103,18 @@ pub struct Definition {
     /// Backups of the instances.
     #[serde(default, skip_serializing_if = "is_default")]
     pub backup: Option<BackupPolicy>,
+    /// Time for which an updated instance must stay healthy before the next one stops.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub min_ready_ms: Option<u64>,
+    /// The check that only the primary passes.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub primary: Option<Ready>,
+    /// The commands that add and remove members.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub members: Option<Members>,
+    /// The absolute paths of empty directories that all processes of an instance share.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub scratch: Vec<String>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -167,51 +184,6 @@ impl std::fmt::Display for DiskChoice {
     }
 }
 
-/// A readiness check, which never ends a task.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ready {
-    /// The test to make.
-    pub probe: Probe,
-    /// Time between checks. The default is 1 second.
-    pub interval_ms: Option<u64>,
-    /// Time after which a check has failed. The default is 5 seconds.
-    pub timeout_ms: Option<u64>,
-}
-
-/// A health check. Timings that are `None` take their defaults.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Health {
-    /// The test to make.
-    pub probe: Probe,
-    /// Time between checks. The default is 1 second.
-    pub interval_ms: Option<u64>,
-    /// Time after which a check has failed. The default is 5 seconds.
-    pub timeout_ms: Option<u64>,
-    /// Time after the start in which failures do not count. The default is 60 seconds.
-    pub grace_ms: Option<u64>,
-    /// Consecutive failures after which the instance is restarted. The default is 10.
-    pub failures: Option<u32>,
-}
-
-/// The test that a health or readiness check makes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Probe {
-    /// A TCP connection succeeds.
-    Tcp {
-        /// One of [`Definition::ports`].
-        port: String,
-    },
-    /// An HTTP GET is answered with a status from 200 to 399.
-    Http {
-        /// One of [`Definition::ports`].
-        port: String,
-        /// The path, which starts with a slash.
-        path: String,
-    },
-    /// A shell command exits with status 0.
-    Command(String),
-}
-
 /// Constraints on the agents of new instances. Instances that are already placed stay.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
@@ -219,6 +191,9 @@ pub struct Placement {
     pub spread: Option<Spread>,
     /// Attributes that the agent must have, with their values.
     pub attributes: BTreeMap<String, String>,
+    /// The hostnames or addresses of the only agents to use. Empty for any agent.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub hosts: Vec<String>,
 }
 
 /// The failure domain of an instance.
@@ -252,6 +227,12 @@ pub fn check_name(name: &str) -> Result<(), String> {
 #[must_use]
 pub fn port_variable(port: &str) -> String {
     port.to_ascii_uppercase().replace('-', "_")
+}
+
+/// Returns the name of the secret that an instance gets for a name in the file.
+#[must_use]
+pub fn secret_of_instance(pattern: &str, index: u32) -> String {
+    pattern.replace(INDEX_PLACEHOLDER, &index.to_string())
 }
 
 impl Definition {
@@ -289,8 +270,21 @@ impl Definition {
             || self.env.values().any(|it| it.secret().is_some())
             || self.processes().next().is_some()
             || self.ready.is_some()
+            || self.primary.is_some()
             || !(self.files.is_empty() && self.capabilities.is_empty())
             || !(is_default(&self.stop) && is_default(&self.limits))
+    }
+
+    /// Returns the features that an agent needs for the task.
+    #[must_use]
+    pub fn required_features(&self) -> Features {
+        let has_member_keys = self.primary.is_some()
+            || self.members.is_some()
+            || self.ready.as_ref().is_some_and(|it| it.failures.is_some())
+            || !self.scratch.is_empty();
+        let all =
+            [(self.has_task_extras(), Features::TASK_EXTRAS), (has_member_keys, Features::MEMBERS)];
+        all.into_iter().filter(|it| it.0).fold(Features::NONE, |all, it| all.with(it.1))
     }
 
     /// Returns the init steps, and then the sidecars.
@@ -308,16 +302,45 @@ impl Definition {
         .chain(self.files.iter().map(|file| &file.content))
     }
 
-    /// Returns the names of the secrets that an instance's task gets.
+    /// Returns the names of the tasks' secrets as the file has them.
     #[must_use]
-    pub fn task_secrets(&self) -> BTreeSet<&str> {
+    pub fn secret_patterns(&self) -> BTreeSet<&str> {
         self.contents().filter_map(Content::secret).collect()
+    }
+
+    /// Returns whether each instance gets a secret of its own.
+    #[must_use]
+    pub fn has_indexed_secrets(&self) -> bool {
+        self.contents().filter_map(Content::secret).any(|it| it.contains(INDEX_PLACEHOLDER))
+    }
+
+    /// Returns the names of the secrets that the task of one instance gets, or those of all.
+    #[must_use]
+    pub fn task_secrets(&self, only: Option<u32>) -> BTreeSet<String> {
+        let indexes = only.map_or(0..self.instances.min(PEERS_MAX), |it| it..it.saturating_add(1));
+        let names = self.secret_patterns().into_iter().flat_map(|pattern| {
+            let indexes = if pattern.contains(INDEX_PLACEHOLDER) { indexes.clone() } else { 0..1 };
+            indexes.map(move |index| secret_of_instance(pattern, index))
+        });
+        names.collect()
     }
 
     /// Returns the names of all secrets in use, including those of `backup`.
     #[must_use]
-    pub fn secrets(&self) -> BTreeSet<&str> {
-        self.backup.iter().flat_map(BackupPolicy::secrets).chain(self.task_secrets()).collect()
+    pub fn secrets(&self) -> BTreeSet<String> {
+        let of_backup = self.backup.iter().flat_map(BackupPolicy::secrets).map(str::to_owned);
+        of_backup.chain(self.task_secrets(None)).collect()
+    }
+
+    /// Replaces the index in the names of secrets.
+    pub fn name_secrets_for(&mut self, index: u32) {
+        let others = self.init.iter_mut().chain(&mut self.sidecars).map(|it| &mut it.env);
+        let variables = others.chain([&mut self.env]).flat_map(BTreeMap::values_mut);
+        for content in variables.chain(self.files.iter_mut().map(|it| &mut it.content)) {
+            if let Content::Secret { secret } = content {
+                *secret = secret_of_instance(secret, index);
+            }
+        }
     }
 
     /// Returns the scalar resources of an instance with its sidecars, without its volumes.
@@ -357,7 +380,12 @@ impl Definition {
             stop: it.stop,
             limits: it.limits,
             capabilities: it.capabilities,
+            primary: it.primary,
+            scratch: it.scratch,
+            // A task of an earlier release cannot run the commands. Their text may change freely.
+            members: it.members.map(|_| Members::default()),
             // These change without a restart.
+            min_ready_ms: None,
             order: StartOrder::Parallel,
             after: Vec::new(),
             backup: None,
@@ -385,7 +413,7 @@ impl Definition {
             ports: _,
             volumes,
             health,
-            placement: Placement { spread, attributes: _ },
+            placement: Placement { spread, attributes: _, hosts },
             wait_for_peers: _,
             stop_grace_ms: _,
             max_unavailable,
@@ -401,7 +429,17 @@ impl Definition {
             limits,
             capabilities,
             backup,
+            min_ready_ms,
+            primary,
+            members,
+            scratch,
         } = self;
+        let has_member_keys = ready.as_ref().is_some_and(|it| it.failures.is_some())
+            || min_ready_ms.is_some()
+            || primary.is_some()
+            || members.is_some()
+            || !(scratch.is_empty() && hosts.is_empty())
+            || self.has_indexed_secrets();
         let has_only_first_keys = !matches!(command, Some(Program::Exec(_)))
             && env.values().all(|it| it.plain().is_some())
             && volumes.iter().all(|Volume { name: _, path: _, size: _, disk }| disk.is_none())
@@ -426,18 +464,8 @@ impl Definition {
             spread.as_ref().map(|(Spread::Agent | Spread::Attribute(_))| first),
             health.as_ref().map(Health::required_level),
             max_unavailable.map(|_| level::DISRUPTION_BUDGET),
+            has_member_keys.then_some(level::MEMBER_KEYS),
         ];
         levels.into_iter().flatten().fold(first, u32::max)
-    }
-}
-
-impl Health {
-    const fn required_level(&self) -> u32 {
-        let Self { probe, interval_ms: _, timeout_ms: _, grace_ms: _, failures: _ } = self;
-        match probe {
-            Probe::Tcp { port: _ } | Probe::Http { port: _, path: _ } | Probe::Command(_) => {
-                level::SERVICES
-            }
-        }
     }
 }

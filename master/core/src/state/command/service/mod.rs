@@ -1,16 +1,18 @@
 //! Commands on services, with their results. `state/services/` applies them.
 //!
 //! - `definition.rs`: what a service should be
-//! - `process.rs`, `backup_policy.rs`: parts of a definition
+//! - `process.rs`, `checks.rs`, `backup_policy.rs`: parts of a definition
 //! - `secret.rs`: commands on secrets
 //! - `refusal.rs`: the reasons for which a command is rejected
 
 mod backup_policy;
+mod checks;
 pub mod definition;
 mod process;
 mod refusal;
 pub mod secret;
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use resources::types::id::TaskId;
@@ -32,7 +34,8 @@ pub struct ServiceCommand {
     pub authorized_role: Option<Role>,
     /// The change to make.
     pub action: ServiceAction,
-    /// Whether the stops that it causes override the disruption budget.
+    /// Whether the stops that it causes override the disruption budget. Scaling ignores that, and
+    /// skips the `members` commands instead.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub overrides_budget: bool,
 }
@@ -116,6 +119,35 @@ pub enum ServiceAction {
         /// The change to the freeze.
         step: FreezeStep,
     },
+    /// From the scheduler: try the `members` command that is due for an instance.
+    RunMemberCommand {
+        /// The index of the instance that joins or leaves.
+        index: u32,
+        /// The expected step. The command is ignored if another is due.
+        step: MemberStep,
+        /// The task to run it in.
+        task_id: TaskId,
+        /// The variables that describe the instance.
+        environment: BTreeMap<String, String>,
+    },
+}
+
+/// A change to the membership of a service's database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MemberStep {
+    /// `members.join`.
+    Join,
+    /// `members.leave`.
+    Leave,
+}
+
+impl fmt::Display for MemberStep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Join => "members.join",
+            Self::Leave => "members.leave",
+        })
+    }
 }
 
 /// An operation that makes an instance unavailable on purpose.
@@ -172,6 +204,7 @@ impl ServiceCommand {
                 | ServiceAction::CleanUp
                 | ServiceAction::Stop { .. }
                 | ServiceAction::Freeze { .. }
+                | ServiceAction::RunMemberCommand { .. }
         )
     }
 
@@ -186,6 +219,7 @@ impl ServiceCommand {
             ServiceAction::CancelRestart { .. }
             | ServiceAction::Stop { .. }
             | ServiceAction::Freeze { .. } => level::DISRUPTION_BUDGET,
+            ServiceAction::RunMemberCommand { .. } => level::MEMBER_KEYS,
             ServiceAction::Scale { .. }
             | ServiceAction::Restart { .. }
             | ServiceAction::Replace { .. }
@@ -232,6 +266,9 @@ impl fmt::Display for ServiceCommand {
             }
             ServiceAction::Stop { index, cause, .. } => {
                 write!(f, "stop-instance {name}-{index} for its {cause}")
+            }
+            ServiceAction::RunMemberCommand { index, step, task_id, .. } => {
+                write!(f, "run {step} for {name}-{index} in {task_id}")
             }
             ServiceAction::Freeze { step, .. } => match step {
                 FreezeStep::Begin(task_id) => write!(f, "begin-freeze {task_id}"),

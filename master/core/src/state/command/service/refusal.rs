@@ -87,6 +87,8 @@ pub enum Outage {
     Unconfirmed,
     /// An operator has stopped it.
     Stopped,
+    /// Its `members.join` has yet to succeed.
+    Unjoined,
 }
 
 impl fmt::Display for Blocked {
@@ -95,6 +97,7 @@ impl fmt::Display for Blocked {
         for (position, (name, outage)) in self.instances.iter().enumerate() {
             let outage = match outage {
                 Outage::Stopped => "stopped",
+                Outage::Unjoined => "not a member yet",
                 Outage::Down => "down",
                 Outage::Stopping => "stopping",
                 Outage::Unhealthy => "not healthy",

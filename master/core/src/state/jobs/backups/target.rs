@@ -18,6 +18,7 @@ use crate::state::jobs::room::{Room, Want};
 use crate::state::jobs::target::{Owners, Target};
 use crate::state::reservations::ownership::locks;
 use crate::state::services::Service;
+use crate::state::services::definition::secret_of_instance;
 use crate::state::services::definition::{Content, Definition, Volume};
 use crate::state::services::holdings::{Holdings, Owner, Part, Site, owner};
 
@@ -145,12 +146,14 @@ impl Filling<'_> {
             ("HOLDFAST_INSTANCE".to_owned(), definition.instance_name(self.index)),
             ("HOLDFAST_INDEX".to_owned(), self.index.to_string()),
         ]);
+        let mut secrets: BTreeMap<String, String> = variables(Content::secret);
+        secrets.values_mut().for_each(|name| *name = secret_of_instance(name, self.index));
         let command = RestoreCommand {
             script: script.ok_or(JobError::NoRestoreCommand(backup.id))?,
             user: definition.user.clone(),
             image: definition.image.clone(),
             environment,
-            secrets: variables(Content::secret),
+            secrets,
             paths: definition.volumes.iter().map(|it| (it.name.clone(), it.path.clone())).collect(),
         };
         Ok(WorkKind::Restore { snapshot, volumes, command: Some(command) })

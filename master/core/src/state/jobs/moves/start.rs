@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use agent_protocol::transfer::MoveId;
-use resources::resource::value::{Ranges, Value};
+use resources::resource::value::{Range, Ranges, Value};
 use resources::resource::{Disk, ReservationKind, Resource};
 use resources::types::id::{AgentId, Principal, VolumeId};
 
@@ -25,7 +25,7 @@ use crate::state::reservations::safeguards::{SafeguardKind, volume_name};
 use crate::state::services::Service;
 use crate::state::services::definition::Volume;
 use crate::state::services::holdings::{self, last_serial, owner, split_serial};
-use crate::state::services::ports::{database_ports, labeled_ports, port_set};
+use crate::state::services::ports::{database_ports, default_ports, labeled_ports, port_set};
 use crate::state::{Moment, State};
 
 fn refusal(agent_id: &AgentId, code: Code) -> Rejection {
@@ -216,7 +216,7 @@ impl State {
         if instance.is_some() {
             copies.iter_mut().for_each(|it| _ = avoid_trashed_ids(target, it));
         }
-        place(Room::offered(target), target, &copies, instance).map_err(|code| {
+        place(Room::offered(target), target, &copies, instance, self.level).map_err(|code| {
             match instance.and_then(|it| Some((it.0, self.obstacle_on(target, it, &copies)?))) {
                 Some((service, error)) => error.for_service(service.name()),
                 None => refusal(&target.id, code),
@@ -238,7 +238,7 @@ impl State {
             let name = instance.0.definition.instance_name(instance.1);
             return Some(JobError::TargetHasSuperseded(name, target.id.clone()));
         }
-        let fits = |room| place(room, target, copies, Some(instance)).is_ok();
+        let fits = |room| place(room, target, copies, Some(instance), self.level).is_ok();
         self.room_in_trash(target, copies.first()?.reservation_role()?, fits)
     }
 }
@@ -267,6 +267,7 @@ fn place(
     target: &Agent,
     wanted: &[Resource],
     instance: Option<(&Service, u32)>,
+    level: u32,
 ) -> Result<Vec<Part>, Code> {
     let mut avoided = Ranges::default();
     if let Some((service, index)) = instance {
@@ -278,8 +279,12 @@ fn place(
         // A port that needs a new number must not take that of another one.
         avoided = port_set(labeled_ports(wanted).into_keys()).union(&fixed);
     }
-    let avoided =
-        [instance.map_or_else(Ranges::default, |_| avoided.union(&database_ports())), avoided];
+    let unusual = instance.map_or_else(Ranges::default, |_| avoided.union(&database_ports()));
+    // Ports outside the default range are offered for the services that fix them.
+    let all = Ranges::from_unsorted(vec![Range { begin: 0, end: u16::MAX.into() }]);
+    let fixable =
+        (level >= level::MEMBER_KEYS).then(|| unusual.union(&all.difference(&default_ports())));
+    let avoided: Vec<Ranges> = fixable.into_iter().chain([unusual, avoided]).collect();
     let volume = |it: &Resource| defined_volume(instance?.0, it).filter(|it| it.disk.is_some());
     let mut order: Vec<_> = wanted.iter().enumerate().collect();
     order.sort_by_key(|(_, it)| volume(it).map_or(u8::MAX, Volume::placement_rank));

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::leader::types::confirmation::Lapse;
 use crate::leader::{Consistency, Handle, Leadership, View};
-use crate::services::names::{Endpoint, endpoints};
+use crate::services::names::{Endpoint, endpoints, primaries};
 use crate::state::Task;
 use crate::state::services::Lifecycle;
 
@@ -150,9 +150,18 @@ impl Builder {
             silent.contains(&task.agent_id)
                 || view.lapse(task).is_some_and(|it| it != Lapse::Awaited)
         };
+        let is_confirmed =
+            |task: &Task| view.is_connected(&task.agent_id) && view.lapse(task).is_none();
         for name in changed.into_iter().map(str::to_owned) {
             let service = state.service(&name).filter(|it| it.lifecycle != Lifecycle::Deleted);
-            let new = service.map(|it| Arc::new(endpoints(state, it, &is_unconfirmed)));
+            let new = service.map(|it| {
+                Arc::new(endpoints(
+                    state,
+                    it,
+                    &is_unconfirmed,
+                    &primaries(state, it, &is_confirmed),
+                ))
+            });
             let versions = [earlier.as_ref().and_then(|it| it.service(&name)), service];
             let after = versions.map(|it| it.map_or(&[][..], |it| &it.definition.after));
             // Only a new allocation wakes the streams.

@@ -127,7 +127,7 @@ fn to_wire(index: u32, endpoint: &Endpoint) -> NamedInstance {
         Some(NamedPort { name: name.clone(), number: u32::try_from(*number).ok()? })
     });
     let (host, is_ready) = (endpoint.host.clone(), endpoint.is_ready);
-    NamedInstance { index, host, is_ready, ports: ports.collect() }
+    NamedInstance { index, host, is_ready, is_primary: endpoint.is_primary, ports: ports.collect() }
 }
 
 #[cfg(test)]
@@ -144,7 +144,14 @@ mod tests {
         let endpoints = agents.iter().map(|number| {
             catalog.count_need(&agent(*number), service, 1);
             let (host, ports) = (format!("192.0.2.{number}"), [("sql".to_owned(), 5432)].into());
-            Endpoint { agent_id: agent(*number), host, ports, is_ready: true, is_doubtful: false }
+            Endpoint {
+                agent_id: agent(*number),
+                host,
+                ports,
+                is_ready: true,
+                is_primary: false,
+                is_doubtful: false,
+            }
         });
         let instances = Arc::new((0..).zip(endpoints).collect());
         catalog.services.insert(service.to_owned(), instances);

@@ -1,5 +1,7 @@
 //! Schedules a task's checks and evaluates their results. TCP and HTTP probes run on their own
-//! threads; command probes run as processes.
+//! threads; command probes run as processes. A `members` command is a probe that runs once.
+//!
+//! - `tests.rs`: the evaluation of results
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -9,6 +11,8 @@ use std::sync::mpsc::Sender;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use agent_protocol::message::MemberCommand;
+use resources::task::membership::CommandResult;
 use rustix::process::Signal;
 
 use super::check_output::CheckOutput;
@@ -18,7 +22,8 @@ use super::process::{Exit, signal_group, watch};
 use super::{Input, POLL_INTERVAL};
 use crate::exec::isolation::entry::{Confinement, Entry, Exec};
 use crate::exec::program::{Program, SupervisorCommand};
-use crate::exec::protocol::{CheckPlan, Probe, ProbeResult, TaskPlan};
+use crate::exec::protocol::{CheckPlan, Probe, ProbeResult, Purpose, TaskPlan};
+use crate::exec::script;
 use crate::secrets::SecretValues;
 
 /// The HTTP status codes that count as healthy by default.
@@ -38,6 +43,7 @@ pub(super) struct Probes {
     is_service: bool,
     /// Whether this is an instance whose readiness check has yet to pass for the first time.
     awaits_readiness: bool,
+    pub(super) member_result: Option<CommandResult>,
 }
 
 struct Check {
@@ -81,28 +87,69 @@ impl Probes {
     }
 
     fn new(plans: &[CheckPlan], environment: &BTreeMap<String, String>, is_service: bool) -> Self {
-        let check = |plan: &CheckPlan| Check {
-            plan: plan.clone(),
-            due: None,
-            pid: None,
-            is_running: false,
-            is_abandoned: false,
-            output: None,
-            last_lines: String::new(),
-            is_void: false,
-            started_at: None,
-            failures: 0,
-            last: None,
-            is_healthy: None,
-            failure: None,
-        };
+        let is_readiness = |it: &CheckPlan| it.health.is_none() && it.purpose == Purpose::Condition;
         Self {
-            checks: plans.iter().map(check).collect(),
+            checks: plans.iter().cloned().map(Check::new).collect(),
             addresses: Arc::new(Addresses::new(environment)),
             secrets: Arc::default(),
             is_service,
-            awaits_readiness: is_service && plans.iter().any(|plan| plan.health.is_none()),
+            awaits_readiness: is_service && plans.iter().any(is_readiness),
+            member_result: None,
         }
+    }
+
+    /// Returns the health check and the check that Mesos has.
+    fn conditions(&self) -> impl Iterator<Item = &Check> {
+        self.checks.iter().filter(|it| it.plan.purpose == Purpose::Condition)
+    }
+
+    pub(super) fn has_condition(&self) -> bool {
+        self.conditions().next().is_some()
+    }
+
+    pub(super) fn is_primary(&self) -> bool {
+        self.checks.iter().any(|it| it.plan.purpose == Purpose::Primary && it.has_passed())
+    }
+
+    /// Schedules a `members` command in place of the last one. Has an outcome if it cannot run.
+    pub(super) fn run_once(
+        &mut self,
+        command: MemberCommand,
+        now: Instant,
+    ) -> Option<ProbeOutcome> {
+        let MemberCommand { number, script, environment, timeout } = command;
+        let slot = self.checks.iter_mut().find(|it| matches!(it.plan.purpose, Purpose::Member(_)));
+        let is_repeated =
+            slot.as_ref().is_some_and(|it| it.plan.purpose == Purpose::Member(number));
+        if is_repeated || self.member_result.as_ref().is_some_and(|it| it.number == number) {
+            return None;
+        }
+        let program = match script::program(script) {
+            Ok(program) => program,
+            Err(error) => {
+                self.member_result = Some(CommandResult { number, error: Some(error) });
+                return Some(ProbeOutcome::Changed);
+            }
+        };
+        let plan = CheckPlan {
+            probe: Probe::Command(program, environment),
+            delay: Duration::ZERO,
+            interval: Duration::ZERO,
+            timeout,
+            health: None,
+            purpose: Purpose::Member(number),
+            tolerated_failures: 0,
+        };
+        let new = Check { due: Some(now), ..Check::new(plan) };
+        match slot {
+            None => self.checks.push(new),
+            Some(old) => {
+                // The new one starts only once the old process is gone.
+                old.pid.inspect(|pid| signal_group(*pid, Signal::KILL));
+                *old = Check { pid: old.pid, is_abandoned: old.pid.is_some(), ..new };
+            }
+        }
+        None
     }
 
     /// Notes the other servers on an instance's checked ports. Call it before the command starts.
@@ -154,12 +201,9 @@ impl Probes {
         self.checks.iter().find_map(|check| check.is_healthy)
     }
 
-    /// Returns whether all checks pass.
+    /// Returns whether the health and readiness checks pass, as far as the task has them.
     pub(super) fn all_pass(&self) -> bool {
-        self.checks.iter().all(|check| {
-            let is_ready = check.last.as_ref().is_some_and(|it| is_success(&check.plan.probe, it));
-            is_ready || check.is_healthy == Some(true)
-        })
+        self.conditions().all(|it| it.has_passed() || it.is_healthy == Some(true))
     }
 
     /// Returns the checks for the next run. A port probe cannot be interrupted, so the result
@@ -172,6 +216,16 @@ impl Probes {
                 (old.is_running && is_thread, old.is_abandoned && is_thread);
             new.is_void = new.is_running;
         }
+        new.member_result = self
+            .checks
+            .iter()
+            .find_map(|check| {
+                let Purpose::Member(number) = check.plan.purpose else { return None };
+                let result = self.member_result.clone().filter(|it| it.number == number);
+                let error = Some("the member that ran it has crashed".to_owned());
+                result.or(Some(CommandResult { number, error }))
+            })
+            .or_else(|| self.member_result.clone());
         new
     }
 
@@ -182,25 +236,20 @@ impl Probes {
 
     /// Describes the last result of a failing health check, or else readiness check.
     pub(super) fn failure(&self) -> Option<String> {
-        let check = self.checks.iter().find(|check| check.failure.is_some())?;
+        let check = self.conditions().find(|check| check.failure.is_some())?;
         let kind = if check.plan.health.is_some() { "health" } else { "readiness" };
-        let separator = if check.last_lines.is_empty() { "" } else { ": " };
-        Some(format!(
-            "{kind} check failed: {}{separator}{}",
-            check.failure.as_ref()?,
-            check.last_lines
-        ))
+        Some(format!("{kind} check failed: {}", check.with_output(check.failure.as_ref()?)))
     }
 
     /// Returns the last result of the task's check, or a failure of its type before the first.
     pub(super) fn finding(&self) -> Option<ProbeResult> {
-        let check = self.checks.iter().find(|check| check.plan.health.is_none())?;
+        let check = self.conditions().find(|check| check.plan.health.is_none())?;
         Some(check.last.clone().unwrap_or_else(|| no_answer(&check.plan.probe)))
     }
 
     /// Returns whether the task's check has no result yet.
     pub(super) fn is_unchecked(&self) -> bool {
-        self.checks.iter().all(|check| check.last.is_none())
+        self.conditions().all(|check| check.last.is_none())
     }
 
     /// Starts the probes that are due. Returns the failures of those that have timed out.
@@ -298,13 +347,27 @@ impl Probes {
     ) -> Option<ProbeOutcome> {
         let check = &mut self.checks[index];
         check.is_running = false;
+        if let Purpose::Member(number) = check.plan.purpose {
+            let error = (!is_success(&check.plan.probe, &result)).then(|| check.with_output(&text));
+            (check.due, self.member_result) = (None, Some(CommandResult { number, error }));
+            return Some(ProbeOutcome::Changed);
+        }
         check.due = now.checked_add(check.plan.interval);
         if std::mem::take(&mut check.is_void) {
             return None;
         }
         let Some(health) = &check.plan.health else {
+            let (had_passed, has_failed) =
+                (check.has_passed(), !is_success(&check.plan.probe, &result));
+            check.failures = if has_failed { check.failures.saturating_add(1) } else { 0 };
+            if had_passed && has_failed && check.failures <= check.plan.tolerated_failures {
+                return None;
+            }
+            if check.plan.purpose == Purpose::Primary {
+                check.last = Some(result);
+                return (had_passed == has_failed).then_some(ProbeOutcome::Changed);
+            }
             let is_new = check.last.as_ref() != Some(&result);
-            let has_failed = !is_success(&check.plan.probe, &result);
             self.awaits_readiness &= has_failed;
             check.failure = (self.is_service && has_failed).then_some(text);
             check.last = Some(result);
@@ -339,6 +402,33 @@ impl Probes {
 }
 
 impl Check {
+    fn new(plan: CheckPlan) -> Self {
+        Self {
+            plan,
+            due: None,
+            pid: None,
+            is_running: false,
+            is_abandoned: false,
+            output: None,
+            last_lines: String::new(),
+            is_void: false,
+            started_at: None,
+            failures: 0,
+            last: None,
+            is_healthy: None,
+            failure: None,
+        }
+    }
+
+    fn has_passed(&self) -> bool {
+        self.last.as_ref().is_some_and(|it| is_success(&self.plan.probe, it))
+    }
+
+    fn with_output(&self, failure: &str) -> String {
+        let separator = if self.last_lines.is_empty() { "" } else { ": " };
+        format!("{failure}{separator}{}", self.last_lines)
+    }
+
     /// Gives up the running probe at its timeout, whether or not it can be ended.
     fn abandon(&mut self, secrets: &SecretValues) -> Finding {
         (self.is_abandoned, self.due) = (true, None);
@@ -400,48 +490,4 @@ fn is_success(probe: &Probe, result: &ProbeResult) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::exec::protocol::HealthPlan;
-
-    #[test]
-    fn a_probe_fails_at_its_timeout_and_its_late_result_is_ignored() {
-        let (second, now) = (Duration::from_secs(1), Instant::now());
-        let plan = CheckPlan {
-            probe: Probe::Tcp(1),
-            delay: second,
-            interval: second,
-            timeout: second,
-            health: None,
-        };
-        let mut probes = Probes::new(&[plan], &BTreeMap::new(), true);
-        probes.checks[0].is_running = true;
-        let finding = probes.checks[0].abandon(&SecretValues::default());
-        assert_eq!(probes.evaluate(0, finding, now), Some(ProbeOutcome::Changed));
-        assert_eq!(probes.failure().unwrap(), "readiness check failed: Probe timed out after 1s");
-        assert_eq!([probes.is_late(0, now), probes.is_late(0, now)], [true, false]);
-        assert_eq!(probes.due(), Some(now + second));
-    }
-
-    #[test]
-    fn health_kills_an_instance_only_after_it_has_been_ready() {
-        let (zero, now) = (Duration::ZERO, Instant::now());
-        let plans = [Some(HealthPlan { failures_max: 1, grace: zero }), None].map(|health| {
-            CheckPlan { probe: Probe::Tcp(1), delay: zero, interval: zero, timeout: zero, health }
-        });
-        let mut probes = Probes::new(&plans, &BTreeMap::new(), true);
-        probes.start(now);
-        let mut kills = |check, is_open| {
-            let finding = Finding { result: ProbeResult::Tcp(is_open), text: "refused".to_owned() };
-            probes.evaluate(check, finding, now) == Some(ProbeOutcome::FailedTooOften)
-        };
-        let (health, ready) = (0, 1);
-        for is_healthy in [false, true, false, false] {
-            assert!(!kills(health, is_healthy) && !kills(ready, false));
-        }
-        assert!(!kills(ready, true) && !kills(ready, false));
-        assert!(kills(health, false));
-        assert!(!kills(health, true));
-        assert_eq!(probes.failure().unwrap(), "readiness check failed: refused");
-    }
-}
+mod tests;

@@ -1,0 +1,218 @@
+//! Tests the primary's place in updates and names, and the commands that add and remove members.
+
+use agent_protocol::message::Instruction;
+use master_core::state::Task;
+use resources::task::membership::{CommandResult, Membership};
+
+use super::*;
+use crate::names::{endpoints, primaries};
+
+/// What the instances report.
+#[derive(Default)]
+pub(super) struct Database {
+    primaries: Vec<&'static str>,
+    /// The error of every `members` command.
+    error: Option<&'static str>,
+    /// Whether those commands never end.
+    hangs: bool,
+}
+
+fn keys(changes: &Value) -> Value {
+    let mut keys = json!({
+        "instances": 3, "ready": {"tcp": "main"}, "primary": {"command": "leads"},
+        "members": {"join": "join", "leave": "leave"}, "placement": {"spread": "agent"},
+    });
+    keys.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+    keys
+}
+
+fn cluster(primaries: &[&'static str]) -> World {
+    let mut world = World::new(&[""; 5]);
+    world.apply(CommandKind::RaiseLevel { level: level::MEMBER_KEYS });
+    world.database.primaries = primaries.to_vec();
+    assert_eq!(world.events_of(&keys(&json!({}))), "+0 bootstrap +1 bootstrap +2 bootstrap");
+    world
+}
+
+const fn scale(instances: u32) -> ServiceAction {
+    ServiceAction::Scale { instances }
+}
+
+impl World {
+    pub(super) fn membership(&self, task: &Task) -> Membership {
+        let number = self.state.instructions(&task.agent_id).find_map(|it| match it {
+            Instruction::RunMemberCommand { task_id, command, .. } if task_id == task.task_id => {
+                Some(command.number)
+            }
+            _ => None,
+        });
+        let error = self.database.error.map(str::to_owned);
+        let command =
+            number.filter(|_| !self.database.hangs).map(|number| CommandResult { number, error });
+        Membership {
+            is_primary: self.database.primaries.contains(&task.name.as_str()),
+            command: command.or_else(|| Membership::of(task.status()?.wire).command),
+            stop_error: None,
+        }
+    }
+
+    fn named_primary(&self) -> Vec<u32> {
+        let service = self.state.service("db").unwrap();
+        let all = primaries(&self.state, service, &|it| !self.disconnected.contains(&it.agent_id));
+        let all = endpoints(&self.state, service, &|_| false, &all);
+        all.into_iter().filter(|(_, it)| it.is_primary).map(|(index, _)| index).collect()
+    }
+
+    fn force(&mut self, action: ServiceAction) -> String {
+        let (name, authorized_role) = ("db".to_owned(), Some(Role::parse("data").unwrap()));
+        let command = ServiceCommand { name, authorized_role, action, overrides_budget: true };
+        self.apply(CommandKind::Service(Box::new(command)));
+        self.settled_events()
+    }
+
+    /// Makes a request, and returns the distinct events in the order of their first occurrence.
+    fn attempts_after(&mut self, action: ServiceAction) -> String {
+        let (events, mut seen) = (self.events_after(action), BTreeSet::new());
+        events.split(", ").filter(|it| seen.insert(*it)).collect::<Vec<_>>().join(", ")
+    }
+}
+
+#[test]
+fn the_name_points_at_the_only_confirmed_primary() {
+    let mut world = cluster(&["db-1"]);
+    assert_eq!(world.named_primary(), [1]);
+    world.database.primaries.push("db-2");
+    world.run_passes(1);
+    assert_eq!(
+        (world.named_primary(), &world.status()["primaries"]),
+        (vec![], &json!(["db-1", "db-2"]))
+    );
+    world.disconnected.insert(agent(1));
+    assert_eq!(world.named_primary(), [2]);
+    world.disconnected.insert(agent(2));
+    assert_eq!(world.named_primary(), [0; 0]);
+}
+
+#[test]
+fn the_primary_is_updated_last_and_alone() {
+    for (max_unavailable, expected) in [
+        (1, "-1 restart/3, +1 restart, -2 restart/3, +2 restart, -0 restart/3, +0 restart"),
+        (3, "-1 restart/3, +1 restart -2 restart/3, +2 restart, -0 restart/3, +0 restart"),
+    ] {
+        let update = keys(&json!({"command": "v2", "max_unavailable": max_unavailable}));
+        assert_eq!(cluster(&["db-0"]).events_of(&update), expected);
+    }
+}
+
+#[test]
+fn an_update_waits_for_min_ready_without_an_interruption() {
+    let mut world = cluster(&[]);
+    assert_eq!(world.events_of(&keys(&json!({"min_ready": "90s"}))), "");
+    let update = keys(&json!({"min_ready": "90s", "command": "v2"}));
+    assert_eq!(world.events_of(&update), "-0 restart/3, +0 restart");
+    assert!(world.status()["reason"].as_str().unwrap().ends_with("s (min_ready)"));
+    world.unready = vec!["db-0"];
+    world.run_passes(2);
+    world.unready.clear();
+    assert_eq!(world.settled_events(), "");
+    assert_eq!(world.settled_events(), "-1 restart/3, +1 restart");
+}
+
+#[test]
+fn members_join_and_leave_one_at_a_time_on_the_primary() {
+    for fails_over in [false, true] {
+        let mut world = cluster(&["db-1"]);
+        world.fails_over = fails_over;
+        assert_eq!(world.events_after(scale(5)), "+3 join +4 join, join 3 on 1, join 4 on 1");
+        assert_eq!(
+            world.events_after(scale(3)),
+            "leave 4 on 1, -4 remove/3 leave 3 on 1, -3 remove/3"
+        );
+        assert_eq!(world.status()["state"], "ready");
+        assert_eq!(world.events_after(scale(0)), "-0 remove/0 -1 remove/0 -2 remove/0");
+        assert_eq!(world.events_after(scale(2)), "+0 restart +1 restart, leave 2 on 1");
+    }
+}
+
+#[test]
+fn a_dead_member_leaves_first_and_its_replacement_starts_afterwards() {
+    let mut world = cluster(&[]);
+    world.disconnected.insert(agent(1));
+    let replace = ServiceAction::Replace { instance: "db-1".to_owned(), is_forced: true };
+    assert_eq!(world.events_after(replace), "leave 1 on 0, +1 replace, join 1 on 0");
+
+    let mut world = cluster(&[]);
+    world.disconnected.insert(agent(1));
+    assert_eq!(world.events_after(scale(1)), "leave 1 on 0, leave 2 on 0, -2 remove/1");
+}
+
+#[test]
+fn a_failing_leave_is_repeated_and_holds_the_scale_down_until_it_is_forced() {
+    let mut world = cluster(&[]);
+    world.database.error = Some("no quorum");
+    assert_eq!(world.attempts_after(scale(1)), "leave 2 on 0, leave 2 on 1");
+    let status = world.status();
+    assert_eq!((&status["state"], &status["running"]), (&json!("degraded"), &json!(3)));
+    let advice = "yourself and then run `holdfast service scale db 1 --force`";
+    assert!(status["reason"].as_str().unwrap().ends_with(advice), "{status}");
+    assert_eq!(world.force(scale(1)), "-1 remove/1 -2 remove/1");
+    assert_eq!(world.status()["state"], "ready");
+}
+
+#[test]
+fn scaling_back_undoes_only_the_leave_that_has_begun() {
+    let mut world = cluster(&["db-0"]);
+    world.database.error = Some("timed out");
+    assert_eq!(world.attempts_after(scale(1)), "leave 2 on 0");
+    world.database.error = None;
+    assert_eq!(world.events_after(scale(3)), "join 2 on 0");
+    assert_eq!(world.status()["state"], "ready");
+    let restart = ServiceAction::Restart { instance: Some("db-2".to_owned()) };
+    assert_eq!(world.events_after(restart), "-2 restart/3, +2 restart");
+}
+
+#[test]
+fn another_member_takes_over_the_command_of_a_lost_one() {
+    let mut world = cluster(&[]);
+    world.database.hangs = true;
+    assert_eq!(world.attempts_after(scale(2)), "leave 2 on 0");
+    world.disconnected.insert(agent(0));
+    world.database.hangs = false;
+    assert_eq!(world.settled_events(), "leave 2 on 1, -2 remove/2");
+}
+
+#[test]
+fn a_new_command_does_not_run_as_the_user_of_an_earlier_revision() {
+    let mut world = cluster(&[]);
+    world.unready = vec!["db-0"];
+    world.run_passes(2);
+    let events = world.events_of(&keys(&json!({"user": "nobody", "instances": 2})));
+    assert_eq!(events, "-0 restart/2, +0 restart");
+    assert!(world.reason(2).contains("no healthy member"));
+}
+
+fn replace(instance: &str) -> ServiceAction {
+    ServiceAction::Replace { instance: instance.to_owned(), is_forced: false }
+}
+
+#[test]
+fn working_members_leave_only_after_a_replacement_has_joined_and_is_ready() {
+    let mut world = cluster(&["db-1"]);
+    world.request(replace("db-0")).unwrap();
+    world.unready = vec!["db-0"];
+    let events = world.events_after(scale(1));
+    assert_eq!(events, "leave 0 on 1, -0 remove/1, +0 replace, join 0 on 1");
+    assert_eq!(world.reason(2), "its members.leave waits until db-0 has joined and is ready");
+    assert_eq!(world.status()["ready"], 0);
+    world.unready.clear();
+    assert!(world.settled_events().starts_with("leave 2 on 1"));
+    assert_eq!(world.status()["state"], "ready");
+}
+
+#[test]
+fn an_instance_that_has_not_joined_counts_against_the_budget() {
+    let mut world = cluster(&[]);
+    world.database.error = Some("refused");
+    world.events_after(scale(4));
+    assert!(world.request(replace("db-0")).unwrap_err().contains("db-3 is not a member yet"));
+}
