@@ -1,4 +1,4 @@
-# etcd from the Debian packages `etcd-server` and `etcd-client`, without authentication.
+# etcd from the Debian packages `etcd-server` and `etcd-client`, on three agents, without authentication.
 #
 #   holdfast service apply -f examples/etcd.yaml --wait
 #   holdfast task exec etcd-0 -- etcdctl member list
@@ -6,39 +6,36 @@ name: etcd
 role: db
 instances: 3
 env:
-  LISTEN: 127.0.0.1  # on several machines, use 0.0.0.0 and enable placement below
-  PEER_URL: {template: "http://{{ instance.address }}:{{ instance.ports.peer }}"}
-  ETCD_ADVERTISE_CLIENT_URLS: {template: "http://{{ instance.address }}:{{ instance.ports.client }}"}
+  URL: {template: "http://{{ instance.address }}"}
   ETCD_INITIAL_CLUSTER_STATE: {template: "{{ 'new' if start == 'bootstrap' else 'existing' }}"}
-  ETCDCTL_ENDPOINTS:
-    template: "{% for p in peers %}{{ '' if loop.first else ',' }}{{ p.address }}:{{ p.ports.client }}{% endfor %}"
-files:
-  - path: members
-    template: "{% for p in peers %}{{ p.name }}=http://{{ p.address }}:{{ p.ports.peer }}\n{% endfor %}"
-  - path: membership.sh
-    content: |
-      # etcd refuses a change of members for some seconds after the previous one.
-      listed() { until etcdctl member list > list; do sleep 1; done; grep -F " $1," list; }
-      leave() { while me=$(listed $HOLDFAST_INSTANCE); do etcdctl member remove ${me%%,*} || sleep 1; done; }
+  ETCDCTL_ENDPOINTS: {template: "{{ peers | join(':2379,', attribute='address') }}:2379"}
+files: [{path: peers, template: "{% for p in peers %}{{ p.name }}=http://{{ p.address }}:2380\n{% endfor %}"}]
 init:
-  - name: join
-    command: |
+  # A new member waits for `members.join`. etcd never accepts the data of a removed one again.
+  - command: |
       case $HOLDFAST_START in bootstrap | restart) exit; esac
-      . ./membership.sh
-      [ -d data/etcd/member/wal ] || leave
-      until listed $PEER_URL; do
-        rm -rf data/etcd  # etcd never accepts the data of a removed member again
-        etcdctl member add $HOLDFAST_INSTANCE --peer-urls $PEER_URL || sleep 1
+      until etcdctl member list > list && me=$(grep -F " $URL:2380," list); do
+        [ ! -s list ] && [ -d data/etcd/member/wal ] && exit  # the others may need its vote
+        sleep 1
       done
-      awk -F ', ' '{print ($4 == ENVIRON["PEER_URL"] ? ENVIRON["HOLDFAST_INSTANCE"] : $1) "=" $4}' list > members
-command: >
-  exec etcd --name $HOLDFAST_INSTANCE --data-dir data/etcd --pre-vote
-  --listen-peer-urls http://$LISTEN:$PORT_PEER --listen-client-urls http://$LISTEN:$PORT_CLIENT
-  --initial-advertise-peer-urls $PEER_URL --initial-cluster $(paste -sd , members)
-stop:
-  command: if [ $HOLDFAST_STOP = remove ] && [ $HOLDFAST_INSTANCES != 0 ]; then . ./membership.sh; leave; fi
-ready: {http: {port: client, path: /health}}
+      case $me in *unstarted*) rm -rf data/etcd; esac
+      awk -F ', ' -v me=$URL:2380 '{print ($4 == me ? ENVIRON["HOLDFAST_INSTANCE"] : $1) "=" $4}' list > peers
+command: |
+  ip=$(getent ahosts $HOLDFAST_HOST | awk '{print $1 ~ /:/ ? "[" $1 "]" : $1; exit}')
+  exec etcd --name $HOLDFAST_INSTANCE --data-dir $HOLDFAST_VOLUME_DATA/etcd --pre-vote \
+    --listen-peer-urls http://$ip:2380 --initial-advertise-peer-urls $URL:2380 \
+    --listen-client-urls http://$ip:2379 --advertise-client-urls $URL:2379 --initial-cluster $(paste -sd , peers)
+members:
+  join: |
+    url=http://$HOLDFAST_MEMBER_ADDRESS:2380
+    etcdctl member list | grep -F " $url," || etcdctl member add $HOLDFAST_MEMBER --peer-urls $url
+  leave: |
+    all=$(etcdctl member list) || exit
+    it=$(echo "$all" | grep -F -e " $HOLDFAST_MEMBER," -e "//$HOLDFAST_MEMBER_ADDRESS:2380,") || exit 0
+    etcdctl member remove ${it%%,*}
+ready: {http: {port: client, path: /health}, failures: 3}
+min_ready: 10s
 resources: {cpus: 0.5, mem: 256MiB}
-ports: {client: any, peer: any}  # on several machines: 2379 and 2380
+ports: {client: 2379, peer: 2380}
 volumes: [{name: data, size: 1GiB}]
-# placement: {spread: agent}
+placement: {spread: agent}

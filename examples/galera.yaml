@@ -21,6 +21,7 @@ files:
       [mysqld]
       bind_address = {{ instance.host }}
       port = {{ instance.ports.sql }}
+      datadir = {{ volumes.data.path }}/db
       socket = mariadb.sock
       skip_name_resolve
       binlog_format = ROW
@@ -31,7 +32,7 @@ files:
       wsrep_node_name = {{ instance.name }}
       wsrep_node_address = {{ instance.host }}:{{ instance.ports.group }}
       wsrep_sst_receive_address = {{ instance.host }}:{{ instance.ports.sst }}
-      wsrep_provider_options = "ist.recv_addr={{ instance.host }}:{{ instance.ports.ist }}"
+      wsrep_provider_options = "gmcast.listen_addr=tcp://{{ instance.host }}:{{ instance.ports.group }};ist.recv_addr={{ instance.host }}:{{ instance.ports.ist }}"
 init:
   # The first member creates the database, and the others copy it.
   - command: |
@@ -39,14 +40,14 @@ init:
       if [ $HOLDFAST_START$HOLDFAST_INDEX != bootstrap0 ] || [ -d data/db ]; then exec mkdir -p data/db; fi
       rm -rf data/new
       mariadb-install-db --no-defaults --datadir=./data/new --skip-test-db --skip-name-resolve
-      /usr/sbin/mariadbd --no-defaults --datadir="$PWD/data/new" --bootstrap <<SQL
+      /usr/sbin/mariadbd --no-defaults --datadir="$HOLDFAST_VOLUME_DATA/new" --bootstrap <<SQL
       FLUSH PRIVILEGES;
       CREATE DATABASE app;
       GRANT ALL ON app.* TO app IDENTIFIED BY '$(printenv MYSQL_PWD | sed "s/['\\]/&&/g")';
       SQL
       mv data/new data/db
 command: |
-  set -- --defaults-file="$PWD/my.cnf" --datadir="$(realpath data/db)"
+  set -- --defaults-file="$PWD/my.cnf"
   if grep -qs 'seqno: *-1' data/db/grastate.dat; then position=$(galera_recovery "$@"); fi
   if [ $HOLDFAST_START$HOLDFAST_INDEX = bootstrap0 ] || grep -qs 'safe_to_bootstrap: 1' data/db/grastate.dat; then
     first=--wsrep-new-cluster
@@ -54,7 +55,9 @@ command: |
   exec /usr/sbin/mariadbd "$@" $position $first
 ready:
   command: mariadb --defaults-file=my.cnf -e "SHOW STATUS LIKE 'wsrep_local_state_comment'" | grep -q Synced
+  failures: 3
+min_ready: 10s
 resources: {cpus: 0.5, mem: 768MiB}
-ports: {sql: any, group: any, ist: any, sst: any}  # on several machines: 3306, 4567, 4568 and 4444
+ports: {sql: 3306, group: 4567, ist: 4568, sst: 4444}
 volumes: [{name: data, size: 1GiB}]
 placement: {spread: agent}

@@ -12,16 +12,16 @@ env:
 init:
   - command: |
       if [ $HOLDFAST_START = bootstrap ] && [ ! -d data/name/current ]; then
-        hdfs namenode -D dfs.namenode.name.dir="file://$PWD/data/name" -format -nonInteractive
+        hdfs namenode -D dfs.namenode.name.dir="file://$HOLDFAST_VOLUME_DATA/name" -format -nonInteractive
       fi
 command: >
-  exec hdfs namenode -fs $FS -D dfs.namenode.name.dir="file://$PWD/data/name"
+  exec hdfs namenode -fs $FS -D dfs.namenode.name.dir="file://$HOLDFAST_VOLUME_DATA/name"
   -D dfs.namenode.rpc-bind-host=$HOLDFAST_HOST -D dfs.namenode.http-address=$HOLDFAST_HOST:$PORT_HTTP
   -D dfs.namenode.datanode.registration.ip-hostname-check=false
   -D dfs.namenode.heartbeat.recheck-interval=15000 -D dfs.namenode.safemode.extension=0
 ready: {tcp: rpc}
 resources: {cpus: 0.5, mem: 768MiB}
-ports: {rpc: any, http: any}  # on several machines: 8020 and 9870
+ports: {rpc: 8020, http: 9870}
 volumes: [{name: data, size: 1GiB}]
 ---
 name: datanode
@@ -34,7 +34,7 @@ env:
   # By default, Java would keep the old address of a moved name node for 30 seconds.
   HADOOP_OPTS: -Xmx256m -Dsun.net.inetaddr.ttl=1 -Dsun.net.inetaddr.negative.ttl=0
 command: >
-  exec hdfs datanode -fs $FS -D dfs.datanode.data.dir="file://$PWD/data/blocks"
+  exec hdfs datanode -fs $FS -D dfs.datanode.data.dir="file://$HOLDFAST_VOLUME_DATA/blocks"
   -D dfs.datanode.hostname=$ADDRESS -D dfs.datanode.address=$HOLDFAST_HOST:$PORT_DATA
   -D dfs.datanode.ipc.address=$HOLDFAST_HOST:$PORT_IPC -D dfs.datanode.http.address=$HOLDFAST_HOST:$PORT_HTTP
   -D dfs.datanode.synconclose=true
@@ -44,6 +44,6 @@ ready:
     curl -fs "$HOLDFAST_HOST:$PORT_HTTP/jmx?qry=Hadoop:service=DataNode,name=DataNodeActivity*" |
     grep -q '"BlockReportsNumOps" : [1-9]'
 resources: {cpus: 0.5, mem: 512MiB}
-ports: {data: any, ipc: any, http: any}  # on several machines: 9866, 9867 and 9864
+ports: {data: 9866, ipc: 9867, http: 9864}
 volumes: [{name: data, size: 2GiB}]
 placement: {spread: agent}

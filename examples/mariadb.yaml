@@ -15,14 +15,14 @@ init:
       [ -d data/db ] && exit
       rm -rf data/new
       mariadb-install-db --no-defaults --datadir=./data/new --skip-test-db --skip-name-resolve
-      /usr/sbin/mariadbd --no-defaults --user="$(id -un)" --datadir="$PWD/data/new" --bootstrap <<SQL
+      /usr/sbin/mariadbd --no-defaults --user="$(id -un)" --datadir="$HOLDFAST_VOLUME_DATA/new" --bootstrap <<SQL
       FLUSH PRIVILEGES;
       CREATE DATABASE app;
       GRANT ALL ON app.* TO app@'127.0.0.1' IDENTIFIED BY '$(printenv MYSQL_PWD | sed "s/['\\]/&&/g")';
       SQL
       mv data/new data/db
 command: >
-  exec /usr/sbin/mariadbd --no-defaults --user="$(id -un)" --datadir="$PWD/data/db" --socket=mariadb.sock
+  exec /usr/sbin/mariadbd --no-defaults --user="$(id -un)" --datadir="$HOLDFAST_VOLUME_DATA/db" --socket=mariadb.sock
   --bind-address=127.0.0.1 --port=$PORT_MAIN --skip-name-resolve
 health:
   command: mariadb --no-defaults -h 127.0.0.1 -P $PORT_MAIN -u app -e 'DO 1'

@@ -5,6 +5,7 @@
 #   holdfast service apply -f examples/etcd.yaml
 #   holdfast service apply -f examples/patroni.yaml --wait --timeout 5m
 #   holdfast task exec patroni-0 -- patronictl -c patroni.yml list
+#   psql -h primary.patroni.holdfast -U postgres
 name: patroni
 role: db
 instances: 3
@@ -34,7 +35,7 @@ files:
       postgresql:
         listen: {{ instance.host }}:{{ instance.ports.sql }}
         connect_address: {{ instance.address }}:{{ instance.ports.sql }}
-        data_dir: data/db
+        data_dir: {{ volumes.data.path }}/db
         use_pg_rewind: true
         basebackup: [checkpoint: fast]
         parameters: {unix_socket_directories: ""}
@@ -47,8 +48,10 @@ stop:
       patronictl -c patroni.yml switchover --force
     done
 stop_grace: 2m
-ready: {http: {port: api, path: /readiness}}
+ready: {http: {port: api, path: /readiness}, failures: 3}
+min_ready: 10s
+primary: {http: {port: api, path: /primary}}
 resources: {cpus: 0.5, mem: 512MiB}
-ports: {sql: any, api: any}  # on several machines: 5432 and 8008
+ports: {sql: 5432, api: 8008}
 volumes: [{name: data, size: 1GiB}]
 placement: {spread: agent}

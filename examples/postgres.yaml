@@ -9,7 +9,7 @@ user: postgres  # must be able to reach the agent's work directory; ignored unle
 env:
   PGHOST: {template: "{{ instance.host }}"}
   PGPORT: {template: "{{ instance.ports.main }}"}
-  PGDATA: data/postgres/db
+  PGDATA: {template: "{{ volumes.data.path }}/postgres/db"}
   PGUSER: postgres
   PGPASSWORD: {secret: postgres-password}  # PostgreSQL stores it at the first start
 files:
@@ -27,5 +27,5 @@ command: exec $(pg_config --bindir)/postgres -h $PGHOST -k '' --hba-file="$PWD/p
 ready: {command: pg_isready -q}
 stop: {signal: SIGINT}  # on SIGTERM, PostgreSQL would wait for its clients to leave
 resources: {cpus: 1, mem: 512MiB}
-ports: {main: any}  # on several machines: 5432
+ports: {main: any}  # or 5432, for an address that never changes
 volumes: [{name: data, size: 1GiB}]

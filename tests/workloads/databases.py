@@ -1,4 +1,4 @@
-"""A client for each example. All connect by name, to the ports that the examples' comments advise.
+"""A client for each example. All connect by name, to the examples' fixed ports.
 
 `write` stores a key through a member, `read` returns that member's keys, and `size` the number of
 members that the database itself counts.
@@ -109,6 +109,8 @@ class Postgres(Sql):
 
 class Patroni(Postgres):
     service, files, dependency = "patroni", ("etcd", "patroni"), "etcd"
+    # All writes go to this name.
+    primary = "primary.patroni.holdfast"
 
     def size(self, host):
         members = request(host, 8008, "/cluster")["members"]

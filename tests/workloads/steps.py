@@ -3,7 +3,6 @@
 import importlib
 import itertools
 import os
-import re
 import subprocess
 import sys
 import threading
@@ -17,17 +16,6 @@ from hosts import Failed, holdfast, query, require, until
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 WAIT = f"--wait --timeout {2 * hosts.DEADLINE}s"
-
-
-def for_several_machines(text):
-    """Changes an example as its comments advise."""
-
-    def fix_ports(line):
-        numbers = iter(re.findall(r"\d+", line[2]))
-        return re.sub(r"\bany\b", lambda _: next(numbers), line[1])
-
-    text = re.sub(r"(ports: .*)# on several machines:(.*)", fix_ports, text)
-    return text.replace("LISTEN: 127.0.0.1", "LISTEN: 0.0.0.0").replace("# placement:", "placement:")
 
 
 def instances(service):
@@ -57,7 +45,7 @@ class Trial:
         index = 0
         for key in map(str, itertools.count()):
             try:
-                self.database.write(self.member(index), key)
+                self.database.write(getattr(self.database, "primary", self.member(index)), key)
                 self.written.append((key, time.monotonic()))
             except Failed as error:
                 index, self.last_error = (index + 1) % self.count, error
@@ -97,7 +85,8 @@ class Trial:
         if isinstance(self.database, Sql):
             holdfast(f"secret set {self.service}-password --role db --from-file -", input=PASSWORD)
         for name in self.database.files:
-            Path(name + ".yaml").write_text(for_several_machines((EXAMPLES / f"{name}.yaml").read_text()))
+            # Only the example with one instance leaves its port open, because it must also run beside a local server.
+            Path(name + ".yaml").write_text((EXAMPLES / f"{name}.yaml").read_text().replace("{main: any}", "{main: 5432}"))
             holdfast(f"service apply -f {name}.yaml {WAIT}")
         threading.Thread(target=self.write, daemon=True).start()
 
@@ -114,6 +103,15 @@ class Trial:
     def replace(self):
         # The first member is the one that might start a second cluster.
         holdfast(f"service replace {self.service}-0 {WAIT}")
+
+    def loss(self):
+        """A host stays dead, so its member is removed by the others."""
+        lost = instances(self.service)[1]
+        hosts.power_off(lost["host"])
+        until(lambda: require(not instances(self.service)[1]["healthy"], "it is still healthy"))
+        holdfast(f"service replace {lost['name']} --force {WAIT}")
+        self.check()
+        hosts.power_on(lost["host"])
 
     def scale(self):
         self.count = 5
@@ -150,6 +148,10 @@ class Trial:
         holdfast(f"service stop {self.service} {WAIT}")
         holdfast(f"service start {self.service} {WAIT}")
 
+    def longest_gap(self, start):
+        times = [start] + [at for _, at in self.written if at > start]
+        return max(later - earlier for earlier, later in itertools.pairwise(times))
+
     def run(self, step):
         start = time.monotonic()
         if hasattr(self, step):
@@ -157,8 +159,7 @@ class Trial:
         else:
             importlib.import_module(step).run(self)
         self.check()
-        times = [start] + [at for _, at in self.written if at > start]
-        gap = max(later - earlier for earlier, later in itertools.pairwise(times))
+        gap = self.longest_gap(start)
         print(
             f"{self.service} {step}: ok in {time.monotonic() - start:.0f} s, "
             f"{len(self.written)} keys, longest time without a write {gap:.1f} s"
@@ -172,7 +173,7 @@ def show(line):
 def main(folder, name, *steps):
     os.chdir(folder)
     trial = Trial(DATABASES[name]())
-    usual = ["update", "move", "replace", "scale", "delete", "drain", "masters", "crash", "stop"]
+    usual = ["update", "move", "replace", "loss", "scale", "delete", "drain", "masters", "crash", "stop"]
     usual += ["dependency"] if trial.database.dependency else []
     try:
         hosts.create()
