@@ -181,6 +181,8 @@ pub(crate) fn spawn_helper(
     let mut command = Command::new(&program.path);
     command.arg0("holdfast").args(&program.arguments).stdin(OwnedFd::from(helper_end));
     command.stdout(Stdio::null()).stderr(Stdio::null());
+    // Otherwise the allocator clears two huge pages before `main`, for each command check.
+    command.env("MIMALLOC_ALLOW_THP", "0");
     if !leads_session {
         // The program starts a session unless it leads a process group.
         command.process_group(0);

@@ -150,18 +150,16 @@ impl Service {
 
     /// Gives up the steps that `--force` passes, and describes them.
     fn skip_steps(&mut self, old: &Self, command: &ServiceCommand) -> Vec<Message> {
-        let only = match &command.action {
-            ServiceAction::Scale { .. } if command.overrides_budget => None,
-            // With a changed file, the flag is meant for the budget.
-            ServiceAction::Apply { .. }
-                if command.overrides_budget && self.definition == old.definition =>
-            {
-                None
-            }
-            ServiceAction::Resume { instance, is_forced: true } => {
-                instance.as_ref().and_then(|name| self.index_of(name))
-            }
-            _ => return Vec::new(),
+        let action = &command.action;
+        // With a changed file, the flag is meant for the budget.
+        let is_resizing = matches!(action, ServiceAction::Scale { .. })
+            || matches!(action, ServiceAction::Apply { .. }) && self.definition == old.definition;
+        let only = if let ServiceAction::Resume { instance, is_forced: true } = action {
+            instance.as_ref().and_then(|name| self.index_of(name))
+        } else if is_resizing && command.overrides_budget {
+            None
+        } else {
+            return Vec::new();
         };
         let mut due = self.member_changes.due.clone();
         due.retain(|index, _| only.is_none_or(|only| only == *index));

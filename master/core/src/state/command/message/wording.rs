@@ -4,6 +4,7 @@
 use super::{Code, Message, frozen};
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "a test checks that each code has a sentence")]
+#[expect(clippy::too_many_lines, reason = "one table")]
 pub(super) fn sentence(code: &Code) -> String {
     use self::Code::*;
     match code {
