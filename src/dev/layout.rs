@@ -74,15 +74,14 @@ pub(super) fn layout(dir: &Path, flags: &Flags) -> Result<Layout, Failure> {
     let all_ports = fixable_ports(of_masters.chain(agents.clone().map(agent_port)));
     for number in agents {
         let name = format!("agent{number}");
-        let own = Ipv4Addr::from_bits(HOST.to_bits() + u32::from(number));
-        let host = if flags.separate_addresses { own } else { HOST };
+        let offset = if flags.separate_addresses { u32::from(number) } else { 0 };
+        let host = Ipv4Addr::from_bits(HOST.to_bits() + offset);
         let http = format!("{host}:{}", agent_port(number));
         // Of the agents that share an address, only one can offer fixed ports.
         let ports =
             if number == 1 || flags.separate_addresses { &all_ports } else { "[31000-32000]" };
         let resources = format!("{AMOUNTS_DEFAULT};ports:{ports}");
-        let work_dir = path(&name)?;
-        let log = path(&format!("{name}.log"))?;
+        let (work_dir, log) = (path(&name)?, path(&format!("{name}.log"))?);
         let defaults = [
             ("master", every_master.join(",")),
             ("listen", http.clone()),

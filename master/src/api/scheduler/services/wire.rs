@@ -77,6 +77,7 @@ pub(super) fn accept(call: &Acceptance) -> call::Accept {
     }
 }
 
+#[expect(clippy::too_many_lines, reason = "it names each key")]
 pub(super) fn task_info(call: &Acceptance, launch: &Launch) -> v1::TaskInfo {
     // No `..`, so that a new key must be passed on or listed as one that the scheduler handles.
     let Definition {
