@@ -8,7 +8,7 @@ use std::time::Duration;
 use percent_encoding::{CONTROLS, percent_encode};
 use reqwest::header::LOCATION;
 use reqwest::redirect::Policy;
-use reqwest::{Certificate, Client, Response, StatusCode, Url};
+use reqwest::{Client, Response, StatusCode, Url};
 use tokio::time::{interval, timeout};
 
 use super::budget::Budget;
@@ -100,18 +100,13 @@ impl<'a> Downloader<'a> {
 
 /// Returns a client that trusts the host's root certificates and follows no redirect.
 pub(crate) fn http_client() -> io::Result<Client> {
-    let mut builder = Client::builder()
+    Client::builder()
         .user_agent(concat!("holdfast/", env!("CARGO_PKG_VERSION")))
         .redirect(Policy::none())
-        .connect_timeout(CONNECT_TIMEOUT);
-    for root in rustls_native_certs::load_native_certs().certs {
-        // One unusable certificate in the host's store would make the client fail to build.
-        if rustls::RootCertStore::empty().add(root.clone()).is_ok() {
-            let root = Certificate::from_der(&root).map_err(describe)?;
-            builder = builder.add_root_certificate(root);
-        }
-    }
-    builder.build().map_err(describe)
+        .connect_timeout(CONNECT_TIMEOUT)
+        .use_preconfigured_tls(super::trust::of_host().map_err(io::Error::other)?)
+        .build()
+        .map_err(describe)
 }
 
 /// Resolves a redirect. As in curl, the user and password of the first URL go only to its scheme,

@@ -4,6 +4,7 @@
 //!
 //! - `uri.rs`: translates a URI into a plan
 //! - `download.rs`: HTTP and HTTPS
+//! - `trust.rs`: verifies the certificates of servers
 //! - `cache.rs`: downloads shared by the tasks of one user
 //! - `archive.rs`: reads tar, zip and gzip files
 //! - `destination.rs`: creates files without leaving the sandbox
@@ -19,6 +20,7 @@ mod download;
 pub(super) mod lock;
 #[cfg(test)]
 mod tests;
+mod trust;
 mod uri;
 
 use std::fs::{self, File};
