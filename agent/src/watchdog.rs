@@ -85,8 +85,9 @@ impl Watchdog {
             let is_idle = heartbeat == Heartbeat::default() && self.instances.lock().is_empty();
             if !is_idle || last.as_ref() != Some(&heartbeat) {
                 let Some(outbox) = outbox.upgrade() else { return };
-                if outbox.send(AgentMessage::Heartbeat(Box::new(heartbeat.clone()))).await.is_err()
-                {
+                let sent_at_ms = u64::try_from(jiff::Timestamp::now().as_millisecond()).ok();
+                let dated = Box::new(Heartbeat { sent_at_ms, ..heartbeat.clone() });
+                if outbox.send(AgentMessage::Heartbeat(dated)).await.is_err() {
                     return;
                 }
             }
@@ -136,7 +137,7 @@ mod tests {
         let (hung_disks, stalled_instances) = ([disk].into(), [executor("db-0")].into());
         assert_eq!(
             watchdog.heartbeat(),
-            Heartbeat { hung_disks, is_stalled: false, stalled_instances }
+            Heartbeat { hung_disks, stalled_instances, ..Heartbeat::default() }
         );
         drop(write);
         assert_eq!(watchdog.heartbeat().hung_disks, BTreeSet::new());

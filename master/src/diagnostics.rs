@@ -5,15 +5,19 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use resources::cluster::capability::Features;
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::types::time::Timestamp;
 use schema::{
-    AgentDisk, BackupHealth, Certificate, Diagnostics, FailedResize, UnauthorizedService,
+    AgentDisk, BackupHealth, BackupStatus, Certificate, Diagnostics, FailedResize,
+    UnauthorizedService,
 };
 
 use crate::auth::{Action, Authorizer, Viewer};
 use crate::leader::View;
+use crate::state::command::level;
+use crate::state::jobs::backups::{Backup, Proof};
 use crate::state::operations::OperationState;
 use crate::state::reservations::copies::CopyState;
 use crate::state::reservations::safeguards::volume_name;
@@ -101,13 +105,13 @@ pub(crate) fn lost_volumes<'a>(
 }
 
 /// Returns the instances that are backed up or have volumes from before a recovery, by name.
-pub(crate) fn backups(view: &View, viewer: Option<&Viewer<'_>>) -> Vec<BackupHealth> {
+pub(crate) fn backups(view: &View, viewer: Option<&Viewer<'_>>) -> Vec<BackupStatus> {
     let mut found = BTreeMap::new();
     for service in view.state.services().filter(|it| it.lifecycle == Lifecycle::Active) {
         let definition = &service.definition;
         let may_view = viewer.is_none_or(|it| it.can_view_role(definition.role.as_str()));
         if definition.backup.is_some() && may_view {
-            let all = (0..definition.instances).map(|index| backup_health(view, service, index));
+            let all = (0..definition.instances).map(|index| backup_status(view, service, index));
             found.extend(all.map(|health| (health.instance.clone(), health)));
         }
     }
@@ -116,13 +120,44 @@ pub(crate) fn backups(view: &View, viewer: Option<&Viewer<'_>>) -> Vec<BackupHea
             agent.superseded().filter(|it| viewer.is_none_or(|viewer| viewer.can_view(it.1)));
         for Owner { service, index, .. } in kept.filter_map(|(_, volume)| owner(volume)) {
             let (instance, service) = (format!("{service}-{index}"), service.to_owned());
-            let entry = found.entry(instance.clone());
-            let health = entry.or_insert(BackupHealth { service, instance, ..Default::default() });
+            let health = &mut found.entry(instance.clone()).or_default().base;
+            (health.service, health.instance) = (service, instance);
             health.returned_agents.push(agent.id.to_string());
             health.returned_agents.dedup();
         }
     }
     found.into_values().collect()
+}
+
+fn backup_status(view: &View, service: &Service, index: u32) -> BackupStatus {
+    let (state, mut status) = (&view.state, BackupStatus::default());
+    status.base = backup_health(view, service, index);
+    status.expects_proof = state.level() >= level::BACKUP_PROOFS;
+    let prober = state.unprobed_agent(service, index).and_then(|it| view.features(&it.id));
+    status.probing = prober.is_some_and(|it| it.has(Features::BACKUP_PROBES));
+    status.paused = state.is_backup_paused(service, index);
+    let catalog = state.catalog(&service.definition.role, service.name(), index);
+    let Some(catalog) = catalog.filter(|_| status.expects_proof) else { return status };
+    let seconds = |it: &Backup| Duration::from_millis(it.snapshot.captured_at_ms).as_secs_f64();
+    status.proven_captured_at = catalog.newest_proven().map(|it| seconds(it));
+    status.target_error = catalog.target_error().map(ToString::to_string);
+    status.rivals = state.rival_backups(catalog).iter().map(|it| it.id.0).collect();
+    let is_being_read = |it: &Backup| state.running_jobs().any(|job| job.id == it.id);
+    status.unproven = match catalog.newest_current().map(|it| (it, &it.proof)) {
+        None => catalog.newest().map(|_| "all hold data that it has given up".to_owned()),
+        Some((_, Some(Proof::Read(_)))) => None,
+        // The newest one may be another cluster's, which has a finding of its own.
+        Some((it, _)) if !status.rivals.is_empty() && !state.has_stored(it) => None,
+        Some((it, None)) if it.verify_error.is_some() => None,
+        Some((it, None)) if is_being_read(it) && status.proven_captured_at.is_some() => None,
+        Some((_, None)) => Some("no other agent has read it yet".to_owned()),
+        Some((_, Some(Proof::Local))) => Some("there was no other agent to read it".to_owned()),
+        Some((_, Some(Proof::Unreadable(error)))) => {
+            status.unreadable = true;
+            Some(error.to_string())
+        }
+    };
+    status
 }
 
 fn backup_health(view: &View, service: &Service, index: u32) -> BackupHealth {

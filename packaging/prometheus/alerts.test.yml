@@ -326,6 +326,26 @@ tests:
       - {eval_time: 290m, alertname: HoldfastServicesUnauthorized}
   - interval: 1m
     input_series:
+      - series: 'master_instance_proven_backup_timestamp_seconds{instance="m1:5050", service_instance="db-0"}'
+        values: 0+0x179 10800+0x3000
+    alert_rule_test:
+      - {eval_time: 110m, alertname: HoldfastNoProvenBackup}
+      - eval_time: 130m
+        alertname: HoldfastNoProvenBackup
+        exp_alerts:
+          - exp_labels: {severity: warning, service_instance: db-0}
+            exp_annotations:
+              summary: db-0 has no backup that another agent has read.
+      - {eval_time: 190m, alertname: HoldfastNoProvenBackup}
+      - {eval_time: 50h, alertname: HoldfastProvenBackupOld}
+      - eval_time: 52h
+        alertname: HoldfastProvenBackupOld
+        exp_alerts:
+          - exp_labels: {severity: warning, service_instance: db-0}
+            exp_annotations:
+              summary: The newest proven backup of db-0 is 2d 1h 0m 0s old.
+  - interval: 1m
+    input_series:
       - series: 'master_backups_overdue{instance="m1:5050"}'
         values: 0+0x19 2+0x19 0+0x19
     alert_rule_test:

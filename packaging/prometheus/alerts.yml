@@ -179,6 +179,20 @@ groups:
         annotations:
           summary: "{{ $value }} instances have an overdue backup."
 
+      - alert: HoldfastNoProvenBackup
+        expr: max by (service_instance) (master_instance_proven_backup_timestamp_seconds) == 0
+        for: 2h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.service_instance }} has no backup that another agent has read."
+
+      - alert: HoldfastProvenBackupOld
+        expr: time() - max by (service_instance) (master_instance_proven_backup_timestamp_seconds > 0) > 2 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The newest proven backup of {{ $labels.service_instance }} is {{ $value | humanizeDuration }} old.
+
       - alert: HoldfastAgentDiskNearlyFull
         expr: max by (agent, path) (master_agent_disk_used_ratio) >= 0.9
         for: 5m

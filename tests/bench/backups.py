@@ -82,9 +82,15 @@ class Site:
                 pgbench.terminate()
 
     def back_up(self) -> Any:
-        """Returns the backup, with the seconds from the end of its pause to that of the command."""
-        job = json.loads(run(f"{self.cli} backup create db-0 --wait"))
+        """Returns the backup, with the seconds from the end of its pause until it is stored."""
+        job = json.loads(run(f"{self.cli} backup create db-0"))
+        while job["backup_id"] is None and job["ended_at"] is None:
+            time.sleep(0.1)
+            job = json.loads(run(f"{self.cli} backup jobs db"))[-1]
         end = time.time()
+        while job["ended_at"] is None:
+            time.sleep(0.5)
+            job = json.loads(run(f"{self.cli} backup jobs db"))[-1]
         backups = json.loads(run(f"{self.cli} backup list db"))
         backup = next(it for it in backups if it["backup_id"] == job["backup_id"])
         return backup | {"upload": end - backup["captured_at"] - backup["pause_ms"] / 1000}
@@ -99,6 +105,7 @@ class Site:
         repository, files = self.folder / "backups/db/db-0", self.disk / "files"
         restic = f"restic -q -r {repository} --cache-dir {self.folder}/cache"
         clear = f"cd {repository}; rm -rf data/*/* index/* snapshots/* {self.folder}/cache"
+        clear += f" {self.disk}/restic-cache"
         run(clear)
         backup = self.back_up()["upload"]
         restore = timed(f"{self.cli} service restore db-0 --yes --wait")

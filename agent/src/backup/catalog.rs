@@ -3,13 +3,17 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
+use std::time::{Duration, Instant};
 
-use agent_protocol::backup::{FoundRepository, Method, Repository, Snapshot};
+use agent_protocol::backup::{
+    Capture, FoundRepository, Health, Method, Origin, Repository, Snapshot,
+};
 use serde_json::Value;
 
+use super::locks::unlocking;
 use super::restic::{Call, Restic};
-use super::within;
-use crate::secrets::SecretValues;
+use super::target::Target;
+use super::{fail, within};
 use crate::storage::archive::mirror::TreeSize;
 
 /// The file with the service's definition.
@@ -18,9 +22,20 @@ pub(super) const MANIFEST: &str = "holdfast.json";
 pub(super) const OUTPUT: &str = "output";
 /// Marks the snapshot with the manifest of a command's output. restic stores a stream alone.
 pub(super) const MANIFEST_TAG: &str = "holds=definition";
+/// The shortest time between two prunes of a repository. Each reads all of its trees.
+const PRUNE_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
 
-pub(super) fn job_tag(token: &str) -> String {
-    format!("holdfast={token}")
+/// Returns the tags that all snapshots of a job have.
+pub(super) fn job_tags(capture: &Capture) -> String {
+    let mut tags = vec![format!("holdfast={}", capture.token)];
+    if let Some(Origin { cluster, generation, parents, health, definition }) = &capture.origin {
+        let health = health.as_str();
+        tags.push(format!(
+            "cluster={cluster},generation={generation},health={health},definition={definition}"
+        ));
+        tags.extend(parents.iter().map(|(cluster, last)| format!("parent.{cluster}={last}")));
+    }
+    tags.join(",")
 }
 
 /// Returns the tags of a snapshot that should have this many files.
@@ -46,9 +61,30 @@ impl Listed {
         self.0["id"].as_str().unwrap_or_default()
     }
 
+    fn tags(&self) -> impl Iterator<Item = (&str, &str)> {
+        let tags = self.0["tags"].as_array().into_iter().flatten();
+        tags.filter_map(|tag| tag.as_str()?.split_once('='))
+    }
+
     fn tag(&self, name: &str) -> Option<&str> {
-        let mut tags = self.0["tags"].as_array()?.iter();
-        tags.find_map(|tag| tag.as_str()?.strip_prefix(name)?.strip_prefix('='))
+        self.tags().find(|it| it.0 == name).map(|it| it.1)
+    }
+
+    fn origin(&self) -> Option<Origin> {
+        // A snapshot of 0.3.0 has no generation, but its job ends with the leader's time.
+        let started_ns = || self.job()?.split_once('-')?.1.parse::<u64>().ok();
+        let parents = self.tags().filter_map(|(name, generation)| {
+            Some((name.strip_prefix("parent.")?.to_owned(), generation.parse().ok()?))
+        });
+        let mut states = [Health::Healthy, Health::Unhealthy].into_iter();
+        let health = states.find(|it| Some(it.as_str()) == self.tag("health"));
+        Some(Origin {
+            cluster: self.tag("cluster").unwrap_or_default().to_owned(),
+            generation: self.number("generation").or_else(|| Some(started_ns()? / 1_000_000))?,
+            parents: parents.collect(),
+            health: health.unwrap_or_default(),
+            definition: self.tag("definition").unwrap_or_default().to_owned(),
+        })
     }
 
     fn number(&self, name: &str) -> Option<u64> {
@@ -83,19 +119,20 @@ impl Listed {
             pause_ms: self.number("pause_ms")?,
             bytes: summary["total_bytes_processed"].as_u64()?,
             added_bytes: summary["data_added_packed"].as_u64()?,
+            origin: self.origin(),
         })
     }
 }
 
 /// Lists the snapshots, oldest first. A missing repository has none.
-async fn list(restic: &Restic<'_>) -> io::Result<Vec<Listed>> {
+pub(super) async fn list(restic: &Restic<'_>) -> io::Result<Vec<Listed>> {
     let all: Vec<Value> =
         match restic.output(&Call::new(["snapshots", "--json", "--no-lock"])).await {
             Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
             output => serde_json::from_str(&output?)?,
         };
     let mut all: Vec<Listed> = all.into_iter().map(Listed).collect();
-    all.sort_by_key(|it| it.number("captured_ms"));
+    all.sort_by_cached_key(|it| (it.origin().map(|it| it.generation), it.number("captured_ms")));
     Ok(all)
 }
 
@@ -112,23 +149,45 @@ pub(super) async fn forget(restic: &Restic<'_>, ids: &[String]) -> io::Result<()
     if removed.is_empty() {
         return Ok(());
     }
-    let call = Call::new(["forget", "--json", "--quiet", "--prune"].into_iter().chain(removed));
-    restic.unlocking(async || restic.output(&call).await).await.map(drop)
+    let call = Call::new(["forget", "--json", "--quiet"].into_iter().chain(removed.clone()));
+    unlocking(restic, async || restic.output(&call).await).await?;
+    // restic succeeds even if the target refuses every delete.
+    let left = list(restic).await?;
+    if left.iter().any(|it| removed.contains(&it.id())) {
+        return fail(format!(
+            "{} refuses deletes; allow them, or remove `keep`",
+            restic.repository
+        ));
+    }
+    let (pruned, name) = (&restic.job.shared.pruned, restic.repository.to_string());
+    pruned.lock().retain(|_, at| at.elapsed() < PRUNE_INTERVAL);
+    if left.is_empty() || !pruned.lock().contains_key(&name) {
+        let call = Call::new(["prune", "--quiet"]);
+        unlocking(restic, async || restic.output(&call).await).await?;
+        pruned.lock().insert(name, Instant::now());
+    }
+    Ok(())
 }
 
-/// Lists the backups in all repositories below the job's path. One that cannot be read fails the
-/// scan, because it may have the newest backup.
+/// Lists the backups in all repositories below `base`. One that cannot be read fails the scan,
+/// because it may have the newest backup.
 pub(super) async fn scan(
-    parent: &Restic<'_>,
-    secrets: &SecretValues,
+    first: &Restic<'_>,
+    base: &Repository,
 ) -> io::Result<Vec<FoundRepository>> {
-    let (job, mut found) = (parent.job, Vec::new());
-    let base = &job.work.repository;
-    let names = parent.target.list(job.host().config.timeout).await;
+    let names = Target::open(first.job, base, first.secrets).await?.list().await;
+    let mut found = Vec::new();
     for name in names.map_err(within(format!("cannot list {base}")))? {
         let repository = Repository { path: format!("{}/{name}", base.path), ..base.clone() };
-        let restic = Restic::new(job, &repository, secrets).await?;
-        let (all, mut jobs) = (list(&restic).await?, BTreeSet::new());
+        let restic = first.open(&repository).await?;
+        let all = match list(&restic).await {
+            // One that `keep` has emptied may have missed a change of the password.
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                restic.target.lacks_snapshots().await?.then(Vec::new).ok_or(error)?
+            }
+            listed => listed?,
+        };
+        let mut jobs = BTreeSet::new();
         // Of several attempts of a job, the last is the one that was reported.
         let complete =
             all.iter().rev().filter(|it| it.complete().is_some() && jobs.insert(it.job()));
@@ -140,10 +199,15 @@ pub(super) async fn scan(
             .find(|it| is_command && it.job() == newest.job() && it.tag("holds").is_some());
         let dump =
             Call::new(["dump", "--json", "--no-lock", holder.unwrap_or(newest).id(), MANIFEST]);
+        let manifest = match restic.output(&dump).await {
+            // Damage in one repository must not hide the backups in the others.
+            Err(error) if error.kind() == ErrorKind::InvalidData => String::new(),
+            manifest => manifest?,
+        };
         found.push(FoundRepository {
             path: repository.path.clone(),
             instance: newest.0["hostname"].as_str().unwrap_or_default().to_owned(),
-            manifest: restic.output(&dump).await?,
+            manifest,
             snapshots: complete.into_iter().rev().filter_map(Listed::complete).collect(),
         });
     }

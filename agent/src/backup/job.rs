@@ -5,7 +5,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use agent_protocol::backup::{BackupReport, BackupWork, Capture, WorkKind, WorkStatus};
 use parking_lot::Mutex;
@@ -25,6 +25,7 @@ pub(super) struct Job {
     /// The containers that have used those volumes since the assignment.
     seen_users: Mutex<BTreeSet<String>>,
     total_bytes: AtomicU64,
+    found_damage: AtomicBool,
 }
 
 /// An open volume.
@@ -54,6 +55,7 @@ impl Job {
             keys: Mutex::new(keys),
             seen_users: Mutex::default(),
             total_bytes: AtomicU64::new(0),
+            found_damage: AtomicBool::new(false),
         };
         job.note_users();
         job
@@ -135,6 +137,11 @@ impl Job {
         self.control.bytes.load(Ordering::Relaxed)
     }
 
+    /// Notes that the step is about to fail on missing or corrupt data.
+    pub(super) fn note_damage(&self) {
+        self.found_damage.store(true, Ordering::SeqCst);
+    }
+
     pub(super) fn set_status(&self, status: WorkStatus) {
         self.control.status.send_if_modified(|old| std::mem::replace(old, status) != *old);
     }
@@ -173,6 +180,7 @@ impl Pass for Job {
         let BackupWork { job, pass, .. } = self.work;
         let total_bytes = self.total_bytes.load(Ordering::Relaxed);
         let bytes = if total_bytes == 0 { self.bytes() } else { self.bytes().min(total_bytes) };
-        (self.host().report)(BackupReport { job, pass, bytes, total_bytes, status });
+        let found_damage = self.found_damage.load(Ordering::SeqCst);
+        (self.host().report)(BackupReport { job, pass, bytes, total_bytes, status, found_damage });
     }
 }

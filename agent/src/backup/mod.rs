@@ -8,26 +8,36 @@
 //! - `job.rs`: one assigned step, its volumes and its progress
 //! - `store.rs`, `restore.rs`: the steps that write and read a backup's data
 //! - `catalog.rs`: the tags of snapshots, and the steps that list and remove them
+//! - `checks.rs`: the steps that probe a target and verify a backup
+//! - `keys.rs`: chooses and changes the password of a repository
+//! - `locks.rs`: removes the locks of dead processes
+//! - `holes.rs`: makes restored files sparse again
 //! - `capture.rs`: copies all volumes of an instance at one point in time
 //! - `space.rs`: temporary directories, and the disk space that volumes need
 //! - `command.rs`: runs a service's backup and restore commands
 //! - `restic.rs`: runs restic within its limits, and explains its failures
-//! - `target.rs`: checks and lists directories and S3 buckets
+//! - `target.rs`, `bucket.rs`: check and list directories and S3 buckets
 
+mod bucket;
 mod capture;
 mod catalog;
+mod checks;
 mod command;
+mod holes;
 mod job;
+mod keys;
+mod locks;
 mod restic;
 mod restore;
 mod space;
 mod store;
 mod target;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::{Arc, OnceLock};
 use std::thread;
+use std::time::Instant;
 
 use agent_protocol::backup::{BackupReport, BackupWork, WorkKind, WorkStatus};
 use futures::future::BoxFuture;
@@ -47,7 +57,7 @@ use crate::exec::runner::context::LaunchContext;
 use crate::jobs::Runner;
 use crate::secrets::JobInputs;
 
-/// Steps other than restores that run at the same time. The others wait.
+/// Probes, and other steps apart from restores, that run at the same time. The rest wait.
 const RUNNING_MAX: usize = 4;
 /// Completed restores that are remembered.
 const RESTORED_MAX: usize = 256;
@@ -100,6 +110,9 @@ struct Shared {
     /// Kept up to date only while there is work.
     inventory: Mutex<Arc<Inventory>>,
     slots: Semaphore,
+    probe_slots: Semaphore,
+    /// The repositories that were pruned recently, each with the time.
+    pruned: Mutex<BTreeMap<String, Instant>>,
     /// Set when the processes and files of the previous agent are gone.
     cleaned: OnceLock<()>,
     /// The snapshots that have been restored, each with its volumes.
@@ -114,6 +127,8 @@ impl Backups {
             runtime: Runtime::current(),
             inventory: Mutex::default(),
             slots: Semaphore::new(RUNNING_MAX),
+            probe_slots: Semaphore::new(RUNNING_MAX),
+            pruned: Mutex::default(),
             cleaned: OnceLock::new(),
             restored: Mutex::default(),
         });
@@ -176,6 +191,7 @@ fn run(job: &Job) {
 async fn execute(job: &Job) -> io::Result<WorkStatus> {
     let _slot = match job.work.kind {
         WorkKind::Restore { .. } => None,
+        WorkKind::Probe(_) => job.shared.probe_slots.acquire().await.ok(),
         _ => job.shared.slots.acquire().await.ok(),
     };
     let inputs = (job.host().secrets)(job.work.job).await.map_err(io::Error::other)?;
@@ -185,9 +201,18 @@ async fn execute(job: &Job) -> io::Result<WorkStatus> {
             return store::run(&restic, capture).await.map(WorkStatus::Stored);
         }
         WorkKind::Scan => {
-            return catalog::scan(&restic, &inputs.secrets).await.map(WorkStatus::Scanned);
+            return catalog::scan(&restic, &job.work.repository).await.map(WorkStatus::Scanned);
         }
-        WorkKind::Verify { snapshot } => restore::verify(&restic, snapshot).await?,
+        WorkKind::Verify { snapshot, only_structure, scans } => {
+            if *scans {
+                checks::find_by_scan(&restic).await?;
+            }
+            checks::verify(&restic, snapshot, *only_structure).await?;
+        }
+        WorkKind::Probe(probe) => checks::probe(&restic, probe).await?,
+        WorkKind::Rekey { repositories, new_password } => {
+            keys::change(&restic, repositories, new_password).await?;
+        }
         WorkKind::Forget { snapshots } => catalog::forget(&restic, snapshots).await?,
         WorkKind::Restore { snapshot, command, .. } => {
             // The masters may switch to the volumes on a report that is still under way, so a

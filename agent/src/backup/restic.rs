@@ -21,10 +21,10 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::net::unix::pipe::Receiver;
 
-use super::fail;
 use super::job::Job;
 use super::space::{Scratch, Space};
 use super::target::Target;
+use super::{fail, keys};
 use crate::exec::helper::{Tool, null};
 use crate::exec::system::process;
 use crate::secrets::SecretValues;
@@ -45,6 +45,19 @@ const COMMAND_PATIENCE: u32 = 30;
 /// Limit for output that is held in memory.
 const OUTPUT_BYTES_MAX: u64 = 32 << 20;
 const MESSAGE_CHARS_MAX: usize = 300;
+/// Failed requests in a row after which data that still flows no longer counts as progress.
+const RETRIES_MAX: u32 = 3;
+/// The directory below the work directory in which restic keeps indexes and trees, encrypted.
+const CACHE: &str = "restic-cache";
+/// Parts of restic's errors about data that is missing or corrupt. It has no exit code for them.
+const DAMAGE_SIGNS: [&str; 6] = [
+    "ciphertext verification failed",
+    "invalid data returned",
+    "not found in repository",
+    "not found in index",
+    "does not exist",
+    "no such file or directory",
+];
 
 /// A usable restic, set up for one repository.
 pub(super) struct Restic<'a> {
@@ -52,9 +65,10 @@ pub(super) struct Restic<'a> {
     pub(super) target: Target,
     /// Checked while restic runs.
     pub(super) space: Space<'a>,
-    /// Holds its cache and temporary files.
+    /// Holds its temporary files.
     pub(super) home: Scratch,
-    repository: &'a Repository,
+    pub(super) repository: Repository,
+    pub(super) secrets: &'a SecretValues,
     environment: BTreeMap<String, String>,
 }
 
@@ -77,11 +91,12 @@ impl Call<'_> {
 impl<'a> Restic<'a> {
     pub(super) async fn new(
         job: &'a Job,
-        repository: &'a Repository,
-        secrets: &SecretValues,
+        repository: &Repository,
+        secrets: &'a SecretValues,
     ) -> io::Result<Self> {
-        let config = &job.host().config;
-        let target = Target::open(config, repository, secrets).await?;
+        let (config, password) = (&job.host().config, secrets.text(&repository.password));
+        let password = password.or_else(fail)?;
+        let target = Target::open(job, repository, secrets).await?;
         let home = Scratch::new(job, &job.host().context.work_dir)?;
         let inherited = INHERITED.split(' ').filter_map(|it| Some((it, std::env::var(it).ok()?)));
         let own = [
@@ -91,17 +106,29 @@ impl<'a> Restic<'a> {
             // Go collects garbage to stay below this, so only live data can reach the limit.
             ("GOMEMLIMIT", (config.memory / 4 * 3).to_string()),
             ("RESTIC_PROGRESS_FPS", "1".to_owned()),
-            ("RESTIC_PASSWORD", secrets.text(&repository.password).or_else(fail)?.to_owned()),
+            ("RESTIC_CACHE_DIR", job.host().context.work_dir.join(CACHE).display().to_string()),
         ];
         let environment = inherited.chain(own).chain(target.variables());
         let environment = environment.map(|(name, value)| (name.to_owned(), value)).collect();
-        let restic = Self { job, target, space: Space::new(job), home, repository, environment };
+        let (space, repository) = (Space::new(job), repository.clone());
+        let mut restic = Self { job, target, space, home, repository, secrets, environment };
         check_version(&restic.output(&Call::new(["version"])).await?)?;
+        keys::choose(&mut restic, password).await?;
         Ok(restic)
     }
 
+    /// Returns a restic for another repository of the same step.
+    pub(super) async fn open(&self, repository: &Repository) -> io::Result<Self> {
+        Self::new(self.job, repository, self.secrets).await
+    }
+
+    pub(super) fn set_password(&mut self, password: &str) {
+        self.environment.insert("RESTIC_PASSWORD".to_owned(), password.to_owned());
+    }
+
     /// Runs restic while `read` takes its output. The error is `NotFound` if there is no
-    /// repository, and `ResourceBusy` if it is locked.
+    /// repository, `ResourceBusy` if it is locked, `PermissionDenied` for a wrong password, and
+    /// `InvalidData` for damage.
     pub(super) async fn run<T>(
         &self,
         call: &Call<'_>,
@@ -160,45 +187,31 @@ impl<'a> Restic<'a> {
         self.run(call, read).await
     }
 
-    /// Runs `attempt`, and again without stale locks if the repository was locked. restic removes
-    /// only locks of dead processes on this host, and those not renewed for 30 minutes.
-    pub(super) async fn unlocking<T>(
-        &self,
-        attempt: impl AsyncFn() -> io::Result<T>,
-    ) -> io::Result<T> {
-        match attempt().await {
-            Err(error) if error.kind() == ErrorKind::ResourceBusy => {
-                self.output(&Call::new(["unlock"])).await?;
-                attempt().await
-            }
-            result => result,
-        }
-    }
-
     async fn watch(
         &self,
         child: &mut Child,
         stderr: File,
         has_command: bool,
     ) -> io::Result<(ExitStatus, Log)> {
-        let (config, repository) = (&self.job.host().config, self.repository);
+        let (config, repository) = (&self.job.host().config, &self.repository);
         let patience =
             config.timeout.saturating_mul(if has_command { COMMAND_PATIENCE } else { 1 });
         let (mut log, mut last, mut advanced_at) = (Log::default(), (0, 0), Instant::now());
         loop {
             let status = child.try_wait()?;
             if log.read(&stderr)? {
-                let retry =
-                    log.retry.as_ref().map(|(_, cause)| WorkStatus::Retrying(cause.clone()));
+                let retry = log.retry.as_ref().map(|it| WorkStatus::Retrying(it.cause.clone()));
                 self.job.set_status(retry.unwrap_or(WorkStatus::Running));
             }
             if let Some(status) = status {
                 return Ok((status, log));
             }
             self.space.check()?;
-            // restic itself would retry for a quarter of an hour.
-            if let Some((_, cause)) =
-                log.retry.as_ref().filter(|it| it.0.elapsed() > config.timeout / 2)
+            // restic itself would retry for a quarter of an hour. It reports the success of a
+            // repeated request only at its end, so a slow one has time while data flows.
+            if let Some(Retry { since, count, cause }) = &log.retry
+                && since.elapsed() > config.timeout / 2
+                && (*count >= RETRIES_MAX || advanced_at.elapsed() > config.timeout / 2)
             {
                 return fail(format!("requests to {repository} keep failing: {cause}"));
             }
@@ -225,7 +238,11 @@ impl<'a> Restic<'a> {
     }
 
     fn explain(&self, status: ExitStatus, log: &Log) -> io::Error {
-        let (repository, cause) = (self.repository, log.cause());
+        let (repository, cause) = (&self.repository, log.cause());
+        // A scan also reads other repositories, whose damage says nothing about this one.
+        if log.has_damage && *repository == self.job.work.repository {
+            self.job.note_damage();
+        }
         let (kind, message) = match status.code() {
             Some(3) => (ErrorKind::Other, format!("restic could not process every file: {cause}")),
             Some(10) => (ErrorKind::NotFound, format!("there is no repository at {repository}")),
@@ -237,14 +254,17 @@ impl<'a> Restic<'a> {
                 ),
             ),
             Some(12) => (
-                ErrorKind::Other,
+                ErrorKind::PermissionDenied,
                 format!(
-                    "wrong password for {repository}; set the secret '{}' to the password that it \
-                     was created with",
+                    "wrong password for {repository}; set the secret '{}' to the password that \
+                     opens it, or if its backups are obsolete, move it out of the target",
                     repository.password
                 ),
             ),
-            _ => (ErrorKind::Other, format!("restic failed on {repository} ({status}): {cause}")),
+            _ => (
+                if log.has_damage { ErrorKind::InvalidData } else { ErrorKind::Other },
+                format!("restic failed on {repository} ({status}): {cause}"),
+            ),
         };
         io::Error::new(kind, message)
     }
@@ -299,8 +319,16 @@ struct Log {
     offset: u64,
     first: String,
     last: String,
-    /// The start and the latest error of a series of failed requests.
-    retry: Option<(Instant, String)>,
+    retry: Option<Retry>,
+    has_damage: bool,
+}
+
+/// A series of failed requests.
+struct Retry {
+    since: Instant,
+    count: u32,
+    /// The latest error.
+    cause: String,
 }
 
 impl Log {
@@ -326,9 +354,15 @@ impl Log {
         let short = |text: &str| {
             text.chars().filter(|it| !it.is_control()).take(MESSAGE_CHARS_MAX).collect::<String>()
         };
+        // The last two signs also occur for files that are not part of the repository.
+        let (certain, general) = DAMAGE_SIGNS.split_at(4);
+        let has = |signs: &[&str]| signs.iter().any(|sign| text.contains(sign));
+        self.has_damage |= has(certain) || text.contains("<data/") && has(general);
         if let Some((_, rest)) = text.split_once(" returned error, retrying after ") {
-            let since = self.retry.take().map_or_else(Instant::now, |(since, _)| since);
-            self.retry = Some((since, short(rest.split_once(": ").map_or(rest, |it| it.1))));
+            let earlier = self.retry.as_ref().map(|it| (it.since, it.count + 1));
+            let (since, count) = earlier.unwrap_or((Instant::now(), 1));
+            let cause = short(rest.split_once(": ").map_or(rest, |it| it.1));
+            self.retry = Some(Retry { since, count, cause });
         } else if text.contains(" operation successful after ") {
             self.retry = None;
         } else if self.first.is_empty() {

@@ -1,5 +1,5 @@
-//! Reads a backup, to fill volumes or to verify it. Neither takes a lock, so the lock of a lost
-//! machine cannot delay a recovery.
+//! Fills volumes from a backup. This takes no lock, so that of a lost machine cannot delay a
+//! recovery.
 
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
@@ -16,7 +16,7 @@ use super::catalog::{Listed, OUTPUT};
 use super::command::{self, Sandbox};
 use super::job::Volume;
 use super::restic::{Call, Restic};
-use super::{fail, within};
+use super::{fail, holes, within};
 use crate::exec::helper::null;
 use crate::exec::runner::volume_plan::fill_paths;
 use crate::secrets::JobInputs;
@@ -30,13 +30,13 @@ const BUFFER_BYTES: usize = 64 << 10;
 const SPECIAL_BITS: [(u32, u32); 3] = [(1 << 23, 0o4000), (1 << 22, 0o2000), (1 << 20, 0o1000)];
 
 /// A complete snapshot with its top-level entries.
-struct Contents {
+pub(super) struct Contents {
     snapshot: Snapshot,
     listed: Listed,
     entries: Vec<Value>,
 }
 
-async fn inspect(restic: &Restic<'_>, id: &str) -> io::Result<Contents> {
+pub(super) async fn inspect(restic: &Restic<'_>, id: &str) -> io::Result<Contents> {
     if id.is_empty() || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return fail(format!("'{id:.64}' is not the id of a snapshot"));
     }
@@ -51,15 +51,8 @@ async fn inspect(restic: &Restic<'_>, id: &str) -> io::Result<Contents> {
     Ok(Contents { snapshot, listed, entries: lines.collect() })
 }
 
-/// Reads and decrypts all data of one snapshot. `restic check` would read either no data or that of
-/// all snapshots.
-pub(super) async fn verify(restic: &Restic<'_>, id: &str) -> io::Result<()> {
-    inspect(restic, id).await?;
-    dump(restic, id, "/", None).await.map_err(within("the backup is damaged or unreadable"))
-}
-
 /// Reads a path of a snapshot to its end, and passes it on for as long as `sink` is open.
-async fn dump(
+pub(super) async fn dump(
     restic: &Restic<'_>,
     id: &str,
     path: &str,
@@ -67,7 +60,7 @@ async fn dump(
 ) -> io::Result<()> {
     let call = Call {
         has_command: sink.is_some(),
-        ..Call::new(["dump", "--json", "--no-lock", id, path])
+        ..Call::new(["dump", "--json", "--no-lock", "--no-cache", id, path])
     };
     let read = async |mut output: Receiver| {
         let mut buffer = vec![0; BUFFER_BYTES];
@@ -140,11 +133,17 @@ async fn fill(restic: &Restic<'_>, contents: &Contents, volume: &Volume) -> io::
         Call::new(["restore", "--json", "--no-lock", &source, "--exclude-xattr=security.selinux"]);
     call.arguments.extend(["--target".into(), volume.path.clone().into()]);
     // The flag also turns written zeros into holes, which undoes the preallocation of log files.
-    if contents.listed.volume(&volume.name).is_some_and(|(_, has_holes)| has_holes) {
+    let has_holes = contents.listed.volume(&volume.name).is_some_and(|(_, has_holes)| has_holes);
+    if has_holes {
         call.arguments.push("--sparse".into());
     }
     let restored = restic.follow(&call, drop).await;
     restored.map_err(within(format!("cannot restore volume '{}'", volume.name)))?;
+    if has_holes {
+        holes::punch(restic.job, &volume.path)?;
+    }
+    // An instance that starts on a volume above its size is killed again and again.
+    check_fits(volume, measure(&volume.root)?.bytes)?;
 
     // restic leaves the top directory as it is. That keeps the stamp, but not owner and mode.
     let top = contents.entries.iter().find(|entry| entry["name"] == volume.name);

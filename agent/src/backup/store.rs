@@ -6,14 +6,15 @@ use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use agent_protocol::backup::{Capture, Method, Snapshot, WorkStatus};
+use agent_protocol::backup::{Capture, Method, Repository, Snapshot, WorkStatus};
 use jiff::Timestamp;
 use serde_json::Value;
 use tracing::warn;
 
 use super::catalog::{self, MANIFEST, MANIFEST_TAG, OUTPUT};
+use super::locks::unlocking;
 use super::restic::{Call, Restic};
-use super::target::Target;
+use super::target::Place;
 use super::{capture, command, fail, within};
 use crate::exec::helper::null;
 use crate::exec::isolation::entry::Entry;
@@ -21,13 +22,25 @@ use crate::exec::isolation::entry::Entry;
 /// The file that the agent creates in restic's directory once the command has succeeded.
 const SUCCEEDED: &str = "succeeded";
 
+pub(super) fn check_outside_volumes(restic: &Restic<'_>) -> io::Result<()> {
+    let Place::Directory { path, .. } = &restic.target.place else { return Ok(()) };
+    restic.job.volume_around(path).map_or(Ok(()), |volume| {
+        fail(format!(
+            "the target is inside volume {volume} and would be lost with it; change `backup.to`"
+        ))
+    })
+}
+
+pub(super) fn repository_is_missing<T>(repository: &Repository) -> io::Result<T> {
+    fail(format!(
+        "the repository of the earlier backups is missing at {repository}; mount its storage on \
+         this agent, or if they are lost, remove them with `holdfast backup delete`"
+    ))
+}
+
 pub(super) async fn run(restic: &Restic<'_>, request: &Capture) -> io::Result<Snapshot> {
-    if let Target::Directory { path, device } = &restic.target {
-        if let Some(volume) = restic.job.volume_around(path) {
-            return fail(format!(
-                "the target is inside volume {volume} and would be lost with it; change `backup.to`"
-            ));
-        }
+    check_outside_volumes(restic)?;
+    if let Place::Directory { device, .. } = &restic.target.place {
         restic.space.watch_if_shared(*device);
     }
     // A stopped instance cannot run its command, but its files can be copied without a pause.
@@ -96,6 +109,7 @@ fn describe(at: Timestamp, method: Method, pause: Duration) -> Snapshot {
         pause_ms: u64::try_from(pause.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX),
         bytes: 0,
         added_bytes: 0,
+        origin: None,
     }
 }
 
@@ -112,10 +126,11 @@ fn backup_call<'a>(
         "backup",
         "--json",
         "--no-scan",
+        "--cleanup-cache",
         "--group-by=host",
         &format!("--host={}", request.instance),
         &format!("--time={}", at.strftime("%Y-%m-%d %H:%M:%S%.3f")),
-        &format!("--tag={},{tags}", catalog::job_tag(&request.token)),
+        &format!("--tag={},{tags}", catalog::job_tags(request)),
     ]);
     call.arguments.extend(source.into_iter().map(Into::into));
     call
@@ -136,14 +151,11 @@ async fn upload(
         }
     };
     let attempt = async || restic.follow(call, keep_summary).await;
-    let mut result = restic.unlocking(&attempt).await;
+    let mut result = unlocking(restic, &attempt).await;
     if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
         // A new repository would hide the loss, or land below the mount point of absent storage.
         if request.has_backups {
-            return fail(
-                "the repository of the earlier backups is missing; mount its storage on this \
-                 agent, or if it is lost, change `backup.to`",
-            );
+            return repository_is_missing(&restic.repository);
         }
         restic.output(&Call::new(["init", "--json"])).await?;
         result = attempt().await;

@@ -78,7 +78,14 @@ impl Backups {
                 *status = run(work);
             }
             let (job, pass) = (work.job, work.pass);
-            BackupReport { job, pass, bytes: 0, total_bytes: 0, status: status.clone() }
+            BackupReport {
+                job,
+                pass,
+                bytes: 0,
+                total_bytes: 0,
+                status: status.clone(),
+                found_damage: false,
+            }
         });
         reports.collect()
     }

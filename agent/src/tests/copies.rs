@@ -140,7 +140,14 @@ fn repeated_restore_marks_its_volume_only_after_a_restart() {
     let kind = WorkKind::Restore { snapshot: "s".to_owned(), volumes, command: None };
     let work = vec![BackupWork { job: 1, pass: 1, role: key().role, repository, kind }];
     agent.receive(MasterMessage::Backups(work.clone()));
-    let done = BackupReport { job: 1, pass: 1, bytes: 0, total_bytes: 0, status: WorkStatus::Done };
+    let done = BackupReport {
+        job: 1,
+        pass: 1,
+        bytes: 0,
+        total_bytes: 0,
+        status: WorkStatus::Done,
+        found_damage: false,
+    };
     agent.step(Event::Backup(Box::new(done)));
     agent.receive(MasterMessage::Backups(Vec::new()));
     agent.receive(MasterMessage::Backups(work.clone()));

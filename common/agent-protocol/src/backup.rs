@@ -55,10 +55,16 @@ pub type NamedVolumes = BTreeMap<String, VolumeId>;
 pub enum WorkKind {
     /// Stores a snapshot, and creates the repository if there is none.
     Backup(Capture),
-    /// Reads back all data of a snapshot.
+    /// Reads back a snapshot. An agent of 0.3.0 ignores the options, and reads all data.
     Verify {
         /// restic's id.
         snapshot: String,
+        /// Whether to check only that the repository lacks no data.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        only_structure: bool,
+        /// Whether to scan the service's repositories first, as a new cluster would.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        scans: bool,
     },
     /// Removes snapshots and frees their space. Those that do not exist count as removed.
     Forget {
@@ -76,6 +82,54 @@ pub enum WorkKind {
     },
     /// Lists the complete snapshots of all repositories directly below the path.
     Scan,
+    /// Checks that a backup could be stored and found. Needs `Features::BACKUP_PROBES`.
+    Probe(Probe),
+    /// Replaces the password of repositories. Needs `Features::BACKUP_PROBES`.
+    Rekey {
+        /// The repositories. Those that have the new password are skipped.
+        repositories: Vec<Repository>,
+        /// The secret with the new password.
+        new_password: String,
+    },
+}
+
+/// What the masters expect of a repository.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Probe {
+    /// The starts of the ids of its listed snapshots. Without any, it need not exist.
+    pub snapshots: Vec<String>,
+    /// For each cluster, the generation up to which the masters know of its backups.
+    pub known: BTreeMap<String, u64>,
+    /// Whether to test that the target can be written to.
+    pub writes: bool,
+}
+
+/// The place of a backup in the history of its instance's data.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    /// The id of the cluster that stored it. Empty if 0.3.0 did.
+    pub cluster: String,
+    /// A hybrid logical clock: the leader's Unix time in milliseconds, but above the generation of
+    /// every backup of the instance that the leader knew.
+    pub generation: u64,
+    /// For each cluster, the generation of the last backup that the data descends from.
+    pub parents: BTreeMap<String, u64>,
+    /// The state of the instance.
+    pub health: Health,
+    /// A digest of the definition that the data belongs to. Empty if 0.3.0 stored it.
+    pub definition: String,
+}
+
+/// The state of an instance at a backup.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Health {
+    /// It was stopped or had only just started, or 0.3.0 stored the backup.
+    #[default]
+    Unknown,
+    /// It ran and passed its checks.
+    Healthy,
+    /// It should have run, but was down or failed a check.
+    Unhealthy,
 }
 
 /// The contents of a new snapshot.
@@ -97,6 +151,9 @@ pub struct Capture {
     pub has_backups: bool,
     /// JSON with the service's definition. It is stored as `holdfast.json`.
     pub manifest: String,
+    /// It is stored in the snapshot's tags.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Origin>,
 }
 
 /// A script that fills volumes from its standard input, in a sandbox like the instance's.
@@ -129,6 +186,9 @@ pub struct BackupReport {
     pub total_bytes: u64,
     /// The state of the step.
     pub status: WorkStatus,
+    /// Whether the step has failed on missing or corrupt data, so that any agent would fail.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub found_damage: bool,
 }
 
 /// The state of a step. All but the first three are final.
@@ -165,6 +225,9 @@ pub struct Snapshot {
     pub bytes: u64,
     /// The growth of the repository.
     pub added_bytes: u64,
+    /// Only a scan reports it. The masters know that of their own backups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Origin>,
 }
 
 /// A way to capture volumes. Of several in one backup, the greatest is reported.
@@ -187,7 +250,7 @@ pub struct FoundRepository {
     pub path: String,
     /// The instance of its newest snapshot.
     pub instance: String,
-    /// The manifest of its newest snapshot.
+    /// The manifest of its newest snapshot. Empty if that is damaged.
     pub manifest: String,
     /// Its newest snapshots, oldest first.
     pub snapshots: Vec<Snapshot>,
@@ -201,14 +264,57 @@ impl FoundRepository {
 impl BackupWork {
     /// Returns the names of the secrets that the agent needs.
     pub fn secrets(&self) -> impl Iterator<Item = &String> {
-        let Repository { password, access_key, secret_key, .. } = &self.repository;
-        let command = if let WorkKind::Restore { command, .. } = &self.kind {
-            command.as_ref()
-        } else {
-            None
-        };
-        let of_command = command.into_iter().flat_map(|it| it.secrets.values());
-        [password].into_iter().chain(access_key).chain(secret_key).chain(of_command)
+        let (mut repositories, mut others) = (vec![&self.repository], Vec::new());
+        if let WorkKind::Restore { command: Some(command), .. } = &self.kind {
+            others.extend(command.secrets.values());
+        } else if let WorkKind::Rekey { repositories: all, new_password } = &self.kind {
+            repositories.extend(all);
+            others.push(new_password);
+        }
+        let keys = repositories
+            .into_iter()
+            .flat_map(|it| [&it.password].into_iter().chain(&it.access_key).chain(&it.secret_key));
+        keys.chain(others)
+    }
+}
+
+impl Repository {
+    /// Returns the directory with all repositories of the service, and this one's name in it.
+    #[must_use]
+    pub fn split(&self) -> (Self, &str) {
+        let (parent, name) = self.path.rsplit_once('/').unwrap_or((&self.path, ""));
+        (Self { path: parent.to_owned(), ..self.clone() }, name)
+    }
+}
+
+impl Snapshot {
+    /// Returns a number that is greater for later snapshots of an instance.
+    #[must_use]
+    pub fn generation(&self) -> u64 {
+        self.origin.as_ref().map_or(self.captured_at_ms, |it| it.generation)
+    }
+}
+
+impl Origin {
+    /// Returns whether this backup is the other one, or continues it. Within a cluster a later
+    /// backup always does, since only an operator takes an instance back to earlier data.
+    #[must_use]
+    pub fn follows(&self, other: &Self) -> bool {
+        let is_same_line = self.cluster == other.cluster || other.cluster.is_empty();
+        let own = is_same_line.then_some(&self.generation);
+        own.or_else(|| self.parents.get(&other.cluster)) >= Some(&other.generation)
+    }
+}
+
+impl Health {
+    /// Returns the name in tags and in the API.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Unknown => "unknown",
+            Self::Healthy => "healthy",
+            Self::Unhealthy => "unhealthy",
+        }
     }
 }
 
@@ -237,10 +343,14 @@ impl fmt::Display for BackupWork {
         write!(f, "job {} pass {}: ", self.job, self.pass)?;
         match &self.kind {
             WorkKind::Backup(capture) => write!(f, "back up {} to", capture.instance),
-            WorkKind::Verify { snapshot } => write!(f, "verify {snapshot} in"),
+            WorkKind::Verify { snapshot, only_structure, .. } => {
+                write!(f, "{} {snapshot} in", if *only_structure { "check" } else { "verify" })
+            }
             WorkKind::Forget { snapshots } => write!(f, "forget {} in", snapshots.join(",")),
             WorkKind::Restore { snapshot, .. } => write!(f, "restore {snapshot} from"),
             WorkKind::Scan => f.write_str("scan"),
+            WorkKind::Probe(_) => f.write_str("probe"),
+            WorkKind::Rekey { .. } => f.write_str("change the password of"),
         }?;
         write!(f, " {}", self.repository)
     }

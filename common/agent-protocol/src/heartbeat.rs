@@ -25,6 +25,8 @@ pub struct Heartbeat {
     /// The instances whose supervisor is blocked, so that their checks do not run. At most
     /// [`REPORTED_TASKS_MAX`](crate::usage::REPORTED_TASKS_MAX).
     pub stalled_instances: BTreeSet<ExecutorName>,
+    /// The agent's Unix time when it sent the heartbeat.
+    pub sent_at_ms: Option<u64>,
 }
 
 /// A directory whose file system an agent tests.

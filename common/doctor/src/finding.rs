@@ -42,6 +42,8 @@ pub enum Kind {
     AgentDiskFull,
     /// A file system of an agent completes no writes.
     AgentDiskHung,
+    /// An agent's clock differs from the leader's.
+    AgentClock,
     /// An agent cannot use a volume.
     VolumeUnavailable,
     /// A volume is full or nearly full.
@@ -74,6 +76,14 @@ pub enum Kind {
     BackupOverdue,
     /// A backup could not be read back.
     BackupDamaged,
+    /// An instance's agent cannot use its target.
+    BackupTarget,
+    /// An instance has no backup yet, or its schedule is paused.
+    BackupMissing,
+    /// No other agent has read an instance's newest backup.
+    BackupUnproven,
+    /// Several clusters have continued an instance's backups.
+    BackupsDiverged,
     /// Expired backups could not be removed.
     BackupPruneFailed,
     /// A backup, restore or recovery waits.

@@ -14,7 +14,7 @@ mod survey;
 #[cfg(test)]
 mod tests;
 
-pub use crate::checks::backups::of_instance as examine_backups;
+pub use crate::checks::backups::{of_instance as examine_backups, summary as proven_backup};
 pub use crate::checks::examine;
 pub use crate::finding::{Finding, Kind, Severity, Subject};
 pub use crate::survey::{Master, ReadError, Source, Survey};

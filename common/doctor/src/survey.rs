@@ -7,7 +7,7 @@ use futures::future::join_all;
 use schema::mesos::Raw;
 use schema::routes::{self, Endpoint};
 use schema::{
-    AgentPresence, AgentRow, BackupHealth, BackupJob, Certificate, Diagnostics, DiagnosticsReport,
+    AgentPresence, AgentRow, BackupJob, BackupStatus, Certificate, Diagnostics, DiagnosticsReport,
     DrainStatus, Fitness, Found, InstanceCause, Leader, Member, MoveStatus, Remedy, RemedyTopic,
     Row, SecretKeys, Server, ServiceReportList, ServiceStatus, Steps, VolumeRow,
 };
@@ -107,7 +107,7 @@ pub struct Survey {
     pub(crate) primaries: BTreeMap<String, Vec<String>>,
     pub(crate) moves: Vec<MoveStatus>,
     pub(crate) drains: Vec<DrainStatus>,
-    pub(crate) backups: Vec<BackupHealth>,
+    pub(crate) backups: Vec<BackupStatus>,
     pub(crate) backup_jobs: Vec<BackupJob>,
     /// The reads that failed, each with the name of what it was for.
     pub(crate) gaps: Vec<(Subject, String, ReadError)>,
@@ -222,7 +222,7 @@ impl Survey {
 
     async fn read_backups(&mut self, source: &impl Source) {
         let read = futures::try_join!(
-            get(source, None, routes::list_backup_health()),
+            get(source, None, routes::list_backup_health().returning::<Vec<BackupStatus>>()),
             get(source, None, routes::list_backup_jobs()),
         );
         if read != Err(ReadError::Unsupported) {

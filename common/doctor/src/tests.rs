@@ -149,6 +149,14 @@ fn backups() {
     check(failed, Problem, Kind::BackupFailed, "24 hours old: disk full");
     let overdue = health(json!({"overdue": true, "captured_at": null}));
     check(overdue, Problem, Kind::BackupOverdue, "it has no backup");
+    check(health(json!({"target_error": "read-only"})), Problem, Kind::BackupTarget, "read-only");
+    let none = json!({"expects_proof": true, "captured_at": null});
+    check(health(none), Warning, Kind::BackupMissing, "no backup yet");
+    check(health(json!({"paused": true})), Warning, Kind::BackupMissing, "backup create db");
+    check(health(json!({"unproven": "alone"})), Warning, Kind::BackupUnproven, "no proven one");
+    let unreadable = json!({"unproven": "no mount", "unreadable": true});
+    check(health(unreadable), Problem, Kind::BackupUnproven, "no mount");
+    check(health(json!({"rivals": [3, 5]})), Warning, Kind::BackupsDiverged, "3, 5");
     check(health(json!({"unverifiable": [3, 5]})), Problem, Kind::BackupDamaged, "3, 5");
     check(health(json!({"prune_error": "locked"})), Warning, Kind::BackupPruneFailed, "locked");
     let returned = health(json!({"returned_agents": ["c-S1"]}));
@@ -274,6 +282,7 @@ fn findings_about_copies_give_the_evidence() {
         (RemedyTopic::Doubt, Problem, Kind::VolumeInDoubt),
         (RemedyTopic::Duplicate, Warning, Kind::VolumeAmbiguous),
         (RemedyTopic::Scan, Warning, Kind::BackupsUnscanned),
+        (RemedyTopic::AgentClock, Warning, Kind::AgentClock),
     ] {
         let remedy = Remedy::new(topic, "db-0", Action::Wait.step("wait")).because("why".into());
         let twice = Vec::from_iter((topic == RemedyTopic::Duplicate).then_some("db-0"));

@@ -129,6 +129,8 @@ string_enum! {
         AbsentAgent = "absent_agent",
         /// A disk of an agent completes no writes. The detail is its path.
         HungDisk = "hung_disk",
+        /// An agent whose clock differs from the leader's.
+        AgentClock = "agent_clock",
         /// An agent differs from the masters' state.
         DifferingAgent = "differing_agent",
         /// A volume, given as `AGENT/ROLE/ID`, is unavailable and was not given up.
@@ -145,6 +147,8 @@ string_enum! {
         Backup = "backup",
         /// A backup of an instance could not be read back.
         DamagedBackup = "damaged_backup",
+        /// An instance whose newest backup no other agent has read.
+        UnprovenBackup = "unproven_backup",
         /// A service's list of backups may be outdated.
         Scan = "scan",
         /// A move or a backup job waits.

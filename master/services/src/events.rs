@@ -109,7 +109,8 @@ const fn stop_cause(cause: StopCause) -> &'static str {
 /// Returns the name of a job, and the words between it and the id of its backup.
 const fn job_words(kind: JobKind) -> (&'static str, &'static str) {
     match kind {
-        JobKind::Backup | JobKind::Scan => (kind.name(), ""),
+        JobKind::Backup | JobKind::Scan | JobKind::Rekey => (kind.name(), ""),
+        JobKind::Delete => ("deletion", " up to backup"),
         JobKind::Verify => ("verification", " of backup"),
         JobKind::Restore | JobKind::Clone => (kind.name(), " from backup"),
         JobKind::Recover => ("recovery", " from backup"),

@@ -337,6 +337,8 @@ fn launch(
     // Files of earlier releases may set this variable themselves.
     let start = service.start_reason(index).as_str();
     environment.entry("HOLDFAST_START".to_owned()).or_insert_with(|| start.to_owned());
+    let data = service.data_state(index).as_str();
+    environment.entry("HOLDFAST_DATA".to_owned()).or_insert_with(|| data.to_owned());
     if service.has_hostnames {
         let hostname = environment.entry("HOLDFAST_HOSTNAME".to_owned());
         hostname.or_insert_with(|| super::names::instance_name(service.name(), index));

@@ -254,7 +254,10 @@ impl Reason {
                 "its volumes are on agent {id}, where `spread` allows no further instance; use \
                  `holdfast service move {name}`"
             ),
-            Self::Stopped => "an operator has stopped it".to_owned(),
+            Self::Stopped => context
+                .service
+                .clone_warning()
+                .unwrap_or_else(|| "an operator has stopped it".to_owned()),
             Self::After(service, cause) => {
                 let clause = match cause {
                     Dependency::Missing => "which does not exist",
@@ -342,7 +345,7 @@ fn member(
 /// Returns the advice for a lost instance that has a backup.
 fn recovery(context: &Context<'_>, id: InstanceId<'_>) -> Option<String> {
     let catalog = context.state.catalog(&context.service.definition.role, id.service, id.index)?;
-    let backup = catalog.newest_current()?.id;
+    let backup = catalog.newest_current().filter(|_| !context.service.definition.replicated)?.id;
     Some(format!("`holdfast service recover {id}` starts it on backup {backup}"))
 }
 

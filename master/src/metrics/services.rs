@@ -1,7 +1,8 @@
 //! Totals of services and their instances.
 
-use schema::BackupHealth;
+use schema::BackupStatus;
 
+use super::usage::INSTANCES_MAX;
 use super::{Sample, number};
 use crate::services::instance::Phase;
 use crate::services::status::{Condition, ServiceCounts};
@@ -47,18 +48,28 @@ pub(super) fn samples(counts: &ServiceCounts) -> Vec<Sample> {
     services.chain(instances).chain([healthy, failures, down]).collect()
 }
 
-pub(super) fn backups(instances: &[BackupHealth]) -> Vec<Sample> {
-    let count = |family, help, counts: fn(&BackupHealth) -> bool| {
+pub(super) fn backups(instances: &[BackupStatus]) -> Vec<Sample> {
+    let count = |family, help, counts: fn(&BackupStatus) -> bool| {
         Sample::gauge(family, help, number(instances.iter().filter(|it| counts(it)).count()))
     };
-    let help = "Instances whose last backup failed, or that have one that failed verification.";
+    let help = "Instances whose last backup, a verification or the probe of their target failed.";
     let failed = count("master_backups_failed", help, |it| {
-        it.error.is_some() || !it.unverifiable.is_empty()
+        it.error.is_some()
+            || it.target_error.is_some()
+            || it.unreadable
+            || !it.unverifiable.is_empty()
     });
     let help = "Instances whose scheduled backup is overdue.";
     let overdue = count("master_backups_overdue", help, |it| it.overdue);
     let help = "The capture time of the newest backup, for the instance where that is earliest.";
     let oldest = instances.iter().filter_map(|it| it.captured_at).min_by(f64::total_cmp);
     let oldest = oldest.map(|at| Sample::gauge("master_backup_oldest_timestamp_seconds", help, at));
-    [failed, overdue].into_iter().chain(oldest).collect()
+    let help = "The capture time of an instance's newest backup that another agent has read, or 0.";
+    let proven = instances.iter().filter(|it| it.expects_proof).take(INSTANCES_MAX).map(|it| {
+        let at = it.proven_captured_at.unwrap_or_default();
+        Sample::gauge("master_instance_proven_backup_timestamp_seconds", help, at)
+            .label("service", it.service.clone())
+            .label("service_instance", it.instance.clone())
+    });
+    [failed, overdue].into_iter().chain(oldest).chain(proven).collect()
 }

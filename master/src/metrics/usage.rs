@@ -39,7 +39,7 @@ pub(super) fn volume_samples(inputs: &MetricInputs) -> Vec<Sample> {
 }
 
 /// Only this many instances get series, which bounds the size of a scrape.
-const INSTANCES_MAX: usize = 10_000;
+pub(super) const INSTANCES_MAX: usize = 10_000;
 
 type InstanceValue = fn(&InstanceUsage) -> Option<f64>;
 

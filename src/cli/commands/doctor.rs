@@ -1,7 +1,7 @@
 //! `holdfast doctor`: queries every master, prints their status and reports the findings of the
 //! `doctor` crate.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use doctor::{Finding, Master, Severity, Survey};
 use schema::mesos::Raw;
@@ -9,6 +9,7 @@ use schema::{Server, routes};
 use serde_json::{Value, json};
 
 use crate::cli::client::Client;
+use crate::cli::output::time::now;
 use crate::cli::output::{Output, escape, human, print, print_data, table};
 use crate::exit::Failure;
 
@@ -136,11 +137,6 @@ async fn probe(client: &Client, address: String) -> (Master, Option<String>) {
     let round_trip = round_trips.get(round_trips.len() / 2).copied();
     let denial = response.as_ref().err().filter(|_| is_denied).cloned();
     (Master { address, response, round_trip, clock_ahead }, denial)
-}
-
-/// This machine's clock, in Unix time.
-fn now() -> f64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
 }
 
 fn milliseconds(seconds: f64) -> String {

@@ -25,6 +25,11 @@ pub(crate) fn duration(nanos: i64) -> String {
     format!("{:#}", SignedDuration::from_nanos(nanos))
 }
 
+/// Returns this machine's clock, in Unix time.
+pub(crate) fn now() -> f64 {
+    Timestamp::now().as_duration().as_secs_f64()
+}
+
 /// Formats the time since a Unix time as `1h 30m 5s`.
 pub(crate) fn age(seconds: f64) -> String {
     let then = timestamp(seconds).unwrap_or_default().as_second();

@@ -121,6 +121,7 @@ impl Routine {
                     pause_ms: 0,
                     bytes: 0,
                     added_bytes: 0,
+                    origin: capture.origin.clone(),
                 };
                 let stored = Stored {
                     path: path.clone(),
@@ -138,7 +139,7 @@ impl Routine {
                 repositories.forget(path, ids);
                 self.coverage.count("removals of backups");
             }
-            WorkKind::Verify { snapshot } | WorkKind::Restore { snapshot, .. } => {
+            WorkKind::Verify { snapshot, .. } | WorkKind::Restore { snapshot, .. } => {
                 let Some(stored) = repositories.find(path, snapshot) else {
                     return WorkStatus::Failed("no such snapshot".to_owned());
                 };
@@ -148,6 +149,7 @@ impl Routine {
                 }
             }
             WorkKind::Scan => return WorkStatus::Scanned(repositories.scan()),
+            WorkKind::Probe(_) | WorkKind::Rekey { .. } => {}
         }
         WorkStatus::Done
     }

@@ -2,9 +2,11 @@
 //! need the whole program, and are tested in `tests/cluster`.
 //!
 //! - `captures.rs`: the methods, the freeze and the disk space
+//! - `checks.rs`: probes, checks, origins and passwords
 //! - `repositories.rs`: all steps, and faults of restic and its target
 
 mod captures;
+mod checks;
 mod repositories;
 
 use std::cell::{Cell, RefCell};
@@ -172,6 +174,7 @@ impl Rig {
             max_pause_ms,
             command: None,
             manifest: "{}".to_owned(),
+            origin: None,
         })
     }
 
@@ -193,7 +196,9 @@ impl Drop for Rig {
 fn start(agent: &Agent, runtime: &Runtime) -> (Backups, mpsc::Receiver<BackupReport>) {
     let (_entered, (sender, reports)) = (runtime.enter(), mpsc::channel());
     let secrets = [("password", PASSWORD), ("id", "test-id"), ("key", "test-key"), ("empty", "")];
-    let secrets = SecretValues(secrets.map(|(name, value)| (name.to_owned(), value.into())).into());
+    let secrets = secrets.into_iter().chain([("spaced", "other \n\n")]);
+    let secrets =
+        SecretValues(secrets.map(|(name, value)| (name.to_owned(), value.into())).collect());
     let inputs = JobInputs { secrets, ..JobInputs::default() };
     let host = Host {
         config: agent.recovered.backups.clone(),

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 
-use agent_protocol::backup::{FoundRepository, Snapshot, WorkKind, WorkStatus};
+use agent_protocol::backup::{FoundRepository, Probe, Snapshot, WorkKind, WorkStatus};
 use test_support::restic::{PASSWORD, seed};
 
 use super::{Rig, restore, volumes, wait_until};
@@ -24,7 +24,7 @@ impl Drop for Running {
     }
 }
 
-fn scan(rig: &mut Rig) -> Vec<FoundRepository> {
+pub(super) fn scan(rig: &mut Rig) -> Vec<FoundRepository> {
     let path = std::mem::replace(&mut rig.repository.path, "db".to_owned());
     let status = rig.run(WorkKind::Scan);
     rig.repository.path = path;
@@ -32,12 +32,12 @@ fn scan(rig: &mut Rig) -> Vec<FoundRepository> {
     found
 }
 
-fn forget(snapshot: &Snapshot) -> WorkKind {
+pub(super) fn forget(snapshot: &Snapshot) -> WorkKind {
     WorkKind::Forget { snapshots: vec![snapshot.id.clone(), "0".repeat(64)] }
 }
 
 fn verify(snapshot: &Snapshot) -> WorkKind {
-    WorkKind::Verify { snapshot: snapshot.id.clone() }
+    WorkKind::Verify { snapshot: snapshot.id.clone(), only_structure: false, scans: false }
 }
 
 #[test]
@@ -47,7 +47,8 @@ fn a_restore_keeps_attributes_holes_and_preallocation() {
     rig.shell(
         "truncate -s 8M data/sparse; ln data/table data/hard; ln -s /etc data/soft; mkfifo data/fifo
          head -c 1M /dev/zero >wal/segment; [ $(id -u) != 0 ] || chown -hR 71:72 data
-         chmod 2750 data; touch new-data/of-an-earlier-attempt",
+         for n in $(seq 0 4 400); do echo $n | dd of=data/pages bs=4k seek=$n conv=sync; done
+         touch -d @7 data/pages; chmod 2750 data; touch new-data/of-an-earlier-attempt",
     );
     drop(std::os::unix::net::UnixListener::bind(rig.fixture.directory("data").join("s")).unwrap());
     let snapshot = rig.back_up();
@@ -56,6 +57,7 @@ fn a_restore_keeps_attributes_holes_and_preallocation() {
         rig.shell(&format!("find {path} ! -type s -printf '%P %M %U:%G %n %b %l\n' | sort"))
     };
     assert_eq!(list("new-data new-wal"), list("data wal"));
+    assert_eq!(rig.shell("cmp data/pages new-data/pages; stat -c %Y new-data/pages"), "7");
     let plain = rig.shell("cd $WORK; restic restore latest -t out >&2; cd out; ls; cat data/table");
     assert_eq!(plain, "data\nholdfast.json\nwal\nrows");
     rig.agent.check_volumes();
@@ -165,6 +167,8 @@ fn s3_works_with_only_the_given_keys() {
     let snapshots = vec![rig.back_up()];
     let [path, instance, manifest] = ["db/db-0", "db-0", "{}"].map(str::to_owned);
     assert_eq!(scan(&mut rig), [FoundRepository { path, instance, manifest, snapshots }]);
+    let probe = Probe { snapshots: Vec::new(), known: [].into(), writes: true };
+    assert_eq!(rig.run(WorkKind::Probe(probe)), WorkStatus::Done);
     let names = rig.shell(
         "cut -d= -f1 $WORK/env | grep -iEv 'proxy|^SSL|^RESTIC|PWD|^SHLVL|^_' | sort | xargs",
     );

@@ -12,6 +12,7 @@ pub(super) fn all(survey: &Survey) -> Vec<Finding> {
     let mut findings = states(survey);
     findings.extend(disks(&survey.diagnostics));
     findings.extend(hung_disks(survey));
+    findings.extend(clocks(survey));
     findings.extend(survey.drains.iter().filter_map(|it| drain(survey, it)));
     findings
 }
@@ -74,6 +75,14 @@ fn states(survey: &Survey) -> Vec<Finding> {
         }),
     ];
     found.into_iter().flatten().collect()
+}
+
+fn clocks(survey: &Survey) -> Option<Finding> {
+    let all = || survey.remedies(RemedyTopic::AgentClock);
+    let names = listed(all().map(|it| format!("{} is {}", short(&it.subject), it.detail)))?;
+    let message = format!("agents whose clock differs from the leader's: {names}");
+    let finding = problem(Kind::AgentClock, message, merged(all().take(1))?);
+    Some(Finding { severity: Severity::Warning, ..finding })
 }
 
 fn hung_disks(survey: &Survey) -> Option<Finding> {

@@ -1,6 +1,6 @@
 //! Checks backups, their jobs, and the volumes that recoveries have left.
 
-use schema::{Action, BackupHealth, BackupJob, Remedy, RemedyTopic, Step, Steps};
+use schema::{Action, BackupHealth, BackupJob, BackupStatus, Remedy, RemedyTopic, Step, Steps};
 
 use super::{listed, manual, short};
 use crate::finding::{Finding, Kind, Severity, Subject};
@@ -30,10 +30,31 @@ pub(super) fn all(survey: &Survey, now: f64) -> Vec<Finding> {
     findings
 }
 
+fn age(seconds: f64) -> String {
+    match seconds.max(0.0) {
+        age @ ..120.0 => format!("{age:.0} seconds"),
+        age @ ..7200.0 => format!("{:.0} minutes", age / 60.0),
+        age => format!("{:.0} hours", age / 3600.0),
+    }
+}
+
+/// Says at the Unix time `now` what the loss of a machine would cost a service's instances.
+#[must_use]
+pub fn summary(instances: &[BackupStatus], now: f64) -> Option<String> {
+    let expected = || instances.iter().filter(|it| it.expects_proof);
+    if let Some(names) =
+        listed(expected().filter(|it| it.proven_captured_at.is_none()).map(|it| &it.instance))
+    {
+        return Some(format!("none for {names}"));
+    }
+    let oldest = expected().filter_map(|it| it.proven_captured_at).min_by(f64::total_cmp)?;
+    Some(format!("{} old", age(now - oldest)))
+}
+
 /// Returns the findings about the backups of one instance at the Unix time `now`.
 #[must_use]
-pub fn of_instance(health: &BackupHealth, remedies: &[Remedy], now: f64) -> Vec<Finding> {
-    let BackupHealth { service, instance, .. } = health;
+pub fn of_instance(health: &BackupStatus, remedies: &[Remedy], now: f64) -> Vec<Finding> {
+    let BackupHealth { service, instance, .. } = &health.base;
     let mut findings = Vec::new();
     let mut add = |severity, kind, message, steps: Steps| {
         let subject = Subject::Service(service.clone());
@@ -43,19 +64,38 @@ pub fn of_instance(health: &BackupHealth, remedies: &[Remedy], now: f64) -> Vec<
         let own = remedies.iter().filter(|it| it.topic == topic && it.subject == *instance);
         merged(own).unwrap_or_else(|| otherwise.into())
     };
-    let newest = match health.captured_at.map(|at| (now - at).max(0.0)) {
-        None => "it has no backup".to_owned(),
-        Some(age @ ..120.0) => format!("its newest is {age:.0} seconds old"),
-        Some(age @ ..7200.0) => format!("its newest is {:.0} minutes old", age / 60.0),
-        Some(age) => format!("its newest is {:.0} hours old", age / 3600.0),
-    };
+    let newest = health.captured_at.map(|at| format!("its newest is {} old", age(now - at)));
+    let newest = newest.unwrap_or_else(|| "it has no backup".to_owned());
     let create = || steps(RemedyTopic::Backup, Action::ListBackupJobs.step("see its jobs"));
+    if let Some(error) = &health.target_error {
+        let message = format!("{instance} cannot use its backup target, and {newest}: {error}");
+        let step = manual("remove the cause; the probe is repeated within minutes");
+        add(Severity::Problem, Kind::BackupTarget, message, step.into());
+    }
     if let Some(error) = &health.error {
         let message = format!("the last backup of {instance} failed, and {newest}: {error}");
         add(Severity::Problem, Kind::BackupFailed, message, create());
     } else if health.overdue {
         let message = format!("the backup of {instance} is overdue, and {newest}");
         add(Severity::Problem, Kind::BackupOverdue, message, create());
+    } else if health.paused {
+        let message = format!("{instance} comes from another cluster, so its backups are off");
+        // An operator's script must not start them in a rehearsal.
+        let text = format!("if the original is gone, run `holdfast backup create {service}`");
+        add(Severity::Warning, Kind::BackupMissing, message, manual(text).into());
+    } else if health.lacks_backup() && health.target_error.is_none() {
+        let message = format!("{instance} has no backup yet");
+        add(Severity::Warning, Kind::BackupMissing, message, create());
+    }
+    if let Some(message) = unproven(health, now) {
+        let see = Action::ListBackups { instance: instance.clone() }.step("see its backups");
+        let severity = if health.unreadable { Severity::Problem } else { Severity::Warning };
+        add(severity, Kind::BackupUnproven, message, steps(RemedyTopic::UnprovenBackup, see));
+    }
+    if let Some(ids) = listed(health.rivals.iter()) {
+        let message = format!("several clusters have backed up {instance}; their newest are {ids}");
+        let step = manual("stop the wrong cluster's backups, and use `holdfast backup delete`");
+        add(Severity::Warning, Kind::BackupsDiverged, message, step.giving_up_data(true).into());
     }
     if let Some(ids) = listed(health.unverifiable.iter()) {
         let message = format!(
@@ -80,6 +120,15 @@ pub fn of_instance(health: &BackupHealth, remedies: &[Remedy], now: f64) -> Vec<
         add(Severity::Warning, Kind::VolumeSuperseded, message, advice);
     }
     findings
+}
+
+fn unproven(health: &BackupStatus, now: f64) -> Option<String> {
+    let reason = health.unproven.as_ref().filter(|_| !health.paused)?;
+    let proven = match health.proven_captured_at {
+        Some(at) => format!("the last proven one is {} old", age(now - at)),
+        None => "it has no proven one".to_owned(),
+    };
+    Some(format!("the newest backup of {} is unproven, and {proven}: {reason}", health.instance))
 }
 
 fn blocked(survey: &Survey, job: &BackupJob) -> Option<Finding> {

@@ -125,8 +125,11 @@ impl Features {
     pub const HEARTBEATS: Self = Self(1 << 3);
     /// The agent supports `primary`, `members`, `ready.failures`, `scratch` and lasting paths.
     pub const MEMBERS: Self = Self(1 << 4);
+    /// The agent probes the targets of backups, and changes their passwords.
+    pub const BACKUP_PROBES: Self = Self(1 << 5);
     /// The features that every agent of this release has.
-    pub const BUILT_IN: Self = Self::TASK_EXTRAS.with(Self::BACKUPS).with(Self::MEMBERS);
+    pub const BUILT_IN: Self =
+        Self::TASK_EXTRAS.with(Self::BACKUPS).with(Self::MEMBERS).with(Self::BACKUP_PROBES);
 
     /// Returns the union.
     #[must_use]

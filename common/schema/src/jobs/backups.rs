@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 use crate::ServiceBackup;
 
-/// A complete backup of one instance.
+/// A complete backup of one instance. `BackupRecord` has the keys that are newer than 0.3.0.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Backup {
     /// The backup's id, which is that of the job that stored it.
@@ -114,6 +114,32 @@ pub enum StartBackupJob {
         /// The agent that reads the target. By default any does.
         agent_id: Option<String>,
     },
+    /// Takes all instances back to their backups together.
+    RestoreService {
+        /// The service.
+        service: String,
+        /// Use this backup, and for other instances the newest that is not later.
+        backup_id: Option<u64>,
+        /// Also recovers lost instances, and confirms that their old tasks cannot run.
+        #[serde(default)]
+        machine_is_off: bool,
+    },
+    /// Removes backups.
+    Delete {
+        /// The backups, which must be in one repository.
+        backup_ids: Vec<u64>,
+        /// Whether they only leave the list. A scan finds them again.
+        #[serde(default)]
+        keep_data: bool,
+    },
+    /// Changes the password of all repositories that a service's password opens. The caller must
+    /// then give the service's secret the new value.
+    Rekey {
+        /// The service.
+        service: String,
+        /// The name of a secret with the new password.
+        new_password: String,
+    },
 }
 
 string_enum! {
@@ -140,7 +166,7 @@ pub struct StartedBackupJobs {
 pub struct BackupJob {
     /// The job's id.
     pub job_id: u64,
-    /// `backup`, `verify`, `restore`, `recover`, `keep`, `clone` or `scan`.
+    /// `backup`, `verify`, `restore`, `recover`, `keep`, `clone`, `scan`, `delete` or `rekey`.
     pub kind: String,
     /// Its phase.
     pub state: BackupJobState,
@@ -198,7 +224,7 @@ string_enum! {
     } else Running
 }
 
-/// The state of the backups of one instance.
+/// The state of the backups of one instance. `BackupStatus` has the keys newer than 0.3.0.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct BackupHealth {
     /// The service.

@@ -1,8 +1,10 @@
 //! Long-running jobs: moves, drains and purges.
 //!
 //! - `backups.rs`: backups, and the jobs that write and read them
+//! - `proofs.rs`: the keys of backups that are newer than 0.3.0
 
 mod backups;
+mod proofs;
 
 use std::collections::BTreeMap;
 
@@ -10,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub use self::backups::*;
+pub use self::proofs::*;
 use crate::resource::Resource;
 
 /// Moves either `volume` or `instance` to another agent.

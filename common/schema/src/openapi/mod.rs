@@ -12,8 +12,9 @@ use utoipa::ToSchema;
 
 use crate::routes::Route;
 use crate::{
-    Diagnostics, DiagnosticsReport, ExtendedDefinition, RestoreReport, RestoreStatus,
-    ServiceDefinition, ServiceReport, ServiceStatus,
+    Backup, BackupHealth, BackupRecord, BackupStatus, Diagnostics, DiagnosticsReport,
+    ExtendedDefinition, RestoreReport, RestoreStatus, ServiceDefinition, ServiceReport,
+    ServiceStatus,
 };
 
 const DESCRIPTION: &str = "The routes that Holdfast adds to the HTTP APIs of a Mesos master. Each \
@@ -34,6 +35,8 @@ pub fn document() -> Value {
     tags.dedup();
     extend::<Diagnostics, DiagnosticsReport>(&mut schemas);
     extend::<RestoreStatus, RestoreReport>(&mut schemas);
+    extend::<Backup, BackupRecord>(&mut schemas);
+    extend::<BackupHealth, BackupStatus>(&mut schemas);
     extend::<ServiceStatus, ServiceReport>(&mut schemas);
     extend::<ServiceDefinition, ExtendedDefinition>(&mut schemas);
     let schemas: BTreeMap<_, _> =

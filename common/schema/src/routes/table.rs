@@ -226,7 +226,7 @@ routes! {
             start_backup_job(body: StartBackupJob) -> StartedBackupJobs | StartedBackupJobs
             .accepted()
             .errors(&[404])
-            .query::<bool>("force", FORCE_STOP);
+            .query::<bool>("force", "Overrides the budget, `replicated` and foreign origins.");
         /// Read a job
         GetBackupJob: GET "/api/v1/backup-jobs/{job_id}", ReadWrite, LeaderOrStale,
             get_backup_job(id: u64) -> BackupJob;

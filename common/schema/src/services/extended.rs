@@ -35,14 +35,28 @@ pub struct ExtendedDefinition {
     /// The only hosts that may get instances. A file writes `hosts` under `placement`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub placement_hosts: Vec<String>,
+    /// Whether an instance on empty volumes gets its data from the others.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replicated: bool,
+    /// The time between readings of all data of the newest backup. A file writes `verify_every`
+    /// under `backup`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(examples("168h"))]
+    pub backup_verify_every: Option<String>,
 }
 
 impl ExtendedDefinition {
     /// Returns the definition as a file has it.
     #[must_use]
     pub fn to_file(&self) -> Value {
-        let (base, ready_failures, placement_hosts) = Default::default();
-        let newer = json!(Self { base, ready_failures, placement_hosts, ..self.clone() });
+        let (base, ready_failures, placement_hosts, backup_verify_every) = Default::default();
+        let newer = json!(Self {
+            base,
+            ready_failures,
+            placement_hosts,
+            backup_verify_every,
+            ..self.clone()
+        });
         let mut file = self.base.to_file();
         for (key, value) in newer.as_object().into_iter().flatten() {
             if file.get(key).is_none() {
@@ -54,6 +68,9 @@ impl ExtendedDefinition {
         }
         if !self.placement_hosts.is_empty() {
             file["placement"]["hosts"] = json!(self.placement_hosts);
+        }
+        if let Some(every) = &self.backup_verify_every {
+            file["backup"]["verify_every"] = json!(every);
         }
         file
     }

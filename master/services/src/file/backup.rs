@@ -15,7 +15,7 @@ const KEEP_MAX: u32 = 1000;
 #[rustfmt::skip]
 const KEYS: &[&str] = &[
     "to", "password", "access_key", "secret_key", "region", "every", "keep", "max_pause",
-    "command", "restore_command",
+    "command", "restore_command", "verify_every",
 ];
 
 pub(super) fn read(field: Field<'_>) -> Result<BackupPolicy, InvalidFile> {
@@ -32,6 +32,7 @@ pub(super) fn read(field: Field<'_>) -> Result<BackupPolicy, InvalidFile> {
         max_pause_ms: fields.optional("max_pause", read::positive_duration)?,
         command: fields.optional("command", read::command)?,
         restore_command: fields.optional("restore_command", read::command)?,
+        verify_every_ms: fields.optional("verify_every", every)?,
     };
     let s3_key = ["access_key", "secret_key", "region"].iter().find_map(|key| fields.get(key));
     if policy.to.starts_with("s3:") {
@@ -100,6 +101,14 @@ fn keep(field: Field<'_>) -> Result<Keep, InvalidFile> {
     Ok(keep)
 }
 
+pub(super) fn write_interval(ms: u64) -> String {
+    if ms.is_multiple_of(units::HOUR_MS) {
+        format!("{}h", ms / units::HOUR_MS)
+    } else {
+        format_duration(ms)
+    }
+}
+
 pub(super) fn write(policy: BackupPolicy) -> ServiceBackup {
     let BackupPolicy {
         to,
@@ -112,6 +121,8 @@ pub(super) fn write(policy: BackupPolicy) -> ServiceBackup {
         max_pause_ms,
         command,
         restore_command,
+        // `ExtendedDefinition` has it.
+        verify_every_ms: _,
     } = policy;
     let reference = |secret| SecretReference { secret };
     let keep = keep.map(|Keep { last, hourly, daily, weekly, monthly, yearly }| {
@@ -119,17 +130,13 @@ pub(super) fn write(policy: BackupPolicy) -> ServiceBackup {
             [last, hourly, daily, weekly, monthly, yearly].map(|it| (it > 0).then_some(it));
         BackupKeep { last, hourly, daily, weekly, monthly, yearly }
     });
-    let every = every_ms.map(|ms| match ms {
-        _ if ms.is_multiple_of(units::HOUR_MS) => format!("{}h", ms / units::HOUR_MS),
-        _ => format_duration(ms),
-    });
     ServiceBackup {
         to,
         password: reference(password),
         access_key: access_key.map(reference),
         secret_key: secret_key.map(reference),
         region,
-        every,
+        every: every_ms.map(write_interval),
         keep,
         max_pause: max_pause_ms.map(format_duration),
         command,

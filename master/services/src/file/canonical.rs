@@ -12,13 +12,14 @@ type Merge = fn(&mut Node, Field<'_>) -> Result<(), InvalidFile>;
 /// Moves the values of those keys to their places in a file.
 pub(super) fn merge(root: &mut Node) -> Result<(), InvalidFile> {
     let Value::Map(entries) = &mut root.value else { return Ok(()) };
-    let keys: [(&str, &str, Merge); 6] = [
+    let keys: [(&str, &str, Merge); 7] = [
         ("argv", "command", argv),
         ("env_from", "env", env_from),
         ("port_numbers", "ports", port_numbers),
         ("volume_disks", "volumes", volume_disks),
         ("ready_failures", "ready", |ready, source| nest(ready, "failures", source)),
         ("placement_hosts", "placement", |placement, source| nest(placement, "hosts", source)),
+        ("backup_verify_every", "backup", |backup, source| nest(backup, "verify_every", source)),
     ];
     for (from, to, merge) in keys {
         let Some(source) = take(entries, from) else { continue };

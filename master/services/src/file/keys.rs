@@ -14,7 +14,7 @@ pub(super) const KEYS: &[&str] = &[
     "name", "role", "instances", "user", "image", "command", "args", "env", "files", "uris",
     "resources", "ports", "volumes", "scratch", "init", "sidecars", "health", "ready", "min_ready",
     "primary", "members", "placement", "wait_for_peers", "order", "after", "stop", "stop_grace",
-    "max_unavailable", "limits", "capabilities", "backup",
+    "max_unavailable", "limits", "capabilities", "backup", "replicated",
 ];
 
 /// The paths whose values may appear in differences, and so in the audit log. The others may
@@ -24,7 +24,7 @@ pub(super) const SHOWN: &[&str] = &[
     "name", "role", "instances", "user", "image", "resources", "ports", "volumes", "placement",
     "wait_for_peers", "order", "after", "stop.signal", "stop_grace", "max_unavailable", "limits",
     "capabilities", "backup.every", "backup.keep", "backup.max_pause", "scratch", "min_ready",
-    "members.timeout",
+    "members.timeout", "backup.verify_every", "replicated",
 ];
 
 pub(super) fn definition(node: &Node) -> Result<Definition, InvalidFile> {
@@ -63,6 +63,7 @@ pub(super) fn definition(node: &Node) -> Result<Definition, InvalidFile> {
         primary: file.optional("primary", read::ready)?,
         members: file.optional("members", read::members)?,
         scratch: file.or_default("scratch", read::scratch)?,
+        replicated: file.or("replicated", false, Field::flag)?,
     })
 }
 
@@ -74,7 +75,7 @@ pub fn render(definition: &Definition) -> ExtendedDefinition {
         name, role, instances, user, image, command, args, env, files, uris, resources, ports,
         fixed_ports, volumes, init, sidecars, health, ready, placement, wait_for_peers, order,
         after, stop, stop_grace_ms, max_unavailable, limits, capabilities, backup, min_ready_ms,
-        primary, members, scratch,
+        primary, members, scratch, replicated,
     } = definition.clone();
     let (command, argv) = match command {
         None => (None, Vec::new()),
@@ -89,6 +90,9 @@ pub fn render(definition: &Definition) -> ExtendedDefinition {
     all.primary = primary.map(write::primary);
     all.members = members.map(write::members);
     all.scratch = scratch;
+    all.replicated = replicated;
+    all.backup_verify_every =
+        backup.as_ref().and_then(|it| it.verify_every_ms).map(super::backup::write_interval);
     all.placement_hosts.clone_from(&placement.hosts);
     all.base = ServiceDefinition {
         name,

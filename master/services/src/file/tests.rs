@@ -419,6 +419,7 @@ fn each_key_has_its_difference_and_its_effect_on_instances() {
         ("primary: {command: hidden}", "primary.command: changed", true),
         ("members: {join: hidden}", "members.join: changed", true),
         ("placement: {hosts: [a]}", "placement.hosts: none -> a", false),
+        ("replicated: true", "replicated: false -> true", false),
         ("order: serial", "order: none -> serial", false),
         ("after: [a, b]", "after: none -> a, b", false),
         ("stop: {signal: int}", "stop.signal: none -> SIGINT", true),

@@ -158,6 +158,7 @@ impl<'a> Context<'a> {
         }
         let first_host = addresses.values().next().map_or(*host, |(_, host, _)| *host);
         let variables = Variables {
+            id: service.framework_id.as_str(),
             instances: service.desired(),
             address: if uses_names {
                 names::service_name(service.name())

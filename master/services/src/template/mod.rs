@@ -37,6 +37,8 @@ pub(super) struct TemplateError {
 
 /// The inputs of one start's templates.
 struct Variables<'a> {
+    /// The id of the service's framework.
+    id: &'a str,
     instances: u32,
     /// The address of the service.
     address: String,
@@ -111,9 +113,9 @@ fn render(
     variables: Variables<'_>,
     engine: Engine,
 ) -> Result<Definition, TemplateError> {
-    let Variables { instances, address, instance, peers, services, start } = variables;
+    let Variables { id, instances, address, instance, peers, services, start } = variables;
     let (name, role) = (definition.name.as_str(), definition.role.as_str());
-    let service = context! { name, role, instances, address };
+    let service = context! { id, name, role, instances, address };
     let resources = definition.resources.iter().map(|(name, it)| (name.as_str(), amount(*it)));
     let volumes = definition.volumes.iter().map(|it| {
         let path = if it.path.starts_with('/') { it.path.clone() } else { placeholder(&it.name) };

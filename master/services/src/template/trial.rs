@@ -66,6 +66,7 @@ pub(crate) fn run<'a>(
     let (own_ports, instances) = (ports(new, |_| true), count(new));
     let attempt = |index, start, peer_ports: &Value| {
         let variables = Variables {
+            id: "id",
             instances,
             address: names::service_name(&new.name),
             instance: sample(&new.name, index, &own_ports),

@@ -4,7 +4,6 @@ use agent_protocol::backup::{
     BackupReport, BackupWork, FoundRepository, Method, Repository, Snapshot, WorkKind, WorkStatus,
 };
 use agent_protocol::transfer::MoveId;
-use master_core::jobs::Connection;
 use master_core::jobs::backups::{Coordinator, Output};
 use master_core::state::command::backup::{BackupCommand, JobAction, JobRequest, Unusable};
 
@@ -33,9 +32,17 @@ pub(super) fn backed_up(keys: &Value) -> World {
     world
 }
 
-fn snapshot(job: u64) -> Snapshot {
+pub(super) fn snapshot(job: u64) -> Snapshot {
     let (id, method) = (format!("a{job}"), Method::Copy);
-    Snapshot { id, captured_at_ms: job, method, pause_ms: 1, bytes: 1, added_bytes: 1 }
+    Snapshot {
+        id,
+        captured_at_ms: job,
+        method,
+        pause_ms: 1,
+        bytes: 1,
+        added_bytes: 1,
+        origin: None,
+    }
 }
 
 pub(super) fn succeed(work: &BackupWork) -> WorkStatus {
@@ -47,6 +54,10 @@ pub(super) fn succeed(work: &BackupWork) -> WorkStatus {
 
 pub(super) fn fail(_: &BackupWork) -> WorkStatus {
     WorkStatus::Failed("wrong password".to_owned())
+}
+
+pub(super) fn damage(_: &BackupWork) -> WorkStatus {
+    WorkStatus::Failed("a pack is missing".to_owned())
 }
 
 impl World {
@@ -69,15 +80,20 @@ impl World {
         assert!(error.contains(reason), "{error}");
     }
 
+    /// Returns the features of the connected agents.
+    fn sessions(&self) -> impl Fn(&AgentId) -> Option<Features> + use<> {
+        let (disconnected, outdated) = (self.disconnected.clone(), self.outdated.clone());
+        let current = if self.has_probes { Features::BUILT_IN } else { Features::BACKUPS };
+        move |id| {
+            let features = if outdated.contains(id) { Features::NONE } else { current };
+            (!disconnected.contains(id)).then_some(features)
+        }
+    }
+
     /// Applies the proposals of one tick, and returns the work that it sends.
     fn tick(&mut self, leader: &mut Coordinator) -> Vec<(AgentId, BackupWork)> {
-        let connection = |id: &AgentId| match id {
-            _ if self.disconnected.contains(id) => Connection::None,
-            _ if self.outdated.contains(id) => Connection::Outdated,
-            _ => Connection::Ready,
-        };
         let mut sent = Vec::new();
-        for output in leader.tick(&self.state, connection, self.now) {
+        for output in leader.tick(&self.state, &self.sessions(), self.now) {
             match output {
                 Output::Propose(command) => self.apply(CommandKind::Backup(command)),
                 Output::Send(id, all) => {
@@ -97,8 +113,10 @@ impl World {
         let (mut leader, mut lines) = (Coordinator::default(), Vec::new());
         for (id, work) in self.tick(&mut leader) {
             let (job, pass, status) = (work.job, work.pass, answer(&work));
-            let report = BackupReport { job, pass, bytes: 0, total_bytes: 0, status };
-            if let Some(Output::Propose(it)) = leader.report(&self.state, &id, &report, self.now) {
+            let found_damage = status == damage(&work);
+            let report = BackupReport { job, pass, bytes: 0, total_bytes: 0, status, found_damage };
+            let output = leader.report(&self.state, &self.sessions(), (&id, &report), self.now);
+            if let Some(Output::Propose(it)) = output {
                 self.apply(CommandKind::Backup(it));
             }
             lines.push(format!("{id}: {}", work.to_string().split_once(": ").unwrap().1));
@@ -108,7 +126,7 @@ impl World {
 
     pub(super) fn back_up(&mut self) -> Vec<String> {
         self.start_job(JobAction::Backup(0)).unwrap();
-        [self.work(succeed), self.work(succeed)].concat()
+        (0..3).flat_map(|_| self.work(succeed)).collect()
     }
 
     pub(super) fn listed(&self) -> Vec<u64> {

@@ -193,7 +193,8 @@ impl Run {
                 Output::Send(id, all) => _ = self.transfers.insert(id, all),
             }
         }
-        for output in self.leader.1.tick(state, connection, *now) {
+        let sessions = |id: &AgentId| (!disconnected.contains(id)).then_some(Features::BACKUPS);
+        for output in self.leader.1.tick(state, &sessions, *now) {
             match output {
                 Output::Propose(command) => self.proposed.push(CommandKind::Backup(command)),
                 Output::Send(id, all) => _ = self.work.insert(id, all),
@@ -224,8 +225,11 @@ impl Run {
             if self.done.insert((job, pass)) {
                 self.disks.insert((id.clone(), volumes["data"].clone()), SOURCE);
             }
-            let report = BackupReport { job, pass, bytes: 0, total_bytes: 0, status };
-            if let Some(Output::Propose(it)) = self.leader.1.report(state, id, &report, now) {
+            let report =
+                BackupReport { job, pass, bytes: 0, total_bytes: 0, status, found_damage: false };
+            if let Some(Output::Propose(it)) =
+                self.leader.1.report(state, &|_| None, (id, &report), now)
+            {
                 self.proposed.push(CommandKind::Backup(it));
             }
         }

@@ -13,6 +13,7 @@
 //! - `members.rs`: the primary, and the commands that add and remove members
 //! - `overlaps.rs`: operations during moves and after failures
 //! - `principals.rs`: the deletion of owners and administrators
+//! - `proofs.rs`: probes, proofs and origins of backups
 //! - `readiness.rs`: lost and unconfirmed readiness, and failing sidecars
 //! - `secrets.rs`: secrets, and the updates that they start
 //! - `restores.rs`: the holds after a restore
@@ -29,6 +30,7 @@ mod jobs;
 mod members;
 mod overlaps;
 mod principals;
+mod proofs;
 mod readiness;
 mod recoveries;
 mod restores;
@@ -79,6 +81,8 @@ struct World {
     wakeups: instances::Wakeups,
     disconnected: BTreeSet<AgentId>,
     outdated: BTreeSet<AgentId>,
+    /// Whether the agents probe the targets of backups.
+    has_probes: bool,
     /// Whether every pass is the first of a new leader, which starts from a snapshot.
     fails_over: bool,
     has_offers: bool,
@@ -128,6 +132,7 @@ impl World {
             wakeups,
             disconnected,
             outdated,
+            has_probes: false,
             fails_over,
             wall: None,
             has_offers: true,

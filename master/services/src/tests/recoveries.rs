@@ -47,9 +47,9 @@ impl World {
     }
 
     pub(super) fn clone_as(&self, name: &str) -> JobAction {
-        let stored = self.state.backed_up_definition(&Role::parse("data").unwrap(), "db").unwrap();
-        let definition =
-            Box::new(Definition { name: name.to_owned(), ..Definition::clone(stored) });
+        let stored =
+            self.state.backed_up_definition(&Role::parse("data").unwrap(), "db", None).unwrap();
+        let definition = Box::new(Definition { name: name.to_owned(), ..stored });
         JobAction::Clone { definition, backup: None }
     }
 
@@ -217,6 +217,7 @@ fn report_from_before_a_restart_of_the_agent_switches_nothing() {
         let (job_id, outcome) = (MoveId(2), Box::new(PassOutcome::Done));
         world.apply(CommandKind::Backup(BackupCommand::Report {
             job_id,
+            readers: Vec::new(),
             pass: 1,
             boot_counter,
             outcome,

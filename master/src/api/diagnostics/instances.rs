@@ -12,6 +12,7 @@ use super::adviser::{Adviser, Affected, REMEDIES_MAX, is_new_leader, start_agent
 use crate::api::extension::reconcile;
 use crate::api::moves::obstacle;
 use crate::api::services::write::check_stopped;
+use crate::diagnostics::wall_time;
 use crate::leader::types::confirmation::Lapse;
 use crate::restore_report::mount_disk;
 use crate::services::reason::{AgentFault, Reason, StepProgress};
@@ -30,6 +31,9 @@ use crate::state::services::Service;
 use crate::state::services::holdings::{Holdings, owner};
 use crate::state::{Agent, AgentStatus};
 
+/// An agent dates its backups and logs. A delayed heartbeat must not count as a skew.
+const CLOCK_SKEW_MS_MAX: u64 = 30_000;
+
 pub(super) fn all(adviser: &Adviser<'_>) -> Vec<Remedy> {
     let view = adviser.view;
     let instances = adviser
@@ -43,6 +47,13 @@ pub(super) fn all(adviser: &Adviser<'_>) -> Vec<Remedy> {
         all.push(
             Remedy::new(RemedyTopic::HungDisk, id, repair_disk(id, path)).because(path.to_owned()),
         );
+    }
+    let skewed = view.clock_leads(wall_time()).filter(|it| it.1.unsigned_abs() > CLOCK_SKEW_MS_MAX);
+    for (id, lead) in skewed.take(REMEDIES_MAX) {
+        let step = Action::Manual.step("synchronize all clocks with chrony or ntpd");
+        let detail =
+            format!("{} s {}", lead.abs() / 1_000, if lead > 0 { "ahead" } else { "behind" });
+        all.push(Remedy::new(RemedyTopic::AgentClock, id, step).because(detail));
     }
     let differing = view.state.agents().filter(|it| it.status != AgentStatus::Registered);
     for agent in differing.take(REMEDIES_MAX) {
@@ -146,9 +157,30 @@ pub(super) fn rescue(adviser: &Adviser<'_>, service: &Service, index: u32) -> Ve
     if adviser.view.state.is_restore_open() {
         return vec![follow_restore()];
     }
+    if service.definition.replicated && service.desired() > 1 && !service.unfilled.contains(&index)
+    {
+        return rescue_member(adviser, service, index);
+    }
     let backup = from_backup(adviser, service, index);
     let empty = (!is_delayed(backup.as_ref())).then(|| replace(adviser, service, index));
     [trashed_copy(adviser, service, index), backup, empty].into_iter().flatten().collect()
+}
+
+/// Returns the steps for a lost member. The others have newer data than any backup.
+fn rescue_member(adviser: &Adviser<'_>, service: &Service, index: u32) -> Vec<Step> {
+    let (state, name) = (&adviser.view.state, service.name().to_owned());
+    if state.has_healthy_peer(service, index) {
+        let mut step = replace(adviser, service, index);
+        step.text +=
+            if step.command.is_some() { "; it copies the other members' data" } else { "" };
+        return vec![step];
+    }
+    let repair = "repair the database from its remaining members, by its own procedure";
+    let text = format!("take all of {name} back to its newest backups, without the writes since");
+    let all = JobAction::RestoreService { backup: None, recovers: true };
+    let rejection = adviser.rejection(adviser.job(service, all));
+    let all = adviser.explained(rejection, Action::Recover { instance: name }.step(text));
+    vec![Action::Manual.step(repair), all]
 }
 
 /// While a backup only cannot be used yet, nothing that may lose more is advised.
@@ -166,7 +198,10 @@ fn from_backup(adviser: &Adviser<'_>, service: &Service, index: u32) -> Option<S
     }
 
     let instance = service.definition.instance_name(index);
-    let text = format!("start {instance} on its newest backup, without the writes since");
+    let mut text = format!("start {instance} on its newest backup, without the writes since");
+    if adviser.view.state.has_healthy_peer(service, index) {
+        text += ", unless the other instances replicate its data: then replace it";
+    }
     let request = || RestoreRequest {
         index,
         source: DataSource::Newest,

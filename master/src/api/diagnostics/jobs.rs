@@ -11,7 +11,7 @@ use crate::api::moves::WaitCause;
 use crate::api::services::waits::{JobRef, JobWait, waits};
 use crate::diagnostics;
 use crate::state::command::CommandKind;
-use crate::state::command::backup::{BackupCommand, JobAction};
+use crate::state::command::backup::{BackupCommand, JobAction, JobError};
 use crate::state::command::moves::{DrainAction, MoveCommand};
 use crate::state::services::Service;
 
@@ -25,27 +25,53 @@ pub(super) fn all(adviser: &Adviser<'_>) -> Vec<Remedy> {
         Some((it, service, service.index_of(&it.instance)?))
     });
     // Only a new backup tries again to remove the expired ones.
-    let late = health
-        .clone()
-        .filter(|(it, ..)| it.error.is_some() || it.overdue || it.prune_error.is_some());
+    let late = health.clone().filter(|(it, ..)| {
+        it.error.is_some() || it.overdue || it.prune_error.is_some() || it.lacks_backup()
+    });
     for (it, service, index) in late.take(REMEDIES_MAX) {
         let rejection = adviser.rejection(adviser.job(service, JobAction::Backup(index)));
         let create = Action::CreateBackup { instance: it.instance.clone() }.step("back it up");
         let see = Action::ListBackupJobs.step("find the cause, and remove it");
+        let has_failed = it.error.is_some() || it.overdue || it.prune_error.is_some();
         // The state accepts a backup that could only wait.
         let home = view.state.locate_instance(&it.instance);
         let would_wait = home.is_some_and(|(_, id)| !view.is_connected(&id))
             || view.state.running_jobs().any(|job| job.service == it.service && job.index == index);
-        let steps =
-            if would_wait { vec![see] } else { vec![see, adviser.explained(rejection, create)] };
+        let see = (has_failed || would_wait).then_some(see);
+        let create = (!would_wait).then(|| adviser.explained(rejection, create));
+        let steps = Vec::from_iter(see.into_iter().chain(create));
         all.push(Remedy::new(RemedyTopic::Backup, &it.instance, steps));
     }
     let damaged = health.clone().filter(|(it, ..)| !it.unverifiable.is_empty());
     for (it, service, index) in damaged.take(REMEDIES_MAX) {
         let see = Action::ListBackups { instance: it.instance.clone() };
-        let mut steps = vec![see.step("see the error, and repair the repository")];
+        let mut steps = vec![see.step("see the error, and remove its cause")];
+        // After damage, the next backup starts a new repository.
+        let catalog = view.state.catalog(&service.definition.role, service.name(), index);
+        let newest = catalog.and_then(|it| it.newest()?.verify_error.as_ref());
+        if matches!(newest, Some(JobError::Damaged(_))) {
+            let create = Action::CreateBackup { instance: it.instance.clone() };
+            let create = create.step("back it up to a new repository");
+            steps.extend(adviser.checked(adviser.job(service, JobAction::Backup(index)), create));
+        }
         steps.extend(verify_newest(adviser, service, index));
         all.push(Remedy::new(RemedyTopic::DamagedBackup, &it.instance, steps));
+    }
+    for (it, service, index) in
+        health.clone().filter(|it| it.0.unproven.is_some()).take(REMEDIES_MAX)
+    {
+        let verify = verify_newest(adviser, service, index);
+        let is_alone = view.state.agents().filter(|it| view.is_connected(&it.id)).nth(1).is_none();
+        let first = match (is_alone, it.unreadable) {
+            (true, _) => {
+                Some("add an agent that reaches the target, or rehearse a restore elsewhere")
+            }
+            (false, true) => Some("let every agent reach the same storage at `backup.to`"),
+            (false, false) => None,
+        };
+        let steps = first.map(|text| Action::Manual.step(text)).into_iter();
+        let steps: Vec<_> = steps.chain(verify.filter(|_| !is_alone)).collect();
+        all.push(Remedy::new(RemedyTopic::UnprovenBackup, &it.instance, steps));
     }
     let returned = health.filter(|(it, ..)| !it.returned_agents.is_empty());
     for (it, service, index) in returned.take(REMEDIES_MAX) {

@@ -19,6 +19,7 @@ pub(super) fn to_wire(heartbeat: &Heartbeat) -> wire::Heartbeat {
     wire::Heartbeat {
         hung_disks: disks.map(|Disk { root, path }| wire::heartbeat::Disk { root, path }).collect(),
         is_stalled: heartbeat.is_stalled,
+        sent_at_ms: heartbeat.sent_at_ms,
         stalled_instances: instances.collect(),
     }
 }
@@ -33,6 +34,7 @@ pub(super) fn from_wire(heartbeat: wire::Heartbeat) -> Result<Heartbeat, Invalid
     Ok(Heartbeat {
         hung_disks: disks.map(|it| Disk { root: it.root, path: it.path }).collect(),
         is_stalled: heartbeat.is_stalled,
+        sent_at_ms: heartbeat.sent_at_ms,
         stalled_instances: instances.collect::<Result<_, InvalidWire>>()?,
     })
 }
@@ -49,9 +51,10 @@ mod tests {
             executor_id: ExecutorId::parse("db-0.1.7").unwrap(),
         };
         let (hung_disks, stalled_instances) = (disks.into(), [instance].into());
-        for it in
-            [Heartbeat::default(), Heartbeat { hung_disks, is_stalled: true, stalled_instances }]
-        {
+        for it in [
+            Heartbeat::default(),
+            Heartbeat { hung_disks, is_stalled: true, stalled_instances, sent_at_ms: Some(1) },
+        ] {
             assert_eq!(from_wire(to_wire(&it)), Ok(it));
         }
     }

@@ -1,5 +1,7 @@
 //! Starts jobs, shows them and waits for them.
 
+use std::collections::BTreeSet;
+use std::ops::Deref;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -79,10 +81,14 @@ impl JobFlags {
         mut jobs: Vec<Job>,
         is_list: bool,
     ) -> Result<(), Failure> {
-        for job in jobs.iter().filter(|job| job.kind == "clone" && !output.is_data()) {
-            super::restore::source(job).iter().try_for_each(|line| print_line(line))?;
-            print_warnings(&job.warnings);
+        if jobs[0].kind == "clone" && !output.is_data() {
+            jobs.iter()
+                .filter_map(|job| super::restore::source(job))
+                .try_for_each(|it| print_line(&it))?;
+            print_warnings(&warnings(&jobs));
         }
+        // Those of a restore were shown at its start.
+        let shown = if is_switch(&jobs[0]) { warnings(&jobs) } else { Vec::new() };
         let (deadline, waits) = (Instant::now() + self.timeout, self.wait && !self.dry_run);
         for job in jobs.iter_mut().filter(|_| waits) {
             follow(client, job, BackupJobState::Finished, deadline).await?;
@@ -90,16 +96,31 @@ impl JobFlags {
         let mut data = json!(jobs.iter().map(|job| &job.json).collect::<Vec<_>>());
         let data = if is_list { data } else { data[0].take() };
         Listing::new(COLUMNS, jobs.iter().map(|job| cells(job)), data).print(output)?;
+        if !output.is_data() {
+            print_warnings(&Vec::from_iter(
+                warnings(&jobs).into_iter().filter(|it| !shown.contains(it)),
+            ));
+        }
         if !waits {
             return note_dry_run(output, self.dry_run);
         }
         jobs.iter().try_for_each(|job| check(job, BackupJobState::Finished))?;
-        let switched = jobs.iter().filter(|job| !matches!(job.kind.as_str(), "backup" | "verify"));
+        let switched = jobs.iter().filter(|job| is_switch(job));
         for instance in switched.filter_map(|job| job.instance.as_ref()) {
             wait_until_healthy(client, instance, "restored", deadline).await?;
         }
         Ok(())
     }
+}
+
+fn is_switch(job: &BackupJob) -> bool {
+    matches!(job.kind.as_str(), "restore" | "recover" | "clone" | "keep")
+}
+
+/// Returns the warnings of some jobs, each once.
+pub(super) fn warnings(jobs: &[impl Deref<Target = BackupJob>]) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    jobs.iter().flat_map(|job| &job.warnings).filter(|it| seen.insert(*it)).cloned().collect()
 }
 
 pub(super) fn note_dry_run(output: Output, is_dry_run: bool) -> Result<(), Failure> {

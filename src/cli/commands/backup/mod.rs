@@ -1,29 +1,36 @@
-//! `holdfast backup create|list|verify|jobs|cancel|scan`.
+//! `holdfast backup create|list|verify|jobs|cancel|scan|delete|rekey`.
 //!
 //! - `job.rs`: starts jobs, shows them and waits for them
 //! - `restore.rs`: `service restore`, `service recover` and `service clone`
 //! - `repository.rs`: `service restore --from`
 //! - `upload.rs`: `--from-file`
+//! - `upkeep.rs`: `backup delete` and `backup rekey`
 
 mod job;
 mod repository;
 pub(super) mod restore;
+mod upkeep;
 mod upload;
+
+use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use schema::routes::{self, Endpoint};
-use schema::{Backup, BackupJobState, StartBackupJob};
+use schema::{BackupJobState, BackupRecord, BackupStatus, StartBackupJob};
 
 use self::job::JobFlags;
 use super::service::{name, service_of};
 use crate::cli::client::Client;
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::Mutation;
-use crate::cli::output::{Output, human, row, time};
+use crate::cli::output::{Output, human, print_warnings, row, time};
 use crate::exit::Failure;
 
-const COLUMNS: &str = "ID, INSTANCE, CAPTURED, AGE, SIZE, METHOD, PAUSE, VERIFIED \
+const COLUMNS: &str = "ID, INSTANCE, CAPTURED, AGE, SIZE, METHOD, PAUSE, VERIFIED, PROVEN \
                        | ROLE, ADDED, REPOSITORY, SNAPSHOT";
+/// A probe gives up a silent target after ten seconds.
+const PROBE_WAIT: Duration = Duration::from_secs(15);
+const PROBE_POLL: Duration = Duration::from_millis(200);
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
@@ -86,6 +93,12 @@ pub(crate) enum Command {
         #[command(flatten)]
         flags: JobFlags,
     },
+    /// Remove backups from their target and from the list
+    #[command(after_help = "Example: holdfast backup delete 7 8")]
+    Delete(upkeep::Delete),
+    /// Change the password of a service's backups, and of all others that share its secret
+    #[command(after_help = "Example: holdfast backup rekey db --from-file new-key.txt")]
+    Rekey(upkeep::Rekey),
 }
 
 /// Runs the subcommand.
@@ -97,7 +110,7 @@ pub(crate) async fn run(
     match command {
         Command::Create { instance, flags } => create(client, output, instance, &flags).await,
         Command::List { service, view } => {
-            let list = only(client, routes::list_backups(), service).await?;
+            let list = only(client, list_records(), service).await?;
             view.show_list(client, output, list, COLUMNS, cells).await
         }
         Command::Jobs { service, view } => {
@@ -116,6 +129,8 @@ pub(crate) async fn run(
             }
             job::note_dry_run(output, mutation.is_dry_run())
         }
+        Command::Delete(command) => command.run(client, output).await,
+        Command::Rekey(command) => command.run(client, output).await,
         Command::Scan { service, agent, flags } => {
             let definition = client.get(routes::get_service(&service)).await?.value.definition;
             let text = format!("service {service} has no `backup` key; add one and apply it");
@@ -169,8 +184,37 @@ async fn only<T>(
     Ok(list.query([(if is_instance { "instance" } else { "service" }, name)]))
 }
 
-fn cells(backup: &Backup) -> Vec<String> {
-    let Backup { backup_id: id, instance, method, role, repository, snapshot, .. } = backup;
+fn list_records() -> Endpoint<Vec<BackupRecord>> {
+    routes::list_backups().returning()
+}
+
+/// Returns the state of the backups of a service's instances. A leader may be too old to have it.
+pub(super) async fn statuses(
+    client: &mut Client,
+    service: &str,
+) -> Result<Vec<BackupStatus>, Failure> {
+    let list = routes::list_backup_health().query([("service", service)]);
+    Ok(client.find(list.returning()).await?.map(|it| it.value).unwrap_or_default())
+}
+
+/// Waits for the probes of a service's target, and warns of their errors.
+pub(super) async fn warn_of_target(client: &mut Client, service: &str) -> Result<(), Failure> {
+    let deadline = Instant::now() + PROBE_WAIT;
+    let mut all = statuses(client, service).await?;
+    while all.iter().any(|it| it.probing) && Instant::now() < deadline {
+        tokio::time::sleep(PROBE_POLL).await;
+        all = statuses(client, service).await?;
+    }
+    let mut errors = all.iter().filter_map(|it| Some((&it.instance, it.target_error.as_ref()?)));
+    let first =
+        errors.next().map(|(name, error)| format!("{name} cannot use its backup target: {error}"));
+    print_warnings(first.as_slice());
+    Ok(())
+}
+
+fn cells(backup: &BackupRecord) -> Vec<String> {
+    let schema::Backup { backup_id: id, instance, method, role, repository, snapshot, .. } =
+        &backup.base;
     let (date, age) = (time::date(backup.captured_at), time::age(backup.captured_at));
     let [size, added] = [backup.bytes, backup.added_bytes].map(human::size);
     let pause = format!("{} ms", backup.pause_ms);
@@ -178,6 +222,16 @@ fn cells(backup: &Backup) -> Vec<String> {
         Some(_) => "failed".to_owned(),
         None => time::date(backup.verified_at),
     };
-    let age = if backup.abandoned { format!("{age} (abandoned)") } else { age };
-    row![id, instance, date, age, size, method, pause, verified, role, added, repository, snapshot]
+    let proven = if backup.proven_at.is_some() { "yes" } else { "no" };
+    let marks = [
+        backup.abandoned.then(|| "abandoned".to_owned()),
+        backup.health.clone().filter(|it| it == "unhealthy"),
+        backup.cluster_id.as_ref().filter(|_| backup.foreign).map(|id| format!("cluster {id:.8}")),
+    ];
+    let marks = Vec::from_iter(marks.into_iter().flatten()).join(", ");
+    let age = if marks.is_empty() { age } else { format!("{age} ({marks})") };
+    row![
+        id, instance, date, age, size, method, pause, verified, proven, role, added, repository,
+        snapshot
+    ]
 }

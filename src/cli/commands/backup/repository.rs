@@ -8,10 +8,11 @@ use clap::Args;
 use schema::{BackupJobState, SecretReference, ServiceBackup, StartBackupJob, routes};
 
 use super::job::{self, JobFlags};
+use super::restore::source;
 use crate::cli::client::Client;
 use crate::cli::commands::jobs;
 use crate::cli::commands::secret;
-use crate::cli::output::{Output, cell};
+use crate::cli::output::{Output, cell, print_line, print_warnings};
 use crate::exit::Failure;
 
 /// The flags that open a target which the cluster does not know.
@@ -20,7 +21,7 @@ pub(super) struct Repository {
     /// Restore a whole service with its definition from this directory or s3:URL, which was `to` in
     /// its file; give the service's name instead of an instance's
     #[arg(long, value_name = "TARGET", requires = "password_file")]
-    #[arg(conflicts_with_all = ["backup", "from_file", "to", "force", "dry_run", "key"])]
+    #[arg(conflicts_with_all = ["from_file", "to", "force", "key"])]
     from: Option<String>,
     /// File with the password of the backups; - reads standard input
     #[arg(long, value_name = "FILE", requires = "from")]
@@ -42,6 +43,20 @@ pub(super) struct Repository {
     agent: Option<String>,
 }
 
+/// Deletes secrets that a command has stored for its own use.
+pub(super) async fn delete_secrets(
+    client: &mut Client,
+    role: &str,
+    names: impl IntoIterator<Item = String>,
+) {
+    for name in names {
+        let delete = routes::delete_secret(&name).query([("role", role)]);
+        if client.execute(delete.into()).await.is_err() {
+            anstream::eprintln!("warning: secret {name} is left in role {role}");
+        }
+    }
+}
+
 impl Repository {
     pub(super) const fn is_given(&self) -> bool {
         self.from.is_some()
@@ -51,7 +66,7 @@ impl Repository {
         &self,
         client: &mut Client,
         output: Output,
-        name: &str,
+        (name, backup_id): (&str, Option<u64>),
         flags: &JobFlags,
     ) -> Result<(), Failure> {
         if cell(&self.from).starts_with("s3:") != self.access_key_file.is_some() {
@@ -64,21 +79,24 @@ impl Repository {
             )));
         }
         let (role, mut stored) = (self.role.as_deref().unwrap_or(name), Vec::new());
-        if let Err(failure) = self.scan(client, (name, role), flags, &mut stored).await {
-            for name in stored {
-                let delete = routes::delete_secret(&name).query([("role", role)]);
-                if client.execute(delete.into()).await.is_err() {
-                    anstream::eprintln!("warning: secret {name} is left in role {role}");
-                }
-            }
+        // The scan adds to the list of backups in a dry run too, which shows their ids.
+        let real = JobFlags { dry_run: false, key: None, ..*flags };
+        if let Err(failure) = self.scan(client, (name, role), &real, &mut stored).await {
+            delete_secrets(client, role, stored).await;
             return Err(failure);
         }
         let (service, role) = (name.to_owned(), Some(role.to_owned()));
-        let body = StartBackupJob::Clone { name: service.clone(), service, role, backup_id: None };
+        let body = StartBackupJob::Clone { name: service.clone(), service, role, backup_id };
         let jobs = flags.start(client, &body, false).await.inspect_err(|_| {
             let next = format!("holdfast service clone {name} {name}");
             anstream::eprintln!("found the backups; after this error, go on with: {next}");
         })?;
+        if flags.dry_run && !output.is_data() {
+            jobs.iter().filter_map(|it| source(it)).try_for_each(|line| print_line(&line))?;
+            print_warnings(&job::warnings(&jobs));
+            let kept = "only the list of backups and their secrets were stored";
+            return print_line(&format!("dry run: {kept}; see: holdfast backup list {name}"));
+        }
         flags.finish(client, output, jobs, true).await
     }
 

@@ -7,7 +7,7 @@ use super::job::{self, JobFlags};
 use super::repository::Repository;
 use super::upload::Exports;
 use crate::cli::client::Client;
-use crate::cli::commands::service::name;
+use crate::cli::commands::service::{name, service_of};
 use crate::cli::mutation::confirm;
 use crate::cli::output::abbreviate::shorten;
 use crate::cli::output::{Output, cell, print_line, print_warnings, time};
@@ -55,10 +55,11 @@ pub(crate) struct CloneService {
 /// Flags of the commands that switch an instance to other volumes.
 #[derive(Debug, Args)]
 struct Switch {
-    /// Name of the instance, such as db-0
+    /// Name of the instance, such as db-0, or of a service for all its instances together
     #[arg(value_parser = name)]
     instance: String,
-    /// Backup to use, of any instance in the same role [default: the instance's newest]
+    /// Backup to use, of any instance in the same role; for a service, the other instances get
+    /// their newest that is not later [default: the newest]
     #[arg(long, value_name = "ID", conflicts_with = "from_file")]
     backup: Option<u64>,
     #[command(flatten)]
@@ -67,7 +68,8 @@ struct Switch {
     /// restore, and else the one with the most free disk]
     #[arg(long, value_name = "AGENT")]
     to: Option<String>,
-    /// Stop the instance although the disruption budget is used up; also applies to a running job
+    /// Stop the instance although the disruption budget is used up, also in a running job, and take
+    /// back one member of a replicated service
     #[arg(long)]
     force: bool,
     /// Skip the confirmation prompt
@@ -81,7 +83,12 @@ impl Restore {
     pub(crate) async fn run(self, client: &mut Client, output: Output) -> Result<(), Failure> {
         let Self { switch, repository } = self;
         if repository.is_given() {
-            return repository.restore(client, output, &switch.instance, &switch.flags).await;
+            return repository
+                .restore(client, output, (&switch.instance, switch.backup), &switch.flags)
+                .await;
+        }
+        if switch.names_service(client).await? {
+            return switch.run_on_all(client, output, false).await;
         }
         let instance = &switch.instance;
         let question =
@@ -104,6 +111,9 @@ impl Recover {
                 (KeptCopy::Returned, "restarts, and loses its writes since the recovery")
             }
             Some(_) => (KeptCopy::Recovered, "gives up the writes that only the old machine has"),
+            None if switch.names_service(client).await? => {
+                return switch.run_on_all(client, output, true).await;
+            }
             None => {
                 let question = format!(
                     "If {instance} still runs on its old machine, two copies will take writes. Is \
@@ -138,6 +148,53 @@ impl CloneService {
 type Body<'a> = &'a (dyn Fn(Option<u64>, Vec<String>, Option<String>) -> StartBackupJob + Sync);
 
 impl Switch {
+    /// Returns whether the name is that of a service, and of no instance.
+    async fn names_service(&self, client: &mut Client) -> Result<bool, Failure> {
+        if let Some(owner) = service_of(&self.instance) {
+            let owner = client.find(routes::get_service(owner)).await?;
+            if owner.is_some_and(|it| it.instances.iter().any(|it| it.name == self.instance)) {
+                return Ok(false);
+            }
+        }
+        Ok(client.find(routes::get_service(&self.instance)).await?.is_some())
+    }
+
+    async fn run_on_all(
+        &self,
+        client: &mut Client,
+        output: Output,
+        machine_is_off: bool,
+    ) -> Result<(), Failure> {
+        let service = &self.instance;
+        if self.to.is_some() || self.exports.is_given() {
+            return Err(Failure::Usage(
+                "--to and --from-file need the name of one instance".to_owned(),
+            ));
+        }
+        let body = StartBackupJob::RestoreService {
+            service: service.clone(),
+            backup_id: self.backup,
+            machine_is_off,
+        };
+        let asks = !self.yes && !self.flags.dry_run;
+        if asks {
+            let preview = JobFlags { dry_run: true, key: None, ..self.flags };
+            let jobs = preview.start(client, &body, false).await?;
+            jobs.iter().filter_map(|it| source(it)).for_each(|line| anstream::eprintln!("{line}"));
+            print_warnings(&job::warnings(&jobs));
+            let condition = if machine_is_off { " Lost machines must be off." } else { "" };
+            ask(&format!(
+                "All instances of {service} stop, and restart on this data.{condition} Continue?"
+            ))?;
+        }
+        let jobs = self.flags.start(client, &body, false).await?;
+        if !asks && !output.is_data() {
+            jobs.iter().filter_map(|it| source(it)).try_for_each(|line| print_line(&line))?;
+            print_warnings(&job::warnings(&jobs));
+        }
+        self.flags.finish(client, output, jobs, true).await
+    }
+
     async fn run(
         &self,
         client: &mut Client,
@@ -157,10 +214,7 @@ impl Switch {
                 source(job).inspect(|line| anstream::eprintln!("{line}"));
                 print_warnings(&job.warnings);
             }
-            confirm(question).map_err(|failure| match failure {
-                Failure::Usage(_) => Failure::Usage(format!("{question} Confirm with --yes")),
-                other => other,
-            })?;
+            ask(question)?;
         }
         let mut jobs = self.flags.start(client, &body(backup_id, names, to), self.force).await?;
         if let Some(line) = source(&jobs[0]).filter(|_| !asks && !output.is_data()) {
@@ -173,6 +227,13 @@ impl Switch {
         }
         self.flags.finish(client, output, jobs, false).await
     }
+}
+
+fn ask(question: &str) -> Result<(), Failure> {
+    confirm(question).map_err(|failure| match failure {
+        Failure::Usage(_) => Failure::Usage(format!("{question} Confirm with --yes")),
+        other => other,
+    })
 }
 
 /// Describes the backup that a job reads.

@@ -31,6 +31,10 @@ pub(super) struct Exports {
 }
 
 impl Exports {
+    pub(super) const fn is_given(&self) -> bool {
+        !self.from_file.is_empty()
+    }
+
     pub(super) async fn open(
         &self,
         client: &mut Client,

@@ -10,6 +10,7 @@ use schema::{ServiceResponse, ServiceResponses};
 
 use super::{show, wait};
 use crate::cli::client::{Client, decode};
+use crate::cli::commands::backup;
 use crate::cli::mutation;
 use crate::cli::output::{Output, print, print_data, print_line};
 use crate::exit::{DETAIL_INDENT, Failure};
@@ -59,7 +60,11 @@ impl Change {
         for (index, result) in results.iter().enumerate().filter(|_| self.wait && !self.dry_run) {
             let own = if results.len() == 1 { &mut data } else { &mut data["services"][index] };
             let left = self.timeout.saturating_sub(Duration::from_secs(begin.elapsed().as_secs()));
-            match wait::until_done(client, result, &self.goal, left).await? {
+            let service = wait::until_done(client, result, &self.goal, left).await?;
+            if service.as_ref().is_some_and(|it| it.definition.backup.is_some()) {
+                backup::warn_of_target(client, &result.name).await?;
+            }
+            match service {
                 Some(service) if output.is_data() => own["service"] = service.json(),
                 Some(service) => print(&show::instances(&service, output)?)?,
                 None => {}

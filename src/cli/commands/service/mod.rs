@@ -175,7 +175,7 @@ pub(crate) enum Command {
     /// Move an instance with its volumes to another agent; it runs during most of the copy
     #[command(after_help = "Example: holdfast service move cache-1 --to S1 --wait")]
     Move(super::volume::moves::MoveInstance),
-    /// Put an instance back to a backup or an export, or restore a whole service into a new cluster
+    /// Put an instance or a service back to a backup or an export, also in a new cluster
     #[command(after_help = "Example: holdfast service restore db-0 --backup 7 --wait")]
     Restore(Box<Restore>),
     /// Bring back an instance from its backup after the loss of its agent or disk

@@ -8,9 +8,11 @@ use serde_json::{Value, json};
 
 use super::{activity, service_of};
 use crate::cli::client::{Client, error};
+use crate::cli::commands::backup;
 use crate::cli::commands::task::logs::{Stream, last_lines};
 use crate::cli::listing::Listing;
 use crate::cli::output::abbreviate::shorten;
+use crate::cli::output::time;
 use crate::cli::output::{Output, Screen, cell, escape, human, join, row, table, text, yes_no};
 use crate::exit::{DETAIL_INDENT, Failure};
 
@@ -72,15 +74,22 @@ pub(super) async fn inspect(
         let usage = client.api().service_usage(Some(&service.name)).await;
         let usage = usage.map_err(|it| error::of_call(it, client.masters()))?;
         let logs = logs(client, &service).await;
-        Ok((service, usage, logs))
+        let backups = match service.definition.backup {
+            Some(_) => backup::statuses(client, &service.name).await?,
+            None => Vec::new(),
+        };
+        Ok((service, usage, logs, backups))
     };
     let (found, is_stale) = Box::pin(client.read_or_stale(read)).await;
-    let ((service, usage, logs), mark) = (found?, if is_stale { " (stale)" } else { "" });
+    let ((service, usage, logs, backups), mark) = (found?, if is_stale { " (stale)" } else { "" });
     if output.is_data() {
         let mut json = with_logs(&service, service.json(), &logs);
         for (index, instance) in service.instances.iter().enumerate() {
             json["instances"][index]["usage"] =
                 json!(usage.iter().find(|it| it.name == instance.name));
+            if let Some(status) = backups.iter().find(|it| it.instance == instance.name) {
+                json["instances"][index]["backups"] = json!(status);
+            }
         }
         if is_stale {
             json["stale"] = json!(true);
@@ -106,6 +115,7 @@ pub(super) async fn inspect(
         ("resources", join(resources.map(|(name, it)| format!("{name} {}", text(it))), ", ")),
         ("volumes", join(volumes, ", ")),
         ("kept volumes", join(kept, ", ")),
+        ("proven backup", doctor::proven_backup(&backups, time::now()).unwrap_or_default()),
     ];
     let fields = fields.into_iter().filter(|(_, value)| !value.is_empty());
     let fields: Vec<_> = fields.map(|(name, value)| [name.to_owned(), value]).collect();
@@ -116,6 +126,8 @@ pub(super) async fn inspect(
     }
     let mut problems = problems(&service, &logs);
     problems.extend(service.instances.iter().filter_map(restart_in_place).take(EXPLAINED_MAX));
+    let faults = backups.iter().flat_map(|it| doctor::examine_backups(it, &[], time::now()));
+    problems.extend(faults.take(EXPLAINED_MAX).map(|it| escape::line(&it.message).to_string()));
     if !problems.is_empty() {
         shown = format!("{shown}\n{}\n", problems.join("\n"));
     }

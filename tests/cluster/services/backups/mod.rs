@@ -5,6 +5,7 @@
 //! - `pair.rs`: the backup and restore commands of a service
 //! - `mistakes.rs`: backups that lack the expected data
 //! - `runbook.rs`: the runbook of `docs/backups.md`
+//! - `targets.rs`: targets that fail in each way, and the restore that follows
 //! - `unfinished.rs`: volumes that a job has not filled
 
 mod advice;
@@ -12,6 +13,7 @@ mod commands;
 mod mistakes;
 mod pair;
 mod runbook;
+mod targets;
 mod unfinished;
 
 use std::fs;
@@ -58,7 +60,9 @@ impl Operator {
         let home = tempfile::tempdir().unwrap();
         let this = Self { dev: start_cluster(&home, masters, agents), home };
         let key = PAGE.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
-        let (key, starts) = (this.localize(key), this.path("starts"));
+        // A scheduled verification would take the job ids that the tests expect.
+        let key = this.localize(key).replace("  verify_every: 168h\n", "");
+        let starts = this.path("starts");
         let file =
             format!("{SERVICE}env: {{STARTS: {}}}\n{key}  max_pause: 60s\n", starts.display());
         fs::write(this.path("db.yaml"), file).unwrap();

@@ -1,8 +1,8 @@
 //! The backups of a service, their jobs, and the steps that bring back a lost instance.
 
 use schema::{
-    Backup, BackupHealth, BackupJob, BackupJobState, DiagnosticsReport, InstanceState, Remedy,
-    RemedyTopic, ServiceStatus, routes,
+    BackupJob, BackupJobState, BackupRecord, BackupStatus, DiagnosticsReport, InstanceState,
+    Remedy, RemedyTopic, ServiceStatus, routes,
 };
 use serde_json::json;
 
@@ -22,7 +22,7 @@ const NOTICES_MAX: usize = 10;
 const ENDED_JOBS_MAX: usize = 3;
 
 /// Each backup with the actions that the viewer may start.
-static BACKUPS: List<(Backup, Vec<Action>)> = List {
+static BACKUPS: List<(BackupRecord, Vec<Action>)> = List {
     columns: &[
         ("Backup", "-backup_id", |(it, _)| cell::text(it.backup_id)),
         ("Instance", "instance", |(it, _)| field(&it.instance)),
@@ -30,6 +30,11 @@ static BACKUPS: List<(Backup, Vec<Action>)> = List {
         ("Size", "-bytes", |(it, _)| cell::text(format::bytes(it.bytes as f64))),
         ("Method", "", |(it, _)| field(&it.method)),
         ("Pause", "", |(it, _)| cell::text(format!("{} ms", it.pause_ms))),
+        ("Health", "", |(it, _)| field(&it.health)),
+        ("Proven", "", |(it, _)| match &it.proof_error {
+            Some(error) => cell::state("failed").note(error),
+            None => it.proven_at.map_or_else(|| cell::text("no"), cell::age),
+        }),
         ("Verified", "", |(it, _)| match &it.verify_error {
             Some(error) => cell::state("failed").note(error),
             None => it.verified_at.map(cell::age).unwrap_or_default(),
@@ -70,9 +75,12 @@ fn progress(job: &BackupJob) -> Cell {
     }
 }
 
-async fn rows(cx: &Context, service: &ServiceStatus) -> Result<Vec<(Backup, Vec<Action>)>, Error> {
+async fn rows(
+    cx: &Context,
+    service: &ServiceStatus,
+) -> Result<Vec<(BackupRecord, Vec<Action>)>, Error> {
     let route = routes::list_backups().query([("service", &*service.name)]);
-    let mut backups: Vec<Backup> = cx.api.optional(route.into()).await?;
+    let mut backups: Vec<BackupRecord> = cx.api.optional(route.into()).await?;
     // An earlier service of this name may have had another role.
     backups.retain(|it| it.role == service.role);
     let mut actions = Vec::new();
@@ -121,7 +129,7 @@ pub(super) async fn of_service(
 ) -> (Option<Section>, Vec<Section>) {
     let (only, has_policy) = ([("service", &*service.name)], service.definition.backup.is_some());
     let read = futures::try_join!(
-        cx.api.optional::<Vec<BackupHealth>>(routes::list_backup_health().query(only).into()),
+        cx.api.optional::<Vec<BackupStatus>>(routes::list_backup_health().query(only).into()),
         cx.api.optional::<Vec<BackupJob>>(routes::list_backup_jobs().query(only).into()),
         rows(cx, service),
     );
@@ -147,6 +155,10 @@ pub(super) async fn of_service(
         let href = url::page(&["services", &service.name, "backups"]);
         sections
             .push(Section::new("Backups", BACKUPS.plain(&recent)).view_all(backups.len(), href));
+        let proven = doctor::proven_backup(&health, now).map(cell::text);
+        sections.extend(
+            proven.map(|it| Section::new("", Body::facts(vec![("Newest proven backup", it)]))),
+        );
     }
     (section_of("Backup problems", findings.map(|it| unlinked(&it))), sections)
 }

@@ -100,6 +100,11 @@ impl Planner<'_> {
             {
                 "restart".clone_into(start);
             }
+            if let Some(data) = environment.get_mut("HOLDFAST_DATA")
+                && matches!(data.as_str(), "empty" | "restored" | "cloned")
+            {
+                "kept".clone_into(data);
+            }
         }
         Ok(Some(plan))
     }

@@ -327,6 +327,9 @@ pub struct SessionView {
     /// The agent's latest reports of running backup jobs.
     #[serde(skip)]
     pub backups: Vec<BackupReport>,
+    /// The agent's Unix time minus the cluster time, at its heartbeats.
+    #[serde(skip)]
+    pub clock_offset_ms: Option<i64>,
     /// Cluster time at which the session became live.
     pub connected_at: Timestamp,
     /// The agent's source address.

@@ -214,6 +214,15 @@ impl View {
             .flat_map(|(id, it)| it.hung_disks().map(move |disk| (id, disk.path.as_str())));
         disks.filter(|(id, _)| self.state.agent(id).is_some())
     }
+    /// Returns the milliseconds by which each agent's clock is ahead of this wall time, as far as a
+    /// recent heartbeat tells.
+    pub fn clock_leads(&self, wall: Timestamp) -> impl Iterator<Item = (&AgentId, i64)> {
+        let [wall, now] = [wall, self.now].map(|it| (it.as_nanos() / 1_000_000).cast_signed());
+        self.sessions.iter().filter_map(move |(id, session)| {
+            let is_recent = matches!(self.registered.get(id), Some(Confirmation::Current(_)));
+            Some((id, session.clock_offset_ms.filter(|_| is_recent)?.saturating_sub(wall - now)))
+        })
+    }
     /// Returns whether the agent has registered with this leader.
     #[must_use]
     pub fn has_registered(&self, agent_id: &AgentId) -> bool {

@@ -83,3 +83,5 @@ pub const COPY_STATES: u32 = BACKUP_TIMES;
 pub const LOST_READINESS: u32 = BACKUP_TIMES;
 /// The keys `min_ready`, `primary`, `members`, `scratch` and `hosts`, and per-instance secrets.
 pub const MEMBER_KEYS: u32 = BACKUP_TIMES;
+/// Probes, proofs and origins of backups, `HOLDFAST_DATA`, and the key `replicated`.
+pub const BACKUP_PROOFS: u32 = BACKUP_TIMES;

@@ -440,7 +440,7 @@ impl CommandKind {
                 level::OWNERSHIP
             }
             Self::Move(command) => command.required_level(),
-            Self::Backup(_) => level::BACKUP_JOBS,
+            Self::Backup(command) => command.required_level(),
             Self::RegisterAgent(it) if it.imported.is_some() => level::MESOS_IMPORT,
             Self::RegisterAgent(agent) if agent.info.domain.is_some() => level::DOMAINS,
             Self::RecordRequests { .. } => level::SECURITY,

@@ -118,6 +118,8 @@ impl State {
             JobPhase::Preparing
             | JobPhase::Running
             | JobPhase::Uploading
+            | JobPhase::Checking
+            | JobPhase::Filled
             | JobPhase::Pruning
             | JobPhase::Stopping => Progress::Started,
             JobPhase::Finished => Progress::Finished,
@@ -125,7 +127,7 @@ impl State {
             JobPhase::Failed(error) => Progress::Failed(Some(Box::new(error.clone())).filter(fits)),
         };
         let is_start = progress == Progress::Started;
-        if !is_own || job.kind == JobKind::Scan || is_start && !job.kind.switches() {
+        if !is_own || !job.kind.has_instance() || is_start && !job.kind.switches() {
             return;
         }
         // A recovery kills the old task before its job is stored.

@@ -51,7 +51,11 @@ impl Activity {
             JobKind::Backup => Self::Backup,
             JobKind::Restore | JobKind::Clone | JobKind::KeepReturned(_) => Self::Restore,
             JobKind::Recover => Self::Recover,
-            JobKind::Verify | JobKind::Scan | JobKind::KeepRecovered => return Verdict::Proceed,
+            JobKind::Verify
+            | JobKind::Scan
+            | JobKind::KeepRecovered
+            | JobKind::Delete
+            | JobKind::Rekey => return Verdict::Proceed,
         };
         if job.instance() == instance { verdict(self, running) } else { Verdict::Proceed }
     }

@@ -47,6 +47,42 @@ impl StartReason {
     }
 }
 
+/// The data that an instance finds in its volumes, until it has been ready.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DataState {
+    /// The volumes were new.
+    Empty,
+    /// They are as the instance left them.
+    Kept,
+    /// They were filled from a backup of the service, or from an export.
+    Restored,
+    /// They were filled from a backup of another service.
+    Cloned,
+}
+
+impl DataState {
+    /// Returns the value of `HOLDFAST_DATA`.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Empty => "empty",
+            Self::Kept => "kept",
+            Self::Restored => "restored",
+            Self::Cloned => "cloned",
+        }
+    }
+}
+
+/// The reason that a clone was created stopped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[expect(missing_docs, reason = "the sentences document the variants")]
+pub enum CloneHazard {
+    #[error("its data or its file may name the members of its original")]
+    Members,
+    #[error("its tasks use the backup target of its original, and may write to its archive")]
+    Archive,
+}
+
 /// The life cycle's part of a service's record. No collection exceeds `INSTANCES_MAX` entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cycle {
@@ -63,6 +99,12 @@ pub struct Cycle {
     /// Whether the service is new unless a restore of the masters finds its data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     may_be_new: bool,
+    /// The data of those `first_starts` whose volumes were not new.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    data: BTreeMap<u32, DataState>,
+    /// Set until an operator starts a clone that was created stopped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    clone_hazard: Option<CloneHazard>,
 }
 
 /// Returns the end of a task's id, which is the log index of the state that it was planned on.
@@ -78,10 +120,29 @@ impl Cycle {
     /// Makes an instance's next start a `restart`.
     pub fn forget_start(&mut self, index: u32) {
         self.first_starts.remove(&index);
+        self.data.remove(&index);
     }
 
     pub(super) fn start_as(&mut self, index: u32, reason: StartReason, now: Moment) {
         self.first_starts.insert(index, (reason, now.index));
+        self.data.remove(&index);
+    }
+
+    /// Records the next start of an instance whose volumes have data.
+    pub(crate) fn start_on(
+        &mut self,
+        index: u32,
+        (reason, data): (StartReason, DataState),
+        now: Moment,
+        is_gated: bool,
+    ) {
+        self.start_as(index, reason, now);
+        self.data.insert(index, data);
+        self.gated.extend(is_gated.then_some(index));
+    }
+
+    pub(crate) const fn stop_clone(&mut self, hazard: CloneHazard) {
+        (self.is_stopped, self.clone_hazard) = (true, Some(hazard));
     }
 
     pub(super) const fn last_size(&self) -> Option<u32> {
@@ -91,6 +152,7 @@ impl Cycle {
     /// Makes every start a `restart` that waits for nothing.
     pub(crate) fn forget_starts(&mut self) {
         self.first_starts.clear();
+        self.data.clear();
         self.gated.clear();
         self.last_size = None;
         self.may_be_new = false;
@@ -102,6 +164,25 @@ impl Service {
     #[must_use]
     pub fn start_reason(&self, index: u32) -> StartReason {
         self.cycle.first_starts.get(&index).map_or(StartReason::Restart, |(reason, _)| *reason)
+    }
+
+    /// Returns the data of an instance's next start.
+    #[must_use]
+    pub fn data_state(&self, index: u32) -> DataState {
+        let is_new = self.cycle.first_starts.contains_key(&index);
+        let otherwise = if is_new { DataState::Empty } else { DataState::Kept };
+        self.cycle.data.get(&index).copied().unwrap_or(otherwise)
+    }
+
+    /// Says why a clone was created stopped, until an operator starts it.
+    #[must_use]
+    pub fn clone_warning(&self) -> Option<String> {
+        let (hazard, name) =
+            (self.cycle.clone_hazard.filter(|_| self.cycle.is_stopped)?, self.name());
+        Some(format!(
+            "the clone is stopped, because {hazard}; if its file handles HOLDFAST_DATA=cloned, run \
+             `holdfast service start {name}`"
+        ))
     }
 
     /// Returns whether an instance's next start waits for `order` and `after`.
@@ -145,6 +226,7 @@ impl Service {
     ) -> Result<Vec<Message>, ServiceRefusal> {
         let only = instance.map(|name| self.desired_index(name)).transpose()?;
         let (before, staying) = (self.cycle.clone(), state.staying_instances(self));
+        self.cycle.clone_hazard = None;
         if std::mem::take(&mut self.cycle.is_stopped) {
             self.cycle.stopped = (0..self.desired()).collect();
         }
@@ -214,6 +296,7 @@ impl State {
         service.cycle.gated.split_off(&after);
         service.cycle.stopped.split_off(&after);
         service.cycle.is_stopped &= service.lifecycle == Lifecycle::Active;
+        service.cycle.clone_hazard.take_if(|_| !service.cycle.is_stopped);
         if let ServiceAction::Replace { instance, .. } = action
             && old.is_some_and(|old| old.abandoned != service.abandoned)
             && let Some(index) = service.index_of(instance)
@@ -278,7 +361,12 @@ impl State {
             if is_new || !was_member {
                 let founds = is_new || is_unfounded;
                 let reason = if founds { StartReason::Bootstrap } else { StartReason::Join };
-                service.cycle.start_as(index, reason, now);
+                if with_data.contains(&index) && self.level >= level::BACKUP_PROOFS {
+                    let data = service.cycle.data.get(&index).copied().unwrap_or(DataState::Kept);
+                    service.cycle.start_on(index, (reason, data), now, false);
+                } else {
+                    service.cycle.start_as(index, reason, now);
+                }
             }
         }
     }

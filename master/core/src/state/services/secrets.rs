@@ -51,6 +51,10 @@ pub struct Secrets {
 }
 
 impl Secrets {
+    pub(crate) fn version(&self, role: &Role, name: &str) -> Option<u64> {
+        Some(self.current.get(&SecretId::new(role, name))?.version)
+    }
+
     /// Returns the current version of each secret, by role and name.
     pub fn current(&self) -> impl Iterator<Item = &Secret> {
         self.current.values()
@@ -208,6 +212,10 @@ impl State {
     #[must_use]
     pub fn secrets_of_job(&self, agent_id: &AgentId, id: JobId) -> Option<Vec<&Secret>> {
         let agent = self.agent(agent_id)?;
+        if let Some(work) = self.find_probe(agent, id.0) {
+            let find = |name: &String| self.secrets.current.get(&SecretId::new(&work.role, name));
+            return Some(work.secrets().filter_map(find).collect());
+        }
         let job = self.find_job(id).filter(|job| job.agent == agent.checkpoint_id)?;
         let find = |name: &String| self.secrets.current.get(&SecretId::new(&job.role, name));
         let mut secrets: Vec<_> = job.current_work()?.secrets().filter_map(find).collect();

@@ -115,6 +115,7 @@ pub(super) fn task_info(call: &Acceptance, launch: &Launch) -> v1::TaskInfo {
         backup: _,
         min_ready_ms: _,
         members: _,
+        replicated: _,
     } = &*launch.definition;
     let resources = launch.resources.iter().map(|resource| {
         convert::resource::to_wire(&resource.clone().allocated_to(&call.role), Format::Post)

@@ -2,11 +2,13 @@
 //! ACLs and the leader's knowledge of its agents. See docs/backups.md.
 //!
 //! - `read.rs`: backups, jobs and their health
+//! - `warnings.rs`: the doubts that a job's description shows
 //! - `parse.rs`: turns a request's body into a command
 //! - `write.rs`: authorizes, starts and ends jobs
 
 mod parse;
 mod read;
+mod warnings;
 mod write;
 
 pub(crate) use self::read::{health, job, jobs, list, obstacle};

@@ -20,6 +20,8 @@ use crate::state::services::definition::check_name;
 
 /// The limit of a service file.
 const VOLUMES_MAX: usize = 32;
+/// The listed backups of one instance.
+const DELETED_MAX: usize = 1_000;
 
 pub(super) struct Parser<'a> {
     pub(super) view: &'a View,
@@ -33,12 +35,31 @@ impl Parser<'_> {
         match body {
             StartBackupJob::Backup { instance } => self.on_instance(&instance, JobAction::Backup),
             StartBackupJob::Verify { backup_id } => {
-                let found = self.view.state.find_backup(MoveId(backup_id));
-                let found = found.filter(|it| self.viewer.can_view_role(it.role.as_str()));
-                let text = format!("There is no backup {backup_id}; see `holdfast backup list`");
-                let backup = found.ok_or(ApiError::NotFound(text))?;
-                Ok(self.request(&backup.service, &backup.role, JobAction::Verify(backup.id)))
+                self.on_backup(backup_id, JobAction::Verify(MoveId(backup_id)))
             }
+            StartBackupJob::Delete { backup_ids, keep_data } => {
+                let first = *backup_ids
+                    .first()
+                    .filter(|_| backup_ids.len() <= DELETED_MAX)
+                    .ok_or_else(|| {
+                        ApiError::bad_request(format!("Expecting 1 to {DELETED_MAX} 'backup_ids'"))
+                    })?;
+                let backups = backup_ids.into_iter().map(MoveId).collect();
+                self.on_backup(
+                    first,
+                    JobAction::Delete {
+                        backups,
+                        keeps_data: keep_data,
+                        is_forced: overrides_budget,
+                    },
+                )
+            }
+            StartBackupJob::RestoreService { service, backup_id, machine_is_off: recovers } => {
+                let backup = backup_id.map(MoveId);
+                self.on_service(&service, JobAction::RestoreService { backup, recovers })
+            }
+            StartBackupJob::Rekey { service, new_password } => self
+                .on_service(&service, JobAction::Rekey(truncate::text(&new_password).to_string())),
             StartBackupJob::Restore { instance, backup_id, upload, to } => {
                 let (source, target) = (source(backup_id, upload)?, agent("to", to)?);
                 self.on_instance(&instance, |index| {
@@ -78,6 +99,21 @@ impl Parser<'_> {
         JobRequest { service: service.to_owned(), role: role.clone(), action, unusable }
     }
 
+    fn on_backup(&self, id: u64, action: JobAction) -> Result<JobRequest, ApiError> {
+        let found = self.view.state.find_backup(MoveId(id));
+        let found = found.filter(|it| self.viewer.can_view_role(it.role.as_str()));
+        let text = format!("There is no backup {id}; see `holdfast backup list`");
+        let backup = found.ok_or(ApiError::NotFound(text))?;
+        Ok(self.request(&backup.service, &backup.role, action))
+    }
+
+    fn on_service(&self, name: &str, action: JobAction) -> Result<JobRequest, ApiError> {
+        let role = self.view.state.service(name).map(|it| &it.definition.role);
+        let text = format!("There is no service '{}'", truncate::text(name));
+        let role = role.filter(|it| self.viewer.can_view_role(it.as_str()));
+        Ok(self.request(name, role.ok_or(ApiError::NotFound(text))?, action))
+    }
+
     fn on_instance(
         &self,
         instance: &str,
@@ -108,11 +144,12 @@ impl Parser<'_> {
         let role = role.or_else(|| Some(state.service(service)?.definition.role.as_str()));
         let stored = state.catalogs().map(|it| &it.definition).filter(|it| it.name == service);
         let roles: BTreeSet<&Role> = stored.map(|it| &it.role).collect();
+        let chosen = backup.and_then(|id| state.find_backup(id)).map(|it| &**it);
         let mut found = roles
             .into_iter()
             .filter(|it| role.is_none_or(|role| role == it.as_str()))
             .filter(|it| self.viewer.can_view_role(it.as_str()))
-            .filter_map(|it| state.backed_up_definition(it, service))
+            .filter_map(|it| state.backed_up_definition(it, service, chosen))
             .filter(|it| self.viewer.may_in(Action::ViewTask, Some(it.acl_user()), Some(&it.role)));
         let text = format!("Service '{service}' has no backup; see `holdfast backup list`");
         let stored = found.next().ok_or(ApiError::NotFound(text))?;
@@ -121,7 +158,7 @@ impl Parser<'_> {
             return Err(ApiError::bad_request(text));
         }
         // A scan has read this from a repository, so it must pass the checks of a file.
-        let mut renamed = file::render(stored);
+        let mut renamed = file::render(&stored);
         renamed.base.name = name;
         let definition = file::parse(&json!(renamed).to_string()).map_err(|error| {
             ApiError::bad_request(format!("The backup's definition is invalid: {}", error.message))

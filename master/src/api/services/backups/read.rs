@@ -5,8 +5,9 @@ use std::time::Duration;
 use agent_protocol::backup::WorkStatus;
 use agent_protocol::transfer::MoveId;
 use axum::response::Response;
-use schema::{BackupJob, BackupJobState, filters};
+use schema::{BackupJob, BackupJobState, BackupRecord, filters};
 
+use super::warnings::warnings;
 use crate::api::app::App;
 use crate::api::moves::{Obstacle, WaitCause, agent_obstacle, budget_obstacle};
 use crate::api::render::selection::Selection;
@@ -17,7 +18,7 @@ use crate::diagnostics;
 use crate::leader::{Leadership, View};
 use crate::state::State;
 use crate::state::command::service::Disruption;
-use crate::state::jobs::backups::{Backup, Job, JobKind, JobPhase};
+use crate::state::jobs::backups::{Backup, Job, JobPhase, Proof};
 
 /// Handles `GET /api/v1/backups`.
 pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Response, ApiError> {
@@ -30,7 +31,8 @@ pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Respo
     let mut all: Vec<_> = catalogs.flat_map(|it| it.backups()).collect();
     all.sort_by_key(|it| it.recency());
     let key = |it: &Backup| [it.recency().0, it.id.0].map(|it| format!("{it:020}"));
-    selection.respond(request, all.into_iter().map(|it| (key(it), describe_backup(it))))
+    selection
+        .respond(request, all.into_iter().map(|it| (key(it), describe_backup(&view.state, it))))
 }
 
 /// Handles `GET /api/v1/backup-health`.
@@ -47,7 +49,8 @@ pub(crate) fn jobs(app: &App, view: &View, request: &ApiRequest) -> Result<Respo
         view.state.jobs().filter(|job| viewer.can_view_role(job.role.as_str())).collect();
     all.sort_by_key(|job| job.id);
     let key = |job: &Job| [format!("{:020}", job.id.0), String::new()];
-    selection.respond(request, all.into_iter().map(|job| (key(job), describe(view, job))))
+    selection
+        .respond(request, all.into_iter().map(|job| (key(job), describe(view, &view.state, job))))
 }
 
 /// Handles `GET /api/v1/backup-jobs/{id}`.
@@ -57,7 +60,7 @@ pub(crate) fn job(
     request: &ApiRequest,
     id: &str,
 ) -> Result<Response, ApiError> {
-    respond::json(request, &describe(view, find(app, &view.state, request, id)?))
+    respond::json(request, &describe(view, &view.state, find(app, &view.state, request, id)?))
 }
 
 pub(super) fn find<'a>(
@@ -75,8 +78,8 @@ fn captured_at(backup: &Backup) -> f64 {
     Duration::from_millis(backup.snapshot.captured_at_ms).as_secs_f64()
 }
 
-fn describe_backup(backup: &Backup) -> schema::Backup {
-    schema::Backup {
+fn describe_backup(state: &State, backup: &Backup) -> BackupRecord {
+    let mut record = BackupRecord::from(schema::Backup {
         backup_id: backup.id.0,
         service: backup.service.clone(),
         instance: backup.instance(),
@@ -92,18 +95,28 @@ fn describe_backup(backup: &Backup) -> schema::Backup {
         verified_at: backup.verified_at.map(unversioned::seconds),
         abandoned: backup.abandoned_by.is_some(),
         verify_error: backup.verify_error.as_ref().map(ToString::to_string),
+    });
+    record.proven_at = backup.proven_at().map(unversioned::seconds);
+    if let Some(Proof::Unreadable(error)) = &backup.proof {
+        record.proof_error = Some(error.to_string());
     }
+    record.health = Some(backup.health().as_str().to_owned());
+    record.cluster_id = backup.origin().map(|it| it.cluster.clone());
+    record.foreign = record.cluster_id.is_some() && !state.has_stored(backup);
+    record
 }
 
-pub(super) fn describe(view: &View, job: &Job) -> BackupJob {
+/// Describes a job of `state`, which after a request is newer than that of the view.
+pub(super) fn describe(view: &View, state: &State, job: &Job) -> BackupJob {
     let (report, backup) = (view.job_progress(job), job.backup.as_deref());
     let size = backup.map(|it| it.snapshot.bytes);
     let is_capturing = report.is_some_and(|it| it.status == WorkStatus::Capturing);
     let copied = report.map(|it| it.bytes);
-    let (state, bytes) = match job.phase {
+    let (phase, bytes) = match job.phase {
         JobPhase::Preparing => (BackupJobState::Preparing, None),
         JobPhase::Running if is_capturing => (BackupJobState::Capturing, copied),
         JobPhase::Running => (BackupJobState::Running, copied),
+        JobPhase::Checking | JobPhase::Filled => (BackupJobState::Running, size),
         JobPhase::Uploading => (BackupJobState::Uploading, None),
         JobPhase::Pruning => (BackupJobState::Pruning, size),
         JobPhase::Stopping => (BackupJobState::Stopping, size),
@@ -117,20 +130,22 @@ pub(super) fn describe(view: &View, job: &Job) -> BackupJob {
         JobPhase::Preparing => {
             view.state.job_awaited_by(job).map(|other| format!("waiting for job {}", other.id))
         }
+        JobPhase::Checking => Some("checking that it can be restored".to_owned()),
+        JobPhase::Filled => Some("waiting for the volumes of the other instances".to_owned()),
         _ => None,
     };
     BackupJob {
         job_id: job.id.0,
         kind: job.kind.name().to_owned(),
-        state,
+        state: phase,
         service: job.service.clone(),
-        instance: (job.kind != JobKind::Scan).then(|| job.instance()),
+        instance: job.kind.has_instance().then(|| job.instance()),
         role: job.role.to_string(),
         agent_id: view.state.agent_by_checkpoint(&job.agent).map(|agent| agent.id.to_string()),
         volumes: job.volumes.iter().map(|(name, id)| (name.clone(), id.to_string())).collect(),
         backup_id: backup.map(|it| it.id.0),
         captured_at: backup.map(captured_at),
-        warnings: warnings(&view.state, job),
+        warnings: warnings(state, job),
         bytes: bytes.unwrap_or_default(),
         total_bytes: report.map(|it| it.total_bytes).filter(|total| *total > 0).or(size),
         blocked: obstacle.is_some(),
@@ -139,27 +154,6 @@ pub(super) fn describe(view: &View, job: &Job) -> BackupJob {
         started_at: unversioned::seconds(job.started_at),
         ended_at: job.ended_at.map(unversioned::seconds),
     }
-}
-
-fn warnings(state: &State, job: &Job) -> Vec<String> {
-    let Some(backup) = job.backup.as_ref().filter(|_| job.kind.switches()) else {
-        return Vec::new();
-    };
-    let mut found = Vec::from_iter(
-        backup.verify_error.as_ref().map(|it| format!("failed its verification: {it}")),
-    );
-    found.extend(backup.abandoned_by.map(|id| format!("holds data that job {id} gave up")));
-    if job.kind != JobKind::Clone {
-        let owners = state.service(&job.service).zip(backup.framework_id.as_ref());
-        if backup.instance() != job.instance() {
-            found.push(format!("is of another instance, {}", backup.instance()));
-        } else if owners.is_some_and(|(service, id)| service.framework_id != *id) {
-            found.push("is of an earlier service with this name".to_owned());
-        }
-    }
-    let lacking = job.volumes.keys().filter(|name| !backup.volumes.contains(*name));
-    found.extend(lacking.map(|name| format!("lacks volume '{name}', which will be empty")));
-    found.iter().map(|it| format!("backup {} {it}", backup.id)).collect()
 }
 
 /// Returns the reason that a running job needs attention. Only the leader can tell.
@@ -178,7 +172,7 @@ pub(crate) fn obstacle(view: &View, job: &Job) -> Option<Obstacle> {
     if let Some(obstacle) = agent_obstacle(view, &job.agent) {
         return Some(obstacle);
     }
-    if job.phase == JobPhase::Stopping && !job.is_forced {
+    if job.phase == JobPhase::Stopping && !job.is_forced && job.group.is_none() {
         let instance = (view.state.service(&job.service)?, job.index);
         return budget_obstacle(view, instance, Disruption::Restore);
     }

@@ -45,6 +45,7 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
         Parser { view: &view, viewer: app.viewer(request), overrides_budget }.parse(body)?;
     let kind = CommandKind::Backup(BackupCommand::Start(Box::new(wanted.clone())));
     request.set_command(&kind);
+    app.check_level(kind.required_level())?;
     authorize(app, request.principal.as_ref(), &view.state, &wanted)?;
     if let JobAction::Clone { definition, .. } = &wanted.action {
         try_templates(app, request, &view.state, &(**definition).clone().into())?;
@@ -63,9 +64,11 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
     let clone = |job: &Job| (job.kind == JobKind::Clone).then_some(job.created_at);
     let started = state.jobs().filter(|job| {
         let is_same_clone = clone(first).is_some() && clone(job) == clone(first);
-        job.id == first.id || (is_same_clone && job.service == first.service)
+        job.id == first.id
+            || (first.group.is_some() && job.group == first.group)
+            || (is_same_clone && job.service == first.service)
     });
-    let jobs = started.map(|job| read::describe(&view, job)).collect();
+    let jobs = started.map(|job| read::describe(&view, &state, job)).collect();
     let mut response = respond::json(request, &StartedBackupJobs { jobs, dry_run })?;
     *response.status_mut() = if dry_run { StatusCode::OK } else { StatusCode::ACCEPTED };
     Ok(response)
@@ -104,7 +107,7 @@ async fn change(
     let action = if is_backup { Action::BackupService } else { Action::RestoreService };
     app.config.authorizer.role(request.principal.as_ref(), action, job.role.as_str())?;
     let (_, state) = execute(app, request, options, &view, kind).await?;
-    respond::json(request, &read::describe(&view, read::find(app, &state, request, id)?))
+    respond::json(request, &read::describe(&view, &state, read::find(app, &state, request, id)?))
 }
 
 /// Commits a command, or applies it to a copy in a dry run. Returns the state after it.
@@ -183,6 +186,8 @@ fn authorize(
         }
         // A scan sends secrets of the role to a server of the caller's choice, as a service can.
         JobAction::Scan { .. } => return Ok(may(Action::ManageService)?),
+        JobAction::Delete { .. } | JobAction::Rekey(_) => return Ok(may(Action::ManageService)?),
+        JobAction::RestoreService { .. } => None,
         JobAction::Clone { definition, .. } => {
             may(Action::ManageService)?;
             return authorize_definition(app, principal, definition);
@@ -191,9 +196,9 @@ fn authorize(
             if matches!(restore.source, DataSource::Upload(_)) {
                 may(Action::ImportVolume)?;
             }
-            restore.index
+            Some(restore.index)
         }
-        JobAction::KeepRecovered(index) | JobAction::KeepReturned { index, .. } => *index,
+        JobAction::KeepRecovered(index) | JobAction::KeepReturned { index, .. } => Some(*index),
     };
     if authorizer.has_no_acls() {
         return Ok(());
@@ -202,8 +207,9 @@ fn authorize(
     let is_own = |it: &&Resource| {
         it.volume_id().is_some()
             && it.reservation_role() == Some(&wanted.role)
-            && owner(it)
-                .is_some_and(|owner| owner.service == wanted.service && owner.index == index)
+            && owner(it).is_some_and(|owner| {
+                owner.service == wanted.service && index.is_none_or(|it| it == owner.index)
+            })
     };
     for volume in state.agents().flat_map(|agent| agent.total.iter()).filter(is_own) {
         let destroy = Operation::Destroy { volumes: vec![volume.clone()] };

@@ -2,7 +2,6 @@
 
 use agent_protocol::backup::BackupReport;
 use agent_protocol::transfer::TransferReport;
-use resources::cluster::capability::Features;
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
 
@@ -38,12 +37,7 @@ impl Core {
 
     pub(crate) fn tick_backups(&mut self, state: &State, now: Timestamp) -> Vec<Action> {
         let live = self.sessions.views().live;
-        let connection = |id: &AgentId| match live.get(id) {
-            None => Connection::None,
-            Some(session) if session.features.has(Features::BACKUPS) => Connection::Ready,
-            Some(_) => Connection::Outdated,
-        };
-        let outputs = self.backups.tick(state, connection, now);
+        let outputs = self.backups.tick(state, &|id| Some(live.get(id)?.features), now);
         outputs.into_iter().filter_map(|output| self.backup_action(output)).collect()
     }
 
@@ -54,7 +48,9 @@ impl Core {
         report: BackupReport,
         now: Timestamp,
     ) -> Vec<Action> {
-        let output = self.backups.report(state, agent_id, &report, now);
+        let live = self.sessions.views().live;
+        let sessions = |id: &AgentId| Some(live.get(id)?.features);
+        let output = self.backups.report(state, &sessions, (agent_id, &report), now);
         self.sessions.record_backup(state, agent_id, report);
         output.and_then(|output| self.backup_action(output)).into_iter().collect()
     }

@@ -13,6 +13,8 @@ use super::Sessions;
 use crate::leader::types::confirmation::Confirmation;
 use crate::leader::types::event::SessionId;
 
+const CLOCK_STEP_MS: u64 = 2_000;
+
 /// The times at which confirmations lapse. They outlast sessions.
 #[derive(Debug, Default)]
 pub(super) struct Deadlines {
@@ -48,10 +50,21 @@ impl Sessions {
 
     /// A heartbeat is no answer to a ping: an agent whose event loop is blocked still loses its
     /// session, so that its tasks become unreachable.
-    pub(crate) fn on_heartbeat(&mut self, id: SessionId, heartbeat: Heartbeat, now: Timestamp) {
+    pub(crate) fn on_heartbeat(&mut self, id: SessionId, mut heartbeat: Heartbeat, now: Timestamp) {
         let live = self.by_id.get(&id).and_then(|session| session.live.as_ref());
         let Some(agent_id) = live.map(|it| it.agent_id.clone()) else { return };
         self.deadlines.set(&agent_id, Some(now + VALID_FOR));
+        // Readers get a new view only if the agent's clock has jumped or drifted.
+        let cluster_ms = now.as_nanos() / 1_000_000;
+        let offset =
+            heartbeat.sent_at_ms.take().map(|it| it.wrapping_sub(cluster_ms).cast_signed());
+        let known = self.views.live.get(&agent_id).and_then(|it| it.clock_offset_ms);
+        if offset.is_some_and(|new| known.is_none_or(|old| old.abs_diff(new) > CLOCK_STEP_MS))
+            && let Some(view) = self.views.live.get_mut(&agent_id)
+        {
+            view.clock_offset_ms = offset;
+            self.revision += 1;
+        }
         self.publish(&agent_id, Confirmation::Current(Arc::new(heartbeat)));
     }
 

@@ -116,6 +116,7 @@ pub(super) mod tests {
                 features: Default::default(),
                 transfers: Vec::new(),
                 backups: Vec::new(),
+                clock_offset_ms: None,
                 connected_at: now,
                 address,
             },

@@ -229,6 +229,7 @@ impl Sessions {
             transfer_scheme: session.peer.as_ref().and_then(|peer| peer.transfer_scheme),
             transfers: Vec::new(),
             backups: Vec::new(),
+            clock_offset_ms: None,
             connected_at: now,
             address: session.address.clone(),
         };

@@ -116,6 +116,39 @@ pub enum JobError {
     ListOutdated(String),
     #[error("the only known copy of {0} may be outdated; see `holdfast service inspect`")]
     CopyOutdated(String),
+    /// An agent's error about missing or corrupt data.
+    #[error("{0}")]
+    Damaged(String),
+    #[error("agent {0} cannot read it: {1}")]
+    Unreadable(AgentId, Box<Self>),
+    #[error(
+        "the backups of {0} come from several clusters, whose newest are {ids}; choose with \
+         --backup, or remove the wrong ones with `holdfast backup delete`",
+        ids = .1.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ")
+    )]
+    SeveralLines(String, Vec<JobId>),
+    #[error(
+        "{0}-{1} would rejoin the other members with old data; to copy theirs, use `holdfast \
+         service replace {0}-{1}`, to take all back, give the name {0}, or else use --force"
+    )]
+    Replicated(String, u32),
+    #[error("the job of another instance has failed or was cancelled, or the service was scaled")]
+    GroupFailed,
+    #[error("{1} of {0} is out of reach; if it is lost, use `holdfast service recover {0}`")]
+    MemberLost(String, String),
+    #[error("job {1} uses backup {0}; wait for it or cancel it")]
+    BackupInUse(JobId, JobId),
+    #[error("the backups must be of one repository")]
+    SeveralRepositories,
+    #[error("the password opens more than {0} repositories; change it with `restic key passwd`")]
+    TooManyRepositories(usize),
+    #[error(
+        "another cluster has stored backup {0}, and may need it; take it off the list with \
+         --keep-data, or remove it for good with --force"
+    )]
+    Foreign(JobId),
+    #[error("another cluster may be using the repositories of {0}; see `holdfast doctor`")]
+    Shared(String),
 }
 
 impl From<Code> for JobError {

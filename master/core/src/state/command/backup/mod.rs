@@ -10,11 +10,12 @@ use std::sync::Arc;
 
 use agent_protocol::backup::{Repository, Snapshot};
 use agent_protocol::transfer::MoveId;
-use resources::types::id::AgentId;
+use resources::types::id::{AgentId, CheckpointId};
 use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
 
 pub use self::error::JobError;
+use super::level;
 use super::service::definition::Definition;
 
 /// The id of a job, and of the backup that it stores. Jobs and moves share one sequence, because
@@ -45,6 +46,18 @@ pub enum BackupCommand {
         boot_counter: u64,
         /// The result.
         outcome: Box<PassOutcome>,
+        /// For a stored backup, the other connected agents that should read it back, best first.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        readers: Vec<CheckpointId>,
+    },
+    /// From the leader: record the result of a probe of an instance's target.
+    Probed {
+        /// The instance's name.
+        instance: String,
+        /// The job and the pass in the agent's work.
+        work: (u64, u32),
+        /// The failure.
+        error: Option<Box<JobError>>,
     },
 }
 
@@ -112,6 +125,24 @@ pub enum JobAction {
         /// Whether the instance stops regardless of its disruption budget.
         overrides_budget: bool,
     },
+    /// Fill new volumes for all instances, then stop them all, and switch them in one step.
+    RestoreService {
+        /// Use this backup, and for other instances the newest that is not later.
+        backup: Option<JobId>,
+        /// Whether lost instances are recovered. The caller vouches that their machines are off.
+        recovers: bool,
+    },
+    /// Remove backups of one repository.
+    Delete {
+        /// The backups.
+        backups: BTreeSet<JobId>,
+        /// Whether they only leave the list. The job is then finished at once.
+        keeps_data: bool,
+        /// Whether the data of another cluster's backups may be removed.
+        is_forced: bool,
+    },
+    /// Give the password in this secret to all repositories that the service's password opens.
+    Rekey(String),
 }
 
 /// The parameters of a restore or recovery.
@@ -168,6 +199,21 @@ pub struct Listing {
 }
 
 impl BackupCommand {
+    /// Returns the feature level that has introduced the command.
+    #[must_use]
+    pub fn required_level(&self) -> u32 {
+        use JobAction::{Delete, Rekey, RestoreService};
+        let Self::Start(request) = self else {
+            let is_probe = matches!(self, Self::Probed { .. });
+            return if is_probe { level::BACKUP_PROOFS } else { level::BACKUP_JOBS };
+        };
+        if let JobAction::Clone { definition, .. } = &request.action {
+            return definition.required_level().max(level::BACKUP_JOBS);
+        }
+        let is_new = matches!(request.action, RestoreService { .. } | Delete { .. } | Rekey(_));
+        if is_new { level::BACKUP_PROOFS } else { level::BACKUP_JOBS }
+    }
+
     /// Returns whether the command comes from an operator.
     #[must_use]
     pub const fn is_request(&self) -> bool {
@@ -183,6 +229,10 @@ impl fmt::Display for BackupCommand {
             Self::Uploaded(id) => write!(f, "complete-upload {id}"),
             Self::Schedule(instance) => write!(f, "schedule-backup {instance}"),
             Self::Advance(id) => write!(f, "advance-job {id}"),
+            Self::Probed { instance, error, .. } => {
+                write!(f, "probe-target {instance}")?;
+                error.iter().try_for_each(|error| write!(f, ": {error}"))
+            }
             Self::Report { job_id, pass, outcome, .. } => {
                 write!(f, "end-pass {pass} of job {job_id}")?;
                 let PassOutcome::Failed(error) = &**outcome else { return Ok(()) };
@@ -208,6 +258,15 @@ impl fmt::Display for JobRequest {
             }
             JobAction::KeepRecovered(index) => write!(f, "keep-recovered {name}-{index}"),
             JobAction::KeepReturned { index, .. } => write!(f, "keep-returned {name}-{index}"),
+            JobAction::RestoreService { backup, recovers } => {
+                write!(f, "{}-service {name}", if *recovers { "recover" } else { "restore" })?;
+                backup.iter().try_for_each(|id| write!(f, " from backup {id}"))
+            }
+            JobAction::Delete { backups, .. } => {
+                let ids = Vec::from_iter(backups.iter().map(ToString::to_string));
+                write!(f, "delete-backups {} of {name}", ids.join(","))
+            }
+            JobAction::Rekey(_) => write!(f, "rekey-backups {name}"),
         }
     }
 }

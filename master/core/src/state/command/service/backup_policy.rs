@@ -25,6 +25,9 @@ pub struct BackupPolicy {
     pub command: Option<String>,
     /// A shell command that reads it from stdin. It is set exactly if `command` is.
     pub restore_command: Option<String>,
+    /// Time between readings of all data of the newest backup. `None` reads it only on request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verify_every_ms: Option<u64>,
 }
 
 /// A backup is kept if any rule selects it. At least one number is not zero.

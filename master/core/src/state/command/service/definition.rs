@@ -115,6 +115,9 @@ pub struct Definition {
     /// The absolute paths of empty directories that all processes of an instance share.
     #[serde(default, skip_serializing_if = "is_default")]
     pub scratch: Vec<String>,
+    /// Whether an instance on empty volumes gets its data from the others.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub replicated: bool,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -386,6 +389,7 @@ impl Definition {
             members: it.members.map(|_| Members::default()),
             // These change without a restart.
             min_ready_ms: None,
+            replicated: false,
             order: StartOrder::Parallel,
             after: Vec::new(),
             backup: None,
@@ -433,6 +437,7 @@ impl Definition {
             primary,
             members,
             scratch,
+            replicated,
         } = self;
         let has_member_keys = ready.as_ref().is_some_and(|it| it.failures.is_some())
             || min_ready_ms.is_some()
@@ -465,6 +470,8 @@ impl Definition {
             health.as_ref().map(Health::required_level),
             max_unavailable.map(|_| level::DISRUPTION_BUDGET),
             has_member_keys.then_some(level::MEMBER_KEYS),
+            replicated.then_some(level::BACKUP_PROOFS),
+            backup.as_ref().and_then(|it| it.verify_every_ms).map(|_| level::BACKUP_PROOFS),
         ];
         levels.into_iter().flatten().fold(first, u32::max)
     }

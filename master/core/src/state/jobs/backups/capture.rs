@@ -4,7 +4,8 @@ use std::cell::LazyCell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent_protocol::backup::{Capture, NamedVolumes, Repository, Snapshot, WorkKind};
+use agent_protocol::backup::{BackupWork, Capture, NamedVolumes, Snapshot, WorkKind};
+use resources::types::id::CheckpointId;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -39,15 +40,10 @@ pub struct Manifest {
 impl Service {
     /// Returns the definition that an instance's data belongs to. The keys that change without a
     /// restart have their current values.
-    fn definition_of_data(&self, index: u32) -> Definition {
+    #[must_use]
+    pub fn definition_of_data(&self, index: u32) -> Definition {
         let Definition { instances, backup, placement, .. } = Definition::clone(&self.definition);
         Definition { instances, backup, placement, ..Definition::clone(self.target(index).1) }
-    }
-
-    fn backup_interval(&self, index: u32) -> Option<Duration> {
-        let policy = self.definition.backup.as_ref().filter(|_| index < self.desired())?;
-        let cannot_run = policy.command.is_some() && self.is_stopped(index);
-        policy.every_ms.filter(|_| !cannot_run).map(Duration::from_millis)
     }
 }
 
@@ -60,7 +56,20 @@ impl Catalog {
 }
 
 impl State {
-    fn schedule_of(&self, service: &Service, index: u32) -> Option<&Schedule> {
+    fn backup_interval(&self, service: &Service, index: u32) -> Option<Duration> {
+        let policy = service.definition.backup.as_ref().filter(|_| index < service.desired())?;
+        let cannot_run = policy.command.is_some() && service.is_stopped(index);
+        let every =
+            policy.every_ms.filter(|_| !cannot_run && !self.is_backup_paused(service, index));
+        every.map(Duration::from_millis)
+    }
+
+    /// Returns whether a job uses a repository for an instance, or is about to.
+    pub(super) fn has_work_for(&self, service: &Service, index: u32) -> bool {
+        self.running_jobs().any(|job| job.is_of(service.name(), index) && job.work.is_some())
+    }
+
+    pub(super) fn schedule_of(&self, service: &Service, index: u32) -> Option<&Schedule> {
         let catalog = self.catalog(&service.definition.role, service.name(), index)?;
         catalog.schedule.as_ref().filter(|it| it.framework_id == service.framework_id)
     }
@@ -68,7 +77,10 @@ impl State {
     /// Returns the cluster time from which an instance lacks a scheduled backup.
     #[must_use]
     pub fn backup_due_at(&self, service: &Service, index: u32) -> Option<Timestamp> {
-        Some(self.schedule_of(service, index)?.succeeded_at + service.backup_interval(index)?)
+        Some(
+            self.schedule_of(service, index)?.succeeded_at
+                + self.backup_interval(service, index)?,
+        )
     }
 
     /// Returns the instances on which `BackupCommand::Schedule` would act, each after the time
@@ -82,7 +94,7 @@ impl State {
             && self.moves.backups.running.size() < SCHEDULED_JOBS_MAX;
         let tasks = LazyCell::new(|| self.live_tasks(service));
         (0..service.desired()).take_while(move |_| may_start).filter_map(move |index| {
-            let every = service.backup_interval(index)?;
+            let every = self.backup_interval(service, index)?;
             let at = match self.schedule_of(service, index) {
                 // The schedule begins when the instance may have data.
                 None => (tasks.contains_key(&index) || service.is_stopped(index))
@@ -92,8 +104,7 @@ impl State {
                     (*succeeded_at + every).max(retry_at.unwrap_or_default())
                 }
             };
-            let mut jobs = self.running_jobs().filter(|job| job.is_of(service.name(), index));
-            (at <= now && !jobs.any(|job| job.work.is_some())).then_some((at, index))
+            (at <= now && !self.has_work_for(service, index)).then_some((at, index))
         })
     }
 
@@ -111,7 +122,8 @@ impl State {
         let catalog = self.open_catalog(&service.definition, index);
         if is_new {
             let (framework_id, succeeded_at) = (service.framework_id.clone(), now.clock);
-            catalog.schedule = Some(Schedule { framework_id, succeeded_at, failed_at: None });
+            catalog.schedule =
+                Some(Schedule { framework_id, succeeded_at, failed_at: None, verified_at: None });
             (catalog.failure, catalog.prune_error) = (None, None);
         }
         catalog
@@ -200,34 +212,36 @@ impl State {
             }
             None => self.new_job(now, JobKind::Backup, (role, name, index), agent)?,
         };
-        let path = match self.catalog(role, name, index).and_then(|it| it.generation) {
-            Some(recovery) => format!("{name}/{instance}.{recovery}"),
-            None => format!("{name}/{instance}"),
-        };
+        let catalog = self.catalog(role, name, index);
+        let path = definition.repository_path(index, catalog.and_then(|it| it.generation));
+        let repository = policy.repository(path);
         let manifest = Manifest { level: definition.required_level(), index, definition };
-        let mut listed = self.catalog(role, name, index).into_iter().flat_map(Catalog::backups);
+        let mut listed = catalog.into_iter().flat_map(Catalog::backups);
         let capture = Capture {
             instance,
             token: format!("{}-{}", job.id, job.started_at.as_nanos()),
             volumes: volumes.clone(),
             max_pause_ms: policy.max_pause_ms.unwrap_or(MAX_PAUSE_MS),
             command: policy.command.clone(),
-            has_backups: listed
-                .any(|it| it.repository.target == policy.to && it.repository.path == path),
+            has_backups: listed.any(|it| it.is_in(&repository) && !it.is_unreadable()),
+            origin: (self.level >= level::BACKUP_PROOFS)
+                .then(|| self.next_origin(now, service, index)),
             manifest: serde_json::to_string(&manifest).expect("all keys of its maps are strings"),
         };
-        job.assign(policy.repository(path), WorkKind::Backup(capture));
+        job.assign(repository, WorkKind::Backup(capture));
         Ok(Job { volumes, ..job })
     }
 
-    /// Lists a stored backup, and goes on to the removal of expired ones.
+    /// Lists a stored backup, and goes on to its check.
     pub(super) fn record_backup(
         &mut self,
         now: Moment,
         job: Job,
-        repository: &Repository,
-        snapshot: &Snapshot,
+        (work, snapshot): (&BackupWork, &Snapshot),
+        readers: &[CheckpointId],
     ) {
+        let origin = if let WorkKind::Backup(it) = &work.kind { it.origin.clone() } else { None };
+        let (has_proofs, repository) = (self.level >= level::BACKUP_PROOFS, &work.repository);
         let service = self.service_of_job(&job).expect("due_step() found it").clone();
         let keeps_own_time = self.level >= level::BACKUP_TIMES;
         let catalog = self.open_schedule(now, &service, job.index);
@@ -240,6 +254,8 @@ impl State {
         } else {
             snapshot.captured_at_ms.min(end).max(start).max(newest)
         };
+        let generation = origin.as_ref().map_or(captured_at_ms, |it| it.generation).max(newest);
+        origin.iter().for_each(|origin| catalog.descend_from(origin));
         let backup = Arc::new(Backup {
             id: job.id,
             role: job.role.clone(),
@@ -247,13 +263,15 @@ impl State {
             index: job.index,
             framework_id: Some(service.framework_id.clone()),
             repository: repository.clone(),
-            snapshot: Snapshot { captured_at_ms, ..snapshot.clone() },
+            snapshot: Snapshot { captured_at_ms, origin, ..snapshot.clone() },
             volumes: job.volumes.keys().cloned().collect(),
             verified_at: None,
             verify_error: None,
             is_expired: false,
             abandoned_by: None,
-            sorts_at_ms: (newest > captured_at_ms).then_some(newest),
+            sorts_at_ms: (generation != captured_at_ms).then_some(generation),
+            stored_by: has_proofs.then(|| job.agent.clone()),
+            proof: None,
         });
         catalog.entries.insert_mut(job.id, Arc::clone(&backup));
         // No backup that the catalog lacks can be newer than this one.
@@ -263,8 +281,15 @@ impl State {
         if let Some(schedule) = &mut catalog.schedule {
             (schedule.succeeded_at, schedule.failed_at) = (job.created_at, None);
         }
-        self.expire_backups(&service, &job);
-        self.prune_next(now, Job { backup: Some(backup), ..job });
+        let job = Job { backup: Some(backup), ..job };
+        if has_proofs {
+            let others = readers.iter().filter(|it| self.agent_by_checkpoint(it).is_some());
+            let readers = others.chain([&job.agent]).cloned().collect();
+            let job = self.assign_reader(Job { readers, phase: JobPhase::Checking, ..job });
+            self.moves.backups.insert(job);
+        } else {
+            self.prune_after_check(now, job);
+        }
         self.trim_catalogs();
     }
 }

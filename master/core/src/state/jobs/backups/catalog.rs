@@ -1,19 +1,20 @@
 //! The catalogs: the complete backups of each instance. They outlive their services, and only a
 //! backup that is listed here is ever restored or removed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use agent_protocol::backup::{Repository, Snapshot};
 use resources::containers::persistent::PersistentMap;
-use resources::types::id::FrameworkId;
+use resources::types::id::{CheckpointId, FrameworkId};
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{Job, JobKind};
+use super::{Job, ProbeResult, Proof};
 use crate::state::State;
 use crate::state::command::backup::{JobError, JobId, Listing};
+use crate::state::command::level;
 use crate::state::services::definition::{BackupPolicy, Definition};
 
 /// Listed backups of one instance. Older ones stay in their repository.
@@ -56,10 +57,16 @@ pub struct Backup {
     /// The job that switched the instance to data that does not descend from this backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub abandoned_by: Option<JobId>,
-    /// The Unix time that places it after the earlier backups of its instance, if its own does not.
-    /// A clock was wrong then, but the masters cannot tell at which backup.
+    /// The number that places it after the earlier backups of its instance, where the time of its
+    /// capture may not, because a clock may have been wrong.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sorts_at_ms: Option<u64>,
+    /// The agent that stored it, unless a scan found it or 0.3.0 stored it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored_by: Option<CheckpointId>,
+    /// The result of the last attempt to read it on another agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proof: Option<Proof>,
 }
 
 /// The backups and the schedule of one instance.
@@ -69,8 +76,8 @@ pub struct Catalog {
     pub definition: Arc<Definition>,
     /// The instance's index.
     pub index: u32,
-    /// The last recovery. Later backups go to a new repository, because the lost machine may have
-    /// left locks in the old one, or still be writing to it.
+    /// The job since which backups go to a new repository. A lost machine may have left locks in
+    /// the old one or still be writing to it, and a damaged one would damage new backups too.
     pub generation: Option<JobId>,
     /// The timers of the service that has the instance's name now, or had it last.
     pub schedule: Option<Schedule>,
@@ -81,6 +88,19 @@ pub struct Catalog {
     /// Set while the repository may have backups that restored masters do not know.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rescan: Option<Rescan>,
+    /// For each cluster, the generation of the last backup that the instance's data descends from.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) descent: BTreeMap<String, u64>,
+    /// The target of the cluster that the instance was restored from. This may be a rehearsal, so
+    /// nothing is written there until an operator requests a backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) paused_target: Option<String>,
+    /// The last probe of the target.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub probe: Option<ProbeResult>,
+    /// The agents whose last attempt to read a backup has failed. They are tried last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) failed_readers: Vec<CheckpointId>,
     /// Snapshots of the state store each in a row of its own.
     #[serde(skip)]
     pub(super) entries: PersistentMap<JobId, Arc<Backup>>,
@@ -104,6 +124,9 @@ pub struct Schedule {
     pub succeeded_at: Timestamp,
     /// The end of a later backup that failed or was cancelled.
     pub failed_at: Option<Timestamp>,
+    /// The start of the last verification.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verified_at: Option<Timestamp>,
 }
 
 impl BackupPolicy {
@@ -118,6 +141,14 @@ impl BackupPolicy {
             secret_key: self.secret_key.clone(),
             region: self.region.clone(),
         }
+    }
+}
+
+impl Definition {
+    /// Returns the path of an instance's repository below its target.
+    pub(super) fn repository_path(&self, index: u32, generation: Option<JobId>) -> String {
+        let suffix = generation.map(|id| format!(".{id}")).unwrap_or_default();
+        format!("{}/{}{suffix}", self.name, self.instance_name(index))
     }
 }
 
@@ -138,6 +169,11 @@ impl Backup {
     /// Returns its capture time and id, which order the backups of different instances.
     pub(super) const fn date(&self) -> (u64, JobId) {
         (self.snapshot.captured_at_ms, self.id)
+    }
+
+    /// Returns whether it is in this repository, whichever secrets open that.
+    pub(super) fn is_in(&self, repository: &Repository) -> bool {
+        self.repository.target == repository.target && self.repository.path == repository.path
     }
 
     pub(super) fn key(&self) -> CatalogKey {
@@ -167,18 +203,28 @@ impl Catalog {
     pub fn damaged(&self) -> impl Iterator<Item = &Arc<Backup>> {
         self.backups().filter(|it| it.verify_error.is_some()).filter(|failed| {
             let mut later = self.backups().filter(|it| it.recency() > failed.recency());
-            !later.any(|it| it.verify_error.is_none() && it.verified_at >= failed.verified_at)
+            !later.any(|it| {
+                // A backup in another repository shares no data with it.
+                let is_apart = !it.is_in(&failed.repository) && it.is_checked();
+                it.verify_error.is_none() && (is_apart || it.verified_at >= failed.verified_at)
+            })
         })
+    }
+
+    /// Returns the path of the repository for new backups.
+    pub(super) fn current_path(&self) -> String {
+        self.definition.repository_path(self.index, self.generation)
     }
 
     /// Drops the backups that a scanned repository no longer has, such as those that `keep` removed
     /// after the snapshot that the masters were restored from.
-    fn drop_missing(&mut self, target: &str, listing: &Listing) {
+    fn drop_missing(&mut self, target: &str, listing: &Listing, level: u32) {
         let found = &listing.snapshots;
         let Some((oldest, newest)) = found.first().zip(found.last()) else { return };
-        let start = if listing.is_truncated { oldest.captured_at_ms } else { 0 };
-        // A later backup may have been stored since the repository was listed.
-        let covered = start..newest.captured_at_ms;
+        let start = if listing.is_truncated { oldest.generation() } else { 0 };
+        // No backup is stored during a scan of its service.
+        let end = if level >= level::BACKUP_PROOFS { u64::MAX } else { newest.captured_at_ms };
+        let covered = start..end;
         for backup in self.entries.clone().values() {
             let is_missing = backup.repository.target == target
                 && backup.repository.path == listing.path
@@ -187,26 +233,6 @@ impl Catalog {
             // A damaged one suspends `keep`, and later ones may still share its data.
             if is_missing && backup.verify_error.is_none() {
                 self.entries.remove_mut(&backup.id);
-            }
-        }
-    }
-
-    /// Marks the backups of the data that a job's switch gives up.
-    pub(super) fn follow_switch(&mut self, job: &Job) {
-        let source = job.backup.as_ref().filter(|it| it.key() == self.key());
-        for backup in self.entries.clone().values() {
-            let (is_resumed, is_given_up) = if let JobKind::KeepReturned(recovery) = job.kind {
-                // A scan gives new ids to old backups.
-                let is_later = backup.id > recovery && backup.framework_id.is_some();
-                (!is_later && backup.abandoned_by >= Some(recovery), is_later)
-            } else {
-                let is_later = source.is_none_or(|it| it.recency() < backup.recency());
-                (source.is_some_and(|it| it.id == backup.id), is_later)
-            };
-            let by = backup.abandoned_by.or(is_given_up.then_some(job.id)).filter(|_| !is_resumed);
-            if by != backup.abandoned_by {
-                let changed = Backup { abandoned_by: by, ..Backup::clone(backup) };
-                self.entries.insert_mut(backup.id, Arc::new(changed));
             }
         }
     }
@@ -232,14 +258,6 @@ impl State {
     #[must_use]
     pub fn find_backup(&self, id: JobId) -> Option<&Arc<Backup>> {
         self.catalogs().find_map(|it| it.entries.get(&id)).filter(|it| !it.is_expired)
-    }
-
-    /// Returns the definition that a service had at its newest backup.
-    #[must_use]
-    pub fn backed_up_definition(&self, role: &Role, service: &str) -> Option<&Arc<Definition>> {
-        let is_own = |it: &&Catalog| it.definition.name == service && it.definition.role == *role;
-        let dated = self.catalogs().filter(is_own).filter_map(|it| Some((it.newest()?, it)));
-        dated.max_by_key(|(newest, _)| newest.date()).map(|(_, it)| &it.definition)
     }
 
     /// Returns a backup's repository. The service's current secrets open it if they are for the
@@ -279,6 +297,10 @@ impl State {
                 failure: None,
                 prune_error: None,
                 rescan: None,
+                descent: BTreeMap::new(),
+                paused_target: None,
+                probe: None,
+                failed_readers: Vec::new(),
                 entries: PersistentMap::default(),
             };
             catalogs.insert_mut(key.clone(), catalog);
@@ -299,7 +321,7 @@ impl State {
     ) {
         let all = listings.iter().flat_map(|it| it.snapshots.iter().map(move |found| (it, found)));
         let mut all: Vec<_> = all.collect();
-        all.sort_by_key(|(_, snapshot)| snapshot.captured_at_ms);
+        all.sort_by_key(|(_, snapshot)| snapshot.generation());
         for (listing, snapshot) in all {
             let (id, index) = (self.moves.next_id(), listing.index);
             let repository = Repository { path: listing.path.clone(), ..scanned.clone() };
@@ -322,7 +344,9 @@ impl State {
                 verify_error: None,
                 is_expired: false,
                 abandoned_by: None,
-                sorts_at_ms: None,
+                sorts_at_ms: snapshot.origin.as_ref().map(|it| it.generation),
+                stored_by: None,
+                proof: None,
             };
             if catalog.newest().is_none_or(|it| it.recency() < backup.recency()) {
                 catalog.definition = Arc::clone(definition);
@@ -330,8 +354,25 @@ impl State {
             catalog.entries.insert_mut(id, Arc::new(backup));
             self.moves.backups.last_id = Some(id);
         }
+        // A repository that is missing altogether may only be out of this agent's reach.
+        let is_missing = |it: &&Arc<Backup>| {
+            (&it.role, &it.service) == (&definition.role, &definition.name)
+                && it.repository.target == scanned.target
+                && listings.iter().all(|found| found.path != it.repository.path)
+        };
+        let proven =
+            self.catalogs().flat_map(Catalog::backups).filter(|it| it.proven_at().is_some());
+        for backup in Vec::from_iter(proven.filter(is_missing).map(|it| Backup::clone(it))) {
+            let entries = &mut self.open_catalog(definition, backup.index).entries;
+            entries.insert_mut(backup.id, Arc::new(Backup { proof: None, ..backup }));
+        }
+        let level = self.level;
         for listing in listings {
-            self.open_catalog(definition, listing.index).drop_missing(&scanned.target, listing);
+            self.open_catalog(definition, listing.index).drop_missing(
+                &scanned.target,
+                listing,
+                level,
+            );
         }
         self.trim_catalogs();
     }

@@ -50,6 +50,15 @@ pub struct Job {
     pub started_at: Timestamp,
     /// Wall time of its end.
     pub ended_at: Option<Timestamp>,
+    /// The agents that try to read the backup if the current one fails.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub readers: Vec<CheckpointId>,
+    /// The reason that no other agent than its own could read the backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read_error: Option<JobError>,
+    /// The first job and the number of those that switch all instances of a service together.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<(JobId, u32)>,
 }
 
 /// The purpose of a job, after the `JobAction` that starts it.
@@ -65,6 +74,8 @@ pub enum JobKind {
     KeepRecovered,
     /// Names the recovery that it undoes.
     KeepReturned(JobId),
+    Delete,
+    Rekey,
 }
 
 /// The phase of a job.
@@ -86,6 +97,10 @@ pub enum JobPhase {
     Cancelled,
     /// The job ended with this error.
     Failed(JobError),
+    /// The backup is stored, and an agent checks that it can be restored.
+    Checking,
+    /// The new volumes are complete, but those of another job in its group are not.
+    Filled,
 }
 
 impl JobKind {
@@ -100,7 +115,15 @@ impl JobKind {
             Self::Recover => "recover",
             Self::Clone => "clone",
             Self::KeepRecovered | Self::KeepReturned(_) => "keep",
+            Self::Delete => "delete",
+            Self::Rekey => "rekey",
         }
+    }
+
+    /// Returns whether the job is about one instance, and not about a whole service.
+    #[must_use]
+    pub const fn has_instance(self) -> bool {
+        !matches!(self, Self::Scan | Self::Rekey)
     }
 
     /// Returns whether the job switches its instance to other volumes.
@@ -118,6 +141,8 @@ impl JobPhase {
             Self::Preparing => "PREPARING",
             Self::Running => "RUNNING",
             Self::Uploading => "UPLOADING",
+            Self::Checking => "CHECKING",
+            Self::Filled => "FILLED",
             Self::Pruning => "PRUNING",
             Self::Stopping => "STOPPING",
             Self::Finished => "FINISHED",
@@ -143,7 +168,12 @@ impl Job {
     /// Returns the work that the agent should be doing now.
     #[must_use]
     pub fn current_work(&self) -> Option<&Arc<BackupWork>> {
-        self.work.as_ref().filter(|_| matches!(self.phase, JobPhase::Running | JobPhase::Pruning))
+        self.work.as_ref().filter(|_| self.phase == JobPhase::Running || self.has_stored())
+    }
+
+    /// Returns whether this is a running backup whose snapshot is listed.
+    pub(super) const fn has_stored(&self) -> bool {
+        matches!(self.phase, JobPhase::Checking | JobPhase::Pruning)
     }
 
     /// Returns whether the agent should be running the service's `restore_command` now.
@@ -168,7 +198,7 @@ impl Job {
     }
 
     pub(super) fn is_of(&self, service: &str, index: u32) -> bool {
-        self.kind != JobKind::Scan && self.index == index && self.service == service
+        self.kind.has_instance() && self.index == index && self.service == service
     }
 
     /// Returns the id under which the volumes that it switches to are locked.
@@ -189,18 +219,20 @@ impl Job {
             job.backup.as_ref().map_or((&job.service, job.index), |it| (&it.service, it.index))
         }
         let kinds = [self.kind, other.kind];
-        other.id < self.id
-            && self.work.is_some()
-            && other.work.is_some()
-            && kinds.contains(&JobKind::Backup)
-            && source(self).0 == source(other).0
-            && (source(self).1 == source(other).1 || kinds.contains(&JobKind::Scan))
+        let conflicts = if kinds.contains(&JobKind::Rekey) {
+            self.role == other.role
+        } else {
+            (kinds.contains(&JobKind::Backup) || kinds.contains(&JobKind::Delete))
+                && source(self).0 == source(other).0
+                && (source(self).1 == source(other).1 || kinds.contains(&JobKind::Scan))
+        };
+        other.id < self.id && self.work.is_some() && other.work.is_some() && conflicts
     }
 }
 
 impl fmt::Display for Job {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let subject = if self.kind == JobKind::Scan { &self.service } else { &self.instance() };
+        let subject = if self.kind.has_instance() { &self.instance() } else { &self.service };
         write!(f, "job {}: {} {subject} {}", self.id, self.kind.name(), self.phase.name())?;
         if let JobPhase::Failed(error) = &self.phase { write!(f, ": {error}") } else { Ok(()) }
     }

@@ -1,9 +1,9 @@
 //! The replicated jobs that write and read backups (see docs/backups.md).
 //!
 //! ```text
-//! backup                    Preparing ──► Running ──► Pruning ──► Finished
-//! verify, scan              Preparing ──► Running ──► Finished
-//! restore, recover, clone   Preparing ──► Running or Uploading ──► Stopping ──► Finished
+//! backup                        Preparing ──► Running ──► Checking ──► Pruning ──► Finished
+//! verify, scan, delete, rekey   Preparing ──► Running ──► Finished
+//! restore, recover, clone       Preparing ──► Running or Uploading ──► Stopping ──► Finished
 //! ```
 //!
 //! The last three follow the common sequence. A backup locks nothing: it starts again if its
@@ -17,16 +17,28 @@
 //! - `capture.rs`: the schedule, the start and the result of a backup
 //! - `rescan.rs`: brings the catalogs of restored masters up to date
 //! - `retention.rs`: selects and removes expired backups
+//! - `origin.rs`: the descent of backups, and the choice among them
+//! - `proof.rs`: has another agent read a backup
+//! - `probe.rs`: tests a target before a backup needs it
+//! - `clone.rs`: creates a service from backups
+//! - `group.rs`: takes all instances of a service back together
+//! - `upkeep.rs`: deletes backups, and changes their password
 
 mod capture;
 mod catalog;
+mod clone;
+mod group;
 mod job;
+mod origin;
+mod probe;
 mod progress;
+mod proof;
 mod rescan;
 mod retention;
 mod start;
 mod switch;
 mod target;
+mod upkeep;
 
 use std::sync::Arc;
 
@@ -40,6 +52,8 @@ pub use self::capture::Manifest;
 use self::catalog::CatalogKey;
 pub use self::catalog::{Backup, Catalog, Rescan, Schedule};
 pub use self::job::{Job, JobKind, JobPhase};
+pub use self::probe::ProbeResult;
+pub use self::proof::Proof;
 use super::conflicts::Activity;
 use crate::state::command::backup::{BackupCommand, JobError, JobId};
 use crate::state::command::service::ServiceRefusal;
@@ -192,8 +206,12 @@ impl State {
             BackupCommand::Uploaded(id) => self.complete_upload(now, *id)?,
             BackupCommand::Schedule(instance) => self.follow_schedule(now, instance),
             BackupCommand::Advance(id) => self.advance_job::<Job>(now, *id),
-            BackupCommand::Report { job_id, pass, boot_counter, outcome } => {
-                self.end_pass(now, *job_id, (*pass, *boot_counter), outcome)
+            BackupCommand::Report { job_id, pass, boot_counter, outcome, readers } => {
+                self.end_pass(now, *job_id, (*pass, *boot_counter), outcome, readers)
+            }
+            BackupCommand::Probed { instance, work, error } => {
+                self.record_probe(now, instance, *work, error.as_deref());
+                Vec::new()
             }
         };
         Ok((Response::Done, dedup_capacity_changes(effects)))

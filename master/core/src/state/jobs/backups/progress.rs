@@ -1,8 +1,8 @@
 //! The phases of the jobs that write and read backups.
 
-use std::sync::Arc;
 use std::time::Duration;
 
+use agent_protocol::backup::WorkKind;
 use resources::set::Resources;
 use resources::types::id::CheckpointId;
 use resources::types::time::Timestamp;
@@ -67,7 +67,8 @@ impl State {
         let volumes = || job.volumes.values().map(|id| agent.total.find_volume(&job.role, id));
         if job.kind.switches() {
             self.check_new_volumes(job, agent)?;
-        } else if job.kind == JobKind::Backup && job.phase != JobPhase::Pruning {
+            self.check_group(job)?;
+        } else if job.kind == JobKind::Backup && !job.has_stored() {
             self.service_of_job(job)?;
             if volumes()
                 .any(|volume| volume.is_none_or(|it| self.recorded_state(agent, it).is_given_up()))
@@ -88,25 +89,40 @@ impl State {
             {
                 return Err(JobError::UploadExpired(UPLOAD_HOURS_MAX));
             }
+            JobPhase::Filled => {
+                self.is_group_filled(job).then_some(Step::Enter(JobPhase::Stopping))
+            }
             JobPhase::Stopping if self.job_awaits_stop(job) => {
-                let service = self.service_of_job(job)?;
-                match self.live_tasks(service).get(&job.index) {
-                    _ if job.kind == JobKind::Recover => Some(Step::Enter(JobPhase::Finished)),
-                    Some(task) => (job.is_forced && task.kill.is_none())
-                        .then(|| Step::Kill(vec![task.full_name()])),
-                    None => {
-                        self.is_vacated(job, service).then_some(Step::Enter(JobPhase::Finished))
+                // Members that are taken back together must all be down, whatever the budget.
+                let kills = job.kind != JobKind::Recover && (job.is_forced || job.group.is_some());
+                match self.live_tasks(self.service_of_job(job)?).get(&job.index) {
+                    Some(task) if kills && task.kill.is_none() => {
+                        Some(Step::Kill(vec![task.full_name()]))
                     }
+                    Some(_) | None => (self.group_of(job).all(|it| self.may_switch(it)))
+                        .then_some(Step::Enter(JobPhase::Finished)),
                 }
             }
             JobPhase::Running
             | JobPhase::Uploading
+            | JobPhase::Checking
             | JobPhase::Pruning
             | JobPhase::Stopping
             | JobPhase::Finished
             | JobPhase::Cancelled
             | JobPhase::Failed(_) => None,
         })
+    }
+
+    /// Returns whether a job's new volumes are intact, and nothing uses the old ones.
+    fn may_switch(&self, job: &Job) -> bool {
+        let is_down = |service: &Service| {
+            !self.live_tasks(service).contains_key(&job.index) && self.is_vacated(job, service)
+        };
+        let agent = self.agent_by_checkpoint(&job.agent);
+        self.job_awaits_stop(job)
+            && agent.is_some_and(|it| self.check_new_volumes(job, it).is_ok())
+            && (job.kind == JobKind::Recover || self.service_of_job(job).is_ok_and(is_down))
     }
 
     /// Handles the end of a pass. A report from before the agent's last restart is ignored, because
@@ -117,32 +133,40 @@ impl State {
         id: JobId,
         (pass, boot_counter): (u32, u64),
         outcome: &PassOutcome,
+        readers: &[CheckpointId],
     ) -> Vec<Effect> {
         let mut effects = self.advance_job::<Job>(now, id);
         let is_current = |job: &Job| {
             let agent = self.agent_by_checkpoint(&job.agent);
             job.pass == pass && agent.is_some_and(|it| it.boot_counter == boot_counter)
         };
-        let Some(job) = Job::running(self, id).filter(is_current) else { return effects };
+        let Some(mut job) = Job::running(self, id).filter(is_current) else { return effects };
         let is_running = job.phase == JobPhase::Running;
         match (outcome, job.current_work().cloned()) {
-            (PassOutcome::Failed(error), _) => {
-                // The absence of an agent says nothing about the backup.
-                if job.kind == JobKind::Verify && matches!(error, JobError::Other(_)) {
-                    self.record_verification(now, &job, Some(error.clone()));
-                }
-                effects.extend(self.abandon::<Job>(now, id, JobPhase::Failed(error.clone())));
-            }
+            (PassOutcome::Failed(error), _) => effects.extend(self.fail_pass(now, job, error)),
             (PassOutcome::Stored(it), Some(work)) if job.kind == JobKind::Backup && is_running => {
-                self.record_backup(now, job, &work.repository, it);
+                self.record_backup(now, job, (&work, it), readers);
             }
             (PassOutcome::Scanned(definition, found), Some(work)) if job.kind == JobKind::Scan => {
                 self.import_backups(&work.repository, definition, found);
                 self.end_job(now, job, JobPhase::Finished);
             }
-            (PassOutcome::Done, Some(work)) if !is_running => self.record_pruned(now, job, &work),
+            (PassOutcome::Done, Some(_)) if job.phase == JobPhase::Checking => {
+                self.record_reading(now, &mut job, None);
+                self.prune_after_check(now, job);
+            }
+            (PassOutcome::Done, Some(work)) if !is_running => {
+                self.record_removal(&job, &work);
+                self.prune_next(now, job);
+            }
             (PassOutcome::Done, Some(_)) if job.kind == JobKind::Verify => {
-                self.record_verification(now, &job, None);
+                self.record_reading(now, &mut job, None);
+                self.end_job(now, job, JobPhase::Finished);
+            }
+            (PassOutcome::Done, Some(work))
+                if matches!(job.kind, JobKind::Delete | JobKind::Rekey) =>
+            {
+                self.record_removal(&job, &work);
                 self.end_job(now, job, JobPhase::Finished);
             }
             (PassOutcome::Done, Some(_)) if job.kind.switches() => {
@@ -153,12 +177,21 @@ impl State {
         effects
     }
 
-    fn record_verification(&mut self, now: Moment, job: &Job, error: Option<JobError>) {
-        let found = self.catalog_of_job(job).zip(job.backup.as_ref());
-        if let Some(backup) = found.and_then(|(catalog, it)| catalog.entries.get_mut(&it.id)) {
-            let backup = Arc::make_mut(backup);
-            (backup.verified_at, backup.verify_error) = (Some(now.wall), error);
+    /// Gives the work to the next agent, or else ends the job.
+    fn fail_pass(&mut self, now: Moment, mut job: Job, error: &JobError) -> Vec<Effect> {
+        let (id, work) = (job.id, job.work.clone());
+        let kind = work.as_ref().map(|it| &it.kind);
+        if matches!(kind, Some(WorkKind::Verify { .. } | WorkKind::Restore { .. })) {
+            let Some(failed) = self.note_read_failure(job, error) else { return Vec::new() };
+            job = failed;
+            self.record_reading(now, &mut job, Some(error));
+            self.moves.backups.insert(job);
+        } else if let (Some(WorkKind::Backup(_)), JobError::Damaged(_)) = (kind, error)
+            && let Some((catalog, work)) = self.catalog_of_job(&job).zip(work.as_ref())
+        {
+            catalog.record_damage(id, &work.repository.path);
         }
+        self.abandon::<Job>(now, id, JobPhase::Failed(error.clone()))
     }
 
     fn record_filled(&mut self, now: Moment, job: Job) -> Vec<Effect> {
@@ -169,7 +202,8 @@ impl State {
         {
             return self.abandon::<Job>(now, id, JobPhase::Failed(error));
         }
-        self.moves.backups.insert(Job { phase: JobPhase::Stopping, work: None, ..job });
+        let phase = if job.group.is_some() { JobPhase::Filled } else { JobPhase::Stopping };
+        self.moves.backups.insert(Job { phase, work: None, ..job });
         self.advance_job::<Job>(now, id)
     }
 
@@ -183,16 +217,21 @@ impl State {
             JobPhase::Uploading => Ok(self.record_filled(now, job)),
             JobPhase::Stopping | JobPhase::Finished => Ok(Vec::new()),
             JobPhase::Failed(error) => Err(error.clone().for_service(&job.service)),
-            JobPhase::Preparing | JobPhase::Running | JobPhase::Pruning | JobPhase::Cancelled => {
-                Err(JobError::NotUploading(id).for_service(&job.service))
-            }
+            JobPhase::Preparing
+            | JobPhase::Running
+            | JobPhase::Checking
+            | JobPhase::Filled
+            | JobPhase::Pruning
+            | JobPhase::Cancelled => Err(JobError::NotUploading(id).for_service(&job.service)),
         }
     }
 
     pub(super) fn end_job(&mut self, now: Moment, job: Job, phase: JobPhase) {
         self.log_job(now, &job, &phase);
         self.note_scan(now, &job, &phase);
-        self.moves.backups.insert(Job { phase, work: None, ended_at: Some(now.wall), ..job });
+        self.repeat_probes(&job, phase == JobPhase::Finished);
+        let (readers, ended_at) = (Vec::new(), Some(now.wall));
+        self.moves.backups.insert(Job { phase, work: None, readers, ended_at, ..job });
     }
 
     /// Fails the jobs that a request on their service rules out, before another can undo it.
@@ -260,10 +299,13 @@ impl Sequence for Job {
                 let service = state.service_of_job(&self).map_err(JobPhase::Failed)?;
                 state.plan_backup(now, service, self.index, Some(self)).map_err(JobPhase::Failed)?
             }
-            JobPhase::Running | JobPhase::Uploading | JobPhase::Pruning | JobPhase::Stopping => {
-                Self { phase, ..self }
-            }
-            JobPhase::Finished => return state.switch_volumes(now, self).map_err(JobPhase::Failed),
+            JobPhase::Running
+            | JobPhase::Uploading
+            | JobPhase::Checking
+            | JobPhase::Filled
+            | JobPhase::Pruning
+            | JobPhase::Stopping => Self { phase, ..self },
+            JobPhase::Finished => return state.switch_group(now, &self).map_err(JobPhase::Failed),
             JobPhase::Cancelled | JobPhase::Failed(_) => return Err(phase),
         };
         state.moves.backups.insert(next);
@@ -272,11 +314,14 @@ impl Sequence for Job {
 
     fn end(self, state: &mut State, now: Moment, phase: JobPhase) {
         let error = if let JobPhase::Failed(error) = &phase { Some(error.clone()) } else { None };
-        let is_stored = self.phase == JobPhase::Pruning;
+        // A backup that was stored but not checked is listed as unproven. A damaged one is none.
+        let is_checking = self.phase == JobPhase::Checking;
+        let is_stored =
+            self.has_stored() && !(is_checking && matches!(error, Some(JobError::Damaged(_))));
         match state.catalog_of_job(&self).filter(|_| self.kind == JobKind::Backup) {
-            Some(catalog) if is_stored => catalog.prune_error = error,
-            Some(catalog) => catalog.record_failure(now, error),
-            None => {}
+            Some(catalog) if !is_stored => catalog.record_failure(now, error),
+            Some(catalog) if !is_checking => catalog.prune_error = error,
+            Some(_) | None => {}
         }
         state.end_job(now, self, if is_stored { JobPhase::Finished } else { phase });
     }

@@ -40,9 +40,13 @@ impl State {
             JobAction::Restore(restore) | JobAction::Recover { restore, .. } => self
                 .rescan_at(service, restore.index)
                 .filter(|_| restore.source == DataSource::Newest),
-            JobAction::Clone { backup, .. } => self.rescan_of(service).filter(|_| backup.is_none()),
+            JobAction::Clone { backup, .. } | JobAction::RestoreService { backup, .. } => {
+                self.rescan_of(service).filter(|_| backup.is_none())
+            }
             JobAction::Backup(_)
             | JobAction::Verify(_)
+            | JobAction::Delete { .. }
+            | JobAction::Rekey(_)
             | JobAction::Scan { .. }
             | JobAction::KeepRecovered(_)
             | JobAction::KeepReturned { .. } => None,

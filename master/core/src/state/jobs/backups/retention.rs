@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use agent_protocol::backup::{BackupWork, WorkKind};
+use agent_protocol::backup::{BackupWork, Health, WorkKind};
 use jiff::tz::Offset;
 
 use super::{Backup, Job, JobPhase};
@@ -69,7 +69,13 @@ impl State {
         // One that failed its verification takes no good one's place. It is not removed early
         // either, because the cause may have been a target that was down.
         let good = all.iter().filter(|it| it.verify_error.is_none());
-        kept.extend(select(keep, &Vec::from_iter(good.map(|it| it.date()))));
+        // Nor does one that no other agent could read displace a proven one.
+        let proven = good.clone().filter(|it| it.proven_at().is_some());
+        for some in [Vec::from_iter(good), Vec::from_iter(proven)] {
+            kept.extend(select(keep, &Vec::from_iter(some.iter().map(|it| it.date()))));
+            // An instance that has lost its data goes on being backed up.
+            kept.extend(some.iter().find(|it| it.health() == Health::Healthy).map(|it| it.id));
+        }
         kept.extend(self.running_jobs().filter_map(|job| Some(job.backup.as_ref()?.id)));
         let Some(catalog) = self.catalog_of_job(job) else { return };
         for backup in all.into_iter().filter(|backup| !kept.contains(&backup.id)) {
@@ -106,16 +112,17 @@ impl State {
         self.moves.backups.insert(Job { phase: JobPhase::Pruning, ..job });
     }
 
-    pub(super) fn record_pruned(&mut self, now: Moment, job: Job, work: &BackupWork) {
+    /// Drops the backups that a job has removed.
+    pub(super) fn record_removal(&mut self, job: &Job, work: &BackupWork) {
         if let (WorkKind::Forget { snapshots }, Some(catalog)) =
-            (&work.kind, self.catalog_of_job(&job))
+            (&work.kind, self.catalog_of_job(job))
         {
             let before = catalog.entries.clone();
             for backup in before.values().filter(|it| snapshots.contains(&it.snapshot.id)) {
                 catalog.entries.remove_mut(&backup.id);
             }
+            catalog.leave_if_emptied(job, &work.repository);
         }
-        self.prune_next(now, job);
     }
 }
 

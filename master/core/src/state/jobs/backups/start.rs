@@ -1,6 +1,5 @@
 //! Starts jobs. The work is done on a copy of the state, so a rejection changes nothing.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use agent_protocol::backup::{NamedVolumes, Repository, WorkKind};
@@ -12,13 +11,11 @@ use super::{Backup, Job, JobKind, JobPhase, RUNNING_JOBS_MAX};
 use crate::state::command::backup::{
     DataSource, JobAction, JobError, JobId, JobRequest, RestoreRequest, Unusable,
 };
-use crate::state::command::service::{ServiceAction, ServiceCommand};
-use crate::state::command::{Code, Effect, Rejection, Response};
+use crate::state::command::{Code, Effect, Rejection, Response, level};
 use crate::state::frameworks::tasks::dedup_capacity_changes;
 use crate::state::jobs::conflicts::Activity;
-use crate::state::services::definition::Definition;
 use crate::state::services::holdings::{Holdings, Site};
-use crate::state::services::{Home, Lifecycle, Service};
+use crate::state::services::{Home, Service};
 use crate::state::{Agent, Moment, State};
 
 /// A request that is being applied.
@@ -87,6 +84,9 @@ impl State {
             created_at: now.clock,
             started_at: now.wall,
             ended_at: None,
+            readers: Vec::new(),
+            read_error: None,
+            group: None,
         })
     }
 
@@ -111,11 +111,23 @@ impl<'a> Draft<'a> {
             JobAction::Backup(index) => self.back_up(*index),
             JobAction::Verify(id) => self.verify(*id),
             JobAction::Scan { repository, agent_id } => self.scan(repository, agent_id.as_ref()),
-            JobAction::Restore(restore) => self.restore(restore),
-            JobAction::Recover { restore, is_confirmed } => self.recover(restore, *is_confirmed),
+            JobAction::Restore(restore) => self
+                .check_unreplicated(restore.index, restore.overrides_budget)
+                .and_then(|()| self.restore(restore)),
+            JobAction::Recover { restore, is_confirmed } => self
+                .check_unreplicated(restore.index, restore.overrides_budget)
+                .and_then(|()| self.recover(restore, *is_confirmed)),
+            JobAction::RestoreService { backup, recovers } => {
+                self.restore_service(*backup, *recovers)
+            }
+            JobAction::Delete { backups, keeps_data, is_forced } => {
+                self.delete(backups, *keeps_data, *is_forced)
+            }
+            JobAction::Rekey(new_password) => self.rekey(new_password),
             JobAction::Clone { definition, backup } => self.clone_service(definition, *backup),
             JobAction::KeepRecovered(index) => self.keep_recovered(*index),
             JobAction::KeepReturned { index, overrides_budget } => {
+                self.check_unreplicated(*index, *overrides_budget)?;
                 self.keep_returned(*index, *overrides_budget)
             }
         }
@@ -156,13 +168,40 @@ impl<'a> Draft<'a> {
         agent.filter(|it| !matches!(self.check_usable(it), Err(JobError::AgentAway(_))))
     }
 
-    fn backup(&self, id: JobId) -> Result<&'a Arc<Backup>, JobError> {
+    pub(super) fn is_lost(&self, service: &Service, site: &Site) -> bool {
+        self.responding(site).is_none() || self.before.readable_volumes(service, site).is_err()
+    }
+
+    /// Refuses to take back one member of several. It may have confirmed writes that it would then
+    /// lack, and a primary would even lead without them.
+    fn check_unreplicated(&self, index: u32, is_forced: bool) -> Result<(), JobError> {
+        let service = self.service(index)?;
+        if service.definition.replicated && service.desired() > 1 && !is_forced {
+            return Err(JobError::Replicated(service.name().to_owned(), index));
+        }
+        Ok(())
+    }
+
+    /// Looks up a backup that must be of the request's service.
+    pub(super) fn backup_of_service(
+        &self,
+        id: Option<JobId>,
+    ) -> Result<Option<&'a Arc<Backup>>, JobError> {
+        match id.map(|id| self.backup(id)).transpose()? {
+            Some(other) if other.service != self.request.service => {
+                Err(JobError::UnknownBackup(other.id))
+            }
+            found => Ok(found),
+        }
+    }
+
+    pub(super) fn backup(&self, id: JobId) -> Result<&'a Arc<Backup>, JobError> {
         let found = self.before.find_backup(id).filter(|it| it.role == self.request.role);
         found.ok_or(JobError::UnknownBackup(id))
     }
 
     /// Chooses an agent that only reads. The instance's own is the most likely to reach the target.
-    fn reader(&self, index: u32) -> Result<&'a Agent, JobError> {
+    pub(super) fn reader(&self, index: u32) -> Result<&'a Agent, JobError> {
         let state = self.before;
         let own = state.locate_instance(&self.instance(index)).and_then(|(_, id)| state.agent(&id));
         let mut agents =
@@ -181,17 +220,32 @@ impl<'a> Draft<'a> {
             return Ok(job.id);
         }
         let job = self.before.plan_backup(self.now, service, index, None)?;
-        self.state.open_schedule(self.now, service, index);
+        self.state.open_schedule(self.now, service, index).paused_target = None;
         Ok(self.store(job))
     }
 
     fn verify(&mut self, id: JobId) -> Result<JobId, JobError> {
         let backup = self.backup(id)?;
-        let mut job = self.job(JobKind::Verify, backup.index, self.reader(backup.index)?)?;
-        let snapshot = backup.snapshot.id.clone();
-        job.assign(self.before.repository_of(backup), WorkKind::Verify { snapshot });
-        let service = backup.service.clone();
-        Ok(self.store(Job { service, backup: Some(Arc::clone(backup)), ..job }))
+        let (before, own) = (self.before, self.reader(backup.index)?);
+        let catalog = self.state.moves.backups.catalogs.get_mut(&backup.key());
+        let catalog = catalog.expect("a backup has the key of its catalog");
+        if let Some(schedule) =
+            catalog.schedule.as_mut().filter(|_| before.level >= level::BACKUP_PROOFS)
+        {
+            schedule.verified_at = Some(self.now.clock);
+        }
+        let (catalog, writer) = (catalog.clone(), before.writer_of(backup));
+        let is_usable = |agent: &Agent| self.check_usable(agent).is_ok();
+        let mut readers = before.readers_for(&catalog, writer, is_usable);
+        let last = writer.and_then(|it| before.agent_by_checkpoint(it)).filter(|it| is_usable(it));
+        let last = last.filter(|_| !readers.is_empty()).unwrap_or(own);
+        if !readers.contains(&last.checkpoint_id) {
+            readers.push(last.checkpoint_id.clone());
+        }
+        let (service, job) =
+            (backup.service.clone(), self.job(JobKind::Verify, backup.index, own)?);
+        let job = Job { service, backup: Some(Arc::clone(backup)), readers, ..job };
+        Ok(self.store(before.assign_reader(job)))
     }
 
     fn scan(&mut self, target: &Repository, agent_id: Option<&AgentId>) -> Result<JobId, JobError> {
@@ -214,16 +268,19 @@ impl<'a> Draft<'a> {
     }
 
     /// Resolves the data of a restore or recovery.
-    fn filling(&self, kind: JobKind, restore: &'a RestoreRequest) -> Result<Filling<'a>, JobError> {
+    fn filling<'b>(
+        &self,
+        kind: JobKind,
+        restore: &'b RestoreRequest,
+    ) -> Result<Filling<'b>, JobError>
+    where
+        'a: 'b,
+    {
         let (service, index) = (self.service(restore.index)?, restore.index);
         let (backup, only) = match &restore.source {
             DataSource::Newest => {
                 let catalog = self.before.catalog(&self.request.role, service.name(), index);
-                let catalog = catalog.filter(|it| it.newest().is_some());
-                let catalog = catalog.ok_or_else(|| JobError::NoBackup(self.instance(index)))?;
-                let newest = catalog.newest_current();
-                let newest = newest.ok_or_else(|| JobError::OnlyAbandoned(self.instance(index)))?;
-                (Some(newest), None)
+                (Some(self.before.default_backup(catalog, self.instance(index))?), None)
             }
             DataSource::Backup(id) => (Some(self.backup(*id)?), None),
             DataSource::Upload(names) => (None, Some(names)),
@@ -238,7 +295,7 @@ impl<'a> Draft<'a> {
         })
     }
 
-    fn restore(&mut self, restore: &'a RestoreRequest) -> Result<JobId, JobError> {
+    pub(super) fn restore(&mut self, restore: &RestoreRequest) -> Result<JobId, JobError> {
         let filling = self.filling(JobKind::Restore, restore)?;
         let (service, index) = (filling.service, filling.index);
         let is_repeated = |job: &&Job| {
@@ -261,13 +318,17 @@ impl<'a> Draft<'a> {
         Ok(self.store(Job { is_forced: restore.overrides_budget, ..job }))
     }
 
-    fn recover(&mut self, restore: &'a RestoreRequest, confirms: bool) -> Result<JobId, JobError> {
+    pub(super) fn recover(
+        &mut self,
+        restore: &RestoreRequest,
+        confirms: bool,
+    ) -> Result<JobId, JobError> {
         let filling = self.filling(JobKind::Recover, restore)?;
-        let (before, service, index) = (self.before, filling.service, filling.index);
+        let (service, index) = (filling.service, filling.index);
         let name = self.instance(index);
         let site = filling.home.as_ref().ok_or_else(|| JobError::NotLost(name.clone()))?;
         let responding = self.responding(site);
-        if responding.is_some() && before.readable_volumes(service, site).is_ok() {
+        if !self.is_lost(service, site) {
             return Err(JobError::NotLost(name));
         }
         let error = JobError::Recovering(self.state.moves.next_id());
@@ -280,66 +341,5 @@ impl<'a> Draft<'a> {
         // The agent receives the kill with its next registration.
         self.effects.extend(self.state.kill_instance(service, index));
         Ok(self.store(Job { is_forced: responding.is_none(), ..job }))
-    }
-
-    /// Applies the definition of a clone. Its instances wait until they have volumes.
-    fn create_unfilled(&mut self, definition: &Definition) -> Result<Arc<Service>, JobError> {
-        let (before, name) = (self.before, &definition.name);
-        if definition.role != self.request.role {
-            return Err(JobError::OtherRole(self.request.role.clone()));
-        }
-        let (old, holdings) = (before.service(name), Holdings::of(before, name));
-        let is_taken = |site: &Site| {
-            before.agent(&site.agent_id).is_some()
-                && old.map_or(site.volumes(before).count(), |it| it.volumes(before, site).len()) > 0
-        };
-        if old.is_some_and(|it| it.lifecycle != Lifecycle::Deleted)
-            || holdings.all_sites().any(is_taken)
-        {
-            return Err(JobError::NameTaken(name.clone()));
-        }
-        let definition = Box::new(definition.clone());
-        let command = ServiceCommand {
-            name: name.clone(),
-            authorized_role: old.map(|it| it.definition.role.clone()),
-            action: ServiceAction::Apply { definition, allows_data_loss: false, based_on: None },
-            overrides_budget: false,
-        };
-        self.effects.extend(self.state.change_service(self.now, self.principal, &command)?.1);
-        let service = self.state.services.get_mut(name).expect("applied above");
-        let all: BTreeSet<u32> = (0..service.desired()).collect();
-        Arc::make_mut(service).unfilled = all;
-        Ok(Arc::clone(service))
-    }
-
-    fn clone_service(&mut self, new: &Definition, id: Option<JobId>) -> Result<JobId, JobError> {
-        let JobRequest { role, service: original, .. } = self.request;
-        let limit = id.map(|id| self.backup(id)).transpose()?;
-        if let Some(other) = limit.filter(|it| it.service != *original) {
-            return Err(JobError::UnknownBackup(other.id));
-        }
-        let (service, mut first) = (&self.create_unfilled(new)?, None);
-        for index in 0..new.instances {
-            let all = self.before.catalog(role, original, index).into_iter();
-            let all = all.flat_map(|catalog| catalog.backups());
-            let early = all.filter(|it| match limit {
-                Some(limit) if limit.index == index => it.recency() <= limit.recency(),
-                Some(limit) => it.date() <= limit.date(),
-                None => true,
-            });
-            let is_preferred = |it: &Backup| limit.is_some() || it.abandoned_by.is_none();
-            let backup = match early.max_by_key(|it| (is_preferred(it), it.recency())) {
-                // After the loss of the original, one missing backup must not block the others.
-                None if new.name == *original => continue,
-                None => return Err(JobError::NoBackup(self.instance(index))),
-                backup @ Some(_) => backup,
-            };
-            self.check_idle(service, index)?;
-            let kind = JobKind::Clone;
-            let filling = Filling { kind, service, index, backup, only: None, home: None };
-            let job = self.prepare(&filling, None)?;
-            first = first.or(Some(self.store(job)));
-        }
-        first.ok_or_else(|| JobError::NoBackup(original.clone()))
     }
 }

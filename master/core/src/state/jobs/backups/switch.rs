@@ -9,11 +9,12 @@ use super::start::Draft;
 use super::target::{Filling, named};
 use super::{Job, JobKind, JobPhase};
 use crate::state::command::backup::{JobError, JobId};
-use crate::state::command::{Code, Effect};
+use crate::state::command::{Code, Effect, level};
 use crate::state::jobs::room::Room;
 use crate::state::jobs::switch::{Fate, Switch};
 use crate::state::reservations::ownership::locks::LockKind;
 use crate::state::reservations::safeguards::{Safeguard, SafeguardKind};
+use crate::state::services::cycle::{DataState, StartReason};
 use crate::state::services::holdings::{Holdings, Site, owner};
 use crate::state::services::{Service, TRASH_GRACE};
 use crate::state::{Agent, Moment, State};
@@ -133,14 +134,32 @@ impl State {
         effects.extend(self.switch(now, Switch { lock, target, old, successor, fate, principal }));
 
         self.catalog_of_job(&job).into_iter().for_each(|catalog| catalog.follow_switch(&job));
+        let has_proofs = self.level >= level::BACKUP_PROOFS;
+        let pauses = has_proofs && self.pauses_backups(&job);
         let catalog = self.catalog_of_job(&job);
         if let Some(catalog) = catalog.filter(|_| is_recovery || job.kind == JobKind::Clone) {
             catalog.generation = Some(job.id);
+            if let Some(backup) = job.backup.as_ref().filter(|_| pauses) {
+                catalog.paused_target = Some(backup.repository.target.clone());
+            }
             // The cause of the last failure is gone, so an overdue backup starts at once.
             catalog.schedule.iter_mut().for_each(|schedule| schedule.failed_at = None);
         }
-        service.unfilled.remove(&job.index);
+        // The backups of a clone that has never been ready still hold the data of its original.
+        let was_cloned = service.data_state(job.index) == DataState::Cloned;
+        let was_unfilled = service.unfilled.remove(&job.index);
         service.cycle.forget_start(job.index);
+        if has_proofs && !matches!(job.kind, JobKind::KeepReturned(_)) {
+            let is_cloned = job.backup.as_ref().is_some_and(|it| it.service != job.service);
+            let data =
+                if is_cloned || was_cloned { DataState::Cloned } else { DataState::Restored };
+            let is_whole =
+                job.group.is_some() || job.kind == JobKind::Clone || is_cloned && was_unfilled;
+            // A file without the key may take `bootstrap` as a reason to delete the data.
+            let founds = is_whole && service.definition.replicated;
+            let reason = if founds { StartReason::Bootstrap } else { StartReason::Restart };
+            service.cycle.start_on(job.index, (reason, data), now, job.group.is_some());
+        }
         self.services.insert_mut(job.service.clone(), Arc::new(service));
         self.end_job(now, job, JobPhase::Finished);
         Ok(effects)

@@ -203,7 +203,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns the wanted agent, or else the one with the most unreserved disk that fits. An agent
-    /// that has lost a disk of the instance is the last resort.
+    /// that has lost a disk of the instance, or could not read its backups, is the last resort.
     fn choose_target(
         &self,
         filling: &Filling<'_>,
@@ -227,10 +227,17 @@ impl<'a> Draft<'a> {
             Some(id) => vec![state.known_agent(id)?],
             None => state.agents().filter(|agent| self.check_usable(agent).is_ok()).collect(),
         };
+        let catalog = filling.backup.and_then(|it| state.catalog(&it.role, &it.service, it.index));
+        let failed = catalog.map_or(&[][..], |it| &it.failed_readers);
         candidates.sort_by_cached_key(|agent| {
             let disks = agent.total.iter().filter(|it| it.name == "disk" && !it.is_reserved());
             let free = disks.map(|disk| disk.value.quantity()).max();
-            (admits(agent).is_err(), filling.is_home(agent), Reverse(free))
+            (
+                admits(agent).is_err(),
+                failed.iter().position(|it| *it == agent.checkpoint_id),
+                filling.is_home(agent),
+                Reverse(free),
+            )
         });
         let mut first_error = None;
         for agent in candidates {
