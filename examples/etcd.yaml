@@ -5,24 +5,32 @@
 name: etcd
 role: db
 instances: 3
+replicated: true
 env:
   URL: {template: "http://{{ instance.address }}"}
-  ETCD_INITIAL_CLUSTER_STATE: {template: "{{ 'new' if start == 'bootstrap' else 'existing' }}"}
   ETCDCTL_ENDPOINTS: {template: "{{ peers | join(':2379,', attribute='address') }}:2379"}
 files: [{path: peers, template: "{% for p in peers %}{{ p.name }}=http://{{ p.address }}:2380\n{% endfor %}"}]
 init:
-  # A new member waits for `members.join`. etcd never accepts the data of a removed one again.
+  # New members wait to be added, and etcd never accepts the data of a removed one again. After a
+  # restore or clone, the first member founds a new cluster on its data, and the others copy it.
   - command: |
-      case $HOLDFAST_START in bootstrap | restart) exit; esac
+      case $HOLDFAST_START-$HOLDFAST_DATA-$HOLDFAST_INDEX in
+        restart-* | bootstrap-empty-* | bootstrap-kept-*) exit ;;
+        bootstrap-*-0) rm -rf data/new && etcdctl snapshot restore data/etcd/member/snap/db --skip-hash-check --data-dir data/new \
+          --name $HOLDFAST_INSTANCE --initial-cluster $(head -1 peers) --initial-advertise-peer-urls $URL:2380 \
+          --initial-cluster-token $(date +%s) && rm -rf data/etcd && mv data/new data/etcd; exit
+      esac
       until etcdctl member list > list && me=$(grep -F " $URL:2380," list); do
-        [ ! -s list ] && [ -d data/etcd/member/wal ] && exit  # the others may need its vote
+        if [ $HOLDFAST_START = bootstrap ]; then etcdctl member add $HOLDFAST_INSTANCE --peer-urls $URL:2380
+        elif [ ! -s list ] && [ -d data/etcd/member/wal ]; then exit; fi  # the others may need its vote
         sleep 1
       done
       case $me in *unstarted*) rm -rf data/etcd; esac
       awk -F ', ' -v me=$URL:2380 '{print ($4 == me ? ENVIRON["HOLDFAST_INSTANCE"] : $1) "=" $4}' list > peers
 command: |
   ip=$(getent ahosts $HOLDFAST_HOST | awk '{print $1 ~ /:/ ? "[" $1 "]" : $1; exit}')
-  exec etcd --name $HOLDFAST_INSTANCE --data-dir $HOLDFAST_VOLUME_DATA/etcd --pre-vote \
+  [ $HOLDFAST_START = bootstrap ] && [ ! -s list ] && state=new || state=existing
+  exec etcd --name $HOLDFAST_INSTANCE --data-dir $HOLDFAST_VOLUME_DATA/etcd --pre-vote --initial-cluster-state $state \
     --listen-peer-urls http://$ip:2380 --initial-advertise-peer-urls $URL:2380 \
     --listen-client-urls http://$ip:2379 --advertise-client-urls $URL:2379 --initial-cluster $(paste -sd , peers)
 members:

@@ -7,6 +7,7 @@
 name: galera
 role: db
 instances: 3
+replicated: true
 user: mysql
 order: serial  # only the member that stopped last may start the cluster again
 env:
@@ -34,6 +35,12 @@ files:
       wsrep_sst_receive_address = {{ instance.host }}:{{ instance.ports.sst }}
       wsrep_provider_options = "gmcast.listen_addr=tcp://{{ instance.host }}:{{ instance.ports.group }};ist.recv_addr={{ instance.host }}:{{ instance.ports.ist }}"
 init:
+  # After a restore or clone, the first member founds the cluster on its data, and the others copy it.
+  - command: |
+      case $HOLDFAST_START-$HOLDFAST_DATA in bootstrap-restored | bootstrap-cloned) ;; *) exit; esac
+      [ $HOLDFAST_INDEX = 0 ] || exec rm -rf data/db
+      rm -f data/db/gvwstate.dat
+      sed -i 's/safe_to_bootstrap: 0/safe_to_bootstrap: 1/' data/db/grastate.dat
   # The first member creates the database, and the others copy it.
   - command: |
       set -e

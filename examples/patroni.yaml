@@ -9,6 +9,7 @@
 name: patroni
 role: db
 instances: 3
+replicated: true
 user: postgres
 after: [etcd]
 env:
@@ -40,6 +41,19 @@ files:
         basebackup: [checkpoint: fast]
         parameters: {unix_socket_directories: ""}
         pg_hba: ["host all,replication all all scram-sha-256"]
+  - {path: members, template: "{{ peers | join(' ', attribute='address') }}"}
+init:
+  # After a restore or clone, the first member leads on its data. The others must not start before
+  # it does, or they would found an empty cluster.
+  - command: |
+      case $HOLDFAST_START-$HOLDFAST_DATA in bootstrap-restored | bootstrap-cloned) ;; *) exit; esac
+      if [ $HOLDFAST_INDEX = 0 ]; then
+        rm -f data/db/postmaster.pid data/db/standby.signal
+        printf '%s\nYes I am aware\n' $HOLDFAST_SERVICE | patronictl -c patroni.yml remove $HOLDFAST_SERVICE
+      else
+        until for it in $(cat members); do curl -fsm 2 $it:$PORT_API/primary && break; done; do sleep 1; done
+        rm -rf data/db
+      fi
 command: PATH=$PATH:$(pg_config --bindir) PATRONI_POSTGRESQL_PGPASS=$(mktemp) exec patroni patroni.yml
 stop:
   # A primary that leaves for good waits until a standby has all its commits and has taken over.

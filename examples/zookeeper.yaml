@@ -5,6 +5,7 @@
 name: zookeeper
 role: db
 instances: 3
+replicated: true
 env:
   ID: {template: "{{ instance.index + 1 }}"}
   ADDRESS: {template: "{{ instance.address }}:2181"}
@@ -37,7 +38,10 @@ files:
       version=$(echo "$all" | sed -n s/^version=//p | grep .) || { echo "$all"; exit 1; }
       others=$(echo "$all" | grep '^server\.' | grep -v ^$server= | paste -sd ,)
 init: [{command: echo $ID > data/myid && cat servers >> zoo.cfg}]
-command: [java, org.apache.zookeeper.server.quorum.QuorumPeerMain, ./zoo.cfg]
+# The log of a clone has changes of its original's members, so its servers must not replay it to each other.
+command: |
+  [ $HOLDFAST_DATA != cloned ] || set -- -Dzookeeper.forceSnapshotSync=true
+  exec java "$@" org.apache.zookeeper.server.quorum.QuorumPeerMain ./zoo.cfg
 members:
   # A new member gets its vote once it has caught up. With `reconfig -add`, the leader would refuse
   # one on the former host of a moved member.

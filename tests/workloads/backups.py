@@ -78,3 +78,4 @@ def run(trial):
         until(lambda: holdfast("secret set postgres-password --role db --from-file -", input=PASSWORD))
         keys = "--password-file key --access-key-file key --secret-key-file key"
         holdfast(f"service restore postgres --from {TARGET} --role db {keys} {WAIT}")
+    holdfast(f"backup create postgres {WAIT}")

@@ -107,6 +107,10 @@ class Postgres(Sql):
         return 1
 
 
+class Archiving(Postgres):
+    files = ("postgres-archive",)
+
+
 class Patroni(Postgres):
     service, files, dependency = "patroni", ("etcd", "patroni"), "etcd"
     # All writes go to this name.
@@ -148,4 +152,4 @@ class Hdfs:
         return beans[0]["NumLiveDataNodes"]
 
 
-DATABASES = {it.__name__.lower(): it for it in (Etcd, ZooKeeper, Galera, Postgres, Patroni, Hdfs)}
+DATABASES = {it.__name__.lower(): it for it in (Etcd, ZooKeeper, Galera, Postgres, Archiving, Patroni, Hdfs)}

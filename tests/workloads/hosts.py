@@ -75,6 +75,7 @@ def create(prepare=lambda host: None):
         mount --bind client.conf /etc/resolv.conf
         mkdir -p /run/netns; mount -t tmpfs none /run/netns
         mount -t tmpfs none /usr/local/sbin; ln -s {Path(__file__).parent}/hdfs $(command -v restic) /usr/local/sbin
+        mount -t tmpfs -o mode=755 none /mnt; mkdir -p /mnt/backups/wal; chmod 1777 /mnt/backups/wal
         ip link set lo up; ip link add br0 up address 02:00:00:00:00:01 type bridge
         ip addr add 192.0.2.254/24 dev br0""")
     for host in MASTERS + AGENTS:

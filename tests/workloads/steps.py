@@ -84,6 +84,7 @@ class Trial:
     def deploy(self):
         if isinstance(self.database, Sql):
             holdfast(f"secret set {self.service}-password --role db --from-file -", input=PASSWORD)
+            holdfast("secret set backup-key --role db --from-file -", input=PASSWORD)
         for name in self.database.files:
             # Only the example with one instance leaves its port open, because it must also run beside a local server.
             Path(name + ".yaml").write_text((EXAMPLES / f"{name}.yaml").read_text().replace("{main: any}", "{main: 5432}"))

@@ -1,0 +1,70 @@
+# PostgreSQL with its WAL archived by pgBackRest, from the Debian packages `postgresql` and
+# `pgbackrest`. A recovery replays the archive on the last backup, and so loses only seconds.
+# Every agent mounts the same storage at /mnt/backups.
+#
+#   install -d -o postgres /mnt/backups/wal
+#   openssl rand -hex 16 | holdfast secret set postgres-password --role db --from-file -
+#   holdfast secret set backup-key --role db --from-file backup-key.txt
+#   holdfast service apply -f examples/postgres-archive.yaml --wait
+#   holdfast backup create postgres --wait
+name: postgres
+role: db
+user: postgres
+env:
+  UNTIL: ""  # a restore replays a mistake too, unless this is a time before it: 2030-01-31 12:00:00+00
+  PGHOST: {template: "{{ instance.host }}"}
+  PGDATA: {template: "{{ volumes.data.path }}/db"}
+  PGUSER: postgres
+  PGPASSWORD: {secret: postgres-password}
+  PGBACKREST_CONFIG: {template: "{{ volumes.data.path }}/pgbackrest.conf"}
+  PGBACKREST_STANZA: db
+  # A clone, or a restore in another cluster, has another id, and so writes to an archive of its own.
+  PGBACKREST_REPO1_PATH: {template: "/mnt/backups/wal/{{ service.name }}-{{ service.id }}"}
+  PGBACKREST_REPO1_CIPHER_PASS: {secret: backup-key}
+files:
+  - {path: pg_hba.conf, content: "host all,replication all all scram-sha-256"}
+  - path: data/pgbackrest.conf
+    template: |
+      [global]
+      repo1-cipher-type=aes-256-cbc
+      repo1-retention-full-type=time
+      repo1-retention-full=7
+      compress-type=lz4
+      start-fast=y
+      log-level-file=off
+      lock-path={{ volumes.data.path }}/lock
+      [db]
+      pg1-path={{ volumes.data.path }}/db
+init:
+  - command: |
+      rm -f $PGDATA/postmaster.pid
+      [ -d $PGDATA ] && exit
+      [ $HOLDFAST_DATA = empty ] || { echo "$PGDATA is missing" >&2; exit 1; }
+      rm -rf $PGDATA.new
+      printenv PGPASSWORD | $(pg_config --bindir)/initdb $PGDATA.new -U postgres -E UTF8 --pwfile /dev/stdin &&
+        mv $PGDATA.new $PGDATA
+  # data/archive names the archive that continues this data.
+  - command: |
+      if [ $HOLDFAST_DATA = restored ]; then touch $PGDATA/recovery.signal; fi
+      [ -e $PGDATA/recovery.signal ] || echo $PGBACKREST_REPO1_PATH > data/archive
+# PostgreSQL would take an archive that it cannot read for the end of the WAL. Status 126 stops it.
+command: >
+  exec $(pg_config --bindir)/postgres -h $PGHOST -k '' --hba-file="$PWD/pg_hba.conf"
+  -c archive_mode=on -c archive_timeout=5s -c archive_command='pgbackrest archive-push %p'
+  -c restore_command='pgbackrest --repo1-path=$(cat ../archive) archive-get %f %p || exit $(($? > 1 ? 126 : 1))'
+  -c recovery_end_command='echo $PGBACKREST_REPO1_PATH > ../archive'
+  -c hot_standby=off -c recovery_target_time="$UNTIL" -c recovery_target_action=promote
+sidecars:
+  # pgBackRest expires the WAL together with backups of its own, here after seven days.
+  - name: expire
+    command: |
+      until pg_isready -q; do sleep 1; done
+      pgbackrest stanza-create && pgbackrest backup --type=full || exit
+      while sleep 1d; do pgbackrest backup --type=full || exit; done
+    resources: {cpus: 0.1, mem: 128MiB}
+ready: {command: pg_isready -q}
+stop: {signal: SIGINT}
+resources: {cpus: 1, mem: 512MiB}
+ports: {main: 5432}
+volumes: [{name: data, size: 2GiB}]
+backup: {to: /mnt/backups, password: {secret: backup-key}, every: 1h, keep: {last: 24}, verify_every: 24h}
