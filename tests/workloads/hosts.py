@@ -69,9 +69,10 @@ def create(prepare=lambda host: None):
         HOLDFAST_CREDENTIAL="cluster/clients/operator.json",
         HOLDFAST_TLS_CA="cluster/clients/ca.pem",
     )
-    # The client asks an agent for names. The hosts have no working resolver.
+    # The client asks three agents for names, of which a step may lose two. The hosts have no working resolver.
+    Path("client.conf").write_text("".join(f"nameserver {it}\n" for it in AGENTS[:3]) + "options timeout:1\n")
     shell(f"""
-        echo nameserver {AGENTS[0]} > client.conf; echo nameserver 127.0.0.1 > host.conf
+        echo nameserver 127.0.0.1 > host.conf
         mount --bind client.conf /etc/resolv.conf
         mkdir -p /run/netns; mount -t tmpfs none /run/netns
         mount -t tmpfs none /usr/local/sbin; ln -s {Path(__file__).parent}/hdfs $(command -v restic) /usr/local/sbin
