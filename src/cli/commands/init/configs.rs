@@ -68,7 +68,6 @@ pub(super) fn agent(inventory: &Inventory, host: &Host, paths: &Paths) -> String
     config["default-ports"] =
         value(fixable_ports([0, 1, PEER_PORT_OFFSET].map(|it| inventory.port + it)));
     config["allowed-host-paths"] = value("none");
-    config["backup-dirs"] = value("/mnt/backups");
     let files = [("credential", "credential.json"), ("http-credentials", "credentials.json")];
     secure(&mut config, paths, &files, &["http-readonly", "http-readwrite", "http-executors"]);
     with_header(Kind::Agent, host, config)

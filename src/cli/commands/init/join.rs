@@ -254,7 +254,6 @@ fn merge(mut old: DocumentMut, new: &DocumentMut, has_run: bool) -> DocumentMut 
             | "isolation"
             | "default-ports"
             | "allowed-host-paths"
-            | "backup-dirs"
             | "authenticate-http-executors"
                 if has_run =>
             {
