@@ -93,7 +93,7 @@ pub enum WorkKind {
     },
 }
 
-/// What the masters expect of a repository.
+/// The expected contents of a repository.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probe {
     /// The starts of the ids of its listed snapshots. Without any, it need not exist.

@@ -1,4 +1,4 @@
-//! What the labels of an instance's status say about its part in a replicated database.
+//! The status labels that describe an instance's role in a replicated database.
 
 use serde::{Deserialize, Serialize};
 

@@ -7,7 +7,7 @@ use resources::task::membership::{CommandResult, Membership};
 use super::*;
 use crate::names::{endpoints, primaries};
 
-/// What the instances report.
+/// The results that the instances report.
 #[derive(Default)]
 pub(super) struct Database {
     primaries: Vec<&'static str>,
