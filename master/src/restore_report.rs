@@ -108,12 +108,19 @@ fn choices(state: &State, Conflict { doubt, copies }: &Conflict) -> Steps {
         .iter()
         .filter(|it| it.condition == Condition::Unavailable && *doubt != Doubt::Deferred);
     let mut steps: Vec<Step> = unavailable.map(|it| mount_disk(&it.agent_id)).collect();
-    let first = if steps.is_empty() {
+    // If a job was filling the only copy beside the instance's CPUs and memory, the instance had
+    // left all the others. Its backup may be newer than they are, which only the scan can tell.
+    let mut homes = copies.iter().filter(|it| it.has_instance);
+    let refilled = homes.next().filter(|it| it.is_half_restored() && homes.next().is_none());
+    let first = if refilled.is_some() {
+        "keep the copy that was being restored; if it stays incomplete, restore it after the finish"
+    } else if steps.is_empty() {
         "keep the likely current copy"
     } else {
         "if the disk is lost, keep the likeliest other copy"
     };
-    for (position, copy) in copies.iter().enumerate() {
+    let others = copies.iter().filter(|it| Some(*it) != refilled);
+    for (position, copy) in refilled.into_iter().chain(others).enumerate() {
         let is_first = position == 0;
         if !is_first && (*doubt == Doubt::Deferred || copy.condition == Condition::Partial) {
             continue;

@@ -96,6 +96,12 @@ impl VolumeCopy {
         let contents = self.report.as_ref().map(|it| it.stamp.contents);
         contents == Some(Contents::Filling(Fill::Transfer))
     }
+
+    /// Returns whether a job has not finished filling it from a backup.
+    #[must_use]
+    pub fn is_half_restored(&self) -> bool {
+        self.condition == Condition::Partial && !self.is_half_moved()
+    }
 }
 
 /// The copies of one volume that an operator must choose from.
