@@ -55,6 +55,8 @@ fn a_stored_zone_answers_each_form_of_name() {
         ("A db-1.db.holdfast", "192.0.2.2", false),
         ("A DB-2.Db.HoldFast", "192.0.2.3", false),
         ("A db.holdfast", "192.0.2.1, 192.0.2.3", false),
+        ("A all.db.holdfast", "192.0.2.1, 192.0.2.2, 192.0.2.3", false),
+        ("AAAA all.my_db-1.holdfast", "ServFail", false),
         ("AAAA db-0.db.holdfast", "", false),
         ("A primary.db.holdfast", "192.0.2.3", false),
         ("SRV _sql._tcp.primary.db.holdfast", "0 1 5434 db-2.db.holdfast.", false),

@@ -27,11 +27,12 @@ pub(super) enum Subject {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Instances {
     Ready,
+    All,
     Primary,
     One(u32),
 }
 
-/// A name of the form `[[_PORT.]_tcp.][INSTANCE.|primary.]SERVICE.holdfast`.
+/// A name of the form `[[_PORT.]_tcp.][INSTANCE.|primary.|all.]SERVICE.holdfast`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Selection {
     pub(super) service: String,
@@ -51,11 +52,13 @@ impl Subject {
             let digits = label.strip_prefix(service.as_str())?.strip_prefix('-')?;
             digits.parse().ok().filter(|index: &u32| index.to_string() == digits)
         });
-        let instances = match (index, labels.next_if(|it| index.is_some() || it == "primary")) {
-            (Some(index), _) => Instances::One(index),
-            (None, Some(_)) => Instances::Primary,
-            (None, None) => Instances::Ready,
+        let selected = match labels.peek().map(String::as_str) {
+            Some("all") => Some(Instances::All),
+            Some("primary") => Some(Instances::Primary),
+            _ => index.map(Instances::One),
         };
+        labels.next_if(|_| selected.is_some());
+        let instances = selected.unwrap_or(Instances::Ready);
         let has_protocol = labels.next_if(|it| it == "_tcp" || it == "_udp").is_some();
         let port = labels.next_if(|it| has_protocol && it.starts_with('_'));
         let port = port.map(|label| label[1..].to_owned());
@@ -150,6 +153,7 @@ impl Zone {
         let mut selected: Vec<_> = match selection.instances {
             Instances::One(index) => all.get(&index).into_iter().collect(),
             Instances::Ready => all.values().filter(|it| it.is_ready).collect(),
+            Instances::All => all.values().collect(),
             Instances::Primary => all.values().filter(|it| it.is_primary).collect(),
         };
         if let Some(port) = &selection.port {
@@ -184,7 +188,10 @@ impl Zone {
                 let exists = self.services.contains_key(&selection.service)
                     && !matches!(selection.instances, Instances::One(_))
                     && selection.port.is_none();
-                if instances.iter().any(|it| !self.addresses(it).is_empty()) {
+                let known = instances.iter().filter(|it| !self.addresses(it).is_empty()).count();
+                // A database that counts its members must not get a part of the list.
+                if known > 0 && (selection.instances != Instances::All || known == instances.len())
+                {
                     self.add_records(&mut response, query, selection, &instances);
                 } else if !is_confirmed || !instances.is_empty() {
                     return empty(ResponseCode::ServFail);
