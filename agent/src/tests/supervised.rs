@@ -257,12 +257,13 @@ async fn a_failed_task_kills_only_its_group() {
     live.send(MasterMessage::Orders(vec![order])).await;
     live.until_state("t2", TaskState::Running).await;
     // One more group for the same executor.
-    let order = launch(2, &[Task::shell("t3", "pwd")], Some((default_executor("e"), false)), true);
+    let task = Task::shell("t3", "pwd; echo $MESOS_CONTAINER_IP");
+    let order = launch(2, &[task], Some((default_executor("e"), false)), true);
     live.send(MasterMessage::Orders(vec![order])).await;
     live.until_state("t3", TaskState::Finished).await;
     let directory = sandbox(&fixture, "e").join("tasks");
     let out = fs::read_to_string(directory.join("t3/stdout")).unwrap();
-    assert_eq!(out, format!("{}\n", directory.join("t3").display()));
+    assert_eq!(out, format!("{}\n127.0.0.1\n", directory.join("t3").display()));
     assert!(!live.states("t2").contains(&TaskState::Killed));
     fs::write(directory.join("t1/go"), "").unwrap();
     live.until_state("t1", TaskState::Failed).await;

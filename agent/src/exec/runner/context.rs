@@ -1,6 +1,7 @@
 //! The inputs of plans: the agent's settings, and the framework's encoded messages.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,6 +44,15 @@ pub(crate) struct LaunchContext {
     pub(crate) images: ImageConfig,
     /// The rotation of `stdout` and `stderr`.
     pub(crate) logs: LogConfig,
+}
+
+impl LaunchContext {
+    /// Returns the agent's IP address. A name is not looked up, because no launch may wait for a
+    /// name server.
+    pub(super) fn address(&self) -> Option<IpAddr> {
+        let advertised = self.endpoint.parse().map(|it: SocketAddr| it.ip()).ok();
+        advertised.or_else(|| self.environment.get("LIBPROCESS_IP")?.parse().ok())
+    }
 }
 
 pub(super) fn decode<T: prost::Message + Default>(bytes: &RawMessage) -> Result<T, String> {

@@ -212,6 +212,10 @@ impl Planner<'_> {
             layout.with_lasting_paths(&task.resources, self.context.isolation.hidden.is_some());
         let mut process = self.process(command, container, &directory, layout.clone())?;
         process.environment.entry("MESOS_TASK_ID".to_owned()).or_insert(task_id.to_owned());
+        if let Some(address) = parent.and(self.context.address()) {
+            let name = "MESOS_CONTAINER_IP".to_owned();
+            process.environment.entry(name).or_insert(address.to_string());
+        }
         let given = Extras::of(&task.wire).map_err(|error| format!("undecodable: {error}"))?;
         let extras = given.clone().map(|it| self.add_extras(it, command, &layout, &mut process));
         let (extras, given) = (extras.transpose()?.unwrap_or_default(), given.unwrap_or_default());
