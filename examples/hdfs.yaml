@@ -1,49 +1,198 @@
-# HDFS with one name node and three data nodes, without authentication. Each agent needs Java, curl
-# and Hadoop's `hdfs` on its PATH. A block has three copies, so remove or replace at most two data
-# nodes, and then wait until `hdfs fsck /` shows that HDFS has copied their blocks.
+# HDFS 3.5 with automatic failover, without authentication. Each agent needs Hadoop's `hdfs` on its
+# PATH, Java, curl and the user hdfs.
 #
-#   holdfast service apply -f examples/hdfs.yaml --wait --timeout 5m
-#   holdfast task exec namenode-0 -- sh -c 'hdfs dfsadmin -fs $FS -report'
+#   holdfast service apply -f examples/zookeeper.yaml
+#   holdfast service apply -f examples/hdfs.yaml --wait --timeout 10m
+#   holdfast task exec datanode-0 -- hdfs dfsadmin -report
+name: journalnode
+role: db
+instances: 3  # the name nodes know them by name, so the number is fixed
+replicated: true
+user: hdfs
+env:
+  JAVA_HOME: /usr/lib/jvm/default-java
+  HADOOP_CONF_DIR: .
+  HADOOP_LOG_DIR: .
+  HADOOP_PID_DIR: .
+  HADOOP_HEAPSIZE_MAX: {template: "{{ resources.mem // 2 }}"}
+  # By default, Java would keep the old address of a moved node for 30 seconds.
+  HADOOP_OPTS: -Dsun.net.inetaddr.ttl=1 -Dsun.net.inetaddr.negative.ttl=0
+files:
+  - path: hdfs-site.xml
+    template: |
+      <configuration>
+        <property name="dfs.journalnode.edits.dir" value="{{ volumes.data.path }}/edits"/>
+        <property name="dfs.namenode.shared.edits.dir" value="qjournal://{{ peers | join(':8485;', attribute='address') }}:8485/hdfs"/>
+        <property name="dfs.journalnode.enable.sync.format" value="true"/>
+        <property name="dfs.journalnode.sync.interval" value="10000"/>
+      </configuration>
+  - {path: log4j.properties, content: "log4j.rootLogger=INFO,e\nlog4j.logger.http.requests=WARN\nlog4j.appender.e=org.apache.log4j.ConsoleAppender\nlog4j.appender.e.target=System.err\nlog4j.appender.e.layout=org.apache.log4j.TTCCLayout"}
+  - {path: hadoop-metrics2.properties, content: '*.period=1'}
+  # After a start, a node takes no edits until the active name node begins a new segment.
+  - path: in-sync
+    content: |
+      metrics=$(curl -fs "$HOLDFAST_HOST:8480/jmx?qry=Hadoop:service=JournalNode,name=Journal-*") || exit
+      echo "$metrics" | grep -q '"BatchesWritten" : [1-9]' || ! curl -fsm 2 primary.namenode.holdfast:9870/isActive
+init: [{command: '[ $HOLDFAST_DATA != cloned ] || { echo A clone would join the original >&2; exit 1; }'}]
+command: exec hdfs journalnode
+sidecars:
+  - name: roll
+    resources: {mem: 256MiB}
+    command: while sleep 3; do sh in-sync; [ $? != 1 ] || hdfs dfsadmin -fs hdfs://primary.namenode.holdfast -rollEdits; done
+ready: {command: sh in-sync, failures: 3}
+min_ready: 10s
+resources: {cpus: 0.25, mem: 512MiB}
+ports: {rpc: 8485, http: 8480}
+volumes: [{name: data, size: 1GiB}]
+placement: {spread: agent}
+---
 name: namenode
 role: db
+instances: 2  # the data nodes know them by name, so the number is fixed
+replicated: true
+user: hdfs
+after: [zookeeper, journalnode]
+order: serial
 env:
-  FS: {template: "hdfs://{{ instance.address }}:{{ instance.ports.rpc }}"}
-  HADOOP_OPTS: -Xmx256m
+  JAVA_HOME: /usr/lib/jvm/default-java
+  HADOOP_CONF_DIR: .
+  HADOOP_LOG_DIR: .
+  HADOOP_PID_DIR: .
+  HADOOP_HEAPSIZE_MAX: {template: "{{ resources.mem // 2 }}"}
+  HADOOP_OPTS: -Dsun.net.inetaddr.ttl=1 -Dsun.net.inetaddr.negative.ttl=0
+files:
+  - path: core-site.xml
+    template: |
+      <configuration>
+        <property name="fs.defaultFS" value="hdfs://hdfs"/>
+        <property name="ha.zookeeper.quorum" value="{{ services.zookeeper | join(':2181,', attribute='address') }}:2181"/>
+        <property name="ipc.client.connect.timeout" value="3000"/>
+      </configuration>
+  - path: hdfs-site.xml
+    template: |
+      <configuration>
+        <property name="dfs.nameservices" value="hdfs"/>
+        <property name="dfs.ha.namenodes.hdfs" value="{{ peers | join(',', attribute='name') }}"/>
+        <property name="dfs.ha.namenode.id" value="{{ instance.name }}"/>
+        {%- for p in peers %}
+        <property name="dfs.namenode.rpc-address.hdfs.{{ p.name }}" value="{{ p.address }}:8020"/>
+        <property name="dfs.namenode.http-address.hdfs.{{ p.name }}" value="{{ p.address }}:9870"/>
+        {%- endfor %}
+        <property name="dfs.client.failover.proxy.provider.hdfs" value="org.apache.hadoop.hdfs.server.namenode.ha.ConfiguredFailoverProxyProvider"/>
+        <property name="dfs.namenode.name.dir" value="file://{{ volumes.data.path }}/name"/>
+        <property name="dfs.namenode.shared.edits.dir" value="qjournal://{{ services.journalnode | join(':8485;', attribute='address') }}:8485/hdfs"/>
+        <property name="dfs.ha.automatic-failover.enabled" value="true"/>
+        <!-- The journal nodes admit only one writer. -->
+        <property name="dfs.ha.fencing.methods" value="shell(true)"/>
+        <!-- A standby learns the new address of a journal node only when it calls the old one. -->
+        <property name="dfs.ha.tail-edits.period" value="2s"/>
+        <property name="dfs.hosts.exclude" value="exclude"/>
+        <property name="dfs.namenode.decommission.interval" value="5s"/>
+        <property name="dfs.namenode.datanode.registration.ip-hostname-check" value="false"/>
+        <!-- A data node is dead after a minute. -->
+        <property name="dfs.namenode.heartbeat.recheck-interval" value="15000"/>
+        <property name="dfs.namenode.reconstruction.pending.timeout-sec" value="30"/>
+        <property name="dfs.namenode.safemode.extension" value="5000"/>
+      </configuration>
+  - {path: log4j.properties, content: "log4j.rootLogger=INFO,e\nlog4j.logger.http.requests=WARN\nlog4j.appender.e=org.apache.log4j.ConsoleAppender\nlog4j.appender.e.target=System.err\nlog4j.appender.e.layout=org.apache.log4j.TTCCLayout"}
+  - {path: exclude, content: ""}
 init:
+  # The format is refused if the journal nodes have data.
   - command: |
-      if [ $HOLDFAST_START = bootstrap ] && [ ! -d data/name/current ]; then
-        hdfs namenode -D dfs.namenode.name.dir="file://$HOLDFAST_VOLUME_DATA/name" -format -nonInteractive
-      fi
-command: >
-  exec hdfs namenode -fs $FS -D dfs.namenode.name.dir="file://$HOLDFAST_VOLUME_DATA/name"
-  -D dfs.namenode.rpc-bind-host=$HOLDFAST_HOST -D dfs.namenode.http-address=$HOLDFAST_HOST:$PORT_HTTP
-  -D dfs.namenode.datanode.registration.ip-hostname-check=false
-  -D dfs.namenode.heartbeat.recheck-interval=15000 -D dfs.namenode.safemode.extension=0
-ready: {tcp: rpc}
+      [ $HOLDFAST_DATA != cloned ] || { echo A clone would join the original >&2; exit 1; }
+      [ ! -d data/name/current ] || exit 0
+      [ $HOLDFAST_START$HOLDFAST_INDEX != bootstrap0 ] || exec hdfs namenode -format -nonInteractive
+      hdfs namenode -bootstrapStandby -nonInteractive || { rm -rf data/name; exit 1; }
+command: exec hdfs namenode
+sidecars:
+  - {name: failover, resources: {mem: 256MiB}, command: 'hdfs zkfc -formatZK -nonInteractive; exec hdfs zkfc'}
+  # Decommissions the data nodes that are named in /leaving. An address stays excluded until the node
+  # counts as dead, or HDFS would count its replicas again and delete others.
+  - name: exclude
+    command: |
+      mkdir -p excluded
+      while sleep 3; do
+        list=$(curl -sm 5 "primary.namenode.holdfast:9870/webhdfs/v1/leaving?op=LISTSTATUS&user.name=hdfs") || continue
+        for it in $(echo "$list" | grep -o 'datanode-[0-9]*\.datanode\.holdfast'); do
+          getent ahosts $it | awk '/STREAM/ {print "excluded/" $1}' | xargs -r touch
+        done
+        find excluded -type f -mmin +2 -delete
+        ls excluded > exclude
+        [ "$(cat exclude)" = "$applied" ] || { hdfs dfsadmin -fs hdfs://$HOLDFAST_HOST -refreshNodes && applied=$(cat exclude); }
+      done
+ready:
+  command: >
+    curl -fs "$HOLDFAST_HOST:9870/jmx?get=Hadoop:service=NameNode,name=NameNodeInfo::Safemode" | grep -q '"Safemode" : ""'
+  failures: 3
+primary: {http: {port: http, path: /isActive}}
+min_ready: 10s
 resources: {cpus: 0.5, mem: 768MiB}
-ports: {rpc: 8020, http: 9870}
+ports: {rpc: 8020, http: 9870, failover: 8019}
 volumes: [{name: data, size: 1GiB}]
+placement: {spread: agent}
 ---
+# It has no `after`, because a name node is ready only once the data nodes have reported.
 name: datanode
 role: db
 instances: 3
-after: [namenode]
+replicated: true
+user: hdfs
 env:
-  FS: {template: "hdfs://{{ services.namenode[0].address }}:{{ services.namenode[0].ports.rpc }}"}
-  ADDRESS: {template: "{{ instance.address }}"}
-  # By default, Java would keep the old address of a moved name node for 30 seconds.
-  HADOOP_OPTS: -Xmx256m -Dsun.net.inetaddr.ttl=1 -Dsun.net.inetaddr.negative.ttl=0
-command: >
-  exec hdfs datanode -fs $FS -D dfs.datanode.data.dir="file://$HOLDFAST_VOLUME_DATA/blocks"
-  -D dfs.datanode.hostname=$ADDRESS -D dfs.datanode.address=$HOLDFAST_HOST:$PORT_DATA
-  -D dfs.datanode.ipc.address=$HOLDFAST_HOST:$PORT_IPC -D dfs.datanode.http.address=$HOLDFAST_HOST:$PORT_HTTP
-  -D dfs.datanode.synconclose=true
-ready:
-  # It has reported its blocks to the name node.
-  command: >
-    curl -fs "$HOLDFAST_HOST:$PORT_HTTP/jmx?qry=Hadoop:service=DataNode,name=DataNodeActivity*" |
-    grep -q '"BlockReportsNumOps" : [1-9]'
-resources: {cpus: 0.5, mem: 512MiB}
+  JAVA_HOME: /usr/lib/jvm/default-java
+  HADOOP_CONF_DIR: .
+  HADOOP_LOG_DIR: .
+  HADOOP_PID_DIR: .
+  HADOOP_HEAPSIZE_MAX: {template: "{{ resources.mem // 2 }}"}
+  HADOOP_OPTS: -Dsun.net.inetaddr.ttl=1 -Dsun.net.inetaddr.negative.ttl=0
+files:
+  - {path: core-site.xml, content: '<configuration><property name="fs.defaultFS" value="hdfs://hdfs"/></configuration>'}
+  - path: hdfs-site.xml
+    template: |
+      <configuration>
+        <property name="dfs.nameservices" value="hdfs"/>
+        <property name="dfs.ha.namenodes.hdfs" value="a,b"/>
+        <property name="dfs.namenode.rpc-address.hdfs.a" value="namenode-0.namenode.holdfast:8020"/>
+        <property name="dfs.namenode.rpc-address.hdfs.b" value="namenode-1.namenode.holdfast:8020"/>
+        <property name="dfs.client.failover.proxy.provider.hdfs" value="org.apache.hadoop.hdfs.server.namenode.ha.ConfiguredFailoverProxyProvider"/>
+        <property name="dfs.datanode.data.dir" value="file://{{ volumes.data.path }}/blocks"/>
+        <property name="dfs.datanode.hostname" value="{{ instance.address }}"/>
+        <property name="dfs.datanode.synconclose" value="true"/>
+      </configuration>
+  - {path: log4j.properties, content: "log4j.rootLogger=INFO,e\nlog4j.logger.http.requests=WARN\nlog4j.appender.e=org.apache.log4j.ConsoleAppender\nlog4j.appender.e.target=System.err\nlog4j.appender.e.layout=org.apache.log4j.TTCCLayout"}
+  - {path: reported, content: 'curl -fs "$1:9864/jmx?qry=Hadoop:service=DataNode,name=DataNodeActivity*" | grep -q ''"BlockReportsNumOps" : [1-9]'''}
+  - path: member
+    content: |
+      set -e
+      active=primary.namenode.holdfast:9870
+      mark() { curl -fsS -X $1 "$active/webhdfs/v1/leaving/$HOLDFAST_MEMBER_ADDRESS?op=$2&user.name=hdfs"; }
+      jmx() { curl -fsS "$active/jmx?get=Hadoop:service=NameNode,name=$1::$2" | grep "\"$2\" :"; }
+      count() { jmx FSNamesystemState $1 | tr -dc 0-9; }
+init:
+  - command: |
+      [ $HOLDFAST_DATA != cloned ] || { echo A clone would join the original >&2; exit 1; }
+      until getent hosts namenode-0.namenode.holdfast namenode-1.namenode.holdfast; do sleep 1; done
+command: exec hdfs datanode
+members:
+  timeout: 24h
+  # A node has joined when the one that it replaces counts as dead, and every block has its copies.
+  join: |
+    . ./member
+    mark DELETE DELETE
+    until sh reported $HOLDFAST_MEMBER_ADDRESS &&
+      [ "$(count NumInServiceLiveDataNodes)" -le $(getent ahosts all.datanode.holdfast | grep -c STREAM) ] &&
+      [ "$(count UnderReplicatedBlocks)" = 0 ]; do sleep 2; done
+  # A replacement needs no decommission, which could not finish among three nodes.
+  leave: |
+    . ./member
+    [ $HOLDFAST_MEMBER_INDEX -ge $HOLDFAST_INSTANCES ] || exit 0
+    mark PUT MKDIRS
+    while live=$(jmx NameNodeInfo LiveNodes) || exit; do
+      echo "$live" | tr '}' '\n' | grep -F "\"$HOLDFAST_MEMBER_ADDRESS:" | grep -qv '"Decommissioned' || break
+      sleep 2
+    done
+ready: {command: sh reported $HOLDFAST_HOST, failures: 3}
+min_ready: 10s
+resources: {cpus: 0.25, mem: 512MiB}
 ports: {data: 9866, ipc: 9867, http: 9864}
 volumes: [{name: data, size: 2GiB}]
 placement: {spread: agent}

@@ -35,7 +35,8 @@ def configure(trial):
     subprocess.Popen(["rclone", "serve", "s3", "-q", "--config=", f"--addr={SERVER}", f"--auth-key={KEY},{KEY}", "s3"])
     holdfast("secret set key --role db --from-file key")
     secrets = ", ".join(f"{name}: {{secret: key}}" for name in ("password", "access_key", "secret_key"))
-    trial.file.write_text(f"{trial.file.read_text()}backup: {{to: '{TARGET}', every: 1h, max_pause: 30s, {secrets}}}")
+    for service in trial.services:
+        trial.edit(service, lambda it: f"{it}\nbackup: {{to: '{TARGET}', every: 1h, max_pause: 30s, {secrets}}}\n")
     holdfast(f"service apply -f {trial.file} {WAIT}")
 
 

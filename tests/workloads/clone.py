@@ -1,10 +1,7 @@
 """Clones a clustered example under writes, and takes the original back to its backups."""
 
-import time
-
-import backups
-import hosts
-from hosts import Failed, holdfast, query, require, until
+import restore
+from hosts import holdfast, require, until
 from steps import WAIT, Trial, instances
 
 
@@ -28,45 +25,10 @@ def start_clone(trial: Trial, keys: set[str]) -> None:
     holdfast(f"service delete copy --delete-volumes {WAIT}")
 
 
-def go_back(trial: Trial, captured: float, line: str) -> None:
-    later = trial.written[-1][0]
-    holdfast(f"{line} --yes {WAIT}")
-    trial.written[:] = [it for it in trial.written if it[1] < captured]
-    trial.check()
-    for index in range(trial.count):
-        require(later not in trial.database.read(trial.member(index)), "a write after the backup is left")
-
-
 def run(trial: Trial) -> None:
-    name = trial.service
-    backups.configure(trial)
-    # A replica may lag, and etcd commits its writes to its database file in batches.
-    captured = time.monotonic()
-    trial.check()
-    holdfast(f"backup create {name} {WAIT}")
-    require(all(it["proven_at"] for it in query(f"backup list {name}")), "a backup is unproven")
+    name, captured = trial.service, restore.back_up(trial)
     tasks = [it["task_id"] for it in instances(name)]
     start_clone(trial, {key for key, at in trial.written if at < captured})
     require(tasks == [it["task_id"] for it in instances(name)], "a member of the original has restarted")
     print(f"the original kept all {len(trial.written)} writes and its members")
-
-    try:
-        holdfast(f"service restore {name}-1 --yes")
-    except Failed as error:
-        require("service replace" in str(error), str(error))
-    else:
-        raise Failed("one member was restored")
-    go_back(trial, captured, f"service restore {name}")
-
-    if trial.database.dependency:
-        # The service that it depends on must survive.
-        taken = {it["host"] for service in (name, trial.database.dependency) for it in instances(service)}
-        for index, host in zip(range(2), (it for it in hosts.AGENTS if it not in taken), strict=False):
-            holdfast(f"service move {name}-{index} --to {host} {WAIT}")
-    lost = [it["host"] for it in instances(name)[:2]]
-    for host in lost:
-        hosts.power_off(host)
-    until(lambda: require(holdfast(f"service recover {name} --dry-run").count(" recover ") == 2, "not yet lost"))
-    go_back(trial, captured, f"service recover {name}")
-    for host in lost:
-        hosts.power_on(host)
+    restore.restore(trial, captured)

@@ -10,10 +10,9 @@ import json
 import logging
 import os
 import subprocess
-import threading
 from contextlib import closing, contextmanager
-from pathlib import Path
 
+import hosts
 from hosts import Failed, output, require
 
 PASSWORD = "it's a \\secret"
@@ -97,7 +96,7 @@ class Galera(Sql):
 
 
 class Postgres(Sql):
-    service, files, dependency = "postgres", ("postgres",), None
+    service, files, dependency, fixed_count = "postgres", ("postgres",), None, 1
 
     def sql(self, host, text):
         words = ["psql", "-XAt", "-h", host, "-U", "postgres", "-c", text]
@@ -110,9 +109,12 @@ class Postgres(Sql):
 class Archiving(Postgres):
     files = ("postgres-archive",)
 
+    def __init__(self):
+        hosts.FLAGS.update(dict.fromkeys(hosts.AGENTS, "--backup-dirs /mnt/backups"))
+
 
 class Patroni(Postgres):
-    service, files, dependency = "patroni", ("etcd", "patroni"), "etcd"
+    service, files, dependency, fixed_count = "patroni", ("etcd", "patroni"), "etcd", None
     # All writes go to this name.
     primary = "primary.patroni.holdfast"
 
@@ -121,35 +123,134 @@ class Patroni(Postgres):
         return sum(it["state"] in ("running", "streaming") for it in members)
 
 
-class Hdfs:
-    """Reads and writes go through the name node, whichever member is given."""
+class MySql(Sql):
+    service, files, dependency = "mysql", ("mysql",), None
+    primary = "primary.mysql.holdfast"
 
-    service, files, dependency = "datanode", ("hdfs",), "namenode"
-    namenode = "namenode-0.namenode.holdfast"
+    def sql(self, host, text, user="app"):
+        words = ["mysql", "--no-defaults", "--connect-timeout=1", "-h", host, "-u", user, "-Nse", text]
+        return output(*words, *(["app"] if user == "app" else []), timeout=5, env=os.environ | {"MYSQL_PWD": PASSWORD})
+
+    def size(self, host):
+        states = self.sql(host, "SELECT member_state FROM performance_schema.replication_group_members", "peer").split()
+        require(set(states) == {"ONLINE"}, f"the members are {states}")
+        return len(states)
+
+
+class Cassandra:
+    """One session of the driver writes at QUORUM, to any node. A member reads at QUORUM too."""
+
+    service, files, dependency = "cassandra", ("cassandra",), None
 
     def __init__(self):
-        self.lock = threading.Lock()
-        words = [Path(__file__).parent / "hdfs", "keys", f"hdfs://{self.namenode}:8020"]
-        with open("client.log", "w") as log:
-            self.client = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
+        self.writer = None
+        for number, host in enumerate(hosts.MASTERS + hosts.AGENTS):
+            domain = {"fault_domain": {"region": {"name": "north"}, "zone": {"name": f"zone{number % 3}"}}}
+            hosts.FLAGS[host] = f"--domain '{json.dumps(domain)}'"
 
-    def call(self, line):
-        with self.lock:
-            print(line, file=self.client.stdin, flush=True)
-            answer = self.client.stdout.readline()
+    def connect(self, host, is_pinned):
+        # Only this example installs the driver.
+        from cassandra import ConsistencyLevel, policies
+        from cassandra.auth import PlainTextAuthProvider
+        from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile
+
+        logging.getLogger("cassandra").setLevel(logging.CRITICAL)
+        policy = policies.WhiteListRoundRobinPolicy([host]) if is_pinned else policies.RoundRobinPolicy()
+        profile = ExecutionProfile(policy, consistency_level=ConsistencyLevel.QUORUM)
+        return Cluster(
+            [host],
+            protocol_version=4,
+            auth_provider=PlainTextAuthProvider("cassandra", PASSWORD),
+            execution_profiles={EXEC_PROFILE_DEFAULT: profile},
+            reconnection_policy=policies.ConstantReconnectionPolicy(1, None),
+            idle_heartbeat_interval=2,
+            idle_heartbeat_timeout=5,
+        )
+
+    def write(self, _host, key):
+        try:
+            if not self.writer:
+                session = self.connect("cassandra.holdfast", is_pinned=False).connect()
+                replication = "{'class': 'NetworkTopologyStrategy', 'north': 3}"
+                session.execute(f"CREATE KEYSPACE IF NOT EXISTS app WITH replication = {replication}")
+                session.execute("CREATE TABLE IF NOT EXISTS app.t (k int PRIMARY KEY)")
+                self.writer = session
+            self.writer.execute(f"INSERT INTO app.t (k) VALUES ({key})")
+        # The driver's errors have no common base class.
+        except Exception as error:
+            raise Failed(repr(error)) from error
+
+    def select(self, host, text):
+        try:
+            with self.connect(host, is_pinned=True) as cluster:
+                return [str(row[0]) for row in cluster.connect().execute(text)]
+        except Exception as error:
+            raise Failed(f"{host}: {error!r}") from error
+
+    def read(self, host):
+        return self.select(host, "SELECT k FROM app.t")
+
+    def size(self, host):
+        racks = self.select(host, "SELECT rack FROM system.peers_v2")
+        require(all(it.startswith("zone") for it in racks), f"the racks are {racks}")
+        return len(racks) + 1
+
+
+class DataNode:
+    """Reads and writes go through the active name node, whichever member is given."""
+
+    service, files, dependency = "datanode", ("zookeeper", "hdfs"), None
+    # In the order of their backups: each must have all that the one before refers to.
+    services = ("namenode", "journalnode", "datanode")
+
+    def __init__(self):
+        self.clients = {}
+
+    def call(self, kind, line):
+        """Each kind of call has a process, so that reading does not pause the writes."""
+        if kind not in self.clients:
+            with open(f"{kind}.log", "w") as log:
+                pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": log}
+                environment = os.environ | {"HADOOP_USER_NAME": "hdfs"}
+                self.clients[kind] = subprocess.Popen(["hdfs", "keys"], text=True, env=environment, **pipes)
+        print(line, file=self.clients[kind].stdin, flush=True)
+        answer = self.clients[kind].stdout.readline()
         require(answer.startswith("ok"), answer)
         return answer.split()[1:]
 
     def write(self, _host, key):
-        self.call(key)
+        self.call("writer", key)
 
     def read(self, _host):
-        return self.call("read")
+        return self.call("reader", "read")
+
+    def bean(self, host, port, name):
+        beans = request(host, port, f"/jmx?qry=Hadoop:service={name}")["beans"]
+        require(beans, f"{host} is starting")
+        return beans[0]
 
     def size(self, _host):
-        beans = request(self.namenode, 9870, "/jmx?qry=Hadoop:service=NameNode,name=FSNamesystemState")["beans"]
-        require(beans, "the name node is starting")
-        return beans[0]["NumLiveDataNodes"]
+        return self.bean("primary.namenode.holdfast", 9870, "NameNode,name=FSNamesystemState")["NumLiveDataNodes"]
 
 
-DATABASES = {it.__name__.lower(): it for it in (Etcd, ZooKeeper, Galera, Postgres, Archiving, Patroni, Hdfs)}
+class NameNode(DataNode):
+    service, dependency, fixed_count = "namenode", "zookeeper", 2
+
+    def size(self, _host):
+        names = [f"namenode-{index}.namenode.holdfast" for index in range(2)]
+        return len({self.bean(it, 9870, "NameNode,name=NameNodeStatus")["State"] for it in names} & {"active", "standby"})
+
+
+class JournalNode(DataNode):
+    service, fixed_count = "journalnode", 3
+
+    def size(self, _host):
+        """Counts the nodes that take the active name node's edits."""
+        status = self.bean("primary.namenode.holdfast", 9870, "NameNode,name=NameNodeInfo")["NameJournalStatus"]
+        return status.count("(Written txid") - status.count("re-sync")
+
+
+DATABASES = {
+    it.__name__.lower(): it
+    for it in (Etcd, ZooKeeper, Galera, Postgres, Archiving, Patroni, MySql, Cassandra, DataNode, NameNode, JournalNode)
+}

@@ -12,6 +12,11 @@ MASTERS = [f"192.0.2.{number}" for number in (1, 2, 3)]
 AGENTS = [f"192.0.2.{number}" for number in range(11, 17)]
 # The hosts that the cluster knows by a name.
 NAMES = {}
+# Further flags of each host.
+FLAGS = {}
+# The servers that `run` installs outside the system's directories, and the users of their packages.
+PROGRAMS = "restic mysqld mysql cassandra nodetool cqlsh hdfs"
+USERS = "mysql cassandra hdfs"
 # Ends a run that hangs. No step should come near it.
 DEADLINE = int(os.environ.get("DEADLINE", "300"))
 
@@ -75,7 +80,11 @@ def create(prepare=lambda host: None):
         echo nameserver 127.0.0.1 > host.conf
         mount --bind client.conf /etc/resolv.conf
         mkdir -p /run/netns; mount -t tmpfs none /run/netns
-        mount -t tmpfs none /usr/local/sbin; ln -s {Path(__file__).parent}/hdfs $(command -v restic) /usr/local/sbin
+        mount -t tmpfs none /usr/local/sbin
+        for it in {PROGRAMS}; do if path=$(command -v $it); then ln -s $path /usr/local/sbin; fi; done
+        cp /etc/passwd passwd; uid=64100
+        for it in {USERS}; do grep -q ^$it: passwd || echo $it:x:$((uid += 1)):65534::/nonexistent:/bin/sh >> passwd; done
+        mount --bind passwd /etc/passwd
         mount -t tmpfs -o mode=755 none /mnt; mkdir -p /mnt/backups/wal; chmod 1777 /mnt/backups/wal
         ip link set lo up; ip link add br0 up address 02:00:00:00:00:01 type bridge
         ip addr add 192.0.2.254/24 dev br0""")
@@ -95,7 +104,7 @@ def connect(host):
 
 def boot(host):
     kind = "master" if host in MASTERS else "agent"
-    line = f"./holdfast {kind} --config cluster/hosts/{name(host)}/{kind}.toml"
+    line = f"./holdfast {kind} --config cluster/hosts/{name(host)}/{kind}.toml {FLAGS.get(host, '')}"
     if kind == "agent":
         line += " --isolation auto"
         line += f" --dns-listen {host}:53 --cgroups-root workloads-{Path.cwd().suffix[1:]}"

@@ -3,6 +3,7 @@
 import importlib
 import itertools
 import os
+import re
 import subprocess
 import sys
 import threading
@@ -11,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import hosts
-from databases import DATABASES, PASSWORD, Sql
+from databases import DATABASES, PASSWORD
 from hosts import Failed, holdfast, query, require, until
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
@@ -32,11 +33,20 @@ def move_each(service):
 class Trial:
     def __init__(self, database):
         self.database, self.service = database, database.service
-        self.count = 1 if self.service == "postgres" else 3
+        self.services = getattr(database, "services", (self.service,))
+        self.fixed_count = getattr(database, "fixed_count", None)
+        self.count = self.fixed_count or 3
         self.file = Path(database.files[-1] + ".yaml")
         # Each acknowledged key with its time.
         self.written = []
-        self.last_error = None
+        self.last_error, self.failures = None, 0
+
+    def edit(self, service, change):
+        """Changes the document of one service in the file."""
+        documents = self.file.read_text().split("\n---\n")
+        changed = [change(it) if f"\nname: {service}\n" in f"\n{it}" else it for it in documents]
+        require(changed != documents, f"{service} is unchanged")
+        self.file.write_text("\n---\n".join(changed))
 
     def member(self, index):
         return f"{self.service}-{index}.{self.service}.holdfast"
@@ -49,6 +59,7 @@ class Trial:
                 self.written.append((key, time.monotonic()))
             except Failed as error:
                 index, self.last_error = (index + 1) % self.count, error
+                self.failures += 1
             time.sleep(0.4)
 
     def check(self):
@@ -57,7 +68,8 @@ class Trial:
         keys = {key for key, _ in self.written[:]}
 
         def is_complete():
-            require(query(f"service inspect {self.service}")["state"] == "ready", "it is not ready")
+            for service in self.services:
+                require(query(f"service inspect {service}")["state"] == "ready", f"{service} is not ready")
             for member in map(self.member, range(self.count)):
                 size = self.database.size(member)
                 require(size == self.count, f"{member} counts {size} members")
@@ -82,19 +94,19 @@ class Trial:
                 command.result()
 
     def deploy(self):
-        if isinstance(self.database, Sql):
-            holdfast(f"secret set {self.service}-password --role db --from-file -", input=PASSWORD)
-            holdfast("secret set backup-key --role db --from-file -", input=PASSWORD)
         for name in self.database.files:
+            text = (EXAMPLES / f"{name}.yaml").read_text()
+            for secret in set(re.findall(r"\bsecret: ([a-z-]+)", text)):
+                value = "admin secret" if secret == "cassandra-jmx" else PASSWORD
+                holdfast(f"secret set {secret} --role db --from-file -", input=value)
             # Only the example with one instance leaves its port open, because it must also run beside a local server.
-            Path(name + ".yaml").write_text((EXAMPLES / f"{name}.yaml").read_text().replace("{main: any}", "{main: 5432}"))
+            Path(name + ".yaml").write_text(text.replace("{main: any}", "{main: 5432}"))
             holdfast(f"service apply -f {name}.yaml {WAIT}")
         threading.Thread(target=self.write, daemon=True).start()
 
     def update(self):
         before = {it["task_id"] for it in instances(self.service)}
-        head, key, tail = self.file.read_text().rpartition("\nenv:\n")
-        self.file.write_text(f"{head}{key}  VERSION: '2'\n{tail}")
+        self.edit(self.service, lambda it: it.replace("\nenv:\n", "\nenv:\n  VERSION: '2'\n"))
         self.through_failover(f"service apply -f {self.file}")
         require(before.isdisjoint(it["task_id"] for it in instances(self.service)), "an old task runs")
 
@@ -154,7 +166,7 @@ class Trial:
         return max(later - earlier for earlier, later in itertools.pairwise(times))
 
     def run(self, step):
-        start = time.monotonic()
+        start, self.failures = time.monotonic(), 0
         if hasattr(self, step):
             getattr(self, step)()
         else:
@@ -163,7 +175,7 @@ class Trial:
         gap = self.longest_gap(start)
         print(
             f"{self.service} {step}: ok in {time.monotonic() - start:.0f} s, "
-            f"{len(self.written)} keys, longest time without a write {gap:.1f} s"
+            f"{len(self.written)} keys, {self.failures} failed writes, longest time without a write {gap:.1f} s"
         )
 
 
@@ -176,9 +188,12 @@ def main(folder, name, *steps):
     trial = Trial(DATABASES[name]())
     usual = ["update", "move", "replace", "loss", "scale", "delete", "drain", "masters", "crash", "stop"]
     usual += ["dependency"] if trial.database.dependency else []
+    if trial.fixed_count:
+        usual.remove("scale")
+    steps = [it for step in steps or ["usual"] for it in (usual if step == "usual" else [step])]
     try:
         hosts.create()
-        for step in ["deploy", *(steps or usual)]:
+        for step in ["deploy", *steps]:
             trial.run(step)
     except Failed:
         show(f"tail -n 8 ./*.log; ./holdfast service inspect {trial.service}")

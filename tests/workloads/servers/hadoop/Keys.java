@@ -1,5 +1,4 @@
 import java.io.IOException;
-import java.net.URI;
 import java.security.Security;
 import java.util.Scanner;
 import org.apache.hadoop.conf.Configuration;
@@ -8,6 +7,7 @@ import org.apache.hadoop.fs.FSDataOutputStream;
 import org.apache.hadoop.fs.FileStatus;
 import org.apache.hadoop.fs.FileSystem;
 import org.apache.hadoop.fs.Path;
+import org.apache.hadoop.hdfs.server.namenode.ha.ConfiguredFailoverProxyProvider;
 
 /** An HDFS client. For each line, it writes that key to a file, or prints all keys for "read". */
 public class Keys {
@@ -15,10 +15,21 @@ public class Keys {
     Security.setProperty("networkaddress.cache.ttl", "0");
     Security.setProperty("networkaddress.cache.negative.ttl", "0");
     Configuration settings = new Configuration();
+    settings.set("fs.defaultFS", "hdfs://hdfs");
+    settings.set("dfs.nameservices", "hdfs");
+    settings.set("dfs.ha.namenodes.hdfs", "0,1");
+    settings.set("dfs.namenode.rpc-address.hdfs.0", "namenode-0.namenode.holdfast:8020");
+    settings.set("dfs.namenode.rpc-address.hdfs.1", "namenode-1.namenode.holdfast:8020");
+    settings.set("dfs.client.failover.proxy.provider.hdfs", ConfiguredFailoverProxyProvider.class.getName());
     settings.setInt("dfs.blocksize", 1 << 20);
+    // The defaults wait for up to a minute on a dead host.
+    settings.setInt("dfs.client.failover.sleep.max.millis", 500);
+    settings.setInt("dfs.client.socket-timeout", 5000);
+    settings.setInt("ipc.client.connect.timeout", 3000);
+    settings.setInt("ipc.client.rpc-timeout.ms", 10000);
     for (Scanner input = new Scanner(System.in); input.hasNextLine(); ) {
       String line = input.nextLine();
-      try (FileSystem files = FileSystem.newInstance(URI.create(arguments[0]), settings)) {
+      try (FileSystem files = FileSystem.newInstance(settings)) {
         System.out.println("ok" + (line.equals("read") ? read(files) : write(files, line)));
       } catch (IOException | IllegalArgumentException error) {
         System.out.println(error.toString().replace('\n', ' '));
