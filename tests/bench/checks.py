@@ -1,11 +1,13 @@
 #!/usr/bin/env python3
 """Measures, as root, the CPU time of a command check beside a plain `sh -c true`, the time in which
-the primary's name follows its check, and the time in which a frozen file system ends readiness."""
+the primary's name follows its check, the time in which a frozen file system ends readiness, and the
+time in which an unusable backup target is reported."""
 
 import argparse
 import json
 import os
 import resource
+import socket
 import statistics
 import subprocess
 import tempfile
@@ -100,8 +102,25 @@ def hung_disk_delay(cluster: Cluster) -> None:
     print(f"a hung disk ends readiness: longest {max(delays):.1f} s")
 
 
+def target_delay(cluster: Cluster) -> None:
+    def is_reported(name: str) -> bool:
+        report = subprocess.run([*cluster.command, "doctor", "-o", "json"], capture_output=True, text=True, check=False)
+        return f"{name}-0 cannot use its backup target" in report.stdout
+
+    run(*cluster.command, "secret", "set", "key", "--role=bench", "--from-file=-", text="benchmark")
+    key = {"secret": "key"}
+    with socket.create_server(("127.0.0.1", cluster.dns_port + 1)) as silent:
+        s3 = {"to": f"s3:http://127.0.0.1:{silent.getsockname()[1]}/bucket", "access_key": key, "secret_key": key}
+        for name, target in ("forbidden", {"to": "/not/allowed"}), ("silent", s3):
+            start = time.monotonic()
+            cluster.apply(name, volumes=[{"name": "data", "size": "16MiB"}], backup={"password": key, **target})
+            seconds_until(lambda name=name: is_reported(name))
+            print(f"a {name} backup target is reported after {time.monotonic() - start:.1f} s")
+            cluster.delete(name)
+
+
 def main() -> None:
-    measures = {"cost": check_cost, "primary": primary_delay, "disk": hung_disk_delay}
+    measures = {"cost": check_cost, "primary": primary_delay, "disk": hung_disk_delay, "target": target_delay}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("holdfast")
     parser.add_argument("--only", choices=measures)
