@@ -81,8 +81,14 @@ members:
   # a replica may lack a write, so all are repaired.
   leave: |
     set -e
-    ip=$(sh ips $HOLDFAST_MEMBER_ADDRESS | head -1 | grep .)
     sh nt status > ring
+    if ! ip=$(sh ips $HOLDFAST_MEMBER_ADDRESS); then
+      # A lost member has no name left. It is the node that is down at the address of no instance.
+      all=$(sh ips all.$HOLDFAST_SERVICE.holdfast)
+      set -- $(awk '/^D[NL]/ {print $2}' ring | grep -vxF "$all")
+      [ $(($# + $(echo "$all" | wc -l))) -le $HOLDFAST_INSTANCES ] || { echo "Too many nodes are down: $*"; exit 1; }
+      ip=${1:-none}
+    fi
     set -- $(grep -F " $ip " ring | awk '{print $1, $(NF - 1)}')
     case $1 in
       U*) sh nt -h $ip decommission --force ;;

@@ -39,7 +39,7 @@ sidecars:
   - name: roll
     resources: {mem: 256MiB}
     command: while sleep 3; do sh in-sync; [ $? != 1 ] || hdfs dfsadmin -fs hdfs://primary.namenode.holdfast -rollEdits; done
-ready: {command: sh in-sync, failures: 3}
+ready: {command: sh in-sync, interval: 2s, failures: 3}
 min_ready: 10s
 resources: {cpus: 0.25, mem: 512MiB}
 ports: {rpc: 8485, http: 8480}
@@ -86,6 +86,13 @@ files:
         <property name="dfs.ha.fencing.methods" value="shell(true)"/>
         <!-- A standby learns the new address of a journal node only when it calls the old one. -->
         <property name="dfs.ha.tail-edits.period" value="2s"/>
+        <!-- By default, a write succeeds with one replica, and busy nodes get none. -->
+        <property name="dfs.namenode.replication.min" value="2"/>
+        <property name="dfs.namenode.safemode.replication.min" value="1"/>
+        <property name="dfs.namenode.redundancy.considerLoad" value="false"/>
+        <property name="dfs.namenode.replication.work.multiplier.per.iteration" value="10"/>
+        <property name="dfs.namenode.replication.max-streams" value="20"/>
+        <property name="dfs.namenode.replication.max-streams-hard-limit" value="40"/>
         <property name="dfs.hosts.exclude" value="exclude"/>
         <property name="dfs.namenode.decommission.interval" value="5s"/>
         <property name="dfs.namenode.datanode.registration.ip-hostname-check" value="false"/>
@@ -190,7 +197,7 @@ members:
       echo "$live" | tr '}' '\n' | grep -F "\"$HOLDFAST_MEMBER_ADDRESS:" | grep -qv '"Decommissioned' || break
       sleep 2
     done
-ready: {command: sh reported $HOLDFAST_HOST, failures: 3}
+ready: {command: sh reported $HOLDFAST_HOST, interval: 2s, failures: 3}
 min_ready: 10s
 resources: {cpus: 0.25, mem: 512MiB}
 ports: {data: 9866, ipc: 9867, http: 9864}

@@ -96,7 +96,7 @@ class Galera(Sql):
 
 
 class Postgres(Sql):
-    service, files, dependency, fixed_count = "postgres", ("postgres",), None, 1
+    service, files, dependency = "postgres", ("postgres",), None
 
     def sql(self, host, text):
         words = ["psql", "-XAt", "-h", host, "-U", "postgres", "-c", text]
@@ -114,7 +114,7 @@ class Archiving(Postgres):
 
 
 class Patroni(Postgres):
-    service, files, dependency, fixed_count = "patroni", ("etcd", "patroni"), "etcd", None
+    service, files, dependency = "patroni", ("etcd", "patroni"), "etcd"
     # All writes go to this name.
     primary = "primary.patroni.holdfast"
 
@@ -196,10 +196,10 @@ class Cassandra:
         return len(racks) + 1
 
 
-class DataNode:
+class Hdfs:
     """Reads and writes go through the active name node, whichever member is given."""
 
-    service, files, dependency = "datanode", ("zookeeper", "hdfs"), None
+    service, files, dependency = "datanode", ("zookeeper", "hdfs"), "zookeeper"
     # In the order of their backups: each must have all that the one before refers to.
     services = ("namenode", "journalnode", "datanode")
 
@@ -229,28 +229,18 @@ class DataNode:
         require(beans, f"{host} is starting")
         return beans[0]
 
-    def size(self, _host):
-        return self.bean("primary.namenode.holdfast", 9870, "NameNode,name=FSNamesystemState")["NumLiveDataNodes"]
-
-
-class NameNode(DataNode):
-    service, dependency, fixed_count = "namenode", "zookeeper", 2
-
-    def size(self, _host):
+    def size(self, host):
+        active = "primary.namenode.holdfast"
+        if host.startswith("datanode"):
+            return self.bean(active, 9870, "NameNode,name=FSNamesystemState")["NumLiveDataNodes"]
+        if host.startswith("journalnode"):
+            # Only those count that take the active name node's edits.
+            status = self.bean(active, 9870, "NameNode,name=NameNodeInfo")["NameJournalStatus"]
+            return status.count("(Written txid") - status.count("re-sync")
         names = [f"namenode-{index}.namenode.holdfast" for index in range(2)]
         return len({self.bean(it, 9870, "NameNode,name=NameNodeStatus")["State"] for it in names} & {"active", "standby"})
 
 
-class JournalNode(DataNode):
-    service, fixed_count = "journalnode", 3
-
-    def size(self, _host):
-        """Counts the nodes that take the active name node's edits."""
-        status = self.bean("primary.namenode.holdfast", 9870, "NameNode,name=NameNodeInfo")["NameJournalStatus"]
-        return status.count("(Written txid") - status.count("re-sync")
-
-
 DATABASES = {
-    it.__name__.lower(): it
-    for it in (Etcd, ZooKeeper, Galera, Postgres, Archiving, Patroni, MySql, Cassandra, DataNode, NameNode, JournalNode)
+    it.__name__.lower(): it for it in (Etcd, ZooKeeper, Galera, Postgres, Archiving, Patroni, MySql, Cassandra, Hdfs)
 }

@@ -23,6 +23,10 @@ def instances(service):
     return until(lambda: query(f"service inspect {service}"))["instances"]
 
 
+def is_down(service, name):
+    return any(it["name"] == name and not it["healthy"] for it in instances(service))
+
+
 def move_each(service):
     for instance in instances(service):
         taken = {it["host"] for it in instances(service)}
@@ -32,14 +36,16 @@ def move_each(service):
 
 class Trial:
     def __init__(self, database):
-        self.database, self.service = database, database.service
-        self.services = getattr(database, "services", (self.service,))
-        self.fixed_count = getattr(database, "fixed_count", None)
-        self.count = self.fixed_count or 3
+        self.database = database
+        self.services = getattr(database, "services", (database.service,))
+        self.select(database.service)
         self.file = Path(database.files[-1] + ".yaml")
         # Each acknowledged key with its time.
         self.written = []
         self.last_error, self.failures = None, 0
+
+    def select(self, service):
+        self.service, self.count = service, {"postgres": 1, "namenode": 2}.get(service, 3)
 
     def edit(self, service, change):
         """Changes the document of one service in the file."""
@@ -121,8 +127,11 @@ class Trial:
         """A host stays dead, so its member is removed by the others."""
         lost = instances(self.service)[1]
         hosts.power_off(lost["host"])
-        until(lambda: require(not instances(self.service)[1]["healthy"], "it is still healthy"))
-        holdfast(f"service replace {lost['name']} --force {WAIT}")
+        for service in self.services:
+            for it in instances(service):
+                if it["host"] == lost["host"]:
+                    until(lambda it=it, service=service: require(is_down(service, it["name"]), "it is still healthy"))
+                    holdfast(f"service replace {it['name']} --force {WAIT}")
         self.check()
         hosts.power_on(lost["host"])
 
@@ -167,6 +176,8 @@ class Trial:
 
     def run(self, step):
         start, self.failures = time.monotonic(), 0
+        service, _, step = step.rpartition(":")
+        self.select(service or self.database.service)
         if hasattr(self, step):
             getattr(self, step)()
         else:
@@ -188,8 +199,8 @@ def main(folder, name, *steps):
     trial = Trial(DATABASES[name]())
     usual = ["update", "move", "replace", "loss", "scale", "delete", "drain", "masters", "crash", "stop"]
     usual += ["dependency"] if trial.database.dependency else []
-    if trial.fixed_count:
-        usual.remove("scale")
+    each = ["update", "move", "replace", "loss", "delete", "drain", "stop"]
+    usual += [f"{service}:{step}" for service in trial.services[:-1] for step in each]
     steps = [it for step in steps or ["usual"] for it in (usual if step == "usual" else [step])]
     try:
         hosts.create()
