@@ -103,6 +103,7 @@ files:
       </configuration>
   - {path: log4j.properties, content: "log4j.rootLogger=INFO,e\nlog4j.logger.http.requests=WARN\nlog4j.appender.e=org.apache.log4j.ConsoleAppender\nlog4j.appender.e.target=System.err\nlog4j.appender.e.layout=org.apache.log4j.TTCCLayout"}
   - {path: exclude, content: ""}
+  - {path: safe-mode, content: 'curl -fs "$HOLDFAST_HOST:9870/jmx?get=Hadoop:service=NameNode,name=NameNodeInfo::Safemode"'}
 init:
   # The format is refused if the journal nodes have data.
   - command: |
@@ -119,6 +120,10 @@ sidecars:
     command: |
       mkdir -p excluded
       while sleep 3; do
+        # Restored data nodes have newer blocks than the metadata, which HDFS deletes only on request.
+        if [ $HOLDFAST_DATA = restored ] && sh safe-mode | grep -q 'has reached the threshold.*stamps in future'; then
+          hdfs dfsadmin -fs hdfs://$HOLDFAST_HOST -safemode forceExit
+        fi
         list=$(curl -sm 5 "primary.namenode.holdfast:9870/webhdfs/v1/leaving?op=LISTSTATUS&user.name=hdfs") || continue
         for it in $(echo "$list" | grep -o 'datanode-[0-9]*\.datanode\.holdfast'); do
           getent ahosts $it | awk '/STREAM/ {print "excluded/" $1}' | xargs -r touch
@@ -127,9 +132,14 @@ sidecars:
         ls excluded > exclude
         [ "$(cat exclude)" = "$applied" ] || { hdfs dfsadmin -fs hdfs://$HOLDFAST_HOST -refreshNodes && applied=$(cat exclude); }
       done
+stop:
+  command: |
+    curl -fs $HOLDFAST_HOST:9870/isActive || exit 0
+    timeout 20 hdfs haadmin -failover namenode-$HOLDFAST_INDEX namenode-$((1 - HOLDFAST_INDEX))
+stop_grace: 1m
 ready:
-  command: >
-    curl -fs "$HOLDFAST_HOST:9870/jmx?get=Hadoop:service=NameNode,name=NameNodeInfo::Safemode" | grep -q '"Safemode" : ""'
+  command: |
+    sh safe-mode | grep -q '"Safemode" : ""'
   failures: 3
 primary: {http: {port: http, path: /isActive}}
 min_ready: 10s
