@@ -72,7 +72,9 @@ sidecars:
       until_up() { until sh nt -h $1 status > status && grep -qF "UN  $me " status; do [ $1 != $me ] && [ ! -s status ] && return; sleep 2; done; }
       me=$(sh ips $HOLDFAST_HOST | head -1) && all=$(sh ips all.$HOLDFAST_SERVICE.holdfast) || exit
       for it in $me $(echo "$all" | grep -vxF $me); do until_up $it; done
-      touch data/joined && sync data && sh nt enablebinary && exec sleep infinity
+      touch data/joined && sync data || exit
+      until sh nt enablebinary; do sleep 2; done
+      exec sleep infinity
 stop: {command: sh nt drain}
 stop_grace: 5m
 members:

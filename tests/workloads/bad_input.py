@@ -2,8 +2,8 @@
 
 import re
 
-from hosts import holdfast, require, until
-from steps import WAIT, Trial
+from hosts import AGENTS, holdfast, require, until
+from steps import WAIT, Trial, instances
 
 
 def shows(service: str, cause: str) -> None:
@@ -16,7 +16,20 @@ def shows(service: str, cause: str) -> None:
     print(until(find).strip())
 
 
+def too_few_agents(trial: Trial) -> None:
+    spare = set(AGENTS) - {it["host"] for it in instances(trial.service)}
+    for host in spare:
+        holdfast(f"agent deactivate {host}")
+    holdfast(f"service scale {trial.service} 4")
+    shows(trial.service, f"{trial.service}-3: .*agent")
+    holdfast(f"service scale {trial.service} 3 {WAIT}")
+    for host in spare:
+        holdfast(f"agent reactivate {host}")
+    trial.check()
+
+
 def run(trial: Trial) -> None:
+    too_few_agents(trial)
     original = trial.file.read_text()
     faults = [
         ("\nenv:\n", "\nenv:\n  PATH: /usr/bin\n", "not found"),
