@@ -14,16 +14,21 @@ async fn try_open(restic: &Restic<'_>) -> io::Result<()> {
     restic.output(&Call::new(["cat", "config", "--json", "--no-lock"])).await.map(drop)
 }
 
-/// Sets the password without the white space around it, as restic reads one from a file. A
-/// repository of 0.3.0 has the password with that space.
+/// Returns a secret as restic reads it from a file, without a byte order mark or outer white space.
+fn as_in_file(secret: &str) -> &str {
+    secret.strip_prefix('\u{feff}').unwrap_or(secret).trim()
+}
+
+/// Sets the password. A repository of 0.3.0 has the secret unchanged.
 pub(super) async fn choose(restic: &mut Restic<'_>, secret: &str) -> io::Result<()> {
     restic.set_password(secret);
-    if secret.trim() == secret || secret.trim().is_empty() {
+    let password = as_in_file(secret);
+    if password == secret || password.is_empty() {
         return Ok(());
     }
     match try_open(restic).await {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => {
-            restic.set_password(secret.trim());
+            restic.set_password(password);
             Ok(())
         }
         result => result,
@@ -38,7 +43,7 @@ pub(super) async fn change(
     new_password: &str,
 ) -> io::Result<()> {
     let (password, mut unchanged) = (first.secrets.text(new_password).or_else(fail)?, Vec::new());
-    if password.trim().is_empty() {
+    if as_in_file(password).is_empty() {
         return fail("the new password is empty");
     }
     for repository in repositories {

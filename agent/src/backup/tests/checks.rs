@@ -90,12 +90,12 @@ fn a_changed_password_opens_the_repository_from_its_file() {
         "the empty repository has the old password"
     );
     rig.shell(
-        "printf 'other \\n\\n' >$WORK/key; unset RESTIC_PASSWORD; restic -p $WORK/key ls latest",
+        "printf '\u{feff}other \\n\\n' >$WORK/key; unset RESTIC_PASSWORD; restic -p $WORK/key ls latest",
     );
 
     // This is how 0.3.0 passed the secret.
     rig.repository.path = "db/db-1".to_owned();
-    rig.shell("RESTIC_PASSWORD='other \n' restic -r $WORK/target/db/db-1 init");
+    rig.shell("RESTIC_PASSWORD='\u{feff}other \n' restic -r $WORK/target/db/db-1 init");
     rig.back_up();
 }
 

@@ -196,7 +196,7 @@ impl Drop for Rig {
 fn start(agent: &Agent, runtime: &Runtime) -> (Backups, mpsc::Receiver<BackupReport>) {
     let (_entered, (sender, reports)) = (runtime.enter(), mpsc::channel());
     let secrets = [("password", PASSWORD), ("id", "test-id"), ("key", "test-key"), ("empty", "")];
-    let secrets = secrets.into_iter().chain([("spaced", "other \n\n")]);
+    let secrets = secrets.into_iter().chain([("spaced", "\u{feff}other \n\n")]);
     let secrets =
         SecretValues(secrets.map(|(name, value)| (name.to_owned(), value.into())).collect());
     let inputs = JobInputs { secrets, ..JobInputs::default() };
