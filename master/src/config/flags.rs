@@ -108,7 +108,7 @@ pub struct Flags {
     /// Time between heartbeats of the leader
     #[arg(long, value_name = "DURATION", default_value = "100ms", value_parser = duration)]
     pub heartbeat_interval: Duration,
-    /// Minimum time without a leader before a master starts an election; the maximum is twice this
+    /// Minimum time without a leader before a master starts an election
     #[arg(long, value_name = "DURATION", default_value = "300ms", value_parser = duration)]
     pub election_timeout: Duration,
     /// Time between pings of an agent

@@ -9,6 +9,7 @@ use schema::{
 
 use crate::cli::client::Client;
 use crate::cli::mutation::{Mutation, confirm};
+use crate::cli::output::abbreviate::shorten;
 use crate::cli::output::{Output, print, print_data, print_line, time};
 use crate::cli::resolve;
 use crate::exit::{DETAIL_INDENT, Failure};
@@ -89,6 +90,17 @@ pub(crate) async fn run(
         mutation.execute(client, routes::decide_restore(&body).extended::<RestoreReport>()).await?;
     if mutation.is_dry_run() && !output.is_data() {
         print("dry run: nothing was changed; the call would leave this:\n")?;
+    } else if !output.is_data() {
+        match &body {
+            RestoreDecision::Keep { agent_id, role, volume_id } => {
+                let agent = shorten(agent_id);
+                print_line(&format!("kept the copy of {role}/{volume_id} on agent {agent}"))?;
+            }
+            RestoreDecision::Finish { .. } if !status.value.status.open => {
+                return print("the restore is finished\n");
+            }
+            RestoreDecision::Finish { .. } => {}
+        }
     }
     show(output, &status)
 }
