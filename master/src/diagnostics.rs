@@ -228,9 +228,11 @@ pub(crate) fn unauthorized(acls: &Authorizer, service: &Service) -> Option<Unaut
     }
     // Until its turn in an update, an instance restarts as the user of its own revision.
     let earlier = service.rollout.iter().flat_map(|rollout| rollout.definitions.values());
-    let mut users = earlier.chain([&service.definition]).flat_map(|it| it.acl_users());
+    let definitions = earlier.chain([&service.definition]);
+    let mut users =
+        definitions.flat_map(|it| it.acl_users().into_iter().map(|user| (&it.role, user)));
     let denied = (acls.framework(principal, &service.active_roles()).err())
-        .or_else(|| users.find_map(|user| acls.task(principal, user).err()))?;
+        .or_else(|| users.find_map(|(role, user)| acls.task(principal, role, user).err()))?;
     Some(UnauthorizedService { name: service.name().to_owned(), reason: denied.to_string() })
 }
 

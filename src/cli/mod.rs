@@ -38,8 +38,8 @@ pub(crate) use output::{Output, print};
 use self::commands::{
     agent, apply, audit, auth, backup, completion, context, debug, doctor, events, explain,
     framework, help, import, init, maintenance, manual, operation, principal, purge, quota,
-    recover, reservation, restore, role, secret, server, service, snapshot, status, task, token,
-    top, volume, weight,
+    recover, reservation, restore, role, secret, server, service, snapshot, status, task, team,
+    token, top, volume, weight,
 };
 use client::Client;
 use client::target::Target;
@@ -237,6 +237,11 @@ enum Command {
         #[command(subcommand)]
         command: principal::Command,
     },
+    /// Confine teams to their Unix users, backup directory and share
+    Team {
+        #[command(subcommand)]
+        command: team::Command,
+    },
     /// Check permissions, manage ACLs and hash secrets
     Auth {
         #[command(subcommand)]
@@ -334,9 +339,21 @@ fn with_origin(origins: &Origins, failure: Failure) -> Failure {
     }
 }
 
+/// Completes a team's command line that lacks only `--role`.
+async fn with_own_role(argv: &[String]) -> Option<Invocation> {
+    let with = |role: &str| parse_invocation(&[argv, &[format!("--role={role}")]].concat()).ok();
+    // The connection flags are known only once the line parses.
+    let trial = with("any")?;
+    let (mut client, principal) = trial.cli.target.client(&trial.matches).ok()?;
+    with(&team::own_role(&mut client, principal.as_deref()).await?)
+}
+
 /// Runs the operator command of `argv`.
 pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
-    let Invocation { cli, matches, origins } = parse_invocation(argv)?;
+    let Invocation { cli, matches, origins } = match parse_invocation(argv) {
+        Ok(invocation) => invocation,
+        Err(failure) => Box::pin(with_own_role(argv)).await.ok_or(failure)?,
+    };
     let client = cli.target.client(&matches).map_err(|failure| with_origin(&origins, failure));
     let (mut client, principal) = client?;
     if uses_context(&matches) {
@@ -375,8 +392,9 @@ async fn dispatch(
         }
         Command::Doctor => doctor::run(client, output).await,
         Command::Principal { command } => principal::run(client, output, command, matches).await,
+        Command::Team { command } => team::run(client, output, command).await,
         Command::Secret { command } => secret::run(client, output, command).await,
-        Command::Service { command } => service::run(client, output, command).await,
+        Command::Service { command } => service::run(client, output, principal, command).await,
         Command::Reservation { command } => {
             reservation::run(client, output, principal, command).await
         }

@@ -94,7 +94,7 @@ def revoke() -> None:
 
 
 def check_revoked() -> None:
-    refused("--context ann service list", "credential")
+    refused("--context ann service list", "revoked")
     for line in accesses("ads"):
         refused(f"{on_agents('ann')} {line}", "wrong credentials")
     holdfast("--context sam task exec shop-0 -- true")

@@ -10,7 +10,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use agent_protocol::backup::{BackupReport, BackupWork, Capture, WorkKind, WorkStatus};
 use parking_lot::Mutex;
 use resources::resource::Resource;
+use tokio::sync::OwnedSemaphorePermit;
 
+use super::slots::Slots;
 use super::{Host, Inventory, Shared, fail};
 use crate::core::event::{VolumeKey, VolumeRecord};
 use crate::jobs::{Control, Pass};
@@ -26,6 +28,7 @@ pub(super) struct Job {
     seen_users: Mutex<BTreeSet<String>>,
     total_bytes: AtomicU64,
     found_damage: AtomicBool,
+    is_queued: AtomicBool,
 }
 
 /// An open volume.
@@ -56,6 +59,7 @@ impl Job {
             seen_users: Mutex::default(),
             total_bytes: AtomicU64::new(0),
             found_damage: AtomicBool::new(false),
+            is_queued: AtomicBool::new(false),
         };
         job.note_users();
         job
@@ -63,6 +67,13 @@ impl Job {
 
     pub(super) fn host(&self) -> &Host {
         &self.shared.host
+    }
+
+    pub(super) async fn wait_for(&self, slots: &Slots) -> Option<OwnedSemaphorePermit> {
+        self.is_queued.store(true, Ordering::Relaxed);
+        let slot = slots.acquire(&self.work.role).await;
+        self.is_queued.store(false, Ordering::Relaxed);
+        slot
     }
 
     pub(super) fn inventory(&self) -> Arc<Inventory> {
@@ -181,6 +192,9 @@ impl Pass for Job {
         let total_bytes = self.total_bytes.load(Ordering::Relaxed);
         let bytes = if total_bytes == 0 { self.bytes() } else { self.bytes().min(total_bytes) };
         let found_damage = self.found_damage.load(Ordering::SeqCst);
-        (self.host().report)(BackupReport { job, pass, bytes, total_bytes, status, found_damage });
+        let is_queued = self.is_queued.load(Ordering::Relaxed);
+        let report =
+            BackupReport { job, pass, bytes, total_bytes, status, found_damage, is_queued };
+        (self.host().report)(report);
     }
 }

@@ -6,6 +6,7 @@
 //! leader assigns the step again.
 //!
 //! - `job.rs`: one assigned step, its volumes and its progress
+//! - `slots.rs`: the number of steps that run at the same time
 //! - `store.rs`, `restore.rs`: the steps that write and read a backup's data
 //! - `catalog.rs`: the tags of snapshots, and the steps that list and remove them
 //! - `checks.rs`: the steps that probe a target and verify a backup
@@ -29,6 +30,7 @@ mod keys;
 mod locks;
 mod restic;
 mod restore;
+mod slots;
 mod space;
 mod store;
 mod target;
@@ -44,11 +46,11 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use resources::resource::Resource;
 use tokio::runtime::Handle as Runtime;
-use tokio::sync::Semaphore;
 use tracing::{info, warn};
 
 use self::job::Job;
 use self::restic::Restic;
+use self::slots::Slots;
 use crate::config::backups::BackupConfig;
 use crate::core::Core;
 use crate::core::event::{VolumeKey, VolumeRecord};
@@ -57,8 +59,6 @@ use crate::exec::runner::context::LaunchContext;
 use crate::jobs::Runner;
 use crate::secrets::JobInputs;
 
-/// Probes, and other steps apart from restores, that run at the same time. The rest wait.
-const RUNNING_MAX: usize = 4;
 /// Completed restores that are remembered.
 const RESTORED_MAX: usize = 256;
 
@@ -109,8 +109,8 @@ struct Shared {
     runtime: Runtime,
     /// Kept up to date only while there is work.
     inventory: Mutex<Arc<Inventory>>,
-    slots: Semaphore,
-    probe_slots: Semaphore,
+    slots: Slots,
+    probe_slots: Slots,
     /// The repositories that were pruned recently, each with the time.
     pruned: Mutex<BTreeMap<String, Instant>>,
     /// Set when the processes and files of the previous agent are gone.
@@ -126,8 +126,8 @@ impl Backups {
             host,
             runtime: Runtime::current(),
             inventory: Mutex::default(),
-            slots: Semaphore::new(RUNNING_MAX),
-            probe_slots: Semaphore::new(RUNNING_MAX),
+            slots: Slots::default(),
+            probe_slots: Slots::default(),
             pruned: Mutex::default(),
             cleaned: OnceLock::new(),
             restored: Mutex::default(),
@@ -191,8 +191,8 @@ fn run(job: &Job) {
 async fn execute(job: &Job) -> io::Result<WorkStatus> {
     let _slot = match job.work.kind {
         WorkKind::Restore { .. } => None,
-        WorkKind::Probe(_) => job.shared.probe_slots.acquire().await.ok(),
-        _ => job.shared.slots.acquire().await.ok(),
+        WorkKind::Probe(_) => job.wait_for(&job.shared.probe_slots).await,
+        _ => job.wait_for(&job.shared.slots).await,
     };
     let inputs = (job.host().secrets)(job.work.job).await.map_err(io::Error::other)?;
     let restic = Restic::new(job, &job.work.repository, &inputs.secrets).await?;

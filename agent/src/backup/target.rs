@@ -7,6 +7,8 @@ use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
 use agent_protocol::backup::{Repository, WorkKind};
+use agent_protocol::team::Teams;
+use resources::types::role::Role;
 use tokio::sync::oneshot;
 
 use super::bucket::Bucket;
@@ -47,7 +49,18 @@ impl Target {
         let timeout = if is_probe { config.timeout.min(PROBE_TIMEOUT) } else { config.timeout };
         let Some(location) = location.strip_prefix("s3:") else {
             let (allowed, path) = (config.dirs.clone(), PathBuf::from(&location));
-            let place = unless_stalled(timeout, move || resolve(&path, &allowed)).await;
+            let (accounts, role) =
+                (job.host().context.principals.accounts(), job.work.role.clone());
+            // Earlier backups stay readable wherever they are.
+            let writes = is_probe || matches!(job.work.kind, WorkKind::Backup(_));
+            let find = move || {
+                let place = resolve(&path, &allowed)?;
+                if let (Place::Directory { path, .. }, true) = (&place, writes) {
+                    check_ownership(path, &role, &accounts.teams)?;
+                }
+                Ok(place)
+            };
+            let place = unless_stalled(timeout, find).await;
             let place = place.or_else(|error| fail(format!("cannot use {location}: {error}")))?;
             return Ok(Self { place, timeout });
         };
@@ -165,6 +178,29 @@ pub(super) fn resolve(path: &Path, allowed: &[PathBuf]) -> io::Result<Place> {
     let device = real.metadata()?.dev();
     real.extend(path.components().skip(existing.components().count()));
     Ok(Place::Directory { path: real, device })
+}
+
+/// Checks that a role may write a repository at a path without links. The masters see no links, and
+/// do not know the repositories of other clusters.
+pub(super) fn check_ownership(path: &Path, role: &Role, teams: &Teams) -> io::Result<()> {
+    let is_in = |directory: &str| {
+        let directory = Path::new(directory);
+        path.starts_with(directory) || canonical(directory).is_ok_and(|it| path.starts_with(it))
+    };
+    teams.check_place(role, is_in).or_else(|cause| fail(cause.to_string()))?;
+    let is_repository = |it: &&Path| it.join("config").is_file() && it.join("keys").is_dir();
+    match path.ancestors().skip(1).find(is_repository) {
+        Some(outer) => fail(format!("it is inside the repository {}", outer.display())),
+        None => Ok(()),
+    }
+}
+
+/// Resolves the links in a path whose end need not exist.
+fn canonical(path: &Path) -> io::Result<PathBuf> {
+    let existing = path.ancestors().find(|it| it.symlink_metadata().is_ok()).unwrap_or(path);
+    let mut real = existing.canonicalize()?;
+    real.extend(path.components().skip(existing.components().count()));
+    Ok(real)
 }
 
 /// A missing directory has none.

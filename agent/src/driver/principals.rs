@@ -42,6 +42,9 @@ pub(crate) struct ExecRecord {
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Stored {
     accounts: Accounts,
+    /// The masters' rules on who may run as which user.
+    #[serde(default)]
+    run_rules: String,
     /// The revoked secrets that the masters' accounts still have.
     lost_revocations: Vec<String>,
     execs: Vec<ExecRecord>,
@@ -62,6 +65,11 @@ impl Stored {
         for digest in missing {
             self.accounts.revoke(digest);
         }
+    }
+
+    fn publish(&self, principals: &Principals) {
+        principals.replace_run_rules(&self.run_rules);
+        principals.replace(&Arc::new(self.accounts.clone()));
     }
 
     fn report(&self) -> AccessReport {
@@ -95,7 +103,7 @@ impl PrincipalSync {
         let file = work_dir.join(FILE);
         let stored: Stored =
             serde_json::from_slice(&fs::read(&file).unwrap_or_default()).unwrap_or_default();
-        principals.replace(&Arc::new(stored.accounts.clone()));
+        stored.publish(principals);
         let (principals, stored) = (principals.clone(), watch::Sender::new(stored));
         Arc::new(Self { principals, stored, file: file.into() })
     }
@@ -135,7 +143,8 @@ impl PrincipalSync {
 
     async fn watch(self: &Arc<Self>, link: &Link) -> Result<(), Status> {
         let version = self.stored.borrow().accounts.version;
-        let mut request = Request::new(PrincipalsRequest { version });
+        let run_rules = self.stored.borrow().run_rules.clone();
+        let mut request = Request::new(PrincipalsRequest { version, run_rules });
         link.add_token(&mut request);
         let mut client = PrincipalServiceClient::new(link.channel.clone());
         let mut updates = client.watch(request).await?.into_inner();
@@ -146,7 +155,8 @@ impl PrincipalSync {
             });
             self.stored.send_modify(|stored| {
                 stored.update(accounts);
-                self.principals.replace(&Arc::new(stored.accounts.clone()));
+                stored.run_rules = update.run_rules;
+                stored.publish(&self.principals);
             });
             self.save().await;
         }
@@ -197,6 +207,7 @@ mod tests {
             digest,
             updated_at: Default::default(),
             is_restored: true,
+            more_roles: [].into(),
         };
         let backup = Accounts { by_name: [(name.clone(), account)].into(), ..Accounts::default() };
         let mut later = backup.clone();

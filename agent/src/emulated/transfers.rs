@@ -85,6 +85,7 @@ impl Backups {
                 total_bytes: 0,
                 status: status.clone(),
                 found_damage: false,
+                is_queued: false,
             }
         });
         reports.collect()

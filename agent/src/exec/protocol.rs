@@ -136,6 +136,9 @@ pub(crate) struct ProcessPlan {
     pub(crate) directory: PathBuf,
     /// The user to run as; none if the name is empty, which fails the launch.
     pub(crate) user: Option<String>,
+    /// The users of other teams, whose uids it must not get.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) foreign_users: Vec<String>,
     /// The volumes that appear in the directory under a single name.
     pub(crate) volumes: Vec<VolumePlan>,
     /// The files to fetch into the directory.

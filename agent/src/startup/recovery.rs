@@ -302,6 +302,7 @@ fn launch_context(
         volumes: volumes.clone(),
         environment: config.executor_environment.clone(),
         tokens: config.access.executor_tokens.clone(),
+        principals: config.access.authenticator.principals().clone(),
         isolation,
         fetcher: config.fetcher.clone(),
         images: config.images.clone(),

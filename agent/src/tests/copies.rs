@@ -147,6 +147,7 @@ fn repeated_restore_marks_its_volume_only_after_a_restart() {
         total_bytes: 0,
         status: WorkStatus::Done,
         found_damage: false,
+        is_queued: false,
     };
     agent.step(Event::Backup(Box::new(done)));
     agent.receive(MasterMessage::Backups(Vec::new()));

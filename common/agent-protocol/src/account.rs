@@ -1,12 +1,14 @@
 //! The principals that are created at run time. The masters replicate them, and agents keep a copy.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use resources::types::id::Principal;
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
+
+use crate::team::Teams;
 
 /// Maximum number of accounts, and of revoked secrets that are remembered.
 pub const ACCOUNTS_MAX: usize = 1_000;
@@ -75,6 +77,22 @@ pub struct Account {
     pub updated_at: Timestamp,
     /// Whether the secret comes from a restored state, which may lack its revocation.
     pub is_restored: bool,
+    /// Further roles in which it has the same rights. An agent of 0.3.0 ignores them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub more_roles: BTreeSet<Role>,
+}
+
+impl Account {
+    /// Returns the roles to which it is confined.
+    pub fn roles(&self) -> impl Iterator<Item = &Role> {
+        self.rights.role().into_iter().chain(&self.more_roles)
+    }
+
+    /// Returns whether it is a team that may change a role.
+    #[must_use]
+    pub fn manages(&self, role: &Role) -> bool {
+        matches!(self.rights, Rights::Team(_)) && self.roles().any(|it| it == role)
+    }
 }
 
 /// All accounts of a cluster.
@@ -88,6 +106,9 @@ pub struct Accounts {
     pub revoked: Vec<String>,
     /// Whether there are restored accounts, and that restore is unfinished.
     pub is_restore_open: bool,
+    /// The records of the teams' roles.
+    #[serde(default, skip_serializing_if = "Teams::is_empty")]
+    pub teams: Teams,
 }
 
 impl Accounts {
@@ -100,6 +121,19 @@ impl Accounts {
     #[must_use]
     pub fn get(&self, name: &Principal) -> Option<&Account> {
         self.by_name.get(name).filter(|account| account.rights != Rights::Deleted)
+    }
+
+    /// Returns whether a principal is a team that may change its roles.
+    #[must_use]
+    pub fn is_team(&self, name: Option<&Principal>) -> bool {
+        name.and_then(|it| self.get(it)).is_some_and(|it| matches!(it.rights, Rights::Team(_)))
+    }
+
+    /// Returns the roles that have a record, or a principal that may change them.
+    #[must_use]
+    pub fn team_roles(&self) -> BTreeSet<&Role> {
+        let writers = self.by_name.values().filter(|it| matches!(it.rights, Rights::Team(_)));
+        writers.flat_map(Account::roles).chain(self.teams.0.keys()).collect()
     }
 
     /// Returns whether the masters refuse an account until the restore is finished. That takes an

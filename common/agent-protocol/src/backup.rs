@@ -189,6 +189,9 @@ pub struct BackupReport {
     /// Whether the step has failed on missing or corrupt data, so that any agent would fail.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub found_damage: bool,
+    /// Whether the step waits for other steps on its agent to end.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_queued: bool,
 }
 
 /// The state of a step. All but the first three are final.

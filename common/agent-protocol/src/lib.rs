@@ -5,6 +5,7 @@
 //! - `backup`: messages about the backups that agents store and restore
 //! - `copy`: the stamps that tell the copies of a volume apart
 //! - `message`: messages between master and agent
+//! - `team`: the Unix users, backup directory and share of each team
 //! - `transfer`: messages about the volumes that agents copy for a move
 //! - `heartbeat`: confirms the health of instances
 //! - `usage`: the measured usage of volumes
@@ -21,5 +22,6 @@ pub mod backup;
 pub mod copy;
 pub mod heartbeat;
 pub mod message;
+pub mod team;
 pub mod transfer;
 pub mod usage;

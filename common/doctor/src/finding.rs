@@ -96,6 +96,10 @@ pub enum Kind {
     InstanceAtRisk,
     /// A repository may have backups that the masters do not list.
     BackupsUnscanned,
+    /// A team can reach the files or backups of others.
+    TeamUnconfined,
+    /// A role consumes more than its quota limit.
+    QuotaExceeded,
 }
 
 /// The part of the cluster that a finding is about.

@@ -155,6 +155,10 @@ string_enum! {
         Job = "job",
         /// The drain of an agent waits.
         Drain = "drain",
+        /// The team of a role is not kept apart from others on the agents.
+        UnconfinedTeam = "unconfined_team",
+        /// A role consumes more than its quota limit.
+        OverQuota = "over_quota",
         Other = "other",
     } else Other
 }

@@ -155,7 +155,7 @@ pub struct PrincipalStatus {
     pub name: String,
     /// Its rights.
     pub access: PrincipalAccess,
-    /// The role of a team.
+    /// The role of a team, or several with commas between them.
     pub role: Option<String>,
     /// Whether its secret is accepted.
     pub state: PrincipalState,
@@ -172,7 +172,7 @@ pub struct PrincipalStatus {
 pub struct CreatePrincipal {
     /// Its name.
     pub name: String,
-    /// The role of a team.
+    /// The role of a team, or several with commas between them.
     pub role: Option<String>,
     /// Whether it may only view that role.
     #[serde(default)]
@@ -190,4 +190,35 @@ pub struct CreatePrincipal {
 pub struct RotatePrincipal {
     /// The SHA-256, in hexadecimal, of a secret with at least 128 random bits.
     pub secret_sha256: String,
+}
+
+/// The record of a team, with its principals.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct TeamStatus {
+    /// Its role.
+    pub role: String,
+    /// Its Unix users. Without any, it may use all but root and those of other teams.
+    pub users: Vec<String>,
+    /// The directory that holds its backups.
+    pub backup_dir: Option<String>,
+    /// Its percentage of the cluster-wide limits. Null if the role has no record.
+    pub share: Option<u8>,
+    /// The principals that have this role.
+    pub principals: Vec<String>,
+}
+
+/// A change to the record of a team. An absent key keeps its value.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SetTeam {
+    /// Its role.
+    pub role: String,
+    /// The names of all its Unix users.
+    pub users: Option<Vec<String>>,
+    /// An absolute directory. An empty text removes it.
+    pub backup_dir: Option<String>,
+    /// From 1 to 100. A new record has 10.
+    pub share: Option<u8>,
 }

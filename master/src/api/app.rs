@@ -95,7 +95,10 @@ impl App {
     ) -> Result<Option<Principal>, ApiError> {
         let header = request.header(AUTHORIZATION);
         let principal = self.config.authenticator.http(realm, header).await;
-        let principal = principal.map_err(|_| ApiError::Unauthenticated(realm))?;
+        let principal = principal.map_err(|_| {
+            let is_revoked = self.config.authenticator.principals().is_revoked(header);
+            if is_revoked { ApiError::Revoked(realm) } else { ApiError::Unauthenticated(realm) }
+        })?;
         self.check_not_suspended(principal.as_ref()).map_err(ApiError::Forbidden)?;
         Ok(principal)
     }

@@ -58,7 +58,7 @@ use schema::routes::{Realm, Route, ServedBy};
 use crate::auth;
 use crate::leader::Consistency;
 
-use self::extension::acls::principals;
+use self::extension::acls::{principals, teams};
 use self::extension::{
     acls, agents, audit, inventory, operations, overview, purges, reconcile, servers, snapshot,
     transaction,
@@ -286,6 +286,9 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::CreatePrincipal => Box::pin(principals::create(app, request)).await,
         Route::RotatePrincipal => Box::pin(principals::rotate(app, request, id)).await,
         Route::DeletePrincipal => Box::pin(principals::delete(app, request, id)).await,
+        Route::ListTeams => reader.state(&|it| teams::list(app, it.view, request)).await,
+        Route::SetTeam => Box::pin(teams::set(app, request)).await,
+        Route::DeleteTeam => Box::pin(teams::delete(app, request)).await,
         Route::ListSecrets => reader.state(&|it| secrets::list(app, it.view, request)).await,
         Route::SetSecret => Box::pin(secrets::set(app, request)).await,
         Route::DeleteSecret => Box::pin(secrets::delete(app, request, id)).await,

@@ -1,5 +1,7 @@
 //! The usage of single volumes and of the instances of services.
 
+use std::collections::BTreeSet;
+
 use agent_protocol::usage::{bytes_of, size_bytes};
 use resources::resource::value::Scalar;
 use schema::InstanceUsage;
@@ -84,6 +86,29 @@ pub(crate) fn of_instances(
     all
 }
 
+/// Returns the usage of as many instances as get series. Those with a task or a reservation come
+/// first, so that no number of pending ones can displace them.
+pub(crate) fn for_metrics(
+    view: &View,
+    is_selected: impl Fn(&Service) -> bool,
+) -> Vec<InstanceUsage> {
+    let mut all = Vec::new();
+    for wants_placed in [true, false] {
+        for service in view.state.services().filter(|it| is_selected(it)) {
+            let Some(room @ 1..) = INSTANCES_MAX.checked_sub(all.len()) else { return all };
+            let holdings = Holdings::of(&view.state, service.name());
+            let tasks = view.state.live_tasks(service);
+            let sites = service.all_sites(&holdings).into_iter().map(|it| it.index);
+            let placed: BTreeSet<u32> = sites.chain(tasks.keys().copied()).collect();
+            let indexes = (0..service.desired()).filter(|it| placed.contains(it) == wants_placed);
+            all.extend(indexes.take(room).map(|index| {
+                measure(view, &holdings, (service, index), tasks.get(&index).copied())
+            }));
+        }
+    }
+    all
+}
+
 fn measure(
     view: &View,
     holdings: &Holdings,
@@ -126,7 +151,7 @@ fn measure(
 /// Prometheus gives the label `instance` to the scraped process, so these use `service_instance`.
 pub(crate) fn instance_samples(instances: &[InstanceUsage]) -> Vec<Sample> {
     let mut samples = Vec::new();
-    for it in instances.iter().take(INSTANCES_MAX) {
+    for it in instances {
         let help = "Starts of an instance after a failure.";
         let restarts = Sample::counter("master_instance_restarts_total", help, it.restarts);
         let gauges =

@@ -1,5 +1,7 @@
 //! `holdfast auth`: checks permissions, shows or replaces the ACLs, and hashes secrets.
 
+use std::collections::BTreeSet;
+
 use clap::{Args, Subcommand};
 use schema::Permission;
 use schema::routes::{self, Endpoint};
@@ -47,7 +49,7 @@ pub(crate) struct CanI {
 /// Flags of `auth acls`.
 #[derive(Debug, Args)]
 pub(crate) struct Acls {
-    /// Replace the ACLs with this file, in Mesos' JSON format
+    /// Replace the ACLs with this file, in Mesos' JSON format or as this command prints them
     #[arg(long, value_name = "FILE", conflicts_with = "reset")]
     set: Option<std::path::PathBuf>,
     /// Revert to each master's --acls file
@@ -103,7 +105,14 @@ async fn acls(client: &mut Client, output: Output, args: Acls) -> Result<(), Fai
             let usage = |error: &dyn std::fmt::Display| {
                 Failure::Usage(format!("--set {}: {error}", path.display()))
             };
-            crate::document::read(path).map_err(|error| usage(&error))?
+            let mut lists: Value = crate::document::read(path).map_err(|error| usage(&error))?;
+            // The output of `auth acls` has the lists beside their source.
+            let keys = lists.as_object().map(|it| it.keys().map(String::as_str).collect());
+            if keys == Some(BTreeSet::from(["acls", "source"])) {
+                lists["acls"].take()
+            } else {
+                lists
+            }
         }
     };
     let call = routes::set_acls(&None).text(lists.to_string()).flag("force", args.force);

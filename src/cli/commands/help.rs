@@ -16,7 +16,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
         &["reservation", "volume", "move", "apply", "operation", "explain", "purge"],
     ),
     ("Monitor and diagnose", &["status", "top", "doctor", "events", "audit", "debug"]),
-    ("Share a cluster", &["principal", "auth", "role", "quota", "weight", "framework"]),
+    ("Share a cluster", &["principal", "team", "auth", "role", "quota", "weight", "framework"]),
     ("Set up a cluster", &["dev", "init", "token", "join", "import"]),
     ("Run masters and agents", &["master", "server", "agent", "maintenance", "stop-tasks"]),
     ("Back up and recover the masters", &["snapshot", "restore", "recover"]),

@@ -36,6 +36,7 @@ pub(super) mod service;
 pub(super) mod snapshot;
 pub(super) mod status;
 pub(super) mod task;
+pub(super) mod team;
 pub(super) mod token;
 pub(super) mod top;
 pub(super) mod volume;

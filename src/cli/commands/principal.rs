@@ -9,13 +9,13 @@ use client::{Credential, Request};
 use edge::auth::secret_digest;
 use rand::distr::{Alphanumeric, SampleString as _};
 use reqwest::{Method, StatusCode};
-use schema::{CreatePrincipal, PrincipalStatus, RotatePrincipal, routes};
+use schema::{CreatePrincipal, DryRun, PrincipalStatus, RotatePrincipal, SetTeam, routes};
 use serde_json::json;
 use tokio::task::JoinSet;
 
 use super::context::{CA_DATA, SECRET};
-use crate::cli::client::Client;
 use crate::cli::client::context::CONTEXTS;
+use crate::cli::client::{Client, decode};
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation;
 use crate::cli::output::{Output, cell, print, print_data, print_result, row, time};
@@ -31,19 +31,22 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Create a principal, and print a context with its secret for `holdfast context import`
-    #[command(after_help = "Example: holdfast principal create alice --role ads")]
+    #[command(after_help = "Example: holdfast principal create alice --role ads --user ads")]
     Create {
         /// Name of the principal
         #[arg(value_parser = name)]
         name: String,
-        /// The role whose services, volumes, secrets and backups it manages, never as root
-        #[arg(long, required_unless_present = "admin")]
+        /// The roles whose services, volumes, secrets and backups it manages, never as root
+        #[arg(long, value_name = "ROLE,...", required_unless_present = "admin")]
         role: Option<String>,
+        /// Confine the role's team to this Unix user, and to those that it has; may be repeated
+        #[arg(long, value_name = "NAME", value_delimiter = ',')]
+        user: Vec<String>,
         /// Let it only view the role and read its logs
         #[arg(long)]
         read_only: bool,
         /// Let it do everything, on masters and agents
-        #[arg(long, conflicts_with_all = ["role", "read_only"])]
+        #[arg(long, conflicts_with_all = ["role", "user", "read_only"])]
         admin: bool,
     },
     /// List the principals and the services that they own
@@ -80,8 +83,11 @@ pub(crate) async fn run(
     let secret = Alphanumeric.sample_string(&mut rand::rng(), SECRET_LENGTH);
     let secret_sha256 = secret_digest(&secret);
     let (request, principal) = match command {
-        Command::Create { name, role, read_only, admin } => {
+        Command::Create { name, role, user, read_only, admin } => {
             let body = CreatePrincipal { name, role, read_only, admin, secret_sha256 };
+            if !user.is_empty() {
+                add_users(client, &body, user).await?;
+            }
             (routes::create_principal(&body), body.name)
         }
         Command::Rotate { name } => {
@@ -114,6 +120,29 @@ pub(crate) async fn run(
         return print_data(output, &context);
     }
     print(&format!("# For `holdfast context import`. The secret is not shown again.\n{text}"))
+}
+
+/// Adds users to the team of a new principal. That comes first, so that it is never unconfined.
+async fn add_users(
+    client: &mut Client,
+    principal: &CreatePrincipal,
+    mut users: Vec<String>,
+) -> Result<(), Failure> {
+    let Some(role) = principal.role.as_ref().filter(|it| !it.contains(',')) else {
+        let text = "--user needs exactly one role; give each its own with `holdfast team set`";
+        return Err(Failure::Usage(text.to_owned()));
+    };
+    let trial = routes::create_principal(principal).flag("dry_run", true);
+    let verdict: DryRun = decode(client.execute(trial.into()).await?)?.value;
+    // The request itself then gives the reason, and the team stays as it was.
+    if !verdict.would_be_accepted {
+        return send(client, routes::create_principal(principal).into()).await;
+    }
+    let teams = client.get(routes::list_teams()).await?.value;
+    users.extend(teams.into_iter().filter(|it| it.role == *role).flat_map(|it| it.users));
+    let mut team = SetTeam::default();
+    (team.role, team.users) = (role.clone(), Some(users));
+    send(client, routes::set_team(&team).into()).await
 }
 
 async fn send(client: &mut Client, request: Request) -> Result<(), Failure> {

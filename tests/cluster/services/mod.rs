@@ -2,7 +2,8 @@
 //!
 //! - `lifecycle.rs`: placement, restarts, rolling updates and deletion
 //! - `cli.rs`, `logs.rs`: `holdfast service`
-//! - `access.rs`: the view of a team, and values that must stay private
+//! - `access.rs`: the rights for a user, and values that must stay private
+//! - `teams.rs`: the separation of teams
 //! - `activity.rs`: usage, events and targets for Prometheus
 //! - `secrets.rs`: the delivery, confidentiality and keys of secrets
 //! - `bad_input.rs`: invalid definitions
@@ -34,3 +35,4 @@ mod names;
 mod quorum;
 mod readme;
 mod secrets;
+mod teams;

@@ -39,6 +39,9 @@ pub(super) struct Plan {
     pub(super) entry: Entry,
     /// The user to run as instead of the task's.
     pub(super) user: Option<String>,
+    /// The users of other teams, whose uids that user must not have.
+    #[serde(default)]
+    pub(super) foreign_users: Vec<String>,
     pub(super) environment: BTreeMap<String, String>,
     pub(super) program: Program,
     pub(super) has_terminal: bool,
@@ -181,7 +184,7 @@ fn keep() -> io::Result<()> {
 
 /// Starts the command. Returns a descriptor that becomes readable when the task exits, and the pid.
 fn start(plan: Plan, stdio: [OwnedFd; 3]) -> io::Result<(OwnedFd, Pid)> {
-    let Plan { entry, user, environment, program, has_terminal } = plan;
+    let Plan { entry, user, foreign_users, environment, program, has_terminal } = plan;
     let invalid_pid = || io::Error::other("invalid pid");
     let task = pidfd_open(pid_of(entry.pid).ok_or_else(invalid_pid)?, PidfdFlags::empty());
     // Checked after the descriptor is open, in case the pid was reused.
@@ -193,6 +196,7 @@ fn start(plan: Plan, stdio: [OwnedFd; 3]) -> io::Result<(OwnedFd, Pid)> {
     let user = user.map(|name| User::resolve(Some(&name), image.as_deref()));
     let user = user.transpose().map_err(io::Error::other)?;
     if let Some(user) = &user {
+        user.check_not_among(&foreign_users).map_err(io::Error::other)?;
         let uid = Some(user.owner().uid);
         stdio.iter().try_for_each(|fd| std::os::unix::fs::fchown(fd, uid, None))?;
     }

@@ -57,6 +57,8 @@ pub(crate) struct Context {
     pub(crate) role: Role,
     /// The user to run as instead of the owner.
     pub(crate) user: Option<String>,
+    /// The users of other teams than that of the role.
+    pub(crate) foreign_users: Vec<String>,
     /// Variables in addition to the task's.
     pub(crate) environment: BTreeMap<String, String>,
     /// The directory whose `containers/` holds the output files of children.
@@ -173,6 +175,7 @@ impl Containers {
         let plan = Plan {
             entry: context.entry.clone(),
             user: context.user.clone(),
+            foreign_users: context.foreign_users.clone(),
             environment: context.environment.clone(),
             program,
             has_terminal: terminal.is_some(),
@@ -278,7 +281,14 @@ pub(crate) async fn run(
     environment: BTreeMap<String, String>,
     streams: Streams,
 ) -> io::Result<Exit> {
-    let plan = Plan { entry, user: None, environment, program, has_terminal: false };
+    let plan = Plan {
+        entry,
+        user: None,
+        foreign_users: Vec::new(),
+        environment,
+        program,
+        has_terminal: false,
+    };
     let (mut report, exit) = oneshot::channel();
     // A task of its own reaps the keeper even after a cancellation.
     tokio::spawn(async move {

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use edge::auth::Principals;
 use resources::types::raw_message::RawMessage;
 
 use crate::config::fetcher::FetcherConfig;
@@ -36,6 +37,8 @@ pub(crate) struct LaunchContext {
     pub(crate) environment: BTreeMap<String, String>,
     /// Set when custom executors have to authenticate.
     pub(crate) tokens: Option<Arc<Tokens>>,
+    /// The teams, with their users and directories.
+    pub(crate) principals: Principals,
     /// The isolation of new executors.
     pub(crate) isolation: Isolation,
     /// The settings for URIs.

@@ -551,6 +551,7 @@ mod tests {
                 environment: std::collections::BTreeMap::new(),
                 directory: used.path().join("new"),
                 user: user.map(str::to_owned),
+                foreign_users: Vec::new(),
                 volumes: Vec::new(),
                 files: fetches.then(|| file.clone()).into_iter().collect(),
                 mounts: Vec::new(),

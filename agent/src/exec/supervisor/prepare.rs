@@ -100,6 +100,7 @@ fn resolve(plan: &ProcessPlan, cancel: &Cancel) -> Result<Prepared, String> {
     {
         user = User::with_ids(own.uid, own.gid, own.groups.clone())?;
     }
+    user.check_not_among(&plan.foreign_users)?;
     user.add_groups(plan.volumes.iter().filter_map(|volume| volume.group));
     Ok(Prepared { owner: user.clone(), user, image: image.map(Arc::new), companions: Vec::new() })
 }

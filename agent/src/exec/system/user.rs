@@ -56,6 +56,18 @@ impl User {
         Ok(if is_root { Self::Agent } else { Self::Other { uid, gid, groups } })
     }
 
+    /// Refuses the uid of another team's user. The masters compare only names, but a host or an
+    /// image can give one uid several.
+    pub(crate) fn check_not_among(&self, foreign: &[String]) -> Result<(), String> {
+        let Self::Other { uid, .. } = self else { return Ok(()) };
+        let uid_of = |name: &str| uzers::get_user_by_name(name).map(|it| it.uid());
+        // Root belongs to no team, even if a record names an alias of it.
+        match foreign.iter().find(|name| *uid != 0 && uid_of(name) == Some(*uid)) {
+            Some(name) => Err(format!("the uid {uid} is that of {name:?}, a user of another team")),
+            None => Ok(()),
+        }
+    }
+
     /// Adds supplementary groups.
     pub(crate) fn add_groups(&mut self, more: impl Iterator<Item = u32>) {
         if let Self::Other { groups, .. } = self {
@@ -199,6 +211,17 @@ mod tests {
             ("nobody:0", None, "not a member"),
         ] {
             assert!(User::resolve(Some(name), image).unwrap_err().contains(text), "{name}");
+        }
+    }
+
+    #[test]
+    fn no_name_gives_the_uid_of_another_team() {
+        let nobody = uzers::get_user_by_name("nobody").unwrap().uid();
+        let foreign = ["no-such-user", "nobody", "root"].map(String::from);
+        for (uid, owner) in [(nobody, Some("nobody")), (71, None), (0, None)] {
+            let refusal =
+                User::Other { uid, gid: 1, groups: vec![] }.check_not_among(&foreign).err();
+            assert_eq!(refusal.as_ref().and_then(|it| it.split('"').nth(1)), owner, "{uid}");
         }
     }
 }

@@ -192,6 +192,12 @@ async fn parent(
         owner,
         role: executor.row.role.clone(),
         user: None,
+        foreign_users: request
+            .server
+            .access
+            .authenticator
+            .principals()
+            .foreign_users(&executor.row.role),
         environment: Default::default(),
         directory,
     })

@@ -19,6 +19,7 @@ use proto::mesos::v1::agent::call::{KillContainer, NestedContainer, Type};
 use proto::mesos::v1::agent::{Call, Response, response};
 use resources::types::id::{ExecutorId, Principal};
 use resources::types::role::Role;
+use resources::types::truncate;
 use rustix::process::Signal;
 
 pub(super) use self::attach::{input as attach_input, is_streamed};
@@ -62,8 +63,11 @@ impl<'a> Caller<'a> {
         match self {
             Self::Client(viewer) if !viewer.may_in(action, user, Some(role)) => {
                 let text = if viewer.is_confined() {
-                    "do this: it needs write access to the role, and a user other than root"
-                        .to_owned()
+                    let user = truncate::text(user.unwrap_or("unknown"));
+                    format!(
+                        "do this as user '{user}': it needs write access to the role, and one of \
+                         the team's users other than root"
+                    )
                 } else {
                     format!("do this: it needs a rule in '{}'", action.key())
                 };

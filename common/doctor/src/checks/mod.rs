@@ -8,6 +8,7 @@
 //! - `volumes.rs`: volumes, their resizes and their moves
 //! - `services.rs`: services and their instances
 //! - `backups.rs`: the backups of instances
+//! - `teams.rs`: the confinement of teams, and quota
 
 mod agents;
 pub(crate) mod backups;
@@ -16,6 +17,7 @@ mod fitness;
 mod masters;
 mod secrets;
 mod services;
+mod teams;
 mod volumes;
 
 use schema::{Action, RemedyTopic, Step};
@@ -37,6 +39,7 @@ pub fn examine(survey: &Survey, now: f64) -> Vec<Finding> {
     findings.extend(volumes::all(survey));
     findings.extend(services::all(survey));
     findings.extend(backups::all(survey, now));
+    findings.extend(teams::all(survey));
     findings.extend(survey.diagnostics.restore_open.then(|| unfinished_restore(survey)));
     findings.extend(survey.gaps.iter().map(gap));
     findings.sort_by_key(|finding| finding.severity);

@@ -175,8 +175,8 @@ fn crash_loop(service: &ServiceStatus, known: &[String]) -> Option<Finding> {
 
 fn unauthorized(UnauthorizedService { name, reason }: &UnauthorizedService) -> Finding {
     let message = format!("service {name} cannot restart its instances: {reason}");
-    let advice = "restore that rule, or apply the service's file as a principal who may run it: \
-                  holdfast service apply";
+    let advice = "restore that rule or the team's user (holdfast team set), or apply the service's \
+                  file as a principal who may run it: holdfast service apply";
     let subject = Subject::Service(name.clone());
     Finding::new(Severity::Problem, Kind::ServiceUnauthorized, subject, message, manual(advice))
 }

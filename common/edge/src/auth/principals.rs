@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use agent_protocol::account::{Account, Accounts, Rights};
+use arc_swap::ArcSwapOption;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::response::Response;
 use futures::FutureExt as _;
@@ -15,9 +16,11 @@ use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use hyper::body::Frame;
 use resources::types::id::Principal;
+use resources::types::role::Role;
 use subtle::ConstantTimeEq as _;
 use tokio::sync::watch;
 
+use super::acls::Acls;
 use super::authn::parse_basic;
 use super::credentials::{Credentials, digest};
 
@@ -36,11 +39,13 @@ pub fn secret_digest(secret: &str) -> String {
 pub struct Principals {
     accounts: watch::Sender<Arc<Accounts>>,
     file: Arc<Credentials>,
+    /// On an agent, the masters' rules on who may run as which user.
+    pub(super) run_rules: Arc<ArcSwapOption<Acls>>,
 }
 
 impl Principals {
     pub(super) fn new(file: Arc<Credentials>, accounts: Arc<Accounts>) -> Self {
-        Self { accounts: watch::Sender::new(accounts), file }
+        Self { accounts: watch::Sender::new(accounts), file, run_rules: Arc::default() }
     }
 
     /// Returns the accounts.
@@ -52,6 +57,21 @@ impl Principals {
     /// Replaces the accounts.
     pub fn replace(&self, accounts: &Arc<Accounts>) {
         self.accounts.send_replace(Arc::clone(accounts));
+    }
+
+    /// Replaces the masters' rules by a result of [`Acls::run_rules`], or by none if it is empty.
+    pub fn replace_run_rules(&self, text: &str) {
+        self.run_rules.store(Acls::parse(text).ok().map(Arc::new));
+    }
+
+    /// Returns the users that the tasks of a team's role must not run as, under any name.
+    #[must_use]
+    pub fn foreign_users(&self, role: &Role) -> Vec<String> {
+        let accounts = self.accounts.borrow();
+        if accounts.teams.is_empty() || !accounts.team_roles().contains(role) {
+            return Vec::new();
+        }
+        accounts.teams.others(role).flat_map(|(_, team)| team.users.iter().cloned()).collect()
     }
 
     /// Subscribes to the accounts.
@@ -70,7 +90,11 @@ impl Principals {
         self.accounts.borrow().by_name.is_empty()
     }
 
-    fn read<T>(&self, name: &Principal, read: impl FnOnce(&Accounts, &Account) -> T) -> Option<T> {
+    pub(super) fn read<T>(
+        &self,
+        name: &Principal,
+        read: impl FnOnce(&Accounts, &Account) -> T,
+    ) -> Option<T> {
         if self.file.contains(name) {
             return None;
         }
@@ -93,6 +117,13 @@ impl Principals {
     pub(super) fn accepts(&self, name: &Principal, presented: &[u8; 32]) -> bool {
         let matches = |it: &String| it.as_bytes().ct_eq(hex::encode(presented).as_bytes()).into();
         self.read(name, |_, account| account.digest.as_ref().is_some_and(matches)) == Some(true)
+    }
+
+    /// Returns whether an `Authorization` header has a secret that was rotated or deleted.
+    #[must_use]
+    pub fn is_revoked(&self, authorization: Option<&str>) -> bool {
+        let presented = authorization.and_then(parse_basic).map(|it| secret_digest(&it.1));
+        presented.is_some_and(|it| self.accounts.borrow().revoked.contains(&it))
     }
 
     /// Returns the revocation of a request's credential, if that names an account.

@@ -52,7 +52,7 @@ impl<'a> Viewer<'a> {
         self.authorizer.is_unlimited(self.principal)
     }
 
-    /// Returns whether the principal has no rights outside one role.
+    /// Returns whether the principal has no rights outside its roles.
     #[must_use]
     pub fn is_confined(&self) -> bool {
         self.authorizer.is_confined(self.principal)

@@ -353,6 +353,17 @@ routes! {
         DeletePrincipal: DELETE "/api/v1/principals/{name}", ReadWrite, Leader,
             delete_principal(id: &str) -> Empty | DryRun
             .query::<String>("new_owner", "The principal that takes over its services.");
+        /// List the teams, or the caller's own
+        ListTeams: GET "/api/v1/teams", ReadWrite, LeaderOrStale, list_teams() -> Vec<TeamStatus>;
+        /// Set a team's users, backup directory or share
+        SetTeam: POST "/api/v1/teams", ReadWrite, Leader,
+            set_team(body: SetTeam) -> Empty | DryRun
+            .query::<bool>("force", "Proceeds although it breaks a service or its backups.");
+        /// Delete the record of a team
+        DeleteTeam: DELETE "/api/v1/teams", ReadWrite, Leader,
+            delete_team() -> Empty | DryRun
+            .errors(&[404])
+            .requires::<String>("query", "role", "The team's role.");
         /// Read the audit log, oldest first
         ListAuditRecords: GET "/api/v1/audit", ReadOnly, LeaderOrStale,
             list_audit_records() -> Vec<AuditRecord>

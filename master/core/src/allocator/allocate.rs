@@ -15,6 +15,7 @@ use super::frameworks::clients::Client;
 use super::obstacle::Obstacle;
 use super::types::{Activity, Capabilities, Part, Settings};
 use crate::state::reservations::owner_guard::GuardedRoles;
+use crate::state::services::holdings::service_label;
 
 /// The two passes of a cycle over its agents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -278,6 +279,10 @@ impl<'a> Cycle<'a> {
         let mut candidate = agent.free.candidate(&client.role, client.capabilities, allocated);
         let mut is_all = agent.free.is_supported_by(client.capabilities);
         let mut obstacle = Obstacle::Resources;
+        let may_use = |resource: &Resource| is_free_for(resource, client);
+        if !agent.free.is_all_unreserved() && !candidate.iter().all(may_use) {
+            (candidate, is_all, is_cacheable) = (candidate.filter(may_use), false, false);
+        }
         if let Some(usable) = usable_part(&self.totals.guarded_roles, &candidate, client) {
             (candidate, is_all, is_cacheable, obstacle) = (usable, false, false, Obstacle::Owner);
         }
@@ -335,6 +340,18 @@ impl<'a> Cycle<'a> {
         }
         if pass.is_withheld {
             self.withheld.push(index);
+        }
+    }
+}
+
+/// Returns whether a client may be offered a resource that an instance may have reserved. Only its
+/// service gets it, apart from a volume, which `holdfast run --volume` uses in the very same role.
+fn is_free_for(resource: &Resource, client: &Client) -> bool {
+    match (service_label(resource), &client.service) {
+        (None, _) => true,
+        (Some(owner), Some(service)) => owner == service,
+        (Some(_), None) => {
+            resource.is_persistent_volume() && resource.reservation_role() == Some(&client.role)
         }
     }
 }

@@ -136,6 +136,8 @@ pub struct Capabilities {
 pub struct FrameworkView {
     /// The framework's principal, for the role guard.
     pub principal: Option<Principal>,
+    /// The service that it runs, if any.
+    pub service: Option<String>,
     /// The subscribed roles.
     pub roles: BTreeSet<Role>,
     /// The roles with suppressed offers.

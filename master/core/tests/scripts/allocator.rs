@@ -275,6 +275,7 @@ impl Runner {
                 };
                 let view = FrameworkView {
                     principal: None,
+                    service: words.named.get("service").map(|it| (*it).to_owned()),
                     roles: roles(words.positional[2]),
                     suppressed: roles(words.named.get("suppressed").unwrap_or(&"")),
                     capabilities: Capabilities {

@@ -2,7 +2,7 @@
 
 use master_core::state::services::definition::Definition;
 
-use super::tree::Node;
+use super::tree::{Entry, Node, Value};
 use super::{InvalidFile, definition, excerpt, roots};
 use crate::template::{TemplateError, trial};
 
@@ -50,16 +50,22 @@ impl Document {
 }
 
 /// Parses a file of one or more YAML documents. A service follows those in its `after`, and
-/// otherwise keeps its place.
+/// otherwise keeps its place. `role` is for the services that name none.
 ///
 /// # Errors
 /// Reports the first error.
-pub fn parse_all(text: &str) -> Result<Vec<Document>, InvalidFile> {
+pub fn parse_all(text: &str, role: Option<&str>) -> Result<Vec<Document>, InvalidFile> {
     let mut rest: Vec<Document> = Vec::new();
     for mut root in roots(text)? {
         if rest.len() == SERVICES_MAX {
             let message = format!("a file has at most {SERVICES_MAX} services; split it here");
             return Err(InvalidFile::at(root.line, message));
+        }
+        if let Some(role) = role.filter(|_| root.get("role").is_none())
+            && let Value::Map(entries) = &mut root.value
+        {
+            let node = Node::new(root.line, Value::Text(role.to_owned()));
+            entries.push(Entry { key: "role".to_owned(), line: root.line, node });
         }
         let document = Document { definition: definition(&mut root)?, root: Some(root) };
         let name = &document.definition.name;

@@ -128,7 +128,7 @@ fn released_keys_keep_their_types_in_the_api() {
 
 #[test]
 fn services_of_a_file_follow_their_dependencies() {
-    let names = |text: String| match parse_all(&text) {
+    let names = |text: String| match parse_all(&text, None) {
         Ok(all) => Vec::from_iter(all.into_iter().map(|it| it.definition.name)).join(" "),
         Err(error) => error.to_string(),
     };
@@ -143,10 +143,10 @@ fn services_of_a_file_follow_their_dependencies() {
 fn template_errors_have_their_line_in_the_file() {
     let present = [CACHE, DATABASE].map(|text| parse(text).unwrap());
     let attempt = |text: &str| {
-        parse_all(text)?[0].try_templates(&|name| present.iter().find(|it| it.name == name))
+        parse_all(text, None)?[0].try_templates(&|name| present.iter().find(|it| it.name == name))
     };
     assert_eq!(attempt(DATABASE), Ok(()));
-    assert_eq!(parse_all(DATABASE).unwrap()[0].try_templates(&|_| None), Ok(()));
+    assert_eq!(parse_all(DATABASE, None).unwrap()[0].try_templates(&|_| None), Ok(()));
     for (from, to, line, part) in [
         ("instance.name", "instance.name +", 5, "command.1: syntax error"),
         ("'{{ start }}'", "\"a\\n{{ b if start == 'join' }}\"", 7, "(line 2 of the template)"),

@@ -114,7 +114,15 @@ impl World {
         for (id, work) in self.tick(&mut leader) {
             let (job, pass, status) = (work.job, work.pass, answer(&work));
             let found_damage = status == damage(&work);
-            let report = BackupReport { job, pass, bytes: 0, total_bytes: 0, status, found_damage };
+            let report = BackupReport {
+                job,
+                pass,
+                bytes: 0,
+                total_bytes: 0,
+                status,
+                found_damage,
+                is_queued: false,
+            };
             let output = leader.report(&self.state, &self.sessions(), (&id, &report), self.now);
             if let Some(Output::Propose(it)) = output {
                 self.apply(CommandKind::Backup(it));

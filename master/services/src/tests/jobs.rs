@@ -225,8 +225,15 @@ impl Run {
             if self.done.insert((job, pass)) {
                 self.disks.insert((id.clone(), volumes["data"].clone()), SOURCE);
             }
-            let report =
-                BackupReport { job, pass, bytes: 0, total_bytes: 0, status, found_damage: false };
+            let report = BackupReport {
+                job,
+                pass,
+                bytes: 0,
+                total_bytes: 0,
+                status,
+                found_damage: false,
+                is_queued: false,
+            };
             if let Some(Output::Propose(it)) =
                 self.leader.1.report(state, &|_| None, (id, &report), now)
             {

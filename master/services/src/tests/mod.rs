@@ -16,6 +16,7 @@
 //! - `proofs.rs`: probes, proofs and origins of backups
 //! - `readiness.rs`: lost and unconfirmed readiness, and failing sidecars
 //! - `secrets.rs`: secrets, and the updates that they start
+//! - `teams.rs`: the records of teams, their shares and their quota
 //! - `restores.rs`: the holds after a restore
 
 mod addresses;
@@ -37,6 +38,7 @@ mod restores;
 #[path = "../../../core/benches/rig/mod.rs"]
 mod rig;
 mod secrets;
+mod teams;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

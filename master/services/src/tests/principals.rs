@@ -7,7 +7,7 @@ use master_core::state::cluster::principals::{PrincipalAction, PrincipalUpdate};
 use super::*;
 
 fn change(world: &mut World, name: &str, action: PrincipalAction) -> Result<(), String> {
-    let update = PrincipalUpdate { name: Principal::new(name), action };
+    let update = PrincipalUpdate::new(Principal::new(name), action);
     world.try_apply(CommandKind::SetRule(Box::new(Rule::Principal(update.into()))))
 }
 

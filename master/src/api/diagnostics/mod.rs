@@ -6,11 +6,13 @@
 //! - `instances.rs`: instances that cannot start, and their agents
 //! - `copies.rs`: lost, superseded, duplicate and doubtful copies of volumes
 //! - `jobs.rs`: late backups, and jobs that wait
+//! - `teams.rs`: teams that are not confined, and roles above their quota
 
 mod adviser;
 mod copies;
 mod instances;
 mod jobs;
+mod teams;
 
 use axum::response::Response;
 use schema::{Diagnostics, DiagnosticsReport};
@@ -57,6 +59,7 @@ pub(crate) fn read(
         let mut remedies = instances::all(&adviser);
         remedies.extend(copies::all(&adviser, &report.basic.ambiguous_instances));
         remedies.extend(jobs::all(&adviser));
+        remedies.extend(teams::all(&adviser));
         report.remedies = Some(remedies);
     }
     respond::json(request, &report)

@@ -2,17 +2,21 @@
 
 use std::sync::Arc;
 
+use agent_protocol::account::Accounts;
 use futures::stream::{self, BoxStream, StreamExt as _};
 use proto::holdfast::agent::access_report::Exec;
 use proto::holdfast::agent::principal_service_server::{PrincipalService, PrincipalServiceServer};
 use proto::holdfast::agent::{AccessReport, AccessReported, PrincipalsRequest, PrincipalsUpdate};
 use resources::types::id::{AgentId, Principal};
+use resources::types::shared_str::SharedStr;
 use resources::types::time::Timestamp;
+use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 
 use super::secrets::{Tokens, calling_agent};
 use crate::api::app::App;
 use crate::api::request::audit_buffer::truncate;
+use crate::auth::Acls;
 use crate::leader::{self, RequestError};
 use crate::state::Rule;
 use crate::state::cluster::principals::{PrincipalAction, PrincipalUpdate};
@@ -48,6 +52,37 @@ impl PrincipalGrpcService {
     }
 }
 
+/// The changes that one agent has yet to get.
+struct Follower {
+    app: Arc<App>,
+    accounts: watch::Receiver<Arc<Accounts>>,
+    acls: watch::Receiver<Option<SharedStr>>,
+    /// The version of the accounts, and the rules.
+    sent: (u64, String),
+}
+
+impl Follower {
+    async fn next(&mut self) -> Option<PrincipalsUpdate> {
+        loop {
+            let accounts = Arc::clone(&self.accounts.borrow_and_update());
+            let replicated = self.acls.borrow_and_update().clone();
+            let acls = replicated.as_deref().or_else(|| self.app.config.authorizer.startup_json());
+            // On an agent, the rules concern only teams.
+            let acls = acls.filter(|_| !accounts.by_name.is_empty());
+            let current = (accounts.version, acls.map(Acls::run_rules).unwrap_or_default());
+            if current != self.sent {
+                self.sent = current;
+                let accounts = serde_json::to_string(&*accounts).ok()?;
+                return Some(PrincipalsUpdate { accounts, run_rules: self.sent.1.clone() });
+            }
+            tokio::select! {
+                changed = self.accounts.changed() => changed.ok()?,
+                changed = self.acls.changed() => changed.ok()?,
+            }
+        }
+    }
+}
+
 #[tonic::async_trait]
 impl PrincipalService for PrincipalGrpcService {
     type WatchStream = BoxStream<'static, Result<PrincipalsUpdate, Status>>;
@@ -56,16 +91,14 @@ impl PrincipalService for PrincipalGrpcService {
         &self,
         request: Request<PrincipalsRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let (metadata, _, PrincipalsRequest { version }) = request.into_parts();
+        let (metadata, _, PrincipalsRequest { version, run_rules }) = request.into_parts();
         let (tokens, headers) = (Arc::clone(&self.tokens), metadata.into_headers());
         calling_agent(&tokens, &headers)?;
-        let start = (self.app.handle.accounts(), version);
-        let changes = stream::unfold(start, |(mut changes, version)| async move {
-            let accounts = Arc::clone(&*changes.wait_for(|it| it.version != version).await.ok()?);
-            Some((serde_json::to_string(&*accounts).ok()?, (changes, accounts.version)))
-        });
-        let update =
-            move |accounts| calling_agent(&tokens, &headers).map(|_| PrincipalsUpdate { accounts });
+        let (accounts, acls) = (self.app.handle.accounts(), self.app.handle.acls());
+        let start =
+            Follower { app: Arc::clone(&self.app), accounts, acls, sent: (version, run_rules) };
+        let changes = stream::unfold(start, |mut it| async move { Some((it.next().await?, it)) });
+        let update = move |update| calling_agent(&tokens, &headers).map(|_| update);
         Ok(Response::new(changes.map(update).boxed()))
     }
 
@@ -83,8 +116,7 @@ impl PrincipalService for PrincipalGrpcService {
             if let Some(digest) =
                 account.digest.clone().filter(|it| account.is_restored && revoked.contains(it))
             {
-                let update =
-                    PrincipalUpdate { name: name.clone(), action: PrincipalAction::Revoke(digest) };
+                let update = PrincipalUpdate::new(name.clone(), PrincipalAction::Revoke(digest));
                 self.commit(CommandKind::SetRule(Box::new(Rule::Principal(update.into())))).await?;
             }
         }

@@ -284,7 +284,8 @@ impl AcceptValidator<'_> {
 
     fn may_run(&self, user: Option<&str>) -> Result<(), String> {
         let user = user.unwrap_or(&self.info.user);
-        may_run(self.authorizer, self.admits_root, self.info.principal.as_ref(), user)
+        let principal = self.info.principal.as_ref();
+        may_run(self.authorizer, self.admits_root, principal, &self.target.role, user)
     }
 
     fn launch_group(
@@ -362,13 +363,14 @@ pub(super) fn may_run(
     authorizer: &Authorizer,
     admits_root: bool,
     principal: Option<&Principal>,
+    role: &Role,
     user: &str,
 ) -> Result<(), String> {
     if edge::auth::user::is_root(user) && !admits_root {
         let text = "user 'root' may not run tasks with --root-submissions=false";
         return Err(format!("{text}; name another user in 'command.user'"));
     }
-    authorizer.task(principal, user).map_err(|forbidden| forbidden.to_string())
+    authorizer.task(principal, role, user).map_err(|forbidden| forbidden.to_string())
 }
 
 /// Formats a conversion error, with Mesos' prefix for invalid resources.

@@ -30,7 +30,7 @@ pub(crate) async fn apply(app: &App, request: &mut ApiRequest) -> Result<Respons
     let body = request.bytes().await?;
     let text = std::str::from_utf8(&body)
         .map_err(|_| ApiError::bad_request("The definition is not UTF-8"))?;
-    let documents = file::parse_all(text).map_err(|it| ApiError::bad_request(it.to_string()))?;
+    let documents = parse(app, request, text)?;
     app.check_level(level::SERVICES)?;
     let view = app.view(request, Consistency::Linearizable).await?;
     let result = match &documents[..] {
@@ -51,6 +51,13 @@ pub(crate) async fn apply(app: &App, request: &mut ApiRequest) -> Result<Respons
         several => apply_several(app, request, &view, options, several).await?,
     };
     respond::json(request, &result)
+}
+
+/// Parses a file. A team with one role need not name it.
+fn parse(app: &App, request: &ApiRequest, text: &str) -> Result<Vec<Document>, ApiError> {
+    let roles = app.config.authorizer.roles(request.principal.as_ref());
+    let role = if let [only] = &roles[..] { Some(only.as_str()) } else { None };
+    file::parse_all(text, role).map_err(|it| ApiError::bad_request(it.to_string()))
 }
 
 /// Applies all services to a copy of the state, and only then proposes them one by one.
@@ -203,7 +210,7 @@ pub(crate) async fn edit(
     }
     let view = app.view(request, Consistency::Linearizable).await?;
     find(app, request, &view, name)?;
-    let documents = file::parse_all(&text).map_err(|it| ApiError::bad_request(it.to_string()))?;
+    let documents = parse(app, request, &text)?;
     let command = match &documents[..] {
         [document] if document.definition.name == name => {
             check(app, request, &view.state, document, Some(digest))?

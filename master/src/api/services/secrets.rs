@@ -18,6 +18,7 @@ use crate::api::write::{admin, rules};
 use crate::auth::Action;
 use crate::leader::{Consistency, View};
 use crate::state::command::{Code, CommandKind, Rejection, level};
+use crate::state::services::Service;
 use crate::state::services::definition::check_name;
 use crate::state::services::secrets::{SecretCommand, SecretId, SecretRefusal, VALUE_BYTES_MAX};
 use crate::state::{Moment, State};
@@ -50,6 +51,7 @@ pub(crate) async fn set(app: &App, request: &mut ApiRequest) -> Result<Response,
         return Err(ApiError::DiskFull);
     }
     let view = app.view(request, Consistency::Linearizable).await?;
+    authorize_users(app, request, &view.state, &id)?;
     let keys = app.keyring().await;
     let unusable = |reason| key_error(app, request, &id, reason);
     if !request.flag("force")? {
@@ -158,6 +160,30 @@ pub(crate) async fn rekey(app: &App, request: &ApiRequest) -> Result<Response, A
 fn authorize(app: &App, request: &ApiRequest, role: &Role) -> Result<(), ApiError> {
     let principal = request.principal.as_ref();
     Ok(app.config.authorizer.role(principal, Action::ManageSecret, role.as_str())?)
+}
+
+/// A value can be a program or a key, so a team sets none for a process that it could not run.
+fn authorize_users(
+    app: &App,
+    request: &ApiRequest,
+    state: &State,
+    id: &SecretId,
+) -> Result<(), ApiError> {
+    let (authorizer, principal) = (&app.config.authorizer, request.principal.as_ref());
+    let services = state.services().filter(|_| authorizer.is_confined(principal));
+    for (_, definition) in services.flat_map(Service::active_revisions) {
+        if definition.role == id.role
+            && definition.secrets().contains(&id.name)
+            && let Some(user) = (definition.acl_users().into_iter())
+                .find(|user| authorizer.task(principal, &id.role, user).is_err())
+        {
+            return Err(ApiError::Forbidden(format!(
+                "service '{}' uses this secret and runs as '{user}', which the team may not",
+                definition.name
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn key_error(app: &App, request: &ApiRequest, id: &SecretId, reason: String) -> ApiError {

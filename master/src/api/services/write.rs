@@ -260,20 +260,27 @@ fn authorize(
 ) -> Result<(), ApiError> {
     let authorizer = &app.config.authorizer;
     let may_manage = |role: &Role| authorizer.role(principal, Action::ManageService, role.as_str());
-    command.authorized_role.iter().try_for_each(may_manage)?;
+    let viewer = Viewer::new(authorizer, principal);
+    if let Some(role) = &command.authorized_role {
+        // A team sees neither that role nor the service, which may also be a deleted one.
+        if viewer.is_confined() && !viewer.can_view_role(role.as_str()) {
+            let text = format!("the name '{}' is taken by a service of another role", command.name);
+            return Err(ApiError::Forbidden(text));
+        }
+        may_manage(role)?;
+    }
     match &command.action {
         ServiceAction::Apply { definition, .. } => {
             may_manage(&definition.role)?;
             authorize_definition(app, principal, definition)?;
-            let viewer = Viewer::new(authorizer, principal);
             if let Some(name) = hidden_dependencies(&viewer, state, definition).first() {
                 return Err(ApiError::Forbidden(format!(
                     "after: the service '{name}' needs the permissions view_roles and view_tasks"
                 )));
             }
         }
-        // The scheduler stops the instances as the caller.
-        ServiceAction::Delete { .. } => {
+        // The scheduler stops the instances as the caller. Without a service, `apply` refuses.
+        ServiceAction::Delete { .. } if command.authorized_role.is_some() => {
             authorizer.framework(principal, &command.authorized_role.iter().cloned().collect())?;
         }
         _ => {}
@@ -312,7 +319,7 @@ pub(super) fn authorize_definition(
                 "tasks may not run as root {cause}; set 'user'{more}"
             )));
         }
-        authorizer.task(principal, user)?;
+        authorizer.task(principal, role, user)?;
     }
     let owner = Owner { service: &definition.name, index: 0, part: Part::Amounts };
     let amounts = definition.total_resources();

@@ -71,7 +71,7 @@ fn may_view_rule(viewer: &Viewer<'_>, rule: &Rule) -> bool {
             update.weights.keys().all(|role| viewer.can_view_role(role.as_str()))
         }
         Rule::Guard(update) => viewer.can_view_role(update.role.as_str()),
-        Rule::Principal(_) => true,
+        Rule::Principal(_) | Rule::Team(_) => true,
         Rule::Maintenance(_) => viewer.can_view_maintenance(),
         Rule::Acls(_) => viewer.can_view_flags(),
     }

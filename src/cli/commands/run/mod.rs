@@ -55,7 +55,7 @@ pub(crate) struct Run {
     /// Run on this agent (id, id suffix or hostname)
     #[arg(long)]
     agent: Option<String>,
-    /// Use the resources of this role [default: the volume's role, or *]
+    /// Use the resources of this role [default: the volume's role, the team's, or *]
     #[arg(long, value_parser = |text: &str| Role::parse(text))]
     role: Option<Role>,
     /// Run in this container image
@@ -98,7 +98,11 @@ fn variable(text: &str) -> Result<(String, String), &'static str> {
 
 impl Run {
     /// Resolves the volume and agent. Returns the task's needs and its role.
-    async fn needs(&self, client: &mut Client) -> Result<(Needs, String), Failure> {
+    async fn needs(
+        &self,
+        client: &mut Client,
+        principal: Option<&str>,
+    ) -> Result<(Needs, String), Failure> {
         let mut needs = Needs { cpus: self.cpus, mem: self.mem, agent_id: None, volume: None };
         let (agent, role) = (self.agent.as_deref(), self.role.as_ref().map(|role| role.as_str()));
         if let Some(name) = &self.volume {
@@ -110,7 +114,11 @@ impl Run {
         if let Some(name) = agent {
             needs.agent_id = Some(resolve::agent::resolve(client, name).await?);
         }
-        Ok((needs, role.unwrap_or("*").to_owned()))
+        let role = match role {
+            Some(role) => Some(role.to_owned()),
+            None => super::team::own_role(client, principal).await,
+        };
+        Ok((needs, role.unwrap_or_else(|| "*".to_owned())))
     }
 
     fn framework_info(
@@ -173,7 +181,7 @@ pub(crate) async fn run(
     principal: Option<&str>,
     flags: Run,
 ) -> Result<(), Failure> {
-    let (needs, role) = flags.needs(client).await?;
+    let (needs, role) = flags.needs(client, principal).await?;
     let mut info = flags.framework_info(&role, principal)?;
     // Only the other masters can take over from a failed leader.
     let server = client.get(routes::get_server()).await?;

@@ -202,6 +202,7 @@ pub(crate) enum Command {
 pub(crate) async fn run(
     client: &mut Client,
     output: Output,
+    principal: Option<&str>,
     command: Command,
 ) -> Result<(), Failure> {
     let (change, request) = match command {
@@ -228,8 +229,8 @@ pub(crate) async fn run(
             return watch.show(client, fetch).await;
         }
         Command::Apply { file, allow_data_loss, force, change } => {
-            let request =
-                routes::apply_service(&ServiceDefinition::default()).text(file::read(&file)?);
+            let text = file::read(client, principal, &file).await?;
+            let request = routes::apply_service(&ServiceDefinition::default()).text(text);
             (change, request.flag("allow_data_loss", allow_data_loss).flag("force", force))
         }
         Command::Scale { service, instances, force, change } => (

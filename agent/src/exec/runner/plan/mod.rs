@@ -287,6 +287,7 @@ impl Planner<'_> {
             environment: all,
             directory: directory.to_owned(),
             user: (!user.is_empty()).then_some(user),
+            foreign_users: context.principals.foreign_users(self.role),
             volumes: layout.volumes,
             files: files.collect::<Result<_, _>>()?,
             mounts: layout.mounts,

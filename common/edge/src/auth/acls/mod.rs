@@ -186,14 +186,32 @@ impl Acls {
             .map_or(self.permissive, Rule::allows)
     }
 
-    /// Returns whether a rule that names the subject or the user forbids running as that user.
+    /// Returns whether a rule of an action lists the subject.
+    pub(super) fn names(&self, action: Action, subject: Option<&str>) -> bool {
+        let mut lists = self.rules_of(action).iter().map(|rule| &rule.subjects);
+        lists.any(|it| matches!(it, Entities::Some(_)) && it.matches(subject))
+    }
+
+    /// Returns whether the rules forbid a team to run as a user. One that they list is treated like
+    /// any principal. For the others, only the rules that list the user count.
     pub(super) fn denies_user(&self, subject: Option<&str>, user: Option<&str>) -> bool {
+        if self.names(Action::RunTask, subject) {
+            return !self.may(Action::RunTask, subject, user);
+        }
         let matches = |rule: &&Rule| {
-            [&rule.subjects, &rule.objects].iter().any(|side| matches!(side, Entities::Some(_)))
+            matches!(rule.objects, Entities::Some(_))
                 && rule.subjects.matches(subject)
                 && rule.covers(Action::RunTask, user)
         };
         self.rules_of(Action::RunTask).iter().find(matches).is_some_and(|rule| !rule.allows())
+    }
+
+    /// Returns the part of an ACL document that says who may run as which user.
+    #[must_use]
+    pub fn run_rules(text: &str) -> String {
+        let mut lists: Map<String, Value> = serde_json::from_str(text).unwrap_or_default();
+        lists.retain(|key, _| key == "permissive" || key == Action::RunTask.key());
+        Value::Object(lists).to_string()
     }
 
     fn deciding(&self, action: Action) -> Action {

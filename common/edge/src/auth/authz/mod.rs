@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use agent_protocol::account::Rights;
+use agent_protocol::account::{Account, Accounts, Rights};
 use agent_protocol::message::Registration;
 use arc_swap::ArcSwapOption;
 use resources::operation::Operation;
@@ -110,7 +110,21 @@ impl Authorizer {
         self.principals.rights(principal)
     }
 
-    /// Returns whether a principal has no rights outside one role, whatever the ACLs say.
+    /// Returns the roles of a team, and none for other principals.
+    #[must_use]
+    pub fn roles(&self, principal: Option<&Principal>) -> Vec<Role> {
+        let roles = |_: &Accounts, account: &Account| account.roles().cloned().collect();
+        principal.and_then(|it| self.principals.read(it, roles)).unwrap_or_default()
+    }
+
+    /// Returns whether a rule of the action lists the principal.
+    #[must_use]
+    pub fn is_listed(&self, principal: Option<&Principal>, action: Action) -> bool {
+        let subject = principal.map(Principal::as_str);
+        self.acls.load().as_deref().is_some_and(|acls| acls.names(action, subject))
+    }
+
+    /// Returns whether a principal has no rights outside its roles, whatever the ACLs say.
     #[must_use]
     pub fn is_confined(&self, principal: Option<&Principal>) -> bool {
         self.rights(principal).is_some_and(|rights| rights != Rights::Admin)
@@ -149,16 +163,18 @@ impl Authorizer {
         role: Option<&Role>,
     ) -> bool {
         let (subject, acls) = (principal.map(Principal::as_str), self.acls.load());
-        match self.rights(principal) {
-            None => acls.as_deref().is_none_or(|acls| acls.may(action, subject, object)),
-            Some(Rights::Team(_))
-                if rights::RUN_AS.contains(&action)
-                    && acls.as_deref().is_some_and(|acls| acls.denies_user(subject, object)) =>
-            {
-                false
-            }
-            Some(rights) => rights::allow(&rights, action, object, role),
-        }
+        let of_account = |accounts: &Accounts, account: &Account| {
+            let is_denied = matches!(account.rights, Rights::Team(_))
+                && rights::RUN_AS.contains(&action)
+                && [acls.as_deref(), self.principals.run_rules.load().as_deref()]
+                    .into_iter()
+                    .flatten()
+                    .any(|acls| acls.denies_user(subject, object));
+            !is_denied && rights::allow((account, &accounts.teams), action, object, role)
+        };
+        principal
+            .and_then(|it| self.principals.read(it, of_account))
+            .unwrap_or_else(|| acls.as_deref().is_none_or(|acls| acls.may(action, subject, object)))
     }
 
     /// Returns whether no object of the action is denied to the principal.
@@ -215,19 +231,19 @@ impl Authorizer {
             return Ok(());
         }
         let needed = permissions(operation, stored_creator);
-        let Some(own) = self.rights(principal).and_then(|it| it.role().cloned()) else {
+        let own = self.roles(principal);
+        if own.is_empty() {
             return self.check_all(principal, needed);
-        };
+        }
         // A team releases the resources of its role, whichever principal made them. It takes none
         // from another role, not even by refining a reservation.
         let consumed = operation.consumed();
-        if let Some(other) =
-            consumed.iter().flat_map(|it| it.reservations.iter()).find(|it| it.role != own)
-        {
+        let mut reservations = consumed.iter().flat_map(|it| it.reservations.iter());
+        if let Some(other) = reservations.find(|it| !own.contains(&it.role)) {
             let about = format!("of role '{}'", other.role);
             return Err(Forbidden::of(principal, "change resources", &about));
         }
-        self.check_in(principal, Some(&own), needed)
+        self.check_in(principal, own.first(), needed)
     }
 
     /// Returns whether authorizing the operation needs the recorded creators of its volumes.
@@ -347,17 +363,22 @@ impl Authorizer {
         self.check_all(principal, [Permission { action, object: None, about }])
     }
 
-    /// Authorizes running a task as `user`.
+    /// Authorizes running a task of `role` as `user`.
     ///
     /// # Errors
     /// Fails if the ACLs deny it.
-    pub fn task(&self, principal: Option<&Principal>, user: &str) -> Result<(), Forbidden> {
+    pub fn task(
+        &self,
+        principal: Option<&Principal>,
+        role: &Role,
+        user: &str,
+    ) -> Result<(), Forbidden> {
         let run = Permission {
             action: Action::RunTask,
             object: Some(user.to_owned()),
             about: format!("as user '{}'", truncate::text(user)),
         };
-        self.check_all(principal, [run])
+        self.check_in(principal, Some(role), [run])
     }
 
     fn check_all(

@@ -1,7 +1,8 @@
 //! The actions of the principals that are created at run time. A team is denied every action that
 //! is not listed here. That includes imports, because an archive can hold set-user-id programs.
 
-use agent_protocol::account::Rights;
+use agent_protocol::account::{Account, Rights};
+use agent_protocol::team::Teams;
 use resources::types::role::Role;
 
 use crate::auth::user::UserSpec;
@@ -48,50 +49,57 @@ pub(super) const RUN_AS: &[Action] = &[
     Action::AttachOutput,
 ];
 
-/// Returns whether `rights` allow an action on an object that belongs to `role`.
+/// Returns whether an account may perform an action on an object that belongs to `role`.
 pub(super) fn allow(
-    rights: &Rights,
+    (account, teams): (&Account, &Teams),
     action: Action,
     object: Option<&str>,
     role: Option<&Role>,
 ) -> bool {
-    let Some(own) = rights.role() else { return *rights == Rights::Admin };
-    let is_own = if action.object_kind() == ObjectKind::Roles {
-        object == Some(own.as_str())
-    } else {
-        // The role of a task was checked when its framework subscribed.
-        role == Some(own) || action == Action::RunTask
-    };
-    let is_unprivileged = |user| UserSpec::parse(user).is_ok_and(|user| !user.is_root());
+    let names_role = action.object_kind() == ObjectKind::Roles;
+    let role = if names_role { object } else { role.map(Role::as_str) };
+    let is_own = |own: &&Role| role == Some(own.as_str());
+    let Some(own) = account.roles().find(is_own) else { return account.rights == Rights::Admin };
+    let may_run_as =
+        |user| UserSpec::parse(user).is_ok_and(|it| !it.is_root()) && teams.allows_user(own, user);
     let is_write =
-        WRITE.contains(&action) || RUN_AS.contains(&action) && object.is_some_and(is_unprivileged);
-    is_own && (READ.contains(&action) || is_write && matches!(rights, Rights::Team(_)))
+        WRITE.contains(&action) || RUN_AS.contains(&action) && object.is_some_and(may_run_as);
+    READ.contains(&action) || is_write && account.manages(own)
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
-    use agent_protocol::account::{Account, Accounts};
+    use agent_protocol::account::Accounts;
+    use agent_protocol::team::Team;
     use resources::types::id::Principal;
 
     use super::*;
     use crate::auth::{Acls, Authorizer, Credentials, Principals, Viewer};
 
+    fn role(name: &str) -> Role {
+        Role::parse(name).unwrap()
+    }
+
     fn authorizer(acls: Option<&str>) -> Authorizer {
-        let ads = Role::parse("ads").unwrap();
+        let ads = role("ads");
         let all = [
             ("team", Rights::Team(ads.clone())),
             ("reader", Rights::ReadOnly(ads)),
             ("admin", Rights::Admin),
             ("gone", Rights::Deleted),
             ("ops", Rights::Admin),
+            ("both", Rights::Team(role("shop"))),
         ];
         let by_name = all.map(|(name, rights)| {
-            let updated_at = Default::default();
-            (Principal::new(name), Account { rights, digest: None, updated_at, is_restored: false })
+            let (updated_at, digest, is_restored) = Default::default();
+            let more_roles = (name == "both").then(|| role("web")).into_iter().collect();
+            (Principal::new(name), Account { rights, digest, updated_at, is_restored, more_roles })
         });
-        let accounts = Arc::new(Accounts { by_name: by_name.into(), ..Accounts::default() });
+        let shop = Team { users: ["games".to_owned()].into(), ..Team::default() };
+        let teams = Teams([(role("shop"), shop)].into());
+        let accounts = Arc::new(Accounts { by_name: by_name.into(), teams, ..Accounts::default() });
         let file = Credentials::parse(r#"{"credentials":[{"principal":"ops","secret":"s"}]}"#);
         let authorizer = acls.map(|it| Authorizer::new(Acls::parse(it).unwrap()));
         authorizer
@@ -112,9 +120,9 @@ mod tests {
                 (Action::ManageSecret, "ads", "", "admin team"),
                 (Action::ImportVolume, "ads", "", "admin"),
                 (Action::UpdateQuota, "ads", "", "admin"),
-                (Action::RunTask, "nobody", "", "admin team"),
-                (Action::RunTask, "00:7", "", "admin"),
-                (Action::RunTask, "", "", "admin"),
+                (Action::RunTask, "nobody", "ads", "admin team"),
+                (Action::RunTask, "00:7", "ads", "admin"),
+                (Action::RunTask, "", "ads", "admin"),
                 (Action::AccessSandbox, "root", "ads", "admin team reader"),
                 (Action::AccessSandbox, "nobody", "shop", "admin"),
                 (Action::AccessSandbox, "nobody", "", "admin"),
@@ -144,11 +152,46 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_against_a_named_user_holds_for_teams() {
-        let acls =
-            r#"{"run_tasks": [{"principals": {"type": "NONE"}, "users": {"values": ["x"]}}]}"#;
-        let may_run =
-            |user| authorizer(Some(acls)).task(Some(&Principal::new("team")), user).is_ok();
-        assert_eq!(["x", "1000", "nobody"].map(may_run), [false, false, true]);
+    fn a_team_runs_only_as_its_own_users() {
+        for (name, role, user, expected) in [
+            ("both", "shop", "games", true),
+            ("both", "shop", "games:staff", true),
+            ("both", "shop", "daemon", false),
+            ("both", "shop", "5", false),
+            ("both", "web", "daemon", true),
+            ("both", "web", "games", false),
+            ("both", "ads", "daemon", false),
+            ("team", "ads", "games", false),
+            ("admin", "ads", "games", true),
+        ] {
+            for action in RUN_AS {
+                let (principal, role) = (Principal::new(name), self::role(role));
+                let may =
+                    authorizer(None).may_in(Some(&principal), *action, Some(user), Some(&role));
+                assert_eq!(may, expected, "{name} {action:?} in {role} as {user}");
+            }
+        }
+    }
+
+    #[test]
+    fn rules_that_list_a_team_or_a_user_hold_on_masters_and_agents() {
+        let listed = r#""principals": {"values": ["team"]}, "users": {"values": ["x"]}"#;
+        let banned = r#""principals": {"type": "NONE"}, "users": {"values": ["x"]}"#;
+        for (permissive, rule, expected) in [
+            (true, banned, [false, false, true]),
+            (false, banned, [false, false, true]),
+            (false, listed, [true, false, false]),
+            (true, listed, [true, true, true]),
+        ] {
+            let acls = format!(r#"{{"permissive": {permissive}, "run_tasks": [{{{rule}}}]}}"#);
+            let agent = authorizer(None);
+            agent.principals.replace_run_rules(&Acls::run_rules(&acls));
+            for authorizer in [authorizer(Some(&acls)), agent] {
+                let (team, action) = (Principal::new("team"), Action::LaunchSessionAsUser);
+                let may_run =
+                    |user| authorizer.may_in(Some(&team), action, Some(user), Some(&role("ads")));
+                assert_eq!(["x", "1000", "nobody"].map(may_run), expected, "{acls}");
+            }
+        }
     }
 }

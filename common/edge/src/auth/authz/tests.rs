@@ -196,8 +196,8 @@ fn frameworks_and_tasks_need_roles_and_users() {
     assert_eq!(error, "principal 'ops' may not subscribe as a framework for role 'a'");
     assert!(may(&[]).is_err());
     assert!(authorizer.framework(None, &BTreeSet::from([Role::parse("b").unwrap()])).is_err());
-    assert_eq!(authorizer.task(Some(&ops), "web"), Ok(()));
-    let error = authorizer.task(Some(&ops), "root").unwrap_err();
+    assert_eq!(authorizer.task(Some(&ops), &Role::parse("ads").unwrap(), "web"), Ok(()));
+    let error = authorizer.task(Some(&ops), &Role::parse("ads").unwrap(), "root").unwrap_err();
     assert_eq!(error.to_string(), "principal 'ops' may not run tasks as user 'root'");
     assert!(Authorizer::default().framework(None, &BTreeSet::new()).is_ok());
 }

@@ -149,6 +149,7 @@ impl Allocator {
             || entry.min_allocatable.as_ref() != minimum;
         entry.is_subscribed = true;
         entry.principal.clone_from(&view.principal);
+        entry.service.clone_from(&view.service);
         entry.capabilities = view.capabilities;
         entry.constraints = constraints.cloned();
         let is_suppressed = view.suppressed.contains(role);

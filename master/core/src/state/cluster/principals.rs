@@ -26,7 +26,7 @@ impl State {
     }
 
     fn principal_refusal(&self, update: &PrincipalUpdate) -> Option<PrincipalRefusal> {
-        let (PrincipalUpdate { name, action }, accounts) = (update, &self.accounts);
+        let (PrincipalUpdate { name, action, .. }, accounts) = (update, &self.accounts);
         match (action, accounts.get(name)) {
             (PrincipalAction::Create(..), Some(_)) => Some(PrincipalRefusal::Exists),
             (PrincipalAction::Create(..), None) if accounts.current().count() >= ACCOUNTS_MAX => {
@@ -71,8 +71,7 @@ impl State {
         };
         owned.find_map(|service| {
             let role = &service.definition.role;
-            let may_run =
-                |it: &Account| [Rights::Admin, Rights::Team(role.clone())].contains(&it.rights);
+            let may_run = |it: &Account| it.rights == Rights::Admin || it.manages(role);
             if new_owner == name || !self.accounts.by_name.get(new_owner).is_none_or(may_run) {
                 return Some(PrincipalRefusal::UnfitOwner(service.name().to_owned()));
             }
@@ -80,10 +79,16 @@ impl State {
         })
     }
 
-    pub(super) fn set_principal(&mut self, now: Moment, update: &PrincipalUpdate) -> Vec<Effect> {
-        let PrincipalUpdate { name, action } = update;
+    /// Returns the accounts with a new version, so that the agents get the change.
+    pub(crate) fn change_accounts(&mut self, now: Moment) -> &mut Accounts {
         let accounts = Arc::make_mut(&mut self.accounts);
         accounts.version = now.wall.as_nanos().max(accounts.version.saturating_add(1));
+        accounts
+    }
+
+    pub(super) fn set_principal(&mut self, now: Moment, update: &PrincipalUpdate) -> Vec<Effect> {
+        let PrincipalUpdate { name, action, more_roles } = update;
+        let accounts = self.change_accounts(now);
         let old = accounts.by_name.remove(name);
         if let Some(digest) = old.as_ref().and_then(|it| it.digest.as_ref()) {
             accounts.revoke(digest);
@@ -93,14 +98,17 @@ impl State {
             let oldest = deleted.min_by_key(|(_, it)| it.updated_at).map(|(name, _)| name.clone());
             accounts.by_name.retain(|name, _| Some(name) != oldest.as_ref());
         }
-        let kept = old.map_or(Rights::Deleted, |it| it.rights);
-        let (rights, digest) = match action {
-            PrincipalAction::Create(rights, digest) => (rights.clone(), Some(digest.clone())),
+        let kept = old.map_or((Rights::Deleted, [].into()), |it| (it.rights, it.more_roles));
+        let ((rights, more_roles), digest) = match action {
+            PrincipalAction::Create(rights, digest) => {
+                ((rights.clone(), more_roles.clone()), Some(digest.clone()))
+            }
             PrincipalAction::Rotate(digest) => (kept, Some(digest.clone())),
             PrincipalAction::Revoke(_) => (kept, None),
-            PrincipalAction::Delete { .. } => (Rights::Deleted, None),
+            PrincipalAction::Delete { .. } => ((Rights::Deleted, [].into()), None),
         };
-        let account = Account { rights, digest, updated_at: now.wall, is_restored: false };
+        let account =
+            Account { rights, digest, updated_at: now.wall, is_restored: false, more_roles };
         accounts.by_name.insert(name.clone(), account);
         let PrincipalAction::Delete { new_owner, caller, .. } = action else { return Vec::new() };
         self.transfer_services(now, name, new_owner.as_ref().or(caller.as_ref()))

@@ -5,15 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use resources::cluster::quota::{Quota, QuotaConfig};
+use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::resource::quantity::Quantities;
 use resources::resource::value::{Scalar, Value};
+use resources::types::id::Principal;
 use resources::types::role::Role;
 
 use crate::state::State;
 use crate::state::agents::Agent;
 use crate::state::command::rejection::{QuotaRefusal, Rejection};
 use crate::state::command::{Change, Code, Effect, level};
+use crate::state::values::TeamRefusal;
 pub use crate::state::values::{QuotaPrecondition, QuotaUpdate};
 
 impl QuotaUpdate {
@@ -100,6 +103,86 @@ fn add(sum: &mut Sums, resource: &Resource) {
             Some(sum) => *sum = sum.saturating_add(amount),
             None => drop(sum.insert(resource.name.to_string(), amount)),
         }
+    }
+}
+
+/// The reservations of teams. Those of operators may exceed quota, as in Mesos.
+impl State {
+    /// Checks that operations keep a team within its limit, and take nothing that is guaranteed to
+    /// other roles. The allocator does the same for reservations that come from offers.
+    pub(crate) fn check_team_quota<'a>(
+        &self,
+        principal: Option<&Principal>,
+        operations: impl IntoIterator<Item = &'a Operation>,
+    ) -> Result<(), Rejection> {
+        if self.level < level::TEAMS || self.quotas.is_empty() || !self.accounts.is_team(principal)
+        {
+            return Ok(());
+        }
+        // For each top-level role, the amounts before and after.
+        let mut changes: BTreeMap<Role, [Sums; 2]> = BTreeMap::new();
+        for operation in operations {
+            let sides = [operation.consumed(), operation.converted()];
+            for (side, resources) in sides.iter().enumerate() {
+                for resource in resources {
+                    let role = resource.reservation_role().map(top_level);
+                    if let Some(role) = role.and_then(|it| Role::parse(it).ok()) {
+                        add(&mut changes.entry(role).or_default()[side], resource);
+                    }
+                }
+            }
+        }
+        let mut taken = Quantities::default();
+        for (role, [before, after]) in changes {
+            let mut growth = Quantities::from(after);
+            growth.subtract(&before.into());
+            taken.add(&growth);
+            if let Some(refusal) = self.growth_refusal(&role, &growth, &taken) {
+                return Err(Rejection::Team { role, refusal });
+            }
+        }
+        Ok(())
+    }
+
+    /// `taken` also has the growth of the request's earlier roles.
+    fn growth_refusal(
+        &self,
+        role: &Role,
+        growth: &Quantities,
+        taken: &Quantities,
+    ) -> Option<TeamRefusal> {
+        growth.iter().next()?;
+        let consumption = self.consumption(self.quotas.keys());
+        let unmet = |role: &Role, name: &str| {
+            let wanted = self.quota(role)?.guarantees.get(name);
+            Some(wanted.saturating_sub(consumption.get(role)?.get(name)).max(Scalar::default()))
+        };
+        growth.iter().find_map(|(name, amount)| {
+            if let Some(limit) = self.quota(role).and_then(|it| it.limits.0.get(name)) {
+                let consumed = consumption.get(role)?.get(name).saturating_add(amount);
+                if consumed > *limit {
+                    return Some(TeamRefusal::QuotaLimit(name.to_owned(), consumed, *limit));
+                }
+            }
+            let others = self.quotas.keys().filter(|it| *it != role);
+            let owed = others.filter_map(|it| unmet(it, name)).reduce(Scalar::saturating_add);
+            let spare = self.unclaimed(name).saturating_sub(owed.filter(|it| it.is_positive())?);
+            let allowed = spare.max(unmet(role, name).unwrap_or_default());
+            (taken.get(name) > allowed).then(|| TeamRefusal::Guaranteed(name.to_owned(), allowed))
+        })
+    }
+
+    /// Returns the amount of a resource that is neither reserved nor in use.
+    fn unclaimed(&self, name: &str) -> Scalar {
+        let plain = |it: &Resource| {
+            let counts = it.name.as_str() == name && !it.is_reserved() && !it.revocable;
+            it.value.as_scalar().filter(|_| counts)
+        };
+        self.counted_agents().fold(Scalar::default(), |sum, agent| {
+            let sum = agent.total.iter().filter_map(plain).fold(sum, Scalar::saturating_add);
+            let used = agent.used_by.values().flat_map(|it| it.iter());
+            used.filter_map(plain).fold(sum, Scalar::saturating_sub)
+        })
     }
 }
 

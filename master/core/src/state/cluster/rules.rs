@@ -18,7 +18,7 @@ impl Rule {
     pub fn check_form(&self) -> Result<(), Rejection> {
         match self {
             Self::Quota(update) => update.check_form(),
-            Self::Weights(_) | Self::Guard(_) | Self::Principal(_) => Ok(()),
+            Self::Weights(_) | Self::Guard(_) | Self::Principal(_) | Self::Team(_) => Ok(()),
             Self::Maintenance(update) => update.check_form(),
             Self::Acls(update) => update.check_form(),
         }
@@ -36,6 +36,7 @@ impl State {
             Rule::Weights(_) | Rule::Guard(_) => Ok(()),
             Rule::Maintenance(update) => self.check_maintenance(update),
             Rule::Principal(update) => self.check_principal(update),
+            Rule::Team(update) => self.check_team(update),
             Rule::Acls(update) => update.check_form(),
         }
     }
@@ -52,6 +53,7 @@ impl State {
             Rule::Weights(update) => self.set_weights(update),
             Rule::Maintenance(update) => self.set_maintenance(now, update),
             Rule::Principal(update) => self.set_principal(now, update),
+            Rule::Team(update) => self.set_team(now, update),
             Rule::Acls(update) => self.set_acls(update),
             Rule::Guard(update) => self.set_guard(update),
         };
@@ -89,6 +91,11 @@ impl State {
             Rule::Principal(update) => {
                 let name = self.accounts().get(&update.name).map(|_| update.name.to_string());
                 name.into_iter().map(Message::Verbatim).collect()
+            }
+            Rule::Team(update) => {
+                let team = self.accounts().teams.0.get(&update.role).cloned();
+                let line = |team| Code::Team(update.role.clone(), Box::new(team)).into();
+                team.into_iter().map(line).collect()
             }
             Rule::Acls(_) => {
                 self.acls().iter().map(|it| Message::Verbatim(it.to_string())).collect()

@@ -85,3 +85,5 @@ pub const LOST_READINESS: u32 = BACKUP_TIMES;
 pub const MEMBER_KEYS: u32 = BACKUP_TIMES;
 /// Probes, proofs and origins of backups, `HOLDFAST_DATA`, and the key `replicated`.
 pub const BACKUP_PROOFS: u32 = BACKUP_TIMES;
+/// The records of teams, their quota, and principals with several roles.
+pub const TEAMS: u32 = BACKUP_TIMES;

@@ -463,10 +463,11 @@ impl CommandKind {
 impl Rule {
     /// Returns the feature level that introduced this rule.
     #[must_use]
-    pub const fn required_level(&self) -> u32 {
+    pub fn required_level(&self) -> u32 {
         match self {
             Self::Quota(_) | Self::Weights(_) | Self::Maintenance(_) => level::FIRST,
-            Self::Principal(_) => level::PRINCIPALS,
+            Self::Principal(update) if update.more_roles.is_empty() => level::PRINCIPALS,
+            Self::Principal(_) | Self::Team(_) => level::TEAMS,
             Self::Acls(_) => level::SECURITY,
             Self::Guard(_) => level::OWNER_GUARD,
         }

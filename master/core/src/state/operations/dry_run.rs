@@ -107,6 +107,7 @@ impl State {
     /// Returns the rejection that `apply` would return now.
     pub fn check(&self, request: &OperationRequest<'_>) -> Result<(), Rejection> {
         self.check_versions(&request.if_versions)?;
+        self.check_team_quota(request.principal, request.operations.iter().map(|it| it.1))?;
         if let (RequestKind::Single, [(agent_id, operation)]) =
             (request.kind, request.operations.as_slice())
         {
@@ -140,6 +141,10 @@ impl State {
         {
             failing.push(FailedCheck { position: None, rejection });
             return DryRun { changes: Vec::new(), failing };
+        }
+        let operations = request.operations.iter().map(|it| it.1);
+        if let Err(rejection) = self.check_team_quota(request.principal, operations) {
+            failing.push(FailedCheck { position: None, rejection });
         }
         let mut draft = Draft::new(self);
         let context = self.dry_run_context(request.principal);

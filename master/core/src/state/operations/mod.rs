@@ -104,6 +104,7 @@ impl State {
         operation_id: &OperationId,
         operation: &Operation,
     ) -> Result<(Response, Vec<Effect>), Rejection> {
+        self.check_team_quota(principal, [operation])?;
         let is_taken = self.operations.contains_key(operation_id);
         let agent = self
             .agents

@@ -167,6 +167,7 @@ impl State {
             return Err(Rejection::DuplicateOperation { operation_id });
         }
         let principal = command.principal.as_ref();
+        self.check_team_quota(principal, members.iter().map(|it| &it.operation))?;
         let transaction = Some(transaction_id);
         let context = OrderContext {
             now,

@@ -18,7 +18,7 @@ use crate::state::command::{Effect, Response, Subscription};
 use crate::state::{Moment, State};
 
 /// Maximum number of services, including deleted ones that still have volumes.
-const SERVICES_MAX: usize = 10_000;
+pub(super) const SERVICES_MAX: usize = 10_000;
 /// Maximum number of earlier revisions that instances of one service may be on.
 const REVISIONS_MAX: usize = 4;
 /// Maximum number of roles that one service may have had.

@@ -65,11 +65,21 @@ impl Owner<'_> {
     }
 }
 
+fn label_value<'a>(resource: &'a Resource, key: &str) -> Option<&'a str> {
+    let labels = resource.reservations.last()?.labels.as_slice();
+    labels.iter().find(|it| it.key.as_str() == key)?.value.as_deref()
+}
+
+/// Returns the name of the service that a resource is reserved for, if any.
+#[must_use]
+pub fn service_label(resource: &Resource) -> Option<&str> {
+    label_value(resource, SERVICE_LABEL)
+}
+
 /// Returns the instance that a resource is reserved for, if any.
 #[must_use]
 pub fn owner(resource: &Resource) -> Option<Owner<'_>> {
-    let labels = resource.reservations.last()?.labels.as_slice();
-    let value = |key: &str| labels.iter().find(|it| it.key.as_str() == key)?.value.as_deref();
+    let value = |key: &str| label_value(resource, key);
     let (service, index) = (value(SERVICE_LABEL)?, value(INSTANCE_LABEL)?.parse().ok()?);
     let part = match (value(PORT_LABEL), value(VOLUME_LABEL)) {
         (Some(name), _) => Part::Port(name.to_owned()),

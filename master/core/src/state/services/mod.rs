@@ -15,6 +15,7 @@
 //! - `placement.rs`: checks agents against placement constraints
 //! - `ports.rs`: matches reserved ports with those of a definition
 //! - `secrets.rs`: encrypted secrets, and the updates that their changes start
+//! - `teams.rs`: the records of teams, and the limits that they put on services
 //! - `unlabeled.rs`: volumes that an instance would pass over
 //! - `volumes.rs`: the disks and ids of new volumes
 //! - `cleanup.rs`: trashes volumes and ends deletions
@@ -35,6 +36,7 @@ pub mod ports;
 mod readiness;
 mod record;
 pub mod secrets;
+pub mod teams;
 mod unlabeled;
 mod volumes;
 
@@ -145,6 +147,7 @@ impl State {
         }
         let Revised { mut service, mut change, mut differences } =
             self.revise(principal, command).map_err(refuse)?;
+        self.check_team_service(principal, &service)?;
         self.revise_cycle(now, &mut service, &command.action);
         let skipped = self.revise_members(now, &mut service, command);
         if change == ServiceChange::Unchanged && !skipped.is_empty() {

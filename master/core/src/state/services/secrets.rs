@@ -15,6 +15,7 @@ use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::definition::{BackupPolicy, Content, Definition, INDEX_PLACEHOLDER, secret_of_instance};
+use super::teams::SharedLimit;
 use super::{Lifecycle, Service};
 use crate::state::command::backup::JobId;
 pub use crate::state::command::service::secret::*;
@@ -304,6 +305,8 @@ impl State {
             if self.secrets.current.size() >= SECRETS_MAX {
                 return Err(refuse(SecretRefusal::TooMany(SECRETS_MAX)));
             }
+            let count = || self.secrets.current.keys().filter(|it| it.role == id.role).count() + 1;
+            self.check_share(&id.role, (SharedLimit::Secrets, SECRETS_MAX), count)?;
             self.secrets.push(new);
             return Ok(response(ServiceChange::Created, version, Vec::new()));
         };

@@ -8,6 +8,7 @@
 //! - `principals.rs`: changes to principals
 //! - `reservations.rs`: safeguards, leases and purges
 //! - `rules.rs`: cluster-wide settings
+//! - `teams.rs`: changes to the records of teams, and the refusals that follow from them
 //! - `tokens.rs`: join tokens
 
 mod agents;
@@ -17,6 +18,7 @@ mod operations;
 mod principals;
 mod reservations;
 mod rules;
+mod teams;
 mod tokens;
 
 pub use self::agents::*;
@@ -26,4 +28,5 @@ pub use self::operations::*;
 pub use self::principals::*;
 pub use self::reservations::*;
 pub use self::rules::*;
+pub use self::teams::*;
 pub use self::tokens::*;

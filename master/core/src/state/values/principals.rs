@@ -1,5 +1,6 @@
 //! Changes to the principals that are created at run time.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use agent_protocol::account::Rights;
@@ -15,6 +16,17 @@ pub struct PrincipalUpdate {
     pub name: Principal,
     /// The change.
     pub action: PrincipalAction,
+    /// The further roles of a new principal.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub more_roles: BTreeSet<Role>,
+}
+
+impl PrincipalUpdate {
+    /// Returns a change without further roles.
+    #[must_use]
+    pub const fn new(name: Principal, action: PrincipalAction) -> Self {
+        Self { name, action, more_roles: BTreeSet::new() }
+    }
 }
 
 /// The kinds of change. Secrets appear only as digests.
@@ -41,7 +53,10 @@ impl fmt::Display for PrincipalUpdate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = &self.name;
         match &self.action {
-            PrincipalAction::Create(rights, _) => write!(f, "create-principal {name} {rights}"),
+            PrincipalAction::Create(rights, _) => {
+                write!(f, "create-principal {name} {rights}")?;
+                self.more_roles.iter().try_for_each(|role| write!(f, ", and for role {role}"))
+            }
             PrincipalAction::Rotate(_) => write!(f, "rotate-principal {name}"),
             PrincipalAction::Revoke(_) => write!(f, "revoke-principal {name}"),
             PrincipalAction::Delete { new_owner, .. } => {

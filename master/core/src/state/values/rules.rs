@@ -25,6 +25,8 @@ pub enum Rule {
     Guard(GuardUpdate),
     /// A principal that is created at run time.
     Principal(Box<super::PrincipalUpdate>),
+    /// The record of a team.
+    Team(Box<super::TeamUpdate>),
 }
 
 impl fmt::Display for Rule {
@@ -36,6 +38,7 @@ impl fmt::Display for Rule {
             Self::Acls(update) => update.fmt(f),
             Self::Guard(update) => update.fmt(f),
             Self::Principal(update) => update.fmt(f),
+            Self::Team(update) => update.fmt(f),
         }
     }
 }

@@ -1,12 +1,15 @@
 //! Runtime access control lists. `GET /api/v1/acls` returns the active ACLs, `PUT` replaces them on
 //! every master, and `GET /api/v1/acls/may` checks one permission.
-//! `principals.rs` manages the principals that are created at run time.
+//! `principals.rs` manages the principals that are created at run time, and `teams.rs` the records
+//! of their roles.
 
 pub(crate) mod principals;
+pub(crate) mod teams;
 
 use axum::response::Response;
 use http::HeaderValue;
 use resources::types::id::Principal;
+use resources::types::role::Role;
 use resources::types::shared_str::SharedStr;
 use schema::{AclSource, ActiveAcls, Permission};
 
@@ -130,16 +133,14 @@ pub(crate) fn check_permission(app: &App, request: &ApiRequest) -> Result<Respon
     }
     let subject = other.as_ref().or(request.principal.as_ref());
     let authorizer = &app.config.authorizer;
-    // For a team, the question is about the tasks and resources of its own role.
-    let role = authorizer.rights(subject).and_then(|rights| rights.role().cloned());
+    let object = query.get("object").map(String::as_str);
+    // For a team, the question is about the tasks and resources of its own roles.
+    let may_in = |role: &Role| authorizer.may_in(subject, *action, object, Some(role));
     let is_allowed = match action {
         Action::ManageAcls => authorizer.may_replace(subject),
-        _ => authorizer.may_in(
-            subject,
-            *action,
-            query.get("object").map(String::as_str),
-            role.as_ref(),
-        ),
+        _ => {
+            authorizer.may(subject, *action, object) || authorizer.roles(subject).iter().any(may_in)
+        }
     };
     respond::json(request, &Permission { allowed: is_allowed })
 }

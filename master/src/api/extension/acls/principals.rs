@@ -1,9 +1,12 @@
 //! The endpoints of principals. They are for administrators: the callers who may replace the ACLs,
 //! and so could give anyone any right already.
 
+use std::collections::BTreeSet;
+
 use agent_protocol::account::{Account, Rights, check_name};
 use axum::response::Response;
 use resources::types::id::Principal;
+use resources::types::role::Role;
 use schema::{CreatePrincipal, PrincipalAccess, PrincipalState, PrincipalStatus, RotatePrincipal};
 use serde::de::DeserializeOwned;
 
@@ -19,6 +22,9 @@ use crate::state::cluster::principals::{PrincipalAction, PrincipalRefusal, Princ
 use crate::state::services::Service;
 use crate::state::{Rejection, Rule, State};
 
+/// Maximum number of roles of one principal.
+const ROLES_MAX: usize = 16;
+
 pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Response, ApiError> {
     authorize(app, request)?;
     let accounts = view.state.accounts();
@@ -30,7 +36,9 @@ pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Respo
             _ if app.config.authorizer.may_replace(Some(name)) => PrincipalAccess::Admin,
             _ => PrincipalAccess::Acls,
         },
-        role: account.and_then(|it| it.rights.role()).map(ToString::to_string),
+        role: account
+            .filter(|it| it.rights.role().is_some())
+            .map(|it| Vec::from_iter(it.roles().map(Role::as_str)).join(",")),
         state: match account {
             None => PrincipalState::File,
             Some(it) if it.digest.is_none() => PrincipalState::Revoked,
@@ -49,7 +57,13 @@ pub(crate) async fn create(app: &App, request: &mut ApiRequest) -> Result<Respon
     authorize(app, request)?;
     let CreatePrincipal { name, role, read_only, admin, secret_sha256 } = body(request).await?;
     check_name(&name).map_err(|rule| ApiError::invalid("name", rule))?;
-    let rights = match (role.as_deref().map(rules::owner_role).transpose()?, read_only, admin) {
+    let roles = role.iter().flat_map(|it| it.split(',')).map(rules::owner_role);
+    let mut more_roles = roles.collect::<Result<BTreeSet<_>, _>>()?;
+    if more_roles.len() > ROLES_MAX {
+        return Err(ApiError::invalid("role", format!("expected at most {ROLES_MAX} roles")));
+    }
+    rules::check_allowed(app, &more_roles)?;
+    let rights = match (more_roles.pop_first(), read_only, admin) {
         (Some(role), false, false) => Rights::Team(role),
         (Some(role), true, false) => Rights::ReadOnly(role),
         (None, false, true) => Rights::Admin,
@@ -58,7 +72,6 @@ pub(crate) async fn create(app: &App, request: &mut ApiRequest) -> Result<Respon
             return Err(ApiError::bad_request(text));
         }
     };
-    rules::check_allowed(app, rights.role())?;
     if request.principal.is_none() {
         return Err(ApiError::bad_request(
             "The masters do not authenticate their clients, so a principal would have no effect; \
@@ -66,7 +79,8 @@ pub(crate) async fn create(app: &App, request: &mut ApiRequest) -> Result<Respon
         ));
     }
     let action = PrincipalAction::Create(rights, digest(&secret_sha256)?);
-    set_secret(app, request, Principal::new(name), action).await
+    let name = Principal::new(name);
+    set_secret(app, request, PrincipalUpdate { name, action, more_roles }).await
 }
 
 pub(crate) async fn rotate(
@@ -76,20 +90,19 @@ pub(crate) async fn rotate(
 ) -> Result<Response, ApiError> {
     authorize(app, request)?;
     let RotatePrincipal { secret_sha256 } = body(request).await?;
-    set_secret(app, request, Principal::new(name), PrincipalAction::Rotate(digest(&secret_sha256)?))
-        .await
+    let action = PrincipalAction::Rotate(digest(&secret_sha256)?);
+    set_secret(app, request, PrincipalUpdate::new(Principal::new(name), action)).await
 }
 
 async fn set_secret(
     app: &App,
     request: &ApiRequest,
-    name: Principal,
-    action: PrincipalAction,
+    update: PrincipalUpdate,
 ) -> Result<Response, ApiError> {
-    if file(app).contains(&name) {
-        return Err(refuse(app, request, &name, PrincipalRefusal::InFile));
+    if file(app).contains(&update.name) {
+        return Err(refuse(app, request, &update.name, PrincipalRefusal::InFile));
     }
-    change(app, request, PrincipalUpdate { name, action }).await
+    change(app, request, Rule::Principal(update.into())).await
 }
 
 pub(crate) async fn delete(
@@ -116,7 +129,7 @@ pub(crate) async fn delete(
     }
     let caller = request.principal.clone();
     let action = PrincipalAction::Delete { new_owner, caller, has_file_admin };
-    change(app, request, PrincipalUpdate { name, action }).await
+    change(app, request, Rule::Principal(PrincipalUpdate::new(name, action).into())).await
 }
 
 /// Checks that `owner` exists, and may run the services of `name`.
@@ -147,14 +160,12 @@ fn check_owner(
     Ok(())
 }
 
-async fn change(
+pub(super) async fn change(
     app: &App,
     request: &ApiRequest,
-    update: PrincipalUpdate,
+    rule: Rule,
 ) -> Result<Response, ApiError> {
-    check_name(update.name.as_str())
-        .map_err(|rule| ApiError::NotFound(format!("No such principal: {rule}")))?;
-    let response = rules::set(app, request, Rule::Principal(update.into()), Ok(())).await?;
+    let response = rules::set(app, request, rule, Ok(())).await?;
     // The change holds on this master before the caller learns of it.
     app.config.authenticator.principals().replace(&app.handle.accounts().borrow());
     app.services.changed.notify_one();
@@ -165,13 +176,14 @@ fn file(app: &App) -> &Credentials {
     app.config.authenticator.principals().file()
 }
 
-fn authorize(app: &App, request: &ApiRequest) -> Result<(), Forbidden> {
+pub(super) fn authorize(app: &App, request: &ApiRequest) -> Result<(), Forbidden> {
     let principal = request.principal.as_ref();
-    let denied = || Forbidden::of(principal, "manage", "principals; that needs 'manage_acls'");
+    let denied =
+        || Forbidden::of(principal, "manage", "principals or teams; that needs 'manage_acls'");
     app.config.authorizer.may_replace(principal).then_some(()).ok_or_else(denied)
 }
 
-async fn body<T: DeserializeOwned>(request: &mut ApiRequest) -> Result<T, ApiError> {
+pub(super) async fn body<T: DeserializeOwned>(request: &mut ApiRequest) -> Result<T, ApiError> {
     negotiate::json_object(&request.bytes().await?)
         .map_err(|error| ApiError::bad_request(format!("Invalid body: {error}")))
 }

@@ -80,7 +80,7 @@ impl AuditBuffer {
     /// Records a finished request, unless its handler has already done so in more detail.
     pub(crate) fn record(&self, request: &ApiRequest, failure: Option<&ApiError>) {
         // Many clients send credentials only after a first 401, so warn only about wrong ones.
-        if matches!(failure, Some(ApiError::Unauthenticated(_)))
+        if matches!(failure, Some(ApiError::Unauthenticated(_) | ApiError::Revoked(_)))
             && request.headers().contains_key(AUTHORIZATION)
         {
             let path = truncate(request.head.uri.path());
@@ -105,7 +105,7 @@ impl AuditBuffer {
 
     /// Records a gRPC call that was rejected before it was decoded.
     pub(crate) fn record_call(&self, request: &ApiRequest, call: &str, failure: &ApiError) {
-        if matches!(failure, ApiError::Unauthenticated(_)) {
+        if matches!(failure, ApiError::Unauthenticated(_) | ApiError::Revoked(_)) {
             self.warnings.log_denied(&request.source, None, call, "missing or wrong credential");
         }
         if let Some(outcome) =

@@ -68,6 +68,7 @@ impl ApiError {
                 body.index = Some(*position as u64);
             }
             Self::Unauthenticated(_)
+            | Self::Revoked(_)
             | Self::Forbidden(_)
             | Self::NotFound(_)
             | Self::Gone(_)

@@ -43,6 +43,8 @@ pub(crate) enum ApiError {
         index: Option<usize>,
     },
     Unauthenticated(Realm),
+    /// The secret is that of a principal that was rotated or deleted.
+    Revoked(Realm),
     /// The caller lacks a permission, described by the text.
     Forbidden(String),
     NotFound(String),
@@ -174,7 +176,7 @@ impl ApiError {
     pub(crate) fn status(&self) -> StatusCode {
         match self {
             Self::BadRequest { .. } => StatusCode::BAD_REQUEST,
-            Self::Unauthenticated(_) => StatusCode::UNAUTHORIZED,
+            Self::Unauthenticated(_) | Self::Revoked(_) => StatusCode::UNAUTHORIZED,
             Self::Forbidden(_) => StatusCode::FORBIDDEN,
             Self::NotFound(_) => StatusCode::NOT_FOUND,
             Self::Gone(_) => StatusCode::GONE,
@@ -208,6 +210,7 @@ impl ApiError {
             Self::InTransaction { failure, .. } => failure.operation_id(),
             Self::BadRequest { .. }
             | Self::Unauthenticated(_)
+            | Self::Revoked(_)
             | Self::Forbidden(_)
             | Self::NotFound(_)
             | Self::Gone(_)
@@ -244,7 +247,7 @@ impl ApiError {
             }
         };
         match self {
-            Self::Unauthenticated(realm) => {
+            Self::Unauthenticated(realm) | Self::Revoked(realm) => {
                 put(WWW_AUTHENTICATE, &realm.challenge("master"));
             }
             Self::MethodNotAllowed { allowed, .. } => {

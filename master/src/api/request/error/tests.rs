@@ -195,7 +195,7 @@ fn u02_each_json_error_has_details_and_a_hint() {
         assert_eq!(report["agent_id"].as_str().map(str::to_owned), about_agent);
     }
     let hints = report(&ApiError::Forbidden(String::new()));
-    assert!(hints["hint"].as_str().unwrap().contains("access control"));
+    assert!(hints["hint"].as_str().unwrap().contains("administrator"));
 }
 
 /// Errors do not reveal anything that the caller may not view (Z03).

@@ -23,6 +23,7 @@ impl ApiError {
             | Self::OverLimit(text)
             | Self::NotImplemented(text) => text.clone(),
             Self::Unauthenticated(_) => "401 Unauthorized.".to_owned(),
+            Self::Revoked(_) => "401 Unauthorized: the secret was revoked".to_owned(),
             Self::Forbidden(reason) => format!("403 Forbidden: {reason}"),
             Self::MethodNotAllowed { allowed, received } => {
                 let allowed: Vec<String> = allowed.iter().map(|m| format!("'{m}'")).collect();
@@ -89,7 +90,8 @@ impl ApiError {
         match self {
             Self::BadRequest { .. } => "Correct the request; nothing was done",
             Self::Unauthenticated(_) => "Send credentials with HTTP Basic authentication",
-            Self::Forbidden(_) => "Ask for a rule in the access control lists; nothing was done",
+            Self::Revoked(_) => "Ask an administrator for the new context, and import it",
+            Self::Forbidden(_) => "Change the request, or ask an administrator; nothing was done",
             Self::NotFound(_) => "Check the path or the id; finished operations are forgotten",
             Self::Gone(_) => "Read the current state and continue from there",
             Self::MethodNotAllowed { .. } => "Use a method from the Allow header",

@@ -38,6 +38,7 @@ pub(super) fn attach(
                 &app.config.authorizer,
                 app.config.allows_root,
                 service.principal.as_ref(),
+                &launch.definition.role,
                 user,
             )?;
         }

@@ -130,6 +130,9 @@ pub(super) fn describe(view: &View, state: &State, job: &Job) -> BackupJob {
         JobPhase::Preparing => {
             view.state.job_awaited_by(job).map(|other| format!("waiting for job {}", other.id))
         }
+        _ if report.is_some_and(|it| it.is_queued) => {
+            Some("waiting for other backup jobs on its agent".to_owned())
+        }
         JobPhase::Checking => Some("checking that it can be restored".to_owned()),
         JobPhase::Filled => Some("waiting for the volumes of the other instances".to_owned()),
         _ => None,

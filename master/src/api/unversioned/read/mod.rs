@@ -8,6 +8,7 @@ mod state;
 mod summary;
 mod tasks;
 
+use resources::resource::Resource;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -26,6 +27,7 @@ use crate::api::render::unversioned::Detail;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::api::request::redirect::LeaderLocation;
+use crate::auth::Action;
 use crate::diagnostics;
 use crate::leader::Consistency;
 use crate::metrics::{self, MetricInputs, RaftStats, Sample, StateTotals, usage};
@@ -87,7 +89,7 @@ pub(crate) fn roles(
 }
 
 /// Samples this master's metrics.
-pub(crate) async fn samples(app: &App) -> Vec<Sample> {
+pub(crate) async fn samples(app: &App, request: &ApiRequest) -> Vec<Sample> {
     let status = app.handle.status();
     let mut inputs = MetricInputs {
         uptime: app.started.elapsed(),
@@ -114,7 +116,11 @@ pub(crate) async fn samples(app: &App) -> Vec<Sample> {
             inputs.diagnostics = diagnostics::collect(&view, &app.config.authorizer, None);
             inputs.hung_disks = diagnostics::hung_disks(&view);
             inputs.backups = diagnostics::backups(&view, None);
-            inputs.volumes = view.fullest_volumes(metrics::VOLUMES_MAX, |_| true);
+            // No rule on roles lists the `monitor` of 0.2.0, which must keep its alerts.
+            let viewer = app.viewer(request);
+            let is_filtered = app.config.authorizer.is_listed(viewer.principal(), Action::ViewRole);
+            let is_visible = |it: &Resource| !is_filtered || viewer.can_view(it);
+            inputs.volumes = view.fullest_volumes(metrics::VOLUMES_MAX, is_visible);
         } else {
             inputs.state = StateTotals::for_follower(&view.state);
         }
@@ -125,7 +131,7 @@ pub(crate) async fn samples(app: &App) -> Vec<Sample> {
 /// Samples the metrics for GET_METRICS, which anyone may call. Per-role and per-framework metrics
 /// are omitted unless the caller may read the metrics endpoint.
 pub(crate) async fn samples_for(app: &App, request: &ApiRequest) -> Vec<Sample> {
-    let mut samples = samples(app).await;
+    let mut samples = samples(app, request).await;
     if authorize_metrics(app, request).is_err() {
         samples.retain(|sample| !sample.has_tenant_name);
     }
@@ -144,12 +150,12 @@ fn authorize_metrics(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
 pub(crate) async fn metrics(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
     const TEXT: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
     authorize_metrics(app, request)?;
-    let mut samples = samples(app).await;
+    let mut samples = samples(app, request).await;
     let is_leader = matches!(app.leader_watch.leader_location(), LeaderLocation::Local(_));
     if is_leader && let Ok(view) = app.handle.view(Consistency::Stale).await {
         let viewer = app.viewer(request);
         let visible =
-            usage::of_instances(&view, |it| viewer.can_view_role(it.definition.role.as_str()));
+            usage::for_metrics(&view, |it| viewer.can_view_role(it.definition.role.as_str()));
         samples.extend(usage::instance_samples(&visible));
     }
     let mut response = Response::new(Body::from(metrics::prometheus(&samples)));
@@ -167,7 +173,7 @@ pub(crate) async fn metrics_snapshot(
             ApiError::bad_request(format!("Invalid timeout '{timeout}': {error}"))
         })?;
     }
-    let samples = samples(app).await;
+    let samples = samples(app, request).await;
     let named = samples.iter().filter_map(|sample| Some((sample.mesos.as_deref()?, sample.value)));
     json(request, &named.collect::<BTreeMap<&str, f64>>())
 }

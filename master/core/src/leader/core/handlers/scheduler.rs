@@ -364,7 +364,7 @@ impl Core {
         let Some(framework) = state.framework(framework_id) else { return };
         let stream = self.frameworks.stream(framework_id);
         let suppressed = stream.map_or(&framework.suppressed, |s| s.suppressed(framework));
-        self.offers.framework_changed(framework, suppressed);
+        self.offers.framework_changed(state, framework, suppressed);
     }
 }
 

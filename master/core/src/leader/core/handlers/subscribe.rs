@@ -70,7 +70,7 @@ impl Core {
                 // closes.
                 self.offers.withdraw_for_framework(&framework_id);
                 actions.extend(self.frameworks.attach_stream(framework, stream_id, now));
-                self.offers.framework_connected(framework);
+                self.offers.framework_connected(state, framework);
                 actions.extend(self.resend_unacknowledged(state, framework, now));
                 actions
             }

@@ -125,12 +125,17 @@ impl Offers {
 /// Frameworks.
 impl Offers {
     /// Updates the allocator's view of a framework.
-    pub(crate) fn framework_changed(&mut self, framework: &Framework, suppressed: &BTreeSet<Role>) {
-        self.allocator.framework_changed(&framework.id, view(framework, suppressed));
+    pub(crate) fn framework_changed(
+        &mut self,
+        state: &State,
+        framework: &Framework,
+        suppressed: &BTreeSet<Role>,
+    ) {
+        self.allocator.framework_changed(&framework.id, view(state, framework, suppressed));
     }
     /// Activates a framework that subscribed.
-    pub(crate) fn framework_connected(&mut self, framework: &Framework) {
-        self.framework_changed(framework, &framework.suppressed);
+    pub(crate) fn framework_connected(&mut self, state: &State, framework: &Framework) {
+        self.framework_changed(state, framework, &framework.suppressed);
         self.allocator.set_framework_activity(&framework.id, Activity::Active);
         self.is_urgent = true;
     }
@@ -182,13 +187,14 @@ fn resources(agent: &Agent) -> AgentResources {
     AgentResources { total: agent.total.clone(), unconfirmed, used: agent.used_by.clone() }
 }
 
-fn view(framework: &Framework, suppressed: &BTreeSet<Role>) -> FrameworkView {
+fn view(state: &State, framework: &Framework, suppressed: &BTreeSet<Role>) -> FrameworkView {
     let info = &framework.info;
     let min_allocatable = info.min_allocatable.iter();
     let min_allocatable = min_allocatable
         .map(|(role, alternatives)| (role.clone(), MinAllocatable(alternatives.clone())));
     FrameworkView {
         principal: info.principal.clone(),
+        service: state.service_of(&framework.id).map(|it| it.name().to_owned()),
         roles: info.roles.clone(),
         suppressed: suppressed.clone(),
         capabilities: capabilities(info),

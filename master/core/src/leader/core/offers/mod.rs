@@ -107,7 +107,7 @@ impl Offers {
             self.allocator.recover(state.counted_agents().count(), now);
         }
         for framework in state.frameworks() {
-            self.framework_changed(framework, &framework.suppressed);
+            self.framework_changed(state, framework, &framework.suppressed);
         }
     }
     /// Discards all offers and the allocator.

@@ -54,7 +54,7 @@ impl Cluster {
         for agent in state.counted_agents() {
             assert!(offers.agent_changed(state, &agent.id, true).is_empty());
         }
-        offers.framework_connected(state.frameworks().next().unwrap());
+        offers.framework_connected(state, state.frameworks().next().unwrap());
         cluster
     }
 
@@ -130,6 +130,6 @@ fn disconnects_release_pending_allocations() {
     assert_eq!(cluster.offers.framework_disconnected(&framework_id).len(), OFFERS_PER_SLICE);
     assert_eq!(cluster.run(), 0);
     let framework = cluster.state.framework(&framework_id).unwrap();
-    cluster.offers.framework_connected(framework);
+    cluster.offers.framework_connected(&cluster.state, framework);
     assert_eq!(cluster.run() + cluster.run(), OFFERS_PER_SLICE + 10, "everything was released");
 }

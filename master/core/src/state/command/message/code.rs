@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use agent_protocol::team::Team;
 use agent_protocol::transfer::MoveId;
 use resources::cluster::machine::{InvalidSchedule, MachineId};
 use resources::cluster::quota::{InvalidQuota, Quota};
@@ -162,4 +163,6 @@ pub enum Code {
     MemberStepSkipped(MemberStep, String),
     TooManyMembers(u32, u32),
     HostNotListed,
+    // Teams
+    Team(Role, Box<Team>),
 }

@@ -26,6 +26,7 @@ pub(super) fn sentence(code: &Code) -> String {
         TooManyMembers(count, limit) => format!(
             "`members` and secrets for each instance allow at most {limit} instances, not {count}"
         ),
+        Team(role, team) => format!("team {role} {team}"),
         HostNotListed => "is not in `placement.hosts`".into(),
         Stopped(name) => {
             format!("cannot restart {name}, which is stopped; use `holdfast service start {name}`")

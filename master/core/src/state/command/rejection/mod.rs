@@ -24,7 +24,8 @@ use super::service::secret::{SecretId, SecretRefusal};
 use crate::state::command::Message;
 pub use crate::state::values::list;
 use crate::state::values::{
-    DrillRefusal, IdempotencyKey, KeyQuota, PrincipalRefusal, SafeguardKind, TaskName, TokenRefusal,
+    DrillRefusal, IdempotencyKey, KeyQuota, PrincipalRefusal, SafeguardKind, TaskName, TeamRefusal,
+    TokenRefusal,
 };
 
 pub use self::subject::Class;
@@ -287,6 +288,14 @@ pub enum Rejection {
         name: String,
         /// The detailed reason.
         refusal: PrincipalRefusal,
+    },
+    /// A team's record or quota refuses a command.
+    #[error("team '{role}' {refusal}")]
+    Team {
+        /// The team's role.
+        role: Role,
+        /// The detailed reason.
+        refusal: TeamRefusal,
     },
     /// A command on a secret was rejected.
     #[error("secret {id} {refusal}")]

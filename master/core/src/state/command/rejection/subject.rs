@@ -10,6 +10,7 @@ use crate::state::command::Message;
 use crate::state::command::backup::JobError::{UnknownBackup, UnknownInstance};
 use crate::state::command::service::ServiceRefusal;
 use crate::state::command::service::secret::SecretRefusal;
+use crate::state::values::TeamRefusal;
 use crate::state::values::{PrincipalRefusal, TaskName};
 
 /// The parts of a rejection needed to list the tasks that block a request.
@@ -130,6 +131,7 @@ impl Rejection {
             }
             Self::Secret { refusal: SecretRefusal::Unknown, .. }
             | Self::Principal { refusal: PrincipalRefusal::Unknown, .. }
+            | Self::Team { refusal: TeamRefusal::Unknown, .. }
             | Self::Service {
                 refusal:
                     ServiceRefusal::Unknown
@@ -140,7 +142,7 @@ impl Rejection {
             Self::Service { refusal: ServiceRefusal::Invalid(_), .. } => of(Invalid),
             Self::Service { .. } | Self::Secret { .. } | Self::Principal { .. } => of(Conflict),
             Self::Framework { .. } | Self::TransactionSize { .. } => of(Invalid),
-            Self::Drill { .. } | Self::Token { .. } => of(Conflict),
+            Self::Drill { .. } | Self::Token { .. } | Self::Team { .. } => of(Conflict),
             Self::ClusterFormed { .. } | Self::Registration(_) => of(Conflict),
             Self::DuplicateOperation { .. } => of(Conflict).stored(),
             Self::KeyReused { .. } => of(Class::KeyReused),

@@ -91,7 +91,8 @@ impl State {
         now: Timestamp,
     ) -> impl Iterator<Item = (Timestamp, u32)> {
         let may_start = service.definition.backup.is_some()
-            && self.moves.backups.running.size() < SCHEDULED_JOBS_MAX;
+            && self.moves.backups.running.size() < SCHEDULED_JOBS_MAX
+            && self.check_backup_share(&service.definition.role).is_ok();
         let tasks = LazyCell::new(|| self.live_tasks(service));
         (0..service.desired()).take_while(move |_| may_start).filter_map(move |index| {
             let every = self.backup_interval(service, index)?;

@@ -15,6 +15,7 @@ use crate::state::command::{Code, Effect, Rejection, Response, level};
 use crate::state::frameworks::tasks::dedup_capacity_changes;
 use crate::state::jobs::conflicts::Activity;
 use crate::state::services::holdings::{Holdings, Site};
+use crate::state::services::teams::SharedLimit;
 use crate::state::services::{Home, Service};
 use crate::state::{Agent, Moment, State};
 
@@ -52,6 +53,12 @@ impl State {
         Ok((Response::MoveStarted { move_id }, dedup_capacity_changes(effects)))
     }
 
+    /// Checks that a role may start another backup. No share holds up a restore or a recovery.
+    pub(super) fn check_backup_share(&self, role: &Role) -> Result<(), Rejection> {
+        let count = || self.running_jobs().filter(|it| it.role == *role).count() + 1;
+        self.check_share(role, (SharedLimit::Backups, RUNNING_JOBS_MAX), count)
+    }
+
     /// Returns a job that has no volumes or work yet.
     pub(super) fn new_job(
         &self,
@@ -62,6 +69,9 @@ impl State {
     ) -> Result<Job, JobError> {
         if self.moves.backups.running.size() >= RUNNING_JOBS_MAX {
             return Err(JobError::TooManyJobs(RUNNING_JOBS_MAX));
+        }
+        if kind == JobKind::Backup {
+            self.check_backup_share(role)?;
         }
         // Restored masters issue ids again. The pass keeps an agent's report of a lost job from
         // completing a new one.

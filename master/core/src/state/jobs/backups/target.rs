@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use agent_protocol::backup::{Method, NamedVolumes, RestoreCommand, WorkKind};
+use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::resource::value::{Range, Value};
 use resources::types::id::AgentId;
@@ -184,6 +185,11 @@ impl<'a> Draft<'a> {
             job.backup = Some(Arc::clone(backup));
             let volumes = job.restored().map(|(name, id)| (name.clone(), id.clone())).collect();
             job.assign(self.before.repository_of(backup), filling.work(backup, volumes)?);
+        }
+        // The other kinds release as much as they take.
+        if kind == JobKind::Clone {
+            let reserve = Operation::Reserve { resources: placed.clone(), source: Vec::new() };
+            self.state.check_team_quota(service.principal.as_ref(), [&reserve])?;
         }
         let parts =
             Vec::from_iter(placed.into_iter().map(|resource| locks::Part { resource, depth: 0 }));

@@ -27,6 +27,7 @@ impl Rejection {
             }
             Self::Framework { framework_id, .. } => format!("framework {framework_id}"),
             Self::Drill { .. } => "the drill".to_owned(),
+            Self::Team { role, .. } => format!("team {role}"),
             Self::Token { .. } => "join token".to_owned(),
             Self::Principal { name, .. } => format!("principal {name}"),
             Self::Secret { id, .. } => format!("secret {id}"),
@@ -73,7 +74,7 @@ impl Rejection {
             Self::Framework { refusal, .. } => vec![refusal.wanted().to_owned()],
             Self::Quota { refusal, .. } => vec![refusal.wanted()],
             Self::Drill { .. } => vec!["one drill on a healthy cluster".to_owned()],
-            Self::Token { .. } => Vec::new(),
+            Self::Token { .. } | Self::Team { .. } => Vec::new(),
             Self::Principal { refusal, .. } => vec![refusal.wanted().to_owned()],
             Self::Secret { refusal, .. } => vec![refusal.wanted().to_owned()],
             Self::Service { refusal, .. } => vec![refusal.wanted().to_owned()],
@@ -133,6 +134,7 @@ impl Rejection {
             Self::UnknownAgent { .. }
             | Self::Service { .. }
             | Self::Token { .. }
+            | Self::Team { .. }
             | Self::Secret { .. }
             | Self::Principal { .. }
             | Self::Drill { .. }
@@ -160,6 +162,7 @@ impl Rejection {
             Self::Framework { framework_id, .. } => vec![format!("framework {framework_id}")],
             Self::Drill { .. }
             | Self::Token { .. }
+            | Self::Team { .. }
             | Self::Principal { .. }
             | Self::Secret { .. } => Vec::new(),
             Self::Service { name, .. } => vec![format!("service {name}")],
@@ -223,6 +226,7 @@ impl Rejection {
             Self::Quota { refusal, .. } => refusal.hint(),
             Self::Drill { refusal } => refusal.hint(),
             Self::Token { refusal } => refusal.hint(),
+            Self::Team { refusal, .. } => refusal.hint(),
             Self::Principal { refusal, .. } => refusal.hint(),
             Self::Secret { refusal, .. } => refusal.hint(),
             Self::Service { refusal, .. } => refusal.hint(),
