@@ -3,10 +3,10 @@
 use client::Filters;
 use http::Uri;
 use schema::routes::{self, Endpoint};
-use schema::{Found, Reservation, Row, Server, Volume};
+use schema::{Found, Permission, Reservation, Row, Server, Volume};
 
 use crate::Shared;
-use crate::api::{Api, Error};
+use crate::api::{Api, Error, STALE};
 use crate::url::Params;
 
 /// Parameters that select a notice and are not part of a page's address.
@@ -37,6 +37,13 @@ impl Context {
     /// Rewrites the resources that audit entries or findings quote in Mesos' notation.
     pub(crate) fn translate<'a>(&self, texts: impl Iterator<Item = &'a mut String>) {
         texts.for_each(|text| *text = (self.shared.translate)(text));
+    }
+
+    /// Returns whether the viewer may perform an action of the ACLs, or that is unknown.
+    pub(crate) async fn may(&self, action: &str, object: &str) -> bool {
+        let asked = [("action", action), ("object", object), STALE];
+        let check = self.api.json(filtered(routes::check_permission(), &asked).into());
+        !check.await.is_ok_and(|it: Permission| !it.allowed)
     }
 
     pub(crate) async fn search<T: Row>(&self, pairs: Filters<'_>) -> Result<Found<T>, Error> {

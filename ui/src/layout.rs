@@ -18,9 +18,9 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
                       connect-src 'self'";
 
 const NAVIGATION: [(&str, &[&str]); 4] = [
-    ("Cluster", &["Overview", "Masters", "Agents"]),
-    ("Resources", &["Reservations", "Volumes", "Roles"]),
-    ("Workloads", &["Services", "Frameworks", "Tasks"]),
+    ("Workloads", &["Overview", "Services", "Tasks", "Frameworks"]),
+    ("Resources", &["Volumes", "Reservations", "Roles"]),
+    ("Cluster", &["Agents", "Masters"]),
     ("History", &["Operations", "Audit"]),
 ];
 
@@ -67,8 +67,11 @@ pub(crate) async fn respond(context: &Context, reply: Result<Reply, Error>) -> R
     let others = others.filter_map(|it| it.advertise.as_ref()).filter(|it| url::is_address(it));
     let peers: Vec<_> = others.map(|it| format!("{}://{it}", context.api.scheme())).collect();
     let policy = peers.iter().fold(POLICY.to_owned(), |all, peer| format!("{all} {peer}/health"));
+    let has_form = page.sections.iter().any(|it| matches!(it.body, Body::Form(_)));
+    let current = page.crumbs.first().map_or(&context.path, |crumb| &crumb.href);
+    let may_audit = challenge.is_some() || context.may("access_mesos_logs", "").await;
     let layout = Layout {
-        navigation: navigation(page.crumbs.first().map_or(&context.path, |crumb| &crumb.href)),
+        navigation: navigation(current, may_audit),
         page,
         notices,
         principal: context.api.principal().filter(|_| challenge.is_none()).unwrap_or_default(),
@@ -81,7 +84,11 @@ pub(crate) async fn respond(context: &Context, reply: Result<Reply, Error>) -> R
     let challenge = challenge.map(|value| [(header::WWW_AUTHENTICATE, value)]);
     let policy = [(CONTENT_SECURITY_POLICY, policy)];
     match layout.render() {
-        Ok(html) => (layout.page.status, policy, challenge, Html(html)).into_response(),
+        Ok(html) => {
+            // A form must send back its values unchanged, so it escapes only what it displays.
+            let html = if has_form { html } else { format::escape_direction(&html) };
+            (layout.page.status, policy, challenge, Html(html)).into_response()
+        }
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
 }
@@ -97,13 +104,15 @@ fn error_page(error: &Error) -> Page {
     Page { status: error.status, ..Page::new(title) }.section("", Body::error(error))
 }
 
-fn navigation(path: &str) -> Vec<(&'static str, Vec<Link>)> {
+fn navigation(path: &str, may_audit: bool) -> Vec<(&'static str, Vec<Link>)> {
     let current = path.split('/').nth(2).unwrap_or_default();
     let link = |title: &&str| {
         let name = if *title == "Overview" { String::new() } else { title.to_lowercase() };
         Link::new(title, format!("/ui/{name}")).current(name == current)
     };
-    NAVIGATION.iter().map(|(group, titles)| (*group, titles.iter().map(link).collect())).collect()
+    let is_open = |title: &&&str| may_audit || **title != "Audit";
+    let links = |titles: &[&str]| titles.iter().filter(is_open).map(link).collect();
+    NAVIGATION.iter().map(|(group, titles)| (*group, links(titles))).collect()
 }
 
 /// Describes a missing quorum, or what has changed since the viewer opened the page.

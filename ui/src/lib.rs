@@ -89,6 +89,7 @@ fn fixed(path: &str) -> Option<Response> {
         "/" | "/ui" => return Some(Redirect::temporary("/ui/").into_response()),
         "/ui/assets/style.css" => ("text/css", include_str!("../assets/style.css")),
         "/ui/assets/live.js" => ("text/javascript", include_str!("../assets/live.js")),
+        "/ui/assets/editor.js" => ("text/javascript", include_str!("../assets/editor.js")),
         "/ui/assets/icon.svg" => ("image/svg+xml", include_str!("../assets/icon.svg")),
         _ => return None,
     };

@@ -91,6 +91,7 @@ test("the root leads to the UI, which needs credentials and forbids framing", as
 });
 
 test("a wrong value keeps the form and shows the reason", async () => {
+  await page.goto("/ui/reservations");
   await click("Reserve");
   await preview({ Agent: "S0", Role: "ads", CPUs: "many", Labels: `note=${MARKUP}` });
   await see("#help-cpus", "'many' is not a number");
@@ -301,7 +302,7 @@ test("a team reverts its service, restores a backup, and sees usage, events and 
   await seeOnReload('[data-key="Backup jobs"] tr', /backup.*finished/s, team);
   await act("Verify", {}, "Verification started", team);
   await seeOnReload('td[data-label="Verified"]', "ago", team);
-  await seeOnReload('[data-key="Usage"] td[data-label="Memory"]', /B of 64\sMiB/, team);
+  await seeOnReload('[data-key="Instances"] td[data-label="Memory"]', /B of 64\sMiB/, team);
   await click("cart-0", team);
   await see("#log", "open", team);
   await team.goto("/ui/services/cart/backups");
@@ -320,14 +321,44 @@ test("a team reverts its service, restores a backup, and sees usage, events and 
   await reader.close();
 });
 
+test("a team creates a service, is led to a wrong line, and sees why it crashes", async () => {
+  const tab = await openAsTeam("carol");
+  await tab.goto("/ui/");
+  assert.deepEqual(await tab.locator("aside nav a", { hasText: "Audit" }).count(), 0);
+  await click("New service", tab);
+  const box = tab.getByRole("textbox", { name: "Definition" });
+  const user = userInfo().uid === 0 ? "nobody" : userInfo().username;
+  const text = (await box.inputValue()).replace("nobody", user);
+  await preview({ Definition: `${"# comment\n".repeat(60)}${text}instanses: 2\n` }, tab);
+  const selection = (it) => [it.value.slice(it.selectionStart, it.selectionEnd), it.scrollTop > 0];
+  assert.deepEqual(await box.evaluate(selection), ["instanses: 2", true]);
+  await see("#line-numbers", "68", tab);
+  await preview({ Definition: text.replace("counter", "cart") }, tab);
+  await see("#action [role=alert]", /exists|would lose data/, tab);
+  await preview({ Definition: text.replace("mem: 64MiB", "mem: 96TiB") }, tab);
+  await see("#preview .warn", "the largest agent has", tab);
+  await click("Edit", tab);
+  await preview({ Definition: text.replace(/command: .*/, "command: echo 'no \u202e such' table >&2; exit 3") }, tab);
+  await click("Create service", tab);
+  await seeOnReload(".notice.bad pre", "no \\u202e such table", tab);
+  await see(".title .badge", "down", tab);
+  await see('[data-key="Definition"]', "no \\u202", tab);
+  assert.match(await control("Logs", tab).getAttribute("href"), /counter-0.*stream=stderr/);
+  await tab.goto("/ui/");
+  await seeOnReload(".notice", "holdfast task logs", tab);
+  assert.equal(await tab.locator("#content .notice.bad").count(), 1);
+  await tab.close();
+  await cli("service", "delete", "counter", "--delete-volumes", "--wait");
+});
+
 test("running tasks come before newer ones that have ended", async () => {
   await page.goto("/ui/services/cart");
   await act("Stop", {}, "Stop requested");
   await seeOnReload(".title .badge", "stopped");
   await page.goto("/ui/tasks");
-  assert.match((await column("State")).join(" "), /^running running( killed)+$/);
+  assert.match((await column("State")).join(" "), /^running running( killed| failed)+$/);
   await page.goto("/ui/tasks?sort=-launched_at");
-  assert.equal((await column("State"))[0], "killed");
+  assert.match((await column("State"))[0], /^(killed|failed)$/);
 });
 
 test("lists are searched, sorted and paged through their URL", async () => {

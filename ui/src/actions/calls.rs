@@ -20,6 +20,9 @@ use crate::view::cell;
 /// Returns the request that carries a body from [`body`].
 pub(super) fn request(action: Action, params: &Params, body: &Value) -> Result<Request, Error> {
     Ok(match action {
+        Action::New => routes::apply_service(&ServiceDefinition::default())
+            .text(decode::<String>(body)?)
+            .into(),
         Action::Edit => routes::edit_service(params.get("service"), &decode(body)?).into(),
         Action::Revert => routes::revert_service(params.get("service"), &decode(body)?).into(),
         Action::Scale => routes::scale_service(params.get("service"), &decode(body)?).into(),
@@ -46,6 +49,7 @@ pub(super) fn decode<T: DeserializeOwned>(body: &Value) -> Result<T, Error> {
 /// Fills in the current or usual value of a form's main input.
 pub(super) async fn prefill(cx: &Context, action: Action, form: &mut Params) -> Result<(), Error> {
     let (name, value) = match action {
+        Action::New => (edit::TEXT, edit::template(cx).await),
         Action::Edit => return edit::prefill(cx, form).await,
         Action::Create => ("path", "data".to_owned()),
         Action::BackUp | Action::RestoreBackup => {
@@ -109,6 +113,7 @@ pub(super) async fn body(cx: &Context, action: Action, form: &mut Params) -> Res
             let (volume, to) = (Some(VolumeName { agent_id, role, id }), given(form, "to"));
             json!(StartMove { volume, to: to.map(Into::into), ..StartMove::default() })
         }
+        Action::New => json!(edit::text(form)),
         Action::Edit => json!(edit::body(cx, form).await?),
         Action::Revert => json!(RevertService { version: integer(form, "version")? }),
         Action::Scale => json!(ScaleService { instances: integer(form, "instances")? }),

@@ -15,6 +15,7 @@ pub(crate) enum Action {
     Move,
     Destroy,
     Restore,
+    New,
     Edit,
     Revert,
     Scale,
@@ -186,6 +187,16 @@ static SPECS: &[Spec] = &[
         fields: &[],
     },
     Spec {
+        action: Action::New,
+        name: "new-service",
+        label: "New service",
+        title: "Create service",
+        about: "Reserves resources and volumes for its instances, and starts them.",
+        done: "Service created",
+        acl: "manage_services",
+        fields: &[text(edit::TEXT, "Definition", "A service file in YAML. Comments are not kept.")],
+    },
+    Spec {
         action: Action::Edit,
         name: "edit",
         label: "Edit",
@@ -348,6 +359,7 @@ impl Action {
             Self::Reserve => ("Reservations", &[]),
             Self::Unreserve => ("Reservations", &["agent", "reservation"]),
             Self::Create => ("Volumes", &[]),
+            Self::New => ("Services", &[]),
             Self::Edit
             | Self::Revert
             | Self::Scale

@@ -1,8 +1,10 @@
 //! The editor of a service's definition. The form carries the digest of the definition that it was
 //! opened with, so that the masters can refuse an outdated edit.
 
-use schema::{ServiceResponse, ServiceText, routes};
+use schema::{ServiceChange, ServiceResponse, ServiceText, TeamStatus, routes};
+use serde_json::{Value, json};
 
+use super::calls::decode;
 use crate::api::Error;
 use crate::context::Context;
 use crate::url::Params;
@@ -29,9 +31,37 @@ pub(super) async fn body(cx: &Context, params: &mut Params) -> Result<ServiceTex
     if params.get("step") == "rebase" {
         params.0.insert(DIGEST.to_owned(), current(cx).await?.digest);
     }
-    // Browsers send each line break as CRLF, which would count against the size limit.
-    let text = params.get(TEXT).replace("\r\n", "\n");
-    Ok(ServiceText { text, digest: params.get(DIGEST).to_owned() })
+    Ok(ServiceText { text: text(params), digest: params.get(DIGEST).to_owned() })
+}
+
+/// Browsers send each line break as CRLF, which would count against the size limit.
+pub(super) fn text(params: &Params) -> String {
+    params.get(TEXT).replace("\r\n", "\n")
+}
+
+/// Returns the definition that a new service starts from, in the viewer's team if it has one.
+pub(super) async fn template(cx: &Context) -> String {
+    let teams: Vec<TeamStatus> =
+        cx.api.optional(routes::list_teams().into()).await.unwrap_or_default();
+    let viewer = cx.api.principal().unwrap_or_default();
+    let team = teams.iter().find(|it| it.principals.contains(&viewer));
+    let role = json!(team.map_or("demo", |it| &it.role));
+    let user = json!(team.and_then(|it| it.users.first()).map_or("nobody", String::as_str));
+    format!(
+        "name: counter\nrole: {role}\nuser: {user}\ninstances: 1\n\
+         command: while sleep 1; do date | tee -a data/log; done\n\
+         resources: {{cpus: 0.1, mem: 64MiB}}\nvolumes: [{{name: data, size: 64MiB}}]\n"
+    )
+}
+
+/// Checks the dry run of a new service, because the same call also replaces a definition.
+pub(super) fn check_new(answer: &Value) -> Result<(), Error> {
+    let one = "Enter one service. For a file with several, run “holdfast service apply”.";
+    let service: ServiceResponse = decode(answer).map_err(|_| Error::invalid(one))?;
+    if service.change == ServiceChange::Created {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("The service '{}' exists. Open it and choose Edit.", service.name)))
 }
 
 /// Adds the changed lines and restarts to a preview. For an outdated edit, returns the current

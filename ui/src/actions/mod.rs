@@ -22,8 +22,8 @@ use serde_json::{Value, json};
 use self::calls::decode;
 pub(crate) use self::catalog::Action;
 use self::catalog::Field;
-use crate::api::{Error, STALE};
-use crate::context::{Context, filtered};
+use crate::api::Error;
+use crate::context::Context;
 use crate::url::{self, Params};
 use crate::view::format::{self, Text as _};
 use crate::view::{Body, Button, Form, Input, Link, Notice, Page, Reply, cell};
@@ -48,13 +48,11 @@ impl Action {
     /// Returns the button that starts this action. `object` is its object in the ACLs.
     pub(crate) async fn button(self, cx: &Context, given: &[(&str, &str)], object: &str) -> Button {
         let spec = self.spec();
-        let asked = [("action", spec.acl), ("object", object), STALE];
-        let check = cx.api.json(filtered(routes::check_permission(), &asked).into());
         // Without a role there is nothing to check yet. The API decides in any case.
-        let is_open = object.is_empty() && matches!(self, Self::Reserve | Self::Create);
+        let is_open = object.is_empty() && matches!(self, Self::Reserve | Self::Create | Self::New);
         let obstacle = if cx.api.is_stale() {
             "Actions are disabled while there is no leader"
-        } else if !is_open && check.await.is_ok_and(|it: Permission| !it.allowed) {
+        } else if !is_open && !cx.may(spec.acl, object).await {
             "You are not authorized to do this"
         } else {
             ""
@@ -89,7 +87,7 @@ pub(crate) async fn serve(cx: &Context, name: &str, is_post: bool) -> Result<Rep
         Some(error) => error.field == "confirmation",
         None => step != "edit",
     };
-    if let Some(error) = error.as_mut().filter(|_| action == Action::Edit) {
+    if let Some(error) = error.as_mut().filter(|_| matches!(action, Action::New | Action::Edit)) {
         // The details before the hint only repeat the message.
         error.details = error.details.pop().into_iter().collect();
     }
@@ -157,6 +155,9 @@ async fn preview(cx: &Context, action: Action, params: &mut Params) -> Result<()
         let status = failure.status.try_into().unwrap_or(StatusCode::CONFLICT);
         return Err(refused(Error::of_body(status, failure.report)));
     }
+    if action == Action::New {
+        edit::check_new(&answer)?;
+    }
     if action == Action::Move {
         body = json!(StartMove { to: Some(decode::<MovePreview>(&answer)?.to), ..decode(&body)? });
     }
@@ -209,7 +210,10 @@ fn confirmation(action: Action, params: &Params) -> Form {
     let mut changes = Vec::new();
     changes.extend(removed.chain(dry_run.before.unwrap_or_default()).map(|it| ("removed", it)));
     changes.extend(added.chain(dry_run.after.unwrap_or_default()).map(|it| ("added", it)));
-    changes.extend(service.iter().flat_map(|it| &it.differences).map(|it| ("note", it.clone())));
+    for line in service.iter().flat_map(|it| &it.differences) {
+        changes
+            .push((if line.starts_with("warning: ") { "note warn" } else { "note" }, line.clone()));
+    }
     for (name, target) in decode::<DrainPreview>(&answer).into_iter().flat_map(|it| it.targets) {
         changes.push(("note", format!("{name} would move to agent {}.", cell::suffix(&target))));
     }
@@ -229,6 +233,7 @@ fn confirmation(action: Action, params: &Params) -> Form {
             let (from, to) = (cell::suffix(&it.from), cell::suffix(&it.to));
             format!("The volume moves from agent {from} to agent {to}.")
         }),
+        (Action::New, _) => format!("The service {} is created.", service.map(|it| it.name).text()),
         _ if service.is_some_and(|it| it.change == ServiceChange::Unchanged) => {
             "Nothing changes.".into()
         }
@@ -267,6 +272,10 @@ async fn execute(cx: &Context, action: Action) -> Result<String, Error> {
         Action::Reserve | Action::Unreserve => {
             pairs.extend([("agent_id", agent), ("role", role)]);
             url::page(&["reservations"])
+        }
+        Action::New => {
+            let answer: Value = serde_json::from_str(params.get("dry_run")).unwrap_or_default();
+            url::page(&["services", answer["name"].as_str().unwrap_or_default()])
         }
         Action::Create => url::page(&["volumes", agent, role, id]),
         Action::Destroy if params.get("grace") == "none" => url::page(&["volumes"]),

@@ -61,7 +61,20 @@ pub(super) async fn findings(cx: &Context) -> Result<Vec<Notice>, Error> {
     survey.complete(cx).await;
     let mut findings = doctor::examine(&survey, format::now());
     findings.sort_by_key(|it| (it.severity, !matches!(it.subject, Subject::Service(_))));
-    let mut notices: Vec<_> = findings.iter().map(notice).collect();
+    // A service that crashes is also down or degraded, which is one cause and so one notice.
+    let is_effect = |it: &Finding, cause: &Finding| {
+        matches!(it.kind, Kind::ServiceDown | Kind::ServiceNotReady)
+            && cause.kind == Kind::CrashLoop
+            && it.subject == cause.subject
+    };
+    let mut notices = Vec::new();
+    for finding in findings.iter().filter(|it| !findings.iter().any(|other| is_effect(other, it))) {
+        let causes = findings.iter().filter(|it| is_effect(finding, it));
+        let lines = causes.clone().map(|it| format::capitalize(&it.message));
+        let notice = lines.fold(notice(finding), Notice::line);
+        let steps = causes.chain([finding]).flat_map(|it| it.steps.iter().cloned());
+        notices.push(Notice { steps: steps.collect::<Vec<_>>().into(), ..notice });
+    }
     if cx.api.is_stale() {
         let notice = Notice::new("warn", "Could not check agents, volumes and services");
         notices.push(notice.line("Only the leader knows their current state."));

@@ -23,7 +23,7 @@ static SHARES: List<(RoleRow, AgentRow)> = List {
         ("Memory", "", |(it, all)| cell::share(&it.shares, "mem", all.mem)),
         ("Disk", "", |(it, all)| cell::share(&it.shares, "disk", all.disk)),
     ],
-    empty: ("No roles with resources to show", "Choose Reserve to set some aside."),
+    empty: ("No roles with resources to show", "Services and reservations set some aside."),
     ..List::BLANK
 };
 
@@ -58,8 +58,6 @@ pub(super) async fn page(cx: &Context) -> Result<Page, Error> {
         .section("Capacity", Body::Tiles(tiles))
         .with(shares)
         .with(Section { title: "Recent operations".to_owned(), ..operations });
-    for action in [Action::Reserve, Action::Create] {
-        page.buttons.push(action.button(cx, &[], "").await);
-    }
+    page.buttons.push(Action::New.button(cx, &[], "").await);
     Ok(page)
 }

@@ -23,6 +23,8 @@ use crate::view::{Body, Button, Link, Page, Reply, Section};
 /// The bytes of a log or file on one page. Escaping makes them up to five times as long.
 const TEXT_BYTES: usize = 32 << 10;
 const LOG_LINES: &str = "500";
+/// The lines of each stream that explain a crash.
+const LAST_LINES: &str = "5";
 /// The bytes of those lines that are read at most.
 const LOG_BYTES_MAX: usize = 16 << 20;
 
@@ -100,9 +102,8 @@ impl<'a> Sandbox<'a> {
         page
     }
 
-    async fn log(&self, stream: &str) -> Result<String, Error> {
-        let pairs =
-            [&self.task.log_query()[..], &[("stream", stream), ("tail", LOG_LINES)]].concat();
+    async fn log(&self, stream: &str, lines: &str) -> Result<String, Error> {
+        let pairs = [&self.task.log_query()[..], &[("stream", stream), ("tail", lines)]].concat();
         let mut chunks = self.get(Task::LOG_PATH, &pairs).await?.into_data_stream();
         let (mut tail, mut read) = (Vec::new(), 0);
         while let Some(chunk) = chunks.next().await {
@@ -120,6 +121,14 @@ impl<'a> Sandbox<'a> {
     }
 }
 
+/// Returns the end of a task's standard output, and then that of its standard error.
+pub(super) async fn last_lines(cx: &Context, framework: &str, id: &str) -> Result<String, Error> {
+    let sandbox = Sandbox::open(cx, framework, id).await?;
+    let read = |stream| api::within(CALL_TIMEOUT, sandbox.log(stream, LAST_LINES));
+    let (output, errors) = futures::try_join!(read("stdout"), read("stderr"))?;
+    Ok(output.lines().chain(errors.lines()).collect::<Vec<_>>().join("\n"))
+}
+
 fn button(text: &str, href: String) -> Button {
     Button { link: Link::new(text, href), class: "", is_post: false, obstacle: "" }
 }
@@ -134,7 +143,7 @@ pub(super) async fn detail(cx: &Context, framework: &str, id: &str) -> Result<Pa
         page.sections.push(why_pending(cx, &task.agent_id).await?);
     }
     let stream = Some(cx.params.get("stream")).filter(|it| !it.is_empty()).unwrap_or("stdout");
-    let log = api::within(CALL_TIMEOUT, sandbox.log(stream)).await;
+    let log = api::within(CALL_TIMEOUT, sandbox.log(stream, LOG_LINES)).await;
     let mut log = Section::new("Log", log.map_or_else(|error| Body::error(&error), Body::Log));
     for name in ["stdout", "stderr"] {
         log.links.push(Link::new(name, cx.link(&[("stream", name)])).current(name == stream));

@@ -95,7 +95,7 @@ pub(crate) fn state(name: &str) -> Cell {
         "active" | "ready" | "running" | "finished" | "connected" | "accepted" | "leader"
         | "fit" => "badge good",
         "failed" | "error" | "lost" | "dropped" | "unreachable" | "unavailable" | "refused"
-        | "inconsistent" | "halted" | "degraded" | "backoff" | "unfit" => "badge bad",
+        | "inconsistent" | "halted" | "degraded" | "down" | "backoff" | "unfit" => "badge bad",
         "pending" | "disconnected" | "draining" | "trash" | "waiting" | "candidate" | "killing"
         | "deleting" | "superseded" => "badge warn",
         "protected" | "moving" | "incoming" | "deploying" | "updating" | "staging" | "starting"

@@ -134,14 +134,17 @@ pub(crate) struct Notice {
     pub(crate) tone: &'static str,
     pub(crate) title: String,
     pub(crate) lines: Vec<String>,
+    /// The end of a task's output, or empty.
+    pub(crate) log: String,
     pub(crate) steps: schema::Steps,
     pub(crate) links: Vec<Link>,
 }
 
 impl Notice {
     pub(crate) fn new(tone: &'static str, title: &str) -> Self {
-        let title = format::shorten(title, MESSAGE_CHARS_MAX);
-        Self { tone, title, lines: Vec::new(), steps: schema::Steps::default(), links: Vec::new() }
+        let title = format::escape_direction(&format::shorten(title, MESSAGE_CHARS_MAX));
+        let (lines, log, steps, links) = Default::default();
+        Self { tone, title, lines, log, steps, links }
     }
 
     pub(crate) fn line(mut self, text: impl AsRef<str>) -> Self {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use resources::resource::value::Value;
+use resources::resource::value::{Scalar, Value};
 
 use crate::auth::Viewer;
 use crate::diagnostics::is_visible;
@@ -22,6 +22,7 @@ pub(super) fn of(viewer: &Viewer<'_>, state: &State, command: &ServiceCommand) -
     let all = match &command.action {
         ServiceAction::Apply { definition, .. } => vec![
             missing_ports(state, definition),
+            too_large(state, definition),
             old.and_then(|old| skipped_stops(state, old, definition.instances)),
         ],
         ServiceAction::Scale { instances } => {
@@ -49,6 +50,26 @@ fn missing_ports(state: &State, definition: &Definition) -> Option<String> {
     let missing = definition.fixed_ports.values().filter(|it| !is_offered(it));
     let missing = listed(missing.map(ToString::to_string))?;
     Some(format!("no agent offers the port {missing}; see \"Ports\" in docs/names.md"))
+}
+
+/// Names an amount of one instance that no agent has, even when it is empty.
+fn too_large(state: &State, definition: &Definition) -> Option<String> {
+    let mut wanted = definition.total_resources();
+    for volume in &definition.volumes {
+        let disk = wanted.entry("disk".to_owned()).or_default();
+        *disk = disk.saturating_add(volume.size);
+    }
+    wanted.iter().find_map(|(name, amount)| {
+        let sizes = state.agents().map(|agent| {
+            let declared = agent.info.resources.iter().filter(|it| it.name.as_str() == name);
+            declared.fold(Scalar::default(), |sum, it| sum.saturating_add(it.value.quantity()))
+        });
+        let largest = sizes.max().filter(|it| it < amount)?;
+        let unit = if matches!(name.as_str(), "mem" | "disk") { " MiB" } else { "" };
+        Some(format!(
+            "an instance needs {name} {amount}{unit}, and the largest agent has {largest}{unit}"
+        ))
+    })
 }
 
 /// Names the instances that a scale-down removes without their stop command.

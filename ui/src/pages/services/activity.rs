@@ -12,7 +12,7 @@ use crate::view::cell::{self, Cell, field};
 use crate::view::{Body, Link, Page, Section};
 
 /// The events on a service's own page.
-const RECENT_EVENTS: usize = 8;
+const RECENT_EVENTS: usize = 5;
 
 static EVENTS: List<ServiceEvent> = List {
     columns: &[

@@ -8,14 +8,14 @@ pub(super) mod activity;
 pub(super) mod backups;
 mod usage;
 
-use std::collections::BTreeMap;
-
 use schema::{
-    InstanceStatus, InstanceUsage, ServiceReport, ServiceState, ServiceStatus, ServiceText, routes,
+    InstanceState, InstanceStatus, ServiceReport, ServiceState, ServiceStatus, ServiceText, routes,
 };
 use serde_json::json;
 
+use self::usage::Usage;
 use super::list::List;
+use super::tasks;
 use crate::actions::Action;
 use crate::api::Error;
 use crate::context::Context;
@@ -29,7 +29,7 @@ const SUMMARY_ROWS: usize = 8;
 /// The length of a reason in the list of services, where its column is narrow.
 const REASON_CHARS_MAX: usize = 80;
 
-type Measured = (ServiceStatus, Vec<InstanceUsage>);
+type Measured = (ServiceStatus, Usage);
 
 static SERVICES: List<Measured> = List {
     title: "Services",
@@ -37,7 +37,7 @@ static SERVICES: List<Measured> = List {
     columns: &[
         ("Service", "name", |(it, _)| cell::pages(&["services"], &[&it.name])),
         ("State", "state", |(it, _)| {
-            cell::state(it.shown_state()).note(format::shorten(&it.reason.text(), REASON_CHARS_MAX))
+            cell::state(shown_state(it)).note(format::shorten(&it.reason.text(), REASON_CHARS_MAX))
         }),
         ("Ready", "-ready", |(it, _)| readiness(it)),
         ("CPUs", "", |(_, used)| usage::cpus(used)),
@@ -49,56 +49,51 @@ static SERVICES: List<Measured> = List {
     ],
     sort: "name",
     filters: &[("Degraded", "state", "degraded"), ("Deploying", "state", "deploying")],
-    empty: (
-        "No services to show",
-        "Describe one in a file and run “holdfast service apply -f FILE”.",
-    ),
+    empty: ("No services to show", "Choose New service, or run “holdfast service apply -f FILE”."),
     action: None,
 };
 
-/// Each instance with the framework and the role of its service.
-static INSTANCES: List<(InstanceStatus, String, String)> = List {
+/// Each instance with the framework and the role of its service, and its usage.
+static INSTANCES: List<(InstanceStatus, String, String, Usage)> = List {
     columns: &[
-        ("Instance", "index", |(it, framework, _)| {
+        ("Instance", "index", |(it, framework, ..)| {
             let task = it.task_id.as_ref().or(it.last_exit.as_ref().map(|exit| &exit.task_id));
             cell::link(&it.name, task.map(|id| url::page(&["tasks", framework, id])).text())
         }),
         ("State", "state", |(it, ..)| cell::state(it.shown_state()).note(it.reason.text())),
-        ("Agent", "host", |(it, ..)| cell::agent(&it.agent_id.text(), &it.host)),
-        ("Ports", "", |(it, ..)| {
-            cell::tags(it.ports.iter().map(|it| format!("{} {}", it.0, it.1)))
+        ("Agent", "host", |(it, ..)| {
+            let ports = it.ports.iter().map(|(name, port)| format!("{name}\u{a0}{port}"));
+            cell::agent(&it.agent_id.text(), &it.host).note(Vec::from_iter(ports).text())
         }),
-        ("Volumes", "", |(it, _, role)| {
-            cell::pages(&["volumes", &it.agent_id.text(), role], &it.volumes)
+        ("CPUs", "", |(.., used)| usage::cpus(used)),
+        ("Memory", "", |(.., used)| usage::memory(used)),
+        ("Volumes", "", |(it, _, role, used)| {
+            let links = cell::pages(&["volumes", &it.agent_id.text(), role], &it.volumes);
+            let Cell { parts, bars, .. } = usage::disk(used);
+            Cell { bars, ..links.note(parts.first().map_or("", |it| &it.text)) }
         }),
-        ("Failures", "-failures", |(it, ..)| field(&it.failures)),
+        ("Restarts", "-failures", |(.., used)| {
+            field(&used.instances.first().map(|it| it.restarts))
+        }),
+        ("Last backup", "", |(.., used)| usage::last_backup(used)),
     ],
     sort: "index",
     empty: ("No instances", "Choose Scale to start some."),
     ..List::BLANK
 };
 
-static USAGE: List<[InstanceUsage; 1]> = List {
-    columns: &[
-        ("Instance", "", |[it]| field(&it.name)),
-        ("CPUs", "", |it| usage::cpus(it)),
-        ("Memory", "", |it| usage::memory(it)),
-        ("Disk", "", |it| usage::disk(it)),
-        ("Restarts", "", |[it]| field(&it.restarts)),
-        ("Last backup", "", |it| usage::last_backup(it)),
-    ],
-    ..List::BLANK
-};
+/// `degraded` would understate a service that `doctor` reports as down.
+fn shown_state(service: &ServiceStatus) -> &'static str {
+    let is_down = service.state == ServiceState::Degraded && service.ready == 0;
+    if is_down && service.desired > 0 && !service.stopped { "down" } else { service.shown_state() }
+}
 
 fn readiness(service: &ServiceStatus) -> Cell {
     cell::text(format!("{} of {}", service.ready, service.desired)).class("nowrap")
 }
 
 async fn measured(cx: &Context, services: Vec<ServiceStatus>) -> Vec<Measured> {
-    let mut by_service = BTreeMap::<_, Vec<_>>::new();
-    for instance in usage::read(cx, "").await {
-        by_service.entry(instance.service.clone()).or_default().push(instance);
-    }
+    let mut by_service = Usage::read(cx, "").await.split(|it| &it.service);
     let join = |service: ServiceStatus| {
         let used = by_service.remove(&service.name).unwrap_or_default();
         (service, used)
@@ -108,7 +103,9 @@ async fn measured(cx: &Context, services: Vec<ServiceStatus>) -> Vec<Measured> {
 
 pub(super) async fn list(cx: &Context) -> Result<Page, Error> {
     let all = measured(cx, cx.api.get(routes::list_services()).await?.services).await;
-    Ok(SERVICES.heading().section("", SERVICES.local(cx, all, |it| json!(it.0))?))
+    let mut page = SERVICES.heading();
+    page.buttons.push(Action::New.button(cx, &[], "").await);
+    Ok(page.section("", SERVICES.local(cx, all, |it| json!(it.0))?))
 }
 
 /// Returns the services for the overview, those with problems first.
@@ -148,15 +145,16 @@ fn subpage(service: &str, title: &str) -> Page {
 pub(super) async fn detail(cx: &Context, name: &str) -> Result<Page, Error> {
     let report = cx.api.get(routes::get_service(name).returning::<ServiceReport>()).await?;
     let (primary, service) = (report.shown_primary(), ServiceStatus::from(report));
-    let (file, used, events, recovery, (problems, backups), history) = futures::join!(
+    let (file, used, status, events, recovery, (problems, backups), history) = futures::join!(
         cx.api.optional::<ServiceText>(routes::get_service_file(name).into()),
-        usage::read(cx, name),
+        Usage::read(cx, name),
+        Box::pin(why_not_ready(cx, &service)),
         activity::recent_events(cx, name),
         Box::pin(backups::recovery(cx, &service)),
         Box::pin(backups::of_service(cx, &service)),
         activity::history(cx, &service),
     );
-    let mut page = Page::detail("Services", name, service.shown_state());
+    let mut page = Page::detail("Services", name, shown_state(&service));
     let has_policy = service.definition.backup.is_some();
     for (action, applies) in [
         (Action::Edit, file.is_ok()),
@@ -171,21 +169,18 @@ pub(super) async fn detail(cx: &Context, name: &str) -> Result<Page, Error> {
             page.buttons.push(action.button(cx, &[("service", name)], &service.role).await);
         }
     }
-    let row =
-        |it: &InstanceStatus| (it.clone(), service.framework_id.clone(), service.role.clone());
-    let instances =
-        INSTANCES.select(cx, service.instances.iter().map(row).collect(), |it| json!(it.0))?;
-    // The search, order and page of the instances also apply to their usage.
-    let shown =
-        instances.items.iter().filter_map(|row| used.iter().find(|it| it.name == row.0.name));
-    let shown: Vec<_> = shown.map(|it| [it.clone()]).collect();
+    let mut used = used.split(|it| &it.name);
+    let rows = service.instances.iter().map(|it| {
+        let used = used.remove(&it.name).unwrap_or_default();
+        (it.clone(), service.framework_id.clone(), service.role.clone(), used)
+    });
+    let instances = INSTANCES.local(cx, rows.collect(), |it| json!(it.0))?;
     page = page
-        .with(why_not_ready(&service))
+        .with(status)
         .with(recovery)
         .with(problems)
         .section("", facts(&service, primary))
-        .section("Instances", INSTANCES.paged(cx, &instances)?)
-        .with((!shown.is_empty()).then(|| Section::new("Usage", USAGE.plain(&shown))))
+        .section("Instances", instances)
         .with(events);
     page.sections.extend(backups);
     // A leader of an earlier release has the definition only as JSON.
@@ -193,15 +188,33 @@ pub(super) async fn detail(cx: &Context, name: &str) -> Result<Page, Error> {
     Ok(page.with(history).section("Definition", Body::Text(text)))
 }
 
-fn why_not_ready(service: &ServiceStatus) -> Option<Section> {
+async fn why_not_ready(cx: &Context, service: &ServiceStatus) -> Option<Section> {
     let reason = service.reason.as_ref().filter(|_| !service.stopped)?;
-    let offers = url::page(&["frameworks", &service.framework_id, "offers"]);
-    let (title, notice) = match service.state {
+    let (all, framework) = (&service.instances, &service.framework_id);
+    let (title, mut notice) = match service.state {
         ServiceState::Degraded | ServiceState::Halted => {
             ("Why is this not ready?", Notice::new("bad", reason))
         }
-        _ => ("Why is this pending?", Notice::new("warn", reason).link("Why no offer?", offers)),
+        ServiceState::Updating => {
+            let (count, revision) =
+                (all.iter().filter(|it| it.up_to_date).count(), service.revision);
+            let text = format!("{count} of {} instances are on revision {revision}", all.len());
+            ("Update in progress", Notice::new("info", &text).line(reason))
+        }
+        _ => ("Why is this pending?", Notice::new("warn", reason)),
     };
+    if all.iter().any(|it| it.state == InstanceState::Pending) {
+        notice = notice.link("Why no offer?", url::page(&["frameworks", framework, "offers"]));
+    }
+    let mut failing = all.iter().filter(|it| !it.healthy && it.failures > 0);
+    if let Some(exit) = failing.find_map(|it| it.last_exit.as_ref()) {
+        match tasks::last_lines(cx, framework, &exit.task_id).await {
+            Ok(lines) => notice.log = lines,
+            Err(error) => notice = notice.line(format!("Cannot read its log: {}", error.message)),
+        }
+        let task = url::page(&["tasks", framework, &exit.task_id]);
+        notice = notice.link("Logs", url::query(&task, &[("stream", "stderr")]));
+    }
     Some(Section::new(title, Body::Notices(vec![notice])))
 }
 
