@@ -344,6 +344,11 @@ async fn with_own_role(argv: &[String]) -> Option<Invocation> {
     let with = |role: &str| parse_invocation(&[argv, &[format!("--role={role}")]].concat()).ok();
     // The connection flags are known only once the line parses.
     let trial = with("any")?;
+    // After `--`, the flag would have become the command of a task.
+    let leaf = std::iter::successors(Some(&trial.matches), |it| Some(it.subcommand()?.1)).last()?;
+    if !leaf.try_contains_id("role").unwrap_or(false) {
+        return None;
+    }
     let (mut client, principal) = trial.cli.target.client(&trial.matches).ok()?;
     with(&team::own_role(&mut client, principal.as_deref()).await?)
 }

@@ -141,6 +141,7 @@ async fn a_team_is_confined_to_its_users_quota_and_share() {
         ("bob", "volume create v --agent S0 --size 1 --path v", "", "reserved for 'shop'"),
         ("bob", "reservation create --agent S0 --resources mem:1", "", "quota limit of 100"),
         ("ann", "task exec -u games db-0 -- true", "", "as user 'games'"),
+        ("ann", "task exec db-0 --", "", "<COMMAND>"),
         ("ann", "service scale db 101", "", "its limit of 100 instances"),
         ("ann", "secret set key --from-file file", "new", "runs as 'root'"),
         ("ann", "team set ads --share 100", "", "manage_acls"),
