@@ -90,7 +90,8 @@ fn a_changed_password_opens_the_repository_from_its_file() {
         "the empty repository has the old password"
     );
     rig.shell(
-        "printf '\u{feff}other \\n\\n' >$WORK/key; unset RESTIC_PASSWORD; restic -p $WORK/key ls latest",
+        "printf '\u{feff}other \\n\\n' >$WORK/key; unset RESTIC_PASSWORD; \
+         restic -p $WORK/key ls latest",
     );
 
     // This is how 0.3.0 passed the secret.
