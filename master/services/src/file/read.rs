@@ -266,7 +266,9 @@ pub(super) fn normal_path(text: &str) -> Option<String> {
     let path: PathBuf =
         Path::new(text).components().filter(|it| *it != Component::CurDir).collect();
     let has_parent = path.components().any(|it| it == Component::ParentDir);
-    (!has_parent && path.file_name().is_some()).then(|| path.to_string_lossy().into_owned())
+    let text = (!has_parent && path.file_name().is_some()).then(|| path.to_string_lossy())?;
+    // Without its `/`, the text `log /` ends in white space, which the next parse would remove.
+    if text.trim() == text { Some(text.into_owned()) } else { normal_path(text.trim()) }
 }
 
 fn volume_path(text: &str) -> Result<String, String> {

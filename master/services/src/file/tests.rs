@@ -457,6 +457,13 @@ fn size_depth_and_aliases_are_limited() {
     }
 }
 
+#[test]
+fn a_normalized_path_has_no_white_space_at_its_ends() {
+    let paths = ["/var/log\t/", "./ data", "a/ / /", "a/.. /", "/ /"].map(read::normal_path);
+    let expected = [Some("/var/log"), Some("data"), Some("a"), None, None];
+    assert_eq!(paths.each_ref().map(Option::as_deref), expected);
+}
+
 proptest! {
     #[test]
     fn damaged_file_is_refused_or_survives_rendering(

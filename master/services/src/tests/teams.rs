@@ -136,7 +136,7 @@ fn a_record_takes_nothing_from_another_team_and_breaks_no_service() {
 #[test]
 fn a_team_stores_no_backups_among_those_of_another() {
     let mut world = shared();
-    world.deploy(&policy(&json!({})));
+    world.deploy(&policy(&json!({"to": "/mnt/backups"})));
     world.back_up();
     world.request(ServiceAction::Delete { deletes_volumes: true }).unwrap();
     world.settle();
@@ -147,13 +147,13 @@ fn a_team_stores_no_backups_among_those_of_another() {
     assert!(world.state.service("db").is_none());
     world.set_team("data", team("", "/data"), false).unwrap();
     for (caller, role, name, to, reason) in [
-        ("eve", "shop", "db", "/backups", "another role has its backups there"),
-        ("eve", "shop", "a", "/backups/db/db-0", "another role"),
-        ("eve", "shop", "backups", "/", "another role"),
+        ("eve", "shop", "db", "/mnt/backups", "another role has its backups there"),
+        ("eve", "shop", "a", "/mnt/backups/db/db-0", "another role"),
+        ("eve", "shop", "backups", "/mnt", "another role"),
         ("eve", "shop", "b", "/data/x", "another role"),
         ("ops", "shop", "b", "/data/x", "another role"),
-        ("eve", "shop", "c", "/backups", ""),
-        ("ann", "data", "d", "/backups", "outside the team's backup directory /data"),
+        ("eve", "shop", "c", "/mnt/backups", ""),
+        ("ann", "data", "d", "/mnt/backups", "outside the team's backup directory /data"),
         ("ann", "data", "d", "/data", ""),
     ] {
         world.principal = Some(Principal::new(caller));
