@@ -302,11 +302,14 @@ async fn supervisors_inherit_no_files() {
     // Deliberately without `O_CLOEXEC`.
     let flags = rustix::fs::OFlags::RDONLY;
     let _kept = rustix::fs::open(&marker, flags, rustix::fs::Mode::empty()).unwrap();
-    let task = Task::shell("t1", "ls -l /proc/$PPID/fd /proc/$$/fd > files");
+    // The supervisor closes descriptors while they are listed, so the listing's status is ignored.
+    let task = Task::shell("t1", "ls -l /proc/$PPID/fd > parent; ls -l /proc/$$/fd > own; true");
     live.send(MasterMessage::Orders(vec![launch(1, &[task], None, true)])).await;
     live.until_state("t1", TaskState::Finished).await;
-    let files = fs::read_to_string(sandbox(&fixture, "t1").join("files")).unwrap();
-    assert!(files.contains("stdout") && !files.contains("inherited"), "{files}");
+    for listing in ["parent", "own"] {
+        let files = fs::read_to_string(sandbox(&fixture, "t1").join(listing)).unwrap();
+        assert!(files.contains(" 2 -> ") && !files.contains("inherited"), "{listing}: {files}");
+    }
     live.stop().await;
 }
 
