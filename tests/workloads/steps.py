@@ -105,8 +105,11 @@ class Trial:
             for secret in set(re.findall(r"\bsecret: ([a-z-]+)", text)):
                 value = "admin secret" if secret == "cassandra-jmx" else PASSWORD
                 holdfast(f"secret set {secret} --role db --from-file -", input=value)
-            # Only the example with one instance leaves its port open, because it must also run beside a local server.
-            Path(name + ".yaml").write_text(text.replace("{main: any}", "{main: 5432}"))
+            if name == self.database.files[-1]:
+                # The clients connect to the usual ports, which two examples leave open.
+                text = text.replace("{main: any}", "{main: 5432}")
+                text = text.replace("{client: any, peer: any}", "{client: 2379, peer: 2380}")
+            Path(name + ".yaml").write_text(text)
             holdfast(f"service apply -f {name}.yaml {WAIT}")
         threading.Thread(target=self.write, daemon=True).start()
 
