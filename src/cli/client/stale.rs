@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use schema::routes;
+use schema::{GoneAgent, filters, routes};
 
 use super::Client;
 use crate::exit::Failure;
@@ -30,6 +30,21 @@ impl Client {
             api.masters().concat()
         );
         (read(&mut self.with_api(api.stale())).await, true)
+    }
+
+    /// Returns whether a master, leader or not, knows the agent at an address as gone. Its
+    /// certificate stays valid, so TLS alone would let it have the caller's credential.
+    pub(crate) async fn is_gone_at(&self, address: &str) -> bool {
+        let Some((_, api)) = self.newest_master().await else { return false };
+        let mut master = self.with_api(api.stale());
+        let gone = routes::list_agents().flag(filters::GONE, true).returning::<Vec<GoneAgent>>();
+        let was_here = master.get(gone).await;
+        if !was_here.is_ok_and(|all| all.iter().any(|it| it.address == address)) {
+            return false;
+        }
+        // The host may have joined again, as another agent.
+        let current = master.get(routes::list_agents()).await;
+        !current.is_ok_and(|all| all.iter().any(|it| it.address == address))
     }
 
     fn with_api(&self, api: ::client::Client) -> Self {

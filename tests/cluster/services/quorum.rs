@@ -84,3 +84,16 @@ async fn a_crashed_instance_restarts_in_place_and_the_masters_keep_it() {
     stdout(run(&dev, &words("service stop db --wait")));
     assert_eq!(stdout(run(&dev, &words("task logs db-0"))), STARTS);
 }
+
+#[tokio::test]
+async fn a_gone_agent_gets_no_request() {
+    let dev = DevCluster::start(1, 1);
+    let agent = dev.cluster.listen_addresses(Member::Agent(0))[0];
+    dev.cluster.stop_members(&[Member::Agent(0)]).await.unwrap();
+    stdout(run(&dev, &words("agent gone S0 --yes")));
+    let listener = std::net::TcpListener::bind(agent).unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let output = run(&dev, &words(&format!("task logs db-0 --agent-address {agent}")));
+    assert!(stderr_of(&output).contains(&format!("agent at {agent} is gone")), "{output:?}");
+    assert_eq!(listener.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+}

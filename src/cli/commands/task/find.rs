@@ -54,7 +54,7 @@ impl Selector {
 pub(super) struct Locator {
     #[command(flatten)]
     pub(super) selector: Selector,
-    /// Ask this agent for the task, and no master
+    /// Ask this agent for the task, which needs no master
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "framework")]
     agent_address: Option<String>,
 }
@@ -71,6 +71,10 @@ impl Locator {
             if only_ended { choose_ended(tasks, name) } else { choose(&tasks, name).cloned() }
         };
         if let Some(address) = &self.agent_address {
+            if Box::pin(client.is_gone_at(address)).await {
+                let text = format!("the agent at {address} is gone, so it gets no credential");
+                return (Err(Failure::Refused(text)), true);
+            }
             let agent = client.agent_at(address);
             return (of_agent(&agent).await.and_then(pick).map(|task| (task, agent)), true);
         }
