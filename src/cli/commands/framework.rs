@@ -9,6 +9,7 @@ use crate::cli::client::Client;
 use crate::cli::client::call::mesos_call;
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::Mutation;
+use crate::cli::output::human::count;
 use crate::cli::output::{Output, join, print_result, row, text, time};
 use crate::cli::{resolve, resource};
 use crate::exit::Failure;
@@ -68,13 +69,14 @@ pub(crate) async fn run(
         Command::Teardown(Teardown { framework, yes, mutation }) => {
             let frameworks = all(client, false).await?;
             let Framework { id, name, tasks, .. } = &find(&frameworks, &framework)?.value;
-            let (tasks, framework_id) = (tasks.len(), FrameworkId { value: id.clone() });
-            let question = format!("Remove framework {id} '{name}' and kill its {tasks} tasks?");
+            let (tasks, framework_id) =
+                (count(tasks.len(), "task"), FrameworkId { value: id.clone() });
+            let question = format!("Remove framework {id} '{name}' and kill its {tasks}?");
             mutation.confirm(yes, &question)?;
             mutation.submit(client, mesos_call!(teardown, Teardown { framework_id })).await?;
             let state = if mutation.is_dry_run() { "would be removed" } else { "removed" };
             let data = json!({"framework_id": id, "state": state});
-            print_result(output, &data, &format!("framework {id} {state}, {tasks} tasks"))
+            print_result(output, &data, &format!("framework {id} {state}, {tasks}"))
         }
     }
 }

@@ -12,6 +12,7 @@ use resources::types::id::LogIndex;
 use serde_json::json;
 
 use crate::cli::mutation::confirm;
+use crate::cli::output::human::count;
 use crate::cli::output::{Output, escape, print, print_data};
 use crate::exit::{self, Failure};
 
@@ -103,12 +104,12 @@ fn text(report: &Report) -> String {
     let cluster = report.cluster_id.as_ref().map(ToString::to_string).unwrap_or_default();
     let mut text = format!(
         "master {} of cluster {cluster}: log to entry {} of term {}, known to be committed to {}\n\
-         {} agents\n",
+         {}\n",
         report.id,
         report.last,
         report.term,
         report.committed,
-        report.agents.len(),
+        count(report.agents.len(), "agent"),
     );
     for removed in &report.left_behind {
         text = format!(

@@ -15,6 +15,7 @@ use schema::routes;
 use serde_json::{Value, json};
 
 use crate::cli::client::Client;
+use crate::cli::output::human::count;
 use crate::cli::output::{Output, print, print_data, row, table};
 use crate::exit::{self, Failure};
 use crate::progress::Progress;
@@ -161,12 +162,12 @@ fn print_summary(output: Output, verb: &str, at: &Path, summary: &Summary) -> Re
     if output.is_data() {
         return print_data(output, &json!(summary));
     }
-    let (index, agents) = (summary.index, summary.agents.len());
-    let volumes: usize = summary.agents.iter().map(|agent| agent.volumes).sum();
+    let (index, agents) = (summary.index, count(summary.agents.len(), "agent"));
+    let volumes = count(summary.agents.iter().map(|agent| agent.volumes).sum(), "volume");
     print(&format!(
-        "snapshot {verb} {}: entry {index}, {agents} agents, {volumes} volumes, {} frameworks\n",
+        "snapshot {verb} {}: entry {index}, {agents}, {volumes}, {}\n",
         at.display(),
-        summary.frameworks
+        count(summary.frameworks, "framework")
     ))
 }
 

@@ -8,6 +8,7 @@ use serde_json::json;
 
 use crate::cli::client::Client;
 use crate::cli::listing::Listing;
+use crate::cli::output::human::count;
 use crate::cli::output::{Output, Screen, print, row};
 use crate::cli::resolve::agent;
 use crate::cli::resource;
@@ -80,7 +81,10 @@ fn text(
     }
     let masters = list(servers).text(output, Screen::of_output())?;
     let counts = format!(
-        "\n{total} agents ({active} active), {roles} roles with reservations, {volumes} volumes\n"
+        "\n{} ({active} active), {} with reservations, {}\n",
+        count(total, "agent"),
+        count(roles, "role"),
+        count(volumes, "volume")
     );
     Ok(if agents.is_some() { masters + &counts + &tolerance(fitness) } else { masters })
 }

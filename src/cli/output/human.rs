@@ -85,6 +85,11 @@ pub(crate) fn list<'a>(texts: impl IntoIterator<Item = &'a String>) -> String {
     super::join(texts.into_iter().map(|text| translate(text)), ", ")
 }
 
+/// Formats a number with a noun whose plural ends in `s`: `1 agent`, `2 agents`.
+pub(crate) fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
 /// Formats an unreserved amount, given as `1.5`, `[80-80, 90-99]` or `{a, b}`.
 pub(crate) fn amount(name: &str, amount: &str) -> String {
     match value(amount) {

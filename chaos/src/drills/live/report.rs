@@ -200,11 +200,16 @@ impl Report {
             0 => "0 violations: no acknowledged call was lost and no instance restarted".to_owned(),
             count => format!("{count} violations"),
         };
+        let plural = |is_one| if is_one { "" } else { "s" };
         let totals = [
             line("writes", |it| it.gaps.writes),
             line("agents", |it| it.gaps.agents),
             line("frameworks", |it| it.gaps.frameworks),
-            format!("{rounds} rounds, {acknowledged} calls, {instances} instances, {verdict}"),
+            format!(
+                "{rounds} round{}, {acknowledged} calls, {instances} instance{}, {verdict}",
+                plural(*rounds == 1),
+                plural(*instances == 1)
+            ),
         ];
         Summary {
             rounds: *rounds,

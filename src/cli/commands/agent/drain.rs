@@ -76,7 +76,7 @@ impl Drain {
         } else if self.move_volumes {
             format!("Move the services off agent {id}, then drain it and kill its other tasks?")
         } else {
-            format!("Drain agent {id} and kill its {} tasks?", agent.tasks)
+            format!("Drain agent {id} and kill its {}?", human::count(agent.tasks, "task"))
         };
         mutation.confirm(self.yes, &question)?;
         let deadline = Instant::now() + mutation.timeout();
@@ -197,7 +197,11 @@ async fn wait_until_drained(
         // Earlier masters keep no record of a drain.
         let reason = match client.find(routes::get_drain(id)).await {
             Ok(Some(job)) if job.blocked => human::list(&job.reason),
-            _ => format!("{tasks} tasks and {pending} operations are left, and it is {presence}"),
+            _ => format!(
+                "it has {} and {} left, and is {presence}",
+                human::count(tasks, "task"),
+                human::count(pending, "operation")
+            ),
         };
         report(&progress, id, &reason, deadline)?;
     }

@@ -8,6 +8,7 @@ use serde_json::json;
 use crate::cli::client::call::{agent_id, mesos_call};
 use crate::cli::client::{Client, decode};
 use crate::cli::mutation::{Mutation, show_dry_run};
+use crate::cli::output::human::count;
 use crate::cli::output::{Output, print_line, print_result};
 use crate::cli::resolve::agent;
 use crate::cli::resource;
@@ -93,7 +94,7 @@ impl Change {
         }
         let plan = decode::<DryRun>(response)?;
         if let Some(tasks @ 1..) = plan.tasks.filter(|_| !output.is_data()) {
-            print_line(&format!("{tasks} tasks would end"))?;
+            print_line(&format!("{} would end", count(tasks, "task")))?;
         }
         show_dry_run(&plan, output)
     }
@@ -108,5 +109,6 @@ pub(super) fn show(output: Output, id: &str, state: &str) -> Result<(), Failure>
 pub(super) fn describe_loss(agent: &Agent) -> String {
     let volumes = resource::count_volumes(&agent.total);
     let reserved = agent.total.iter().filter(|it| !it.reservations.is_empty()).count() - volumes;
-    format!("with {} tasks, {reserved} reservations and {volumes} volumes", agent.tasks)
+    let (tasks, reserved) = (count(agent.tasks, "task"), count(reserved, "reservation"));
+    format!("with {tasks}, {reserved} and {}", count(volumes, "volume"))
 }

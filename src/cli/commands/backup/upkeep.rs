@@ -14,6 +14,7 @@ use crate::cli::commands::service::name;
 use crate::cli::commands::{jobs, secret};
 use crate::cli::mutation::confirm;
 use crate::cli::output::Output;
+use crate::cli::output::human::count;
 use crate::exit::Failure;
 
 /// Flags of `backup delete`.
@@ -64,8 +65,8 @@ impl Delete {
             )));
         }
         if !self.yes && !self.flags.dry_run {
-            let fate = if self.keep_data { "leave the list" } else { "are removed for good" };
-            confirm(&format!("{} backups {fate}. Continue?", all.len()))?;
+            let fate = if self.keep_data { "from the list" } else { "for good" };
+            confirm(&format!("Remove {} {fate}?", count(all.len(), "backup")))?;
         }
         let mut repositories = BTreeMap::<_, Vec<u64>>::new();
         for it in &all {
