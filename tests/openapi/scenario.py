@@ -111,6 +111,9 @@ def services():
     change("create_principal", {"name": "ann", "role": "web", "secret_sha256": "a" * 64})
     change("rotate_principal", {"secret_sha256": "b" * 64}, name="ann")
     call("list_principals")
+    change("set_team", {"role": "web", "users": ["games"], "backup_dir": "/mnt/web", "share": 20})
+    assert [(it["role"], it["users"]) for it in call("list_teams")] == [("web", ["games"])]
+    call("delete_team", query={"role": "web"})
     call("delete_principal", name="ann")
     call("delete_secret", query={"role": "web", "dry_run": "true"}, name="password")
     change("apply_service", definition)
