@@ -134,7 +134,7 @@ def main() -> None:
         run("mkfs.ext4", "-q", folder / "image", "64M")
         run("mount", "-o", "loop", folder / "image", disk)
         source = {"source": {"type": "PATH", "path": {"root": str(disk)}}}
-        resources = json.dumps([{"name": "disk", "type": "SCALAR", "scalar": {"value": 32}, "disk": source}])
+        resources = json.dumps([{"name": "disk", "type": "SCALAR", "scalar": {"value": 48}, "disk": source}])
         agent = [f"isolation={flags.isolation}", f"dns-listen=127.0.0.1:{cluster.dns_port}", "dns-upstream=none"]
         options = [f"--port={flags.port}", f"--agent-resources={resources}", *(f"--agent-flag={it}" for it in agent)]
         try:
