@@ -14,7 +14,8 @@ use super::{assert_none, root};
 const RELEASED_FLAGS: &str = concat!(
     include_str!("../data/release-28d7c57/flags.txt"),
     include_str!("../data/release-604c3a8e/flags.txt"),
-    include_str!("../data/release-7a9f6a56/flags.txt")
+    include_str!("../data/release-7a9f6a56/flags.txt"),
+    include_str!("../data/release-aa4a335e/flags.txt")
 );
 const GUIDE: &str = "docs/operations.md";
 const RULES: &str = "packaging/prometheus/alerts.yml";

@@ -2,8 +2,12 @@
 //! `tests/data/` describe the data.
 //!
 //! - `restores.rs`: the same for release 7a9f6a56, whose cluster has TLS and ACLs
+//! - `teams.rs`: the same for release aa4a335e, with a team's record and a waiting `leave`
+//! - `secured.rs`: runs the clusters of those two
 
 mod restores;
+mod secured;
+mod teams;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,218 +1,35 @@
 //! Opens the secured cluster of release 7a9f6a56, and finishes its restores.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt as _;
-use std::process::Output;
-
-use chaos::client::wait;
-use chaos::cluster::{AgentEntry, Cluster, Layout, MasterEntry, Member};
-use flate2::read::GzDecoder;
 use serde_json::Value;
-use tempfile::TempDir;
-use test_support::ports::PortLock;
 
-use super::{differences, lock_ports, restore_stamps};
-use crate::support::harness::{DEADLINE, assert_success, command, stderr_of};
+use super::secured::{Pinned, TEAM};
 
 const ARCHIVE: &[u8] = include_bytes!("../../../data/release-7a9f6a56/cluster.tar.gz");
-/// The folder that the release's configuration files name.
-const RECORDED_FOLDER: &str = "/tmp/holdfast-release";
-/// The addresses are part of the log and the certificates.
-const MASTERS: [&str; 3] = ["127.0.3.1", "127.0.3.2", "127.0.3.3"];
-/// S0 is from `holdfast init`, and S1 has joined with a token.
-const AGENTS: [&str; 2] = ["127.0.3.11", "127.0.3.12"];
 const PORT: u16 = 25490;
-const AGENT_PORT: u16 = 25491;
-const PEER_PORT: u16 = 25492;
-/// The flag for the team of the role `db`.
-const TEAM: &str = "--credential=alice.json";
 
-/// The unpacked cluster. Dropping it stops its processes.
-struct Pinned {
-    cluster: Cluster,
-    responses: Value,
-    folder: TempDir,
-    _ports: PortLock,
-}
-
-/// Points the configuration files at `dir`, and lists the processes that use them.
-fn layout(dir: &str) -> Layout {
-    let argv = |kind: &str, host: &str| {
-        let config = format!("{dir}/cluster/hosts/{host}/{kind}.toml");
-        let text = fs::read_to_string(&config).unwrap();
-        fs::write(&config, text.replace(RECORDED_FOLDER, dir)).unwrap();
-        vec![
-            env!("CARGO_BIN_EXE_holdfast").to_owned(),
-            kind.to_owned(),
-            format!("--config={config}"),
-            format!("--work-dir={dir}/data/{host}"),
-        ]
-    };
-    let masters = (1..).zip(MASTERS).map(|(id, host)| MasterEntry {
-        id,
-        http: format!("{host}:{PORT}"),
-        peer: format!("{host}:{PEER_PORT}"),
-        pid: 0,
-        work_dir: format!("{dir}/data/{host}"),
-        log: format!("{dir}/{host}.log"),
-        argv: argv("master", host),
-    });
-    let agents = AGENTS.map(|host| AgentEntry {
-        name: host.to_owned(),
-        http: format!("{host}:{AGENT_PORT}"),
-        pid: 0,
-        work_dir: format!("{dir}/data/{host}"),
-        log: format!("{dir}/{host}.log"),
-        argv: argv("agent", host),
-    });
-    Layout { masters: masters.collect(), agents: agents.into() }
-}
-
-impl Pinned {
-    /// Unpacks the archive, and selects one of its two sets of work directories.
-    async fn unpack(set: &str) -> Self {
-        let ports = lock_ports(PORT).await;
-        let folder = tempfile::tempdir().unwrap();
-        let dir = folder.path();
-        // Under an agent of root, tasks run as `nobody`.
-        fs::set_permissions(dir, Permissions::from_mode(0o755)).unwrap();
-        tar::Archive::new(GzDecoder::new(ARCHIVE)).unpack(dir).unwrap();
-        fs::rename(dir.join(set), dir.join("data")).unwrap();
-        let responses = restore_stamps(&dir.join("data"));
-        let mut cluster = Cluster::new(dir.to_owned(), layout(dir.to_str().unwrap()));
-        cluster.save().unwrap();
-        let this = Self { cluster, responses, folder, _ports: ports };
-        // All hosts' certificates have expired. The joined agent has to renew its own.
-        this.run("init renew --out cluster");
-        this
+/// Chooses the current copies and finishes the restore of the masters.
+async fn assert_masters_restore_finishes(it: &Pinned) {
+    it.fails(&format!("{TEAM} secret list"), "suspended");
+    it.fails("restore finish --yes", "choose the current copy");
+    // That release wrote no stamps, so every choice may give up data.
+    let status = it.json("restore status");
+    for at in 0..2 {
+        let (volume, step) = (&status["volumes"][at], &status["steps"][at]);
+        assert!(volume["doubt"].is_string(), "{status}");
+        assert_eq!(step["action"]["agent"], volume["copies"][0]["agent_id"], "{status}");
+        assert_eq!(step["gives_up_data"], true, "{status}");
     }
-
-    /// Starts the masters and waits for a leader.
-    async fn start_masters(&mut self) {
-        for index in 0..MASTERS.len() {
-            self.cluster.start(Member::Master(index)).unwrap();
-        }
-        self.until("agent list", Value::is_array).await;
-    }
-
-    fn start_agents(&mut self, restic: &str) {
-        // The backups' target is `/proc/self/cwd/backups`.
-        let in_folder = ["env".to_owned(), format!("--chdir={}", self.folder.path().display())];
-        for member in (0..AGENTS.len()).map(Member::Agent) {
-            self.cluster.set_flag(member, "restic", restic);
-            self.cluster.start_under(member, &in_folder).unwrap();
-        }
-    }
-
-    /// Writes a program that never responds, so that a job neither finishes nor fails.
-    fn stalled_restic(&self) -> String {
-        let path = self.folder.path().join("stalled-restic");
-        fs::write(&path, "#!/bin/sh\nexec sleep 3600\n").unwrap();
-        fs::set_permissions(&path, Permissions::from_mode(0o755)).unwrap();
-        path.to_str().unwrap().to_owned()
-    }
-
-    fn output(&self, line: &str) -> Output {
-        let mut command = command(&line.split(' ').collect::<Vec<_>>());
-        command.env("HOLDFAST_MASTER", self.cluster.masters().join(","));
-        command.env("HOLDFAST_CREDENTIAL", "cluster/clients/operator.json");
-        command.env("HOLDFAST_TLS_CA", "cluster/clients/ca.pem");
-        command.current_dir(&self.folder).output().unwrap()
-    }
-
-    #[track_caller]
-    fn run(&self, line: &str) -> String {
-        let output = self.output(line);
-        assert!(output.status.success(), "{line}: {}", stderr_of(&output));
-        String::from_utf8(output.stdout).unwrap()
-    }
-
-    #[track_caller]
-    fn json(&self, line: &str) -> Value {
-        serde_json::from_str(&self.run(&format!("{line} -o json"))).unwrap()
-    }
-
-    #[track_caller]
-    fn fails(&self, line: &str, message: &str) {
-        let output = self.output(line);
-        let error = stderr_of(&output);
-        assert!(!output.status.success() && error.contains(message), "{line}: {error}");
-    }
-
-    /// Waits until the JSON output of a command meets a condition.
-    async fn until(&self, line: &str, is_met: impl Fn(&Value) -> bool) {
-        let probe = async || {
-            let output = self.output(&format!("{line} -o json"));
-            let found: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-            if is_met(&found) { Ok(()) } else { Err(format!("{found} {}", stderr_of(&output))) }
-        };
-        wait::until(line, DEADLINE, probe).await.unwrap();
-    }
-
-    /// Waits for both agents, and for the output that the release gave.
-    async fn assert_recorded_responses(&self) {
-        self.until("agent list", |all| all[0]["active"] == true && all[1]["active"] == true).await;
-        for (line, recorded) in self.responses["reads"].as_object().unwrap() {
-            self.until(line, |found| differences(line, recorded, found).is_empty()).await;
-        }
-    }
-
-    /// Waits until the team reads the secret's value and this row in a service's running task.
-    async fn assert_runs_on(&self, service: &str, row: &str) {
-        let line = format!("{TEAM} task exec {service}-0 -- cat password data/row");
-        let expected = format!("pinned secret\n{service} {row}\n");
-        let probe = async || match self.output(&line) {
-            output if output.stdout == expected.as_bytes() => Ok(()),
-            output => Err(format!("{output:?}")),
-        };
-        wait::until(&expected, DEADLINE, probe).await.unwrap();
-    }
-
-    /// Chooses the current copies and finishes the restore of the masters.
-    async fn assert_masters_restore_finishes(&self) {
-        self.fails(&format!("{TEAM} secret list"), "suspended");
-        self.fails("restore finish --yes", "choose the current copy");
-        // That release wrote no stamps, so every choice may give up data.
-        let status = self.json("restore status");
-        for at in 0..2 {
-            let (volume, step) = (&status["volumes"][at], &status["steps"][at]);
-            assert!(volume["doubt"].is_string(), "{status}");
-            assert_eq!(step["action"]["agent"], volume["copies"][0]["agent_id"], "{status}");
-            assert_eq!(step["gives_up_data"], true, "{status}");
-        }
-        self.run("restore keep db/db-0-data --agent S0 --yes");
-        self.run("restore keep db/ledger-0-data --agent S1 --yes");
-        self.run("restore finish --yes");
-        self.assert_runs_on("db", "later").await;
-        self.assert_runs_on("ledger", "recovered").await;
-        self.assert_team_is_confined();
-    }
-
-    fn assert_team_is_confined(&self) {
-        let secrets = self.json(&format!("{TEAM} secret list"));
-        let names: Vec<_> = secrets.as_array().unwrap().iter().map(|it| &it["name"]).collect();
-        assert_eq!(names, ["backup-key", "password"]);
-        self.run(&format!("{TEAM} secret set new --role db --from-file alice.json"));
-        self.fails(&format!("{TEAM} secret set new --role web --from-file alice.json"), "403");
-    }
-}
-
-impl Drop for Pinned {
-    fn drop(&mut self) {
-        let output = command(&["dev", "stop", "--dir"]).arg(self.folder.path()).output().unwrap();
-        if std::thread::panicking() {
-            for log in self.cluster.members().map(|member| self.cluster.log(member)) {
-                eprintln!("--- {}\n{}", log.display(), fs::read_to_string(log).unwrap_or_default());
-            }
-        } else {
-            assert_success(&output);
-        }
-    }
+    it.run("restore keep db/db-0-data --agent S0 --yes");
+    it.run("restore keep db/ledger-0-data --agent S1 --yes");
+    it.run("restore finish --yes");
+    it.assert_runs_on("db", "later").await;
+    it.assert_runs_on("ledger", "recovered").await;
+    it.assert_team_is_confined();
 }
 
 #[tokio::test]
 async fn opens_a_secured_cluster_of_the_release() {
-    let mut it = Pinned::unpack("service-restore").await;
+    let mut it = Pinned::unpack(ARCHIVE, PORT, "service-restore").await;
     it.start_masters().await;
     it.start_agents(&it.stalled_restic());
     it.assert_recorded_responses().await;
@@ -232,7 +49,7 @@ async fn opens_a_secured_cluster_of_the_release() {
 #[tokio::test]
 #[ignore = "system: needs restic"]
 async fn finishes_a_service_restore_of_the_release() {
-    let mut it = Pinned::unpack("service-restore").await;
+    let mut it = Pinned::unpack(ARCHIVE, PORT, "service-restore").await;
     it.start_masters().await;
     it.start_agents("restic");
     let has_ended = |job: &Value| !job["ended_at"].is_null();
@@ -247,25 +64,17 @@ async fn finishes_a_service_restore_of_the_release() {
 
 #[tokio::test]
 async fn finishes_a_restore_of_the_masters_of_the_release() {
-    let mut it = Pinned::unpack("masters-restore").await;
+    let mut it = Pinned::unpack(ARCHIVE, PORT, "masters-restore").await;
     it.start_masters().await;
     it.start_agents(&it.stalled_restic());
     it.assert_recorded_responses().await;
-    it.assert_masters_restore_finishes().await;
+    assert_masters_restore_finishes(&it).await;
 }
 
 #[tokio::test]
 async fn restores_a_backup_with_secrets_of_the_release() {
-    let mut it = Pinned::unpack("service-restore").await;
-    let masters = &it.cluster.layout().masters;
-    let peers: Vec<String> = masters.iter().map(|it| format!("{}={}", it.id, it.peer)).collect();
-    for (master, host) in masters.iter().zip(MASTERS) {
-        fs::remove_dir_all(&master.work_dir).unwrap();
-        let (id, peers) = (master.id, peers.join(","));
-        it.run(&format!(
-            "snapshot restore backup --id {id} --peers {peers} --work-dir data/{host}"
-        ));
-    }
+    let mut it = Pinned::unpack(ARCHIVE, PORT, "service-restore").await;
+    it.restore_masters();
     it.start_masters().await;
     it.start_agents(&it.stalled_restic());
     for line in ["agent reconcile S0", "agent reconcile S1"] {
@@ -273,5 +82,5 @@ async fn restores_a_backup_with_secrets_of_the_release() {
         it.run(&format!("{line} --accept --yes"));
     }
     it.until("restore status", |it| it["agents"].as_array().is_some_and(Vec::is_empty)).await;
-    it.assert_masters_restore_finishes().await;
+    assert_masters_restore_finishes(&it).await;
 }
