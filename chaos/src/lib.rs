@@ -4,7 +4,7 @@
 //!
 //! - `cluster/`: local processes, and their disks and networks
 //! - `client/`: API clients and observers
-//! - `check/`: pure checkers, including one for linearizability
+//! - `check/`: pure checkers
 //! - `drills/`: the drills
 //! - `report/`: recording, text tables and the HTML report
 //! - `outcome.rs`, `wait.rs`: the outcome of a call, and polling with deadlines

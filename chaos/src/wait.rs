@@ -21,10 +21,23 @@ pub async fn sleep(time: Duration) {
 ///
 /// # Errors
 /// Fails after `deadline`, with the last such description.
-pub async fn until<T, F>(description: &str, deadline: Duration, mut probe: F) -> anyhow::Result<T>
+pub async fn until<T, F>(description: &str, deadline: Duration, probe: F) -> anyhow::Result<T>
 where
     F: AsyncFnMut() -> Result<T, String>,
 {
+    with_backoff(description, deadline, POLL_INTERVAL, probe).await
+}
+
+/// Like [`until`], for callers that measure no time: the interval grows to `interval_max`.
+///
+/// # Errors
+/// Fails after `deadline`.
+pub async fn with_backoff<T>(
+    description: &str,
+    deadline: Duration,
+    interval_max: Duration,
+    mut probe: impl AsyncFnMut() -> Result<T, String>,
+) -> anyhow::Result<T> {
     let begin = Instant::now();
     loop {
         match probe().await {
@@ -32,7 +45,7 @@ where
             Err(missing) if begin.elapsed() > deadline => {
                 bail!("{description}: not within {} s: {missing}", deadline.as_secs())
             }
-            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
+            Err(_) => sleep((begin.elapsed() / 4).min(interval_max).max(POLL_INTERVAL)).await,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The wire formats of Holdfast and of the Mesos v1 API.
 //!
-//! - `mesos`, `holdfast`: types generated from `proto/`
+//! - `mesos`, `holdfast`: types that `codegen/` generates from `proto/`
 //! - `json`: Mesos' JSON mapping, and the check of required fields
 //! - `limits`: size limits of a request
 //! - `convert`: conversion between wire messages and domain types
@@ -31,7 +31,7 @@ mod generated {
         clippy::too_many_lines,
         reason = "generated code"
     )]
-    include!(concat!(env!("OUT_DIR"), "/packages.rs"));
+    include!("../generated/packages.rs");
 }
 
 pub use generated::{holdfast, mesos};

@@ -2,7 +2,7 @@
 //!
 //! Two bytes on the wire can decode to a struct of hundreds, so the size of a body does not bound
 //! its memory use. The check walks the bytes with the descriptor tables, without allocating, and
-//! adds up the decoded size and the list lengths. `build/tables.rs` assigns each field to its
+//! adds up the decoded size and the list lengths. `proto/codegen/` assigns each field to its
 //! limit.
 
 use prost::{DecodeError, Name};

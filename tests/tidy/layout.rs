@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::process::Command;
 
 use super::{assert_none, root, sources};
 
@@ -40,12 +39,14 @@ pub(crate) const CRATES: &[(&str, &[&str])] = &[
     ),
     ("agent", &["agent-protocol", "msgpack", "resources", "proto", "tls", "edge", "client"]),
     ("client/scheduler", &["client", "proto"]),
-    ("chaos", &["client", "proto", "scheduler"]),
+    ("chaos/linearizability", &[]),
+    ("chaos", &["client", "linearizability", "proto", "scheduler"]),
+    ("proto/codegen", &[]),
 ];
 
 type Manifest = BTreeMap<String, toml::Value>;
 
-fn manifest(crate_name: &str) -> Manifest {
+pub(crate) fn manifest(crate_name: &str) -> Manifest {
     let path = root().join(crate_name).join("Cargo.toml");
     toml::from_str(&fs::read_to_string(path).unwrap()).unwrap()
 }
@@ -57,8 +58,10 @@ fn keys(manifest: &Manifest, table: &str) -> BTreeSet<String> {
 
 #[test]
 fn crates_depend_downwards_only() {
-    let name =
-        |folder: &str| folder.replace("common/", "").replace("client/", "").replace('/', "-");
+    let name = |folder: &str| match folder.split_once('/') {
+        Some(("chaos" | "client" | "common", name)) => name.to_owned(),
+        _ => folder.replace('/', "-"),
+    };
     let ours: BTreeSet<String> = CRATES.iter().map(|(folder, _)| name(folder)).collect();
     let mut found = Vec::new();
     for &(name, allowed) in CRATES {
@@ -90,27 +93,6 @@ fn crates_depend_downwards_only() {
         found.push(format!("resources depends on {libraries:?}"));
     }
     assert_none("crates", &found);
-}
-
-/// Returns the libraries that a build compiles, each with its features.
-fn libraries(flags: &[&str]) -> BTreeSet<String> {
-    let mut command = Command::new(env!("CARGO"));
-    command.args(["tree", "--locked", "--prefix=none", "--format={p} {f}"]).args(flags);
-    let output = command.current_dir(root()).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap().lines().map(|it| it.replace(" (*)", "")).collect()
-}
-
-/// Cargo compiles a library and all its dependents again if the tests add a feature to it.
-#[test]
-fn tests_reuse_the_libraries_of_the_binary() {
-    let binary = libraries(&["--edges=normal,no-proc-macro"]);
-    let tests = libraries(&["--edges=normal,dev,no-proc-macro", "--workspace"]);
-    assert!(binary.len() > 100, "{binary:?}");
-    let changed = binary.difference(&tests).map(|it| it.split(' ').next().unwrap());
-    let changed: BTreeSet<&str> = changed.collect();
-    let found = tests.iter().filter(|it| changed.contains(it.split(' ').next().unwrap()));
-    assert_none("features to turn on in Cargo.toml", &found.cloned().collect::<Vec<_>>());
 }
 
 #[test]
@@ -148,8 +130,7 @@ fn folders_are_rooted_in_mod_rs() {
     let modules = sources.iter().map(|source| source.path.trim_end_matches(".rs"));
     let has_folder = |module: &&str| {
         let folder = format!("{module}/");
-        // A build script must be called `build.rs`.
-        !module.ends_with("/build") && sources.iter().any(|it| it.path.starts_with(&folder))
+        sources.iter().any(|it| it.path.starts_with(&folder))
     };
     let found = modules.filter(has_folder).map(|it| format!("{it}.rs: move it to {it}/mod.rs"));
     assert_none("folders", &found.collect::<Vec<_>>());

@@ -16,8 +16,6 @@ mod api;
 mod context;
 mod layout;
 mod pages;
-#[cfg(test)]
-mod tests;
 mod url;
 mod view;
 

@@ -9,15 +9,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
+use linearizability::account::{Account, AccountOp, Call};
+use linearizability::{Entry, Verdict};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::watch;
 
 use super::requests;
 use super::worker::{AccountAddress, KeyBudget, Phase, RecordedCall, StormState};
-use crate::check::account::{Account, AccountOp, Call};
-use crate::check::linearizability;
-use crate::check::linearizability::{Entry, Verdict};
 use crate::client::{Client, Outcome, observe};
 use crate::cluster::disk;
 use crate::cluster::disk::Contents;
@@ -150,7 +149,7 @@ impl Ledger {
             // An idle account that has not changed was already checked.
             if !was_idle || found != tracked.observed {
                 let (state, calls) = (tracked.initial.clone(), tracked.calls.clone());
-                let search = move || (linearizability::linearize(&state, &calls), calls);
+                let search = move || (state.check(&calls), calls);
                 searches.push((tracked.address.label.clone(), tokio::task::spawn_blocking(search)));
             }
             if was_idle {

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
+use linearizability::account::{Account, AccountOp};
 use serde_json::{Value, json};
 
 use super::worker::AccountAddress;
-use crate::check::account::{Account, AccountOp};
 use crate::client::observe;
 use crate::drills::workload::{Workload, decimal};
 

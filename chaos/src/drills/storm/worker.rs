@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use linearizability::account::{Account, AccountOp, Call, WriteResult};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -12,7 +13,6 @@ use serde_json::Value;
 use tokio::sync::watch;
 
 use super::requests;
-use crate::check::account::{Account, AccountOp, Call, WriteResult};
 use crate::client::{Client, Outcome, Reply, wait};
 use crate::drills::workload::Workload;
 use crate::report::record::Record;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::check::linearizability::Object;
+use crate::{Entry, Object, Verdict, linearize};
 
 /// The state of an account, in thousandths of a MB.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -82,6 +82,13 @@ pub enum Call {
 }
 
 impl Account {
+    /// Checks a history that starts in this state. This is not generic, because the search would
+    /// then be compiled in the caller's crate, without optimization.
+    #[must_use]
+    pub fn check(&self, history: &[Entry<Call>]) -> Verdict {
+        linearize(self, history)
+    }
+
     /// Applies one operation, or returns `None` if it is invalid.
     #[must_use]
     pub fn apply(&self, by: AccountOp) -> Option<Self> {
@@ -158,7 +165,6 @@ mod tests {
     use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
-    use crate::check::linearizability::{Entry, Verdict, linearize};
 
     fn account(balance: i64, volumes: &[(u8, i64)]) -> Account {
         Account { balance, volumes: volumes.iter().copied().collect() }

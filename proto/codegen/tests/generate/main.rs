@@ -1,17 +1,23 @@
 //! Compiles every `.proto` under `proto/` without a protoc binary. Also generates the field tables
 //! that drive the JSON codec, the request limits and the check of required fields.
+//!
+//! The output is committed in `proto/generated/`, so that a first build needs no protobuf compiler.
+//! `HOLDFAST_RECORD=1 cargo test -p holdfast-proto-codegen` rewrites it. This crate does not depend
+//! on `proto`, so that works while `proto` does not compile.
 
-#[path = "build/tables.rs"]
 mod tables;
 
+use std::collections::BTreeMap;
 use std::error::Error;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
 use protox::prost_reflect::DescriptorPool;
 use tonic_prost_build::FileDescriptorSet;
 
-const PROTO_DIR: &str = "proto";
+const PROTO_DIR: &str = "../proto";
+const GENERATED_DIR: &str = "../generated";
 /// Rarely used, large fields that are boxed.
 const BOXED_FIELDS: [&str; 12] = [
     ".mesos.v1.Resource.disk",
@@ -28,14 +34,35 @@ const BOXED_FIELDS: [&str; 12] = [
     ".mesos.v1.master.Call.renew_reservations",
 ];
 
-fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo::rerun-if-changed={PROTO_DIR}");
+#[test]
+fn the_generated_code_is_current() {
+    let folder = tempfile::tempdir().unwrap();
+    generate(folder.path()).unwrap();
+    let (expected, committed) = (read_all(folder.path()).unwrap(), Path::new(GENERATED_DIR));
+    if env::var_os("HOLDFAST_RECORD").is_some() {
+        fs::remove_dir_all(committed).unwrap();
+        fs::create_dir(committed).unwrap();
+        for (name, text) in &expected {
+            fs::write(committed.join(name), text).unwrap();
+        }
+    }
+    assert!(
+        read_all(committed).unwrap() == expected,
+        "proto/generated/ is outdated. Run: HOLDFAST_RECORD=1 cargo test -p holdfast-proto-codegen"
+    );
+}
+
+fn read_all(folder: &Path) -> io::Result<BTreeMap<OsString, String>> {
+    let read = |entry: fs::DirEntry| Ok((entry.file_name(), fs::read_to_string(entry.path())?));
+    fs::read_dir(folder)?.map(|entry| read(entry?)).collect()
+}
+
+fn generate(out_dir: &Path) -> Result<(), Box<dyn Error>> {
     let mut files = Vec::new();
     collect(Path::new(PROTO_DIR), &mut files)?;
     files.sort();
     let descriptors = protox::compile(&files, [PROTO_DIR])?;
 
-    let out_dir = PathBuf::from(env::var("OUT_DIR")?);
     let pool = DescriptorPool::from_file_descriptor_set(descriptors.clone())?;
     fs::write(out_dir.join("tables.rs"), tables::print(&pool, &BOXED_FIELDS))?;
 
@@ -46,6 +73,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     config.bytes(["."]).btree_map(["."]).enable_type_names().include_file("packages.rs");
     tonic_prost_build::configure()
+        .out_dir(out_dir)
         .codec_path("crate::codec::SmallBuffers")
         .compile_fds_with_config(without_deprecations(descriptors), config)?;
     Ok(())

@@ -1,10 +1,15 @@
 //! Renders the drain of an agent from prepared responses, for the states that a test cluster does
 //! not reach: a failed drain, and a leader of an earlier release.
+#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
+use std::sync::Arc;
+
+use axum::body::{Body, to_bytes};
+use axum::response::IntoResponse as _;
+use http::{Method, Request, StatusCode};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-
-use super::*;
+use ui::{LocalApi, Shared, handler};
 
 /// Serves one request. Returns the page, and each write to the API with its body.
 async fn request(path: &str, form: &str, drain: (u16, Value)) -> (String, Vec<String>) {

@@ -2,6 +2,10 @@
 //! each takes effect at one instant between its start and end. The search is Wing and Gong's, with
 //! Lowe's memoization. Objects are checked separately, because a history is linearizable if each
 //! object's history is.
+//!
+//! It is a crate of its own so that a debug build can optimize it alone. `account.rs` is the model.
+
+pub mod account;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -13,7 +17,7 @@ use std::time::Duration;
 const STATES_MAX: usize = 400_000;
 
 /// The sequential model of an object.
-pub trait Object: Clone + Eq + Hash + Debug {
+trait Object: Clone + Eq + Hash + Debug {
     /// A call with its answer.
     type Call: Debug;
 
@@ -147,7 +151,7 @@ impl<'a, C> History<'a, C> {
 }
 
 /// Checks whether `entries` are linearizable, starting from the state `initial`.
-pub fn linearize<O: Object>(initial: &O, entries: &[Entry<O::Call>]) -> Verdict {
+fn linearize<O: Object>(initial: &O, entries: &[Entry<O::Call>]) -> Verdict {
     let history = History::of(entries);
     let mut best = SearchState {
         linearized: Linearized::default(),
