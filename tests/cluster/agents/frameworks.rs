@@ -4,7 +4,6 @@
 use std::fs;
 use std::path::PathBuf;
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
@@ -13,6 +12,7 @@ use crate::support::harness::{DEADLINE, DevCluster};
 use crate::support::scheduler::{
     Framework, amount, create, launch, reserve, reserved_for, unreserved, volume_for,
 };
+use crate::support::wait;
 
 const FLAGS: [&str; 4] =
     ["--master-flag", "allocation-interval=50ms", "--agent-resources", "cpus:4;mem:1024;disk:1024"];

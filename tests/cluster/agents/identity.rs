@@ -5,7 +5,6 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Output};
 
-use chaos::client::wait;
 use chaos::cluster::process::Signal;
 use chaos::cluster::{Member, disk};
 use serde_json::{Value, json};
@@ -13,6 +12,7 @@ use serde_json::{Value, json};
 use crate::support::harness::{
     DEADLINE, DevCluster, ROLE, assert_success, command, holdfast, reserved, stderr_of, volume,
 };
+use crate::support::wait;
 
 const AGENT: Member = Member::Agent(0);
 const MASTER: Member = Member::Master(0);

@@ -2,7 +2,6 @@
 
 use std::io::Read as _;
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use flate2::Compression;
 use flate2::read::GzEncoder;
@@ -10,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::support::harness::{DEADLINE, DevCluster};
 use crate::support::scheduler::{Framework, info, launch, reserve, reserved_for, unreserved};
+use crate::support::wait;
 
 #[tokio::test]
 async fn statuses_bodies_and_metrics_match_mesos() {

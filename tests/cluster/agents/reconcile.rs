@@ -4,7 +4,6 @@
 use std::fs;
 use std::process::Output;
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
@@ -13,6 +12,7 @@ use crate::support::harness::{
     DEADLINE, DevCluster, ROLE, assert_success, holdfast, operator_call, reserved, stderr_of,
     volume,
 };
+use crate::support::wait;
 
 const CHECKPOINTED: &str = "/api/v1?wait=checkpointed&timeout=30s";
 

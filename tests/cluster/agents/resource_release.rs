@@ -3,7 +3,6 @@
 
 use std::fs;
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
@@ -12,6 +11,7 @@ use crate::support::harness::{DEADLINE, DevCluster, assert_success, holdfast, st
 use crate::support::scheduler::{
     Framework, create, launch, reserve, reserved_for, unreserved, volume_for,
 };
+use crate::support::wait;
 
 const FLAGS: [&str; 4] =
     ["--master-flag", "allocation-interval=50ms", "--agent-resources", "cpus:4;mem:1024;disk:1024"];

@@ -6,7 +6,6 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use reqwest::Method;
@@ -16,6 +15,7 @@ use test_support::authority::{Authority, Validity};
 use crate::support::harness::{DEADLINE, DevCluster, assert_success, without_holdfast_env};
 use crate::support::request::send_once;
 use crate::support::scheduler::{Framework, info, launch, unreserved};
+use crate::support::wait;
 
 /// Sends the operation that `build` makes from a LAUNCH of the task `id`, on the next offer.
 async fn send(framework: &mut Framework, id: &str, line: &str, build: impl Fn(Value) -> Value) {

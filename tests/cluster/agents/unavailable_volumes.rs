@@ -4,13 +4,13 @@
 
 use std::fs;
 
-use chaos::client::wait;
 use serde_json::Value;
 
 use crate::support::harness::{
     DEADLINE, DevCluster, ROLE, assert_success, holdfast, operator_call, reserved, stderr_of,
     volume,
 };
+use crate::support::wait;
 
 impl DevCluster {
     /// Waits until master and agent both report the only volume's unavailability as `expected`, and

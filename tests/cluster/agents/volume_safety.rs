@@ -3,13 +3,13 @@
 use std::fs;
 use std::path::PathBuf;
 
-use chaos::client::wait;
 use chaos::cluster::namespace::Namespace;
 use chaos::cluster::{Member, disk};
 use rustix::fs::{Mode, OFlags};
 
 use crate::support::harness::{DEADLINE, DevCluster, ROLE, assert_success, reserved, volume};
 use crate::support::scheduler::{Framework, launch, unreserved};
+use crate::support::wait;
 
 const AGENT: Member = Member::Agent(0);
 

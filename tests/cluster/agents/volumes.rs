@@ -2,13 +2,14 @@
 
 use std::fs;
 
-use chaos::client::{Outcome, wait};
+use chaos::client::Outcome;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 
 use crate::support::harness::{
     DEADLINE, DevCluster, ROLE, assert_success, operator_call, reserved, volume,
 };
+use crate::support::wait;
 
 fn assert_rejected(outcome: Outcome, expected: u16, part: &str) {
     match outcome {

@@ -102,7 +102,7 @@ fn cases(agent: &str) -> Vec<Case> {
 /// Sends the request and returns its status and body. Retries on 503, which is unrelated to the
 /// input.
 async fn send(request: &reqwest::RequestBuilder) -> (u16, String) {
-    chaos::client::wait::until("an answer", DEADLINE, async || {
+    crate::support::wait::until("an answer", DEADLINE, async || {
         let request = request.try_clone().expect("the body is in memory");
         let response = request.send().await.map_err(|error| error.to_string())?;
         let status = response.status().as_u16();

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use chaos::client::{Outcome, wait};
+use chaos::client::Outcome;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use proto::recordio::Decoder;
@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use crate::support::harness::{DEADLINE, DevCluster, operator_call, reserved};
 use crate::support::load::load;
+use crate::support::wait;
 
 const SUBSCRIBERS: usize = 100;
 const ROUNDS: usize = 2;
@@ -50,7 +51,7 @@ impl Reader {
                 503 => {}
                 status => panic!("after {}: {status} {:?}", self.cursor, stream.text().await),
             }
-            wait::pause().await;
+            chaos::wait::pause().await;
         }
         unreachable!("there is always a next master")
     }

@@ -1,6 +1,5 @@
 //! Checks that Holdfast does not reproduce bugs observed in Mesos.
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use reqwest::Method;
@@ -10,6 +9,7 @@ use crate::support::harness::{
     DEADLINE, DevCluster, ROLE, assert_success, operator_call, reserved, volume,
 };
 use crate::support::request::send_once;
+use crate::support::wait;
 
 /// In Mesos, an operator CREATE of an existing shared volume crashes the master.
 #[tokio::test]

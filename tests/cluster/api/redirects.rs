@@ -49,7 +49,7 @@ async fn followers_redirect_and_a_lone_master_serves_nothing() {
     for killed in (0..3).filter(|index| *index != survivor) {
         dev.cluster.signal(Member::Master(killed), Signal::KILL).unwrap();
     }
-    chaos::client::wait::until("503", DEADLINE, async || {
+    crate::support::wait::until("503", DEADLINE, async || {
         let response = http.get(format!("http://{}/slaves", masters[survivor])).send().await;
         let response = response.map_err(|error| error.to_string())?;
         let (status, headers) = (response.status(), response.headers().clone());

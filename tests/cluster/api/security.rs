@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use chaos::client::{Outcome, wait};
+use chaos::client::Outcome;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
@@ -15,6 +15,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use crate::support::harness::{
     DEADLINE, DevCluster, assert_success, holdfast, reserved, stderr_of, volume,
 };
+use crate::support::wait;
 
 /// Only `ops` may change anything. `other` may only view roles.
 const ACLS: &str = r#"{

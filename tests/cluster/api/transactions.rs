@@ -3,13 +3,13 @@
 
 use std::fs;
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::support::harness::{DEADLINE, DevCluster, ROLE, holdfast, reserved, stderr_of, volume};
+use crate::support::wait;
 
 const PATH: &str = "/api/v1/transaction";
 

@@ -1,6 +1,5 @@
 //! Uses the typed routes of the `client` crate on a real cluster, and through a failover.
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use client::schema::*;
@@ -8,6 +7,7 @@ use client::{Client, Error, Request};
 use serde_json::json;
 
 use crate::support::harness::{DEADLINE, DevCluster, ROLE};
+use crate::support::wait;
 
 fn reserved(name: &str, amount: f64) -> Resource {
     Resource::scalar(name, amount).reserved(ROLE, Some("ops"))

@@ -1,7 +1,6 @@
 //! Tests leader detection through `zk://`: watchers learn of a new leader, also after reconnecting
 //! to another master, and malformed input affects no other client.
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use proto::zk::{Body, Call, Connect, Connected, Reply, Request, Watches, xid};
@@ -10,6 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::support::harness::{DEADLINE, DevCluster};
+use crate::support::wait;
 
 const GROUP: &str = "/mesos";
 

@@ -19,7 +19,7 @@ async fn with_dead_agent() -> (DevCluster, String) {
     let resources = [unreserved("cpus", 0.1), unreserved("mem", 32.0)];
     framework.accept(&[&offer], &[launch("t1", &offer, &resources, &command)]).await;
     framework.wait_for_state("t1", "TASK_RUNNING").await;
-    let pid = chaos::client::wait::until("the task's pid", DEADLINE, async || {
+    let pid = crate::support::wait::until("the task's pid", DEADLINE, async || {
         let text = fs::read_to_string(&file).map_err(|error| error.to_string())?;
         text.trim().parse::<u32>().map_err(|error| error.to_string())
     })

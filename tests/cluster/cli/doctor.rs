@@ -3,7 +3,6 @@
 
 use std::process::Output;
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::{Signal, kill_all_in};
 use serde_json::{Value, json};
@@ -12,6 +11,7 @@ use test_support::authority::{Authority, Validity};
 use crate::support::harness::{
     DEADLINE, DevCluster, assert_success, command, holdfast, reserved, stderr_of,
 };
+use crate::support::wait;
 
 /// Returns the exit code and findings, without findings about this machine's disk.
 fn doctor(masters: &str) -> (Option<i32>, Vec<String>) {

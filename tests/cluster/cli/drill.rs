@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Output, Stdio};
 
-use chaos::client::{Outcome, wait};
+use chaos::client::Outcome;
 use chaos::cluster::process;
 use chaos::cluster::process::Signal;
 use serde_json::Value;
@@ -12,6 +12,7 @@ use serde_json::Value;
 use crate::support::harness::{
     DEADLINE, DevCluster, assert_success, command, holdfast, operator_call, stderr_of,
 };
+use crate::support::wait;
 
 #[tokio::test]
 async fn leader_kill_finds_nothing() {
@@ -31,7 +32,7 @@ async fn leader_kill_finds_nothing() {
 
 #[tokio::test]
 async fn framework_failover_finds_nothing() {
-    let dev = DevCluster::start_with(3, 2, &["--master-flag", "allocation-interval=100ms"]);
+    let dev = DevCluster::start(3, 2);
     let dir = dev.dir();
     let dir = dir.to_str().unwrap();
     let output =
@@ -74,7 +75,7 @@ async fn quiet_leader_counts_elections() {
     assert!(!stdout.contains(" 0 acknowledged"), "{stdout}");
 }
 
-/// Runs two rounds of each agent drill in sequence on one cluster.
+/// Runs each agent drill on one cluster, for the least number of rounds that covers its cases.
 #[tokio::test]
 #[ignore = "system: a long run that loads the machine"]
 async fn drills_on_agents_find_nothing() {
@@ -84,18 +85,19 @@ async fn drills_on_agents_find_nothing() {
     let dev = DevCluster::start_with(3, 2, &flags);
     let dir = dev.dir();
     let dir = dir.to_str().unwrap();
-    for drill in [
-        "agent-kill-mid-operation",
-        "agent-reboot",
-        "agent-partition",
-        "stale-checkpoint",
-        "masters-wiped",
-        "disk-full",
+    for (drill, rounds) in [
+        ("agent-kill-mid-operation", "5"),
+        ("agent-reboot", "3"),
+        ("agent-partition", "10"),
+        ("stale-checkpoint", "4"),
+        ("masters-wiped", "2"),
+        ("disk-full", "8"),
     ] {
-        let output = holdfast(&["drill", drill, "--rounds=2", "--dir", dir]);
+        let output = holdfast(&["drill", drill, "--rounds", rounds, "--dir", dir]);
         let table = String::from_utf8_lossy(&output.stdout);
         assert!(output.status.success(), "{drill}: {table}{}", stderr_of(&output));
         assert!(table.contains(" 0 violations"), "{drill}: {table}");
+        assert!(!format!("{table}{}", stderr_of(&output)).contains("skipped: "), "{table}");
     }
 }
 
@@ -103,7 +105,7 @@ async fn drills_on_agents_find_nothing() {
 #[tokio::test]
 #[ignore = "system: a long run that loads the machine"]
 async fn storm_finds_nothing() {
-    let dev = DevCluster::start_with(3, 3, &["--master-flag", "allocation-interval=100ms"]);
+    let dev = DevCluster::start(3, 3);
     let report = dev.dir().join("report.html");
     let output = storm(&dev, &report);
     let stdout = String::from_utf8_lossy(&output.stdout);
@@ -141,7 +143,7 @@ async fn interrupted_run_cleans_up() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "system: a long run that loads the machine"]
 async fn planted_loss_is_reported() {
-    let dev = DevCluster::start_with(3, 2, &["--master-flag", "allocation-interval=100ms"]);
+    let dev = DevCluster::start(3, 2);
     let report = dev.dir().join("report.html");
     let output = std::thread::scope(|scope| {
         let drill = scope.spawn(|| storm(&dev, &report));
@@ -241,7 +243,7 @@ async fn benchmarks_succeed_and_clean_up() {
 /// Emulated agents get their offers and tasks, and reregister with a new leader.
 #[tokio::test]
 async fn s02_many_agents_reregister_without_a_log_entry() {
-    let dev = DevCluster::start_with(3, 0, &["--master-flag", "allocation-interval=100ms"]);
+    let dev = DevCluster::start(3, 0);
     let dir = dev.dir();
     let counts = ["--count=20", "--reservations=2", "--tasks=2", "--frameworks=3"];
     let output =
@@ -261,7 +263,7 @@ async fn s02_many_agents_reregister_without_a_log_entry() {
 
 #[tokio::test]
 async fn the_framework_of_the_bench_follows_the_leader() {
-    let dev = DevCluster::start_with(3, 0, &["--master-flag", "allocation-interval=100ms"]);
+    let dev = DevCluster::start(3, 0);
     let (dir, masters) = (dev.dir(), dev.cluster.masters().join(","));
     let mut bench = command(&["bench", "agents", "--count=20", "--reservations=0", "--tasks=20"]);
     bench.arg("--dir").arg(dir).stdout(Stdio::piped()).stderr(Stdio::piped());

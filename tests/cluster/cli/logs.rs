@@ -2,7 +2,6 @@
 
 use std::fs;
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
@@ -10,6 +9,7 @@ use serde_json::{Value, json};
 use crate::support::harness::{
     DEADLINE, DevCluster, assert_success, command, holdfast, reserved, stderr_of, volume,
 };
+use crate::support::wait;
 
 #[tokio::test]
 async fn lines_are_json_on_request_and_name_their_term() {

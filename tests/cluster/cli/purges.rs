@@ -1,6 +1,5 @@
 //! Tests purges and reservation TTLs through the CLI, with real agents.
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -10,6 +9,7 @@ use crate::support::harness::{
     DEADLINE, DevCluster, ROLE, assert_success, operator_call, reserved, volume,
 };
 use crate::support::scheduler::Framework;
+use crate::support::wait;
 
 async fn wait_for_json(
     dev: &DevCluster,

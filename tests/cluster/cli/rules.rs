@@ -1,12 +1,12 @@
 //! Tests quota, weights and maintenance through the CLI, and that quota and weights survive the
 //! loss of every process (F02).
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
 
 use crate::support::harness::{DEADLINE, DevCluster, assert_success, holdfast, stderr_of};
+use crate::support::wait;
 
 fn run_cli(dev: &DevCluster, line: &str) -> Result<String, i32> {
     let masters = dev.cluster.masters().join(",");

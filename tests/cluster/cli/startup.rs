@@ -6,13 +6,14 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use chaos::client::{Client, observe, wait};
+use chaos::client::{Client, observe};
 use chaos::cluster::process::Signal;
 use chaos::cluster::{Cluster, Member, process};
 
 use crate::support::harness::{
     DEADLINE, DevCluster, assert_success, free_port, holdfast, stderr_of,
 };
+use crate::support::wait;
 
 fn assert_fails(output: &Output, code: i32, part: &str) {
     let text = stderr_of(output);

@@ -4,7 +4,6 @@ use std::io::{BufRead as _, BufReader, Read, Write as _};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use rustix::process::{Pid, kill_process};
@@ -12,6 +11,7 @@ use serde_json::{Value, json};
 
 use crate::support::harness::{DEADLINE, DevCluster, assert_success, command, stderr_of};
 use crate::support::scheduler::{Framework, launch, unreserved};
+use crate::support::wait;
 
 /// A shell command that waits until the test creates `go` in the directory `$1`.
 const AWAIT_GO: &str = "until [ -e $1/go ]; do sleep 0.02; done";

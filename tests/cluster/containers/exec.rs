@@ -7,7 +7,6 @@ use std::process::Command;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD as BASE64;
-use chaos::client::wait;
 use chaos::cluster::process;
 use proto::recordio::{self, Decoder};
 use reqwest::Method;
@@ -19,6 +18,7 @@ use crate::cli::tasks::{Background, assert_fails, cli, output, printed, restart_
 use crate::support::harness::{DEADLINE, DevCluster, stderr_of, without_holdfast_env};
 use crate::support::request::{HttpResponse, send_once};
 use crate::support::scheduler::{Framework, launch, unreserved};
+use crate::support::wait;
 
 /// Prints the pids of a command and of a daemon that it starts, and waits.
 const WITH_DAEMON: &str = "(setsid sleep 999 >/dev/null 2>&1 & echo $!); echo $$; exec sleep 999";

@@ -7,7 +7,6 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 use std::thread;
 
-use chaos::client::wait;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use parking_lot::Mutex;
@@ -17,6 +16,7 @@ use test_support::authority::{Authority, Validity};
 use super::registry::Registry;
 use super::support::{Isolated, task, with_resource};
 use crate::support::harness::{DEADLINE, free_port};
+use crate::support::wait;
 
 /// An HTTP server on the loopback interface whose paths each show one behaviour.
 pub(super) struct WebServer {

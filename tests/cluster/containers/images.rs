@@ -7,7 +7,6 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use chaos::client::wait;
 use reqwest::Method;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -17,6 +16,7 @@ use super::registry::{LOGIN, Registry};
 use super::support::{Isolated, pid_of, task, until_exists, with_image, with_resource};
 use crate::support::harness::{DEADLINE, free_port};
 use crate::support::request::send_once;
+use crate::support::wait;
 
 /// Starts an agent whose default registry is this one.
 async fn start(registry: &Registry, flags: &[&str]) -> Isolated {

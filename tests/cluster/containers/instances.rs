@@ -2,7 +2,6 @@
 
 use std::fs;
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
@@ -10,6 +9,7 @@ use serde_json::{Value, json};
 use super::registry::Registry;
 use super::support::CgroupRoot;
 use crate::support::harness::{DEADLINE, DevCluster, assert_success, holdfast};
+use crate::support::wait;
 
 const LOOP: &str = "while :; do sleep 0.05; done";
 

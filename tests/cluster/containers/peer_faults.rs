@@ -4,7 +4,6 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::process::Command;
 
-use chaos::client::wait;
 use serde_json::json;
 
 use super::support::{
@@ -12,6 +11,7 @@ use super::support::{
     task, until_exists, with_resource, with_volumes,
 };
 use crate::support::harness::{DEADLINE, assert_success};
+use crate::support::wait;
 
 const AUTO: &str = "--isolation=auto";
 const NOBODY: u32 = 65_534;

@@ -3,7 +3,6 @@
 use std::fs;
 use std::net::TcpListener;
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use serde_json::{Value, json};
 use test_support::authority::{Authority, Validity};
@@ -15,6 +14,7 @@ use super::support::{
 };
 use crate::support::harness::{DEADLINE, assert_success, free_port};
 use crate::support::scheduler::unreserved;
+use crate::support::wait;
 
 const FLAGS: [&str; 2] = ["--isolation=auto", "--container-disk-watch-interval=100ms"];
 

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Instant;
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
 
 use crate::support::harness::{DEADLINE, DevCluster, assert_success};
 use crate::support::scheduler::{Framework, amount, reserved_for, unreserved, volume_for};
+use crate::support::wait;
 
 const ROLE: &str = "a";
 const HIERARCHY: &str = "/sys/fs/cgroup";

@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use chaos::client::wait;
 use chaos::cluster::process::Signal;
 use chaos::cluster::{Cluster, Member};
 use serde_json::{Value, json};
@@ -15,6 +14,7 @@ use crate::support::request::CHECKPOINTED;
 use crate::support::scheduler::{
     Framework, amount, create, launch, reserve, reserved_for, unreserved, volume_for,
 };
+use crate::support::wait;
 
 /// Short timeouts: a silent agent is disconnected after two seconds, and marked unreachable soon
 /// after.

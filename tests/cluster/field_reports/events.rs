@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use proto::recordio::Decoder;
@@ -16,6 +15,7 @@ use serde_json::{Value, json};
 
 use crate::support::harness::{DEADLINE, DevCluster};
 use crate::support::scheduler::{Framework, launch, reserved_for, unreserved, volume_for};
+use crate::support::wait;
 
 /// The state that a subscriber builds from the initial snapshot and all later events.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! Field reports about masters: F06, F09, F13, F15 and L25.
 
-use chaos::client::{Outcome, observe, wait};
+use chaos::client::{Outcome, observe};
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use futures::future::join_all;
@@ -13,6 +13,7 @@ use crate::support::harness::{
 };
 use crate::support::request::send_once;
 use crate::support::scheduler::{Framework, create, info, reserve, reserved_for, volume_for};
+use crate::support::wait;
 
 /// Sends `signal` to every master except the leader.
 fn signal_followers(dev: &DevCluster, leader: usize, signal: Signal) {

@@ -1,6 +1,6 @@
 //! Field reports about offers: R02, O01, O02, O03, O05, O06, O08 and H03.
 
-use chaos::client::{Outcome, wait};
+use chaos::client::Outcome;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use reqwest::Method;
@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::support::harness::{DEADLINE, DevCluster, reserved};
 use crate::support::request::send_once;
 use crate::support::scheduler::{Framework, amount, info, reserve, reserved_for};
+use crate::support::wait;
 
 /// A short allocation interval, so that a test can run many offer cycles.
 const FAST_ALLOCATION: [&str; 2] = ["--master-flag", "allocation-interval=50ms"];

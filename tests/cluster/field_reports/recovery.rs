@@ -4,12 +4,12 @@
 use std::fs;
 use std::process::Command;
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 
 use crate::field_reports::agents::{FLAGS, wait_until_active, wait_until_unreachable};
 use crate::support::harness::{DEADLINE, DevCluster};
+use crate::support::wait;
 
 /// Waits until the agent's response for `path` contains `part`.
 async fn wait_for_text(dev: &DevCluster, path: &str, part: &str) {

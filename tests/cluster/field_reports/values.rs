@@ -3,11 +3,11 @@
 
 use std::process::{Command, Stdio};
 
-use chaos::client::wait;
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::support::harness::{DEADLINE, DevCluster, free_port, operator_call, reserved, volume};
+use crate::support::wait;
 
 /// Percent-encodes a form value.
 fn percent_encode(text: &str) -> String {

@@ -80,7 +80,7 @@ async fn v04_resizing_keeps_the_data() {
 /// Waits until master and agent both report the volume with `size`.
 async fn wait_for_size(dev: &DevCluster, size: f64) {
     let http = dev.cluster.layout().agents[0].http.clone();
-    chaos::client::wait::until("the size on both sides", DEADLINE, async || {
+    crate::support::wait::until("the size on both sides", DEADLINE, async || {
         let state = dev.client.get(&http, "/state").await?;
         for full in [&state["reserved_resources_full"], &dev.reserved_on(0).await] {
             let mut list = full[ROLE].as_array().into_iter().flatten();

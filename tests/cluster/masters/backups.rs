@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use serde_json::{Value, json};
 
@@ -14,6 +13,7 @@ use crate::support::harness::{
     DEADLINE, DevCluster, ROLE, assert_success, holdfast, reserved, stderr_of, volume,
 };
 use crate::support::load::{applied_load_calls, load};
+use crate::support::wait;
 
 fn snapshot(dev: &DevCluster, arguments: &[&str]) -> std::process::Output {
     let masters = dev.cluster.masters().join(",");

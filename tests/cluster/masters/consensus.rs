@@ -4,7 +4,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use chaos::client::{Outcome, wait};
+use chaos::client::Outcome;
 use chaos::cluster::process::Signal;
 use chaos::cluster::{MasterEntry, Member};
 use serde_json::Value;
@@ -16,6 +16,7 @@ use tokio::net::TcpStream;
 use crate::support::harness::{
     DEADLINE, DevCluster, assert_success, holdfast, reserved, stderr_of,
 };
+use crate::support::wait;
 
 const FIRST_MASTER: Member = Member::Master(0);
 

@@ -5,12 +5,13 @@
 use std::fs;
 use std::path::Path;
 
-use chaos::client::{Outcome, wait};
+use chaos::client::Outcome;
 use chaos::cluster::Member;
 use chaos::cluster::namespace::{Namespace, Space, fill, free};
 use serde_json::Value;
 
 use crate::support::harness::{DEADLINE, DevCluster, operator_call, reserved};
+use crate::support::wait;
 
 const DISK_KILOBYTES: u64 = 24 << 10;
 

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use master::machine::Replica;
 use raft::{Chunk, Machine as _, Offline};
 use serde_json::Value;
 
 use crate::support::harness::{DEADLINE, DevCluster, reserved};
+use crate::support::wait;
 
 async fn server(dev: &DevCluster, master: usize) -> Result<Value, String> {
     dev.client.get(&dev.cluster.masters()[master], "/api/v1/server").await

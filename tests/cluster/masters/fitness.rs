@@ -1,6 +1,5 @@
 //! A master that could not lead is reported, and hands over if it leads.
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::network::{Endpoint, Network};
 use chaos::cluster::proxy::LinkState;
@@ -9,6 +8,7 @@ use serde_json::json;
 
 use crate::support::harness::{DEADLINE, DevCluster, holdfast};
 use crate::support::request::send_once;
+use crate::support::wait;
 
 /// Waits until a command prints `part`, ignoring the layout.
 async fn expect(dev: &DevCluster, command: &str, part: &str) {

@@ -3,12 +3,12 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Stdio};
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
 
 use crate::support::harness::{DEADLINE, DevCluster, assert_success, command, holdfast, stderr_of};
+use crate::support::wait;
 
 /// Starts a drill. Returns it and the leader's index once that master has accepted its isolation.
 fn start_until_isolation(dev: &DevCluster, flag: &str) -> (Child, usize) {

@@ -2,11 +2,11 @@
 
 use std::process::Child;
 
-use chaos::client::wait;
 use serde_json::{Value, json};
 
 use crate::support::harness::{DEADLINE, DevCluster, command, holdfast, stderr_of};
 use crate::support::scheduler::{self, Framework};
+use crate::support::wait;
 
 /// An agent outside the layout of `holdfast dev`.
 struct Agent(Child);

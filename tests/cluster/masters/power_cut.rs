@@ -7,12 +7,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use chaos::check::history::{Change, History, Object};
 use chaos::check::invariants;
 use chaos::client::observe::Groups;
-use chaos::client::{Client, Outcome, observe, wait};
+use chaos::client::{Client, Outcome, observe};
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use chaos::drills::workload::Workload;
 
 use crate::support::harness::{DEADLINE, DevCluster, assert_success};
+use crate::support::wait;
 
 const LABEL_PREFIX: &str = "cut-";
 const CALLERS: usize = 4;

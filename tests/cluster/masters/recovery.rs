@@ -6,7 +6,7 @@ use std::fs;
 use std::fs::File;
 use std::process::{Child, Command, Stdio};
 
-use chaos::client::{Outcome, wait};
+use chaos::client::Outcome;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use serde_json::Value;
@@ -15,6 +15,7 @@ use crate::support::harness::{
     DEADLINE, DevCluster, ROLE, assert_success, holdfast, operator_call, reserved, stderr_of,
     volume,
 };
+use crate::support::wait;
 
 /// A child process that is killed on drop.
 struct Process(Child);

@@ -6,13 +6,13 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use reqwest::redirect::Policy;
 use serde_json::{Value, json};
 
 use crate::support::harness::{DEADLINE, DevCluster, assert_success, holdfast, stderr_of};
 use crate::support::load::{applied_load_calls, load};
+use crate::support::wait;
 
 /// A child process that is killed on drop.
 struct Process(Child);

@@ -4,13 +4,13 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
-use chaos::client::wait;
 use reqwest::Method;
 use serde_json::json;
 
 use super::cli::{IDLE, apply, run, stdout};
 use crate::support::harness::{DEADLINE, DevCluster};
 use crate::support::request::send_once;
+use crate::support::wait;
 
 #[tokio::test]
 #[ignore = "system: needs root"]

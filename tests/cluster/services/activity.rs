@@ -1,11 +1,11 @@
 //! The usage, events and Prometheus targets of real instances.
 
-use chaos::client::wait;
 use reqwest::Method;
 use serde_json::json;
 
 use super::cli::{IDLE, apply, inspect, run, stdout};
 use crate::support::harness::{DEADLINE, DevCluster};
+use crate::support::wait;
 
 /// Crashes once. Then it holds 4 MiB in memory and 3 MiB on disk, and starts short processes.
 const BUSY: &str = "\

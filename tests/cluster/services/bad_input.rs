@@ -1,10 +1,11 @@
 //! Definitions that are invalid, lose data, do not fit or crash.
 
-use chaos::client::{Outcome, wait};
+use chaos::client::Outcome;
 use serde_json::json;
 
 use super::cli::{IDLE, apply, failure, inspect, run, stdout};
 use crate::support::harness::{DEADLINE, DevCluster};
+use crate::support::wait;
 
 #[tokio::test]
 async fn refused_definition_changes_nothing() {

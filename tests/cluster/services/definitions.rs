@@ -2,12 +2,12 @@
 
 use std::process::Output;
 
-use chaos::client::wait;
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::cli::{apply, run, stdout};
 use crate::support::harness::{DEADLINE, DevCluster};
+use crate::support::wait;
 
 const FILE: &str = r#"
 name: web

@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::process::Command;
 
-use chaos::client::wait;
 use serde_json::json;
 
 use super::cli::{apply, failure, inspect, run, spawn, stdout};
 use crate::support::harness::{DEADLINE, DevCluster, assert_success};
+use crate::support::wait;
 
 const SERVICE: &str = "\
 name: db

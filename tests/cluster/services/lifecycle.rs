@@ -3,7 +3,6 @@
 
 use std::fs;
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use reqwest::Method;
@@ -12,6 +11,7 @@ use tempfile::TempDir;
 
 use crate::support::harness::{DEADLINE, DevCluster, assert_success, holdfast};
 use crate::support::request::HttpResponse;
+use crate::support::wait;
 
 const PATH: &str = "/api/v1/services";
 /// Logs each start, with the number of starts that its volume has seen, and each stop. Exits when

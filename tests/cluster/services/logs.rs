@@ -2,11 +2,11 @@
 
 use std::io::{BufRead as _, BufReader};
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 
 use super::cli::{IDLE, apply, failure, run, spawn, stdout};
 use crate::support::harness::{DEADLINE, DevCluster, stderr_of};
+use crate::support::wait;
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()

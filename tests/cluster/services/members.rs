@@ -2,12 +2,12 @@
 
 use std::fs;
 
-use chaos::client::wait;
 use serde_json::{Value, json};
 
 use super::cli::{apply, inspect, run, spawn, stdout};
 use super::health::{doctor, expect};
 use crate::support::harness::{DEADLINE, DevCluster, stderr_of};
+use crate::support::wait;
 
 fn service(keys: &Value) -> String {
     let mut file = json!({

@@ -4,13 +4,13 @@ use std::fs;
 use std::net::UdpSocket;
 use std::process::Command;
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use serde_json::json;
 
 use crate::containers::support::read_when_written;
 use crate::support::harness::DEADLINE;
 use crate::support::hosts::{Hosts, OPERATOR};
+use crate::support::wait;
 
 const AGENTS: [&str; 2] = ["192.0.2.11", "192.0.2.12"];
 

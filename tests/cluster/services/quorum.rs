@@ -2,11 +2,11 @@
 
 use std::{fs, thread};
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 
 use super::cli::{apply, inspect, run, stdout};
 use crate::support::harness::{DEADLINE, DevCluster, stderr_of};
+use crate::support::wait;
 
 /// The init step fails in a sandbox that still has the files of an earlier run.
 const SERVICE: &str = r#"

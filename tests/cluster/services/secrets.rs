@@ -6,7 +6,6 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use chaos::client::wait;
 use chaos::cluster::Member;
 use reqwest::Method;
 use schema::routes::{Route, encode};
@@ -15,6 +14,7 @@ use serde_json::{Value, json};
 use super::cli::{apply, failure, inspect, run, stdout};
 use crate::support::harness::{DEADLINE, DevCluster};
 use crate::support::request::send_once;
+use crate::support::wait;
 
 const MARKER: &str = "q7Zk2xW9pLm4";
 

@@ -5,10 +5,9 @@ use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 
-use chaos::client::wait;
-
 use super::cli::stdout;
 use crate::support::harness::{DEADLINE, DevCluster, command, stderr_of};
+use crate::support::wait;
 
 /// A cluster that authenticates and has no ACLs, with a context for `ops`, `ann`, `bob` and `eve`.
 struct Teams {

@@ -9,7 +9,6 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
-use chaos::client::wait;
 use chaos::cluster::namespace::Namespace;
 use chaos::cluster::process::Signal;
 use chaos::cluster::{AgentEntry, Cluster, Layout, MasterEntry, Member};
@@ -17,6 +16,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::harness::{DEADLINE, assert_success, holdfast, logs, stderr_of, without_holdfast_env};
+use crate::support::wait;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_holdfast");
 const MASTERS: usize = 3;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use chaos::client::{Client, Outcome, wait};
+use chaos::client::{Client, Outcome};
 use serde_json::{Value, json};
 
 use crate::support::harness::{DEADLINE, operator_call, reserved};
@@ -39,7 +39,7 @@ pub(crate) async fn load(
             Outcome::Refused { status, text } => panic!("a call failed: {status} {text}"),
         }
         assert!(last_ack.elapsed() < DEADLINE, "no acknowledgement after {acknowledged}");
-        wait::pause().await;
+        chaos::wait::pause().await;
     }
     acknowledged
 }

@@ -5,9 +5,11 @@
 //! - `request.rs`: raw HTTP requests
 //! - `scheduler.rs`: a test framework
 //! - `load.rs`: background write load
+//! - `wait.rs`: polling
 
 pub(crate) mod harness;
 pub(crate) mod hosts;
 pub(crate) mod load;
 pub(crate) mod request;
 pub(crate) mod scheduler;
+pub(crate) mod wait;

@@ -1,11 +1,11 @@
 //! Raw HTTP requests, for tests that check the status, headers or body of a response.
 
-use chaos::client::wait;
 use reqwest::Method;
 use reqwest::header::HeaderMap;
 use serde_json::Value;
 
 use crate::support::harness::{DEADLINE, DevCluster, operator_call};
+use crate::support::wait;
 
 /// Path and query for a call that returns once the agent has checkpointed the operation.
 pub(crate) const CHECKPOINTED: &str = "/api/v1?wait=checkpointed&timeout=30s";

@@ -6,7 +6,6 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
@@ -16,6 +15,7 @@ use super::naming::Cli;
 use crate::containers::support::{Isolated, task, with_resource};
 use crate::support::harness::{DEADLINE, DevCluster, assert_success, command, stderr_of};
 use crate::support::scheduler::{self, Framework};
+use crate::support::wait;
 
 /// More than the buffers between a client and an agent hold.
 const LARGE_BYTES: usize = 40 << 20;

@@ -5,7 +5,6 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, sym
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use rand::Rng as _;
@@ -17,6 +16,7 @@ use super::naming::Cli;
 use crate::support::harness::{DEADLINE, DevCluster, ROLE, assert_success, holdfast, stderr_of};
 use crate::support::request::send_once;
 use crate::support::scheduler::Framework;
+use crate::support::wait;
 
 const CREATE: &str =
     "volume create v1 --agent S0 --role ads --size 64 --path data --reserve --wait";

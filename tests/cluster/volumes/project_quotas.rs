@@ -5,7 +5,6 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use tempfile::TempDir;
@@ -13,6 +12,7 @@ use tempfile::TempDir;
 use super::hard_sizes::{fill_and_grow, run_on};
 use super::naming::Cli;
 use crate::support::harness::{DEADLINE, DevCluster, assert_success, holdfast, stderr_of};
+use crate::support::wait;
 
 fn run(command: &mut Command) -> String {
     let output = command.output().unwrap();

@@ -2,13 +2,13 @@
 
 use std::fs;
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use serde_json::Value;
 
 use super::naming::Cli;
 use crate::support::harness::{DEADLINE, DevCluster};
+use crate::support::wait;
 
 /// Waits until the listed volume satisfies `condition`, and returns it.
 pub(super) async fn listed(cli: &Cli, id: &str, condition: impl Fn(&Value) -> bool) -> Value {

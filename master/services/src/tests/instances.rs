@@ -43,6 +43,8 @@ pub(super) fn check_index(state: &State) {
 /// An agenda, with the sessions that it has last seen.
 #[derive(Default)]
 pub(super) struct Wakeups {
+    /// Whether the driver would have run the last pass.
+    pub(super) was_due: bool,
     agenda: Agenda,
     sessions: BTreeSet<(AgentId, [bool; 3], String)>,
 }
@@ -51,7 +53,8 @@ impl Wakeups {
     /// Checks that a pass which the driver would have skipped had no effect.
     pub(super) fn check(&mut self, is_due: bool, plan: &Plan, [before, after]: [&Memory; 2]) {
         // A new leader, which has counted nothing yet, plans every service.
-        if is_due || before.counts == ServiceCounts::default() {
+        self.was_due = is_due || before.counts == ServiceCounts::default();
+        if self.was_due {
             after.next_pass.into_iter().for_each(|at| self.agenda.wake_at("db", at));
         } else {
             assert!(!plan.has_work(), "a wake-up was missed: {plan:?}");

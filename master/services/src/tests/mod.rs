@@ -316,7 +316,15 @@ impl World {
     }
 
     fn run_passes(&mut self, count: usize) {
+        let (second, mut is_idle) = (Duration::from_secs(1), false);
         for pass in 0..count {
+            // Of a series of idle passes, the last one still runs and would find a missed wake-up.
+            let is_timer_near = self.memory.next_pass.is_some_and(|at| at <= self.now + second);
+            if is_idle && !is_timer_near && !self.fails_over && pass + 1 < count {
+                self.now = self.now + second;
+                continue;
+            }
+            let before = self.state.snapshot();
             // An instance without a check needs two passes of one leader to count as healthy.
             if self.fails_over && pass % 2 == 0 {
                 let decoded = codec::from_chunks(codec::chunks(&self.state.snapshot())).unwrap();
@@ -336,7 +344,9 @@ impl World {
             actions.into_iter().for_each(|action| self.request(action).unwrap());
             self.record_events(&accepts);
             self.obey();
-            self.now = self.now + Duration::from_secs(1);
+            is_idle = !self.wakeups.was_due
+                && self.state.snapshot().services_changed_since(&before).is_empty();
+            self.now = self.now + second;
             let tasks = self.state.frameworks().flat_map(|framework| framework.tasks.values());
             let mut names = BTreeSet::new();
             for task in tasks.filter(|task| !self.disconnected.contains(&task.agent_id)) {

@@ -3,7 +3,6 @@
 
 mod driver;
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use hmac::{Hmac, KeyInit as _, Mac as _};
@@ -16,6 +15,7 @@ use tls::{ClientAuth, Files, Tls};
 
 use self::driver::{Driver, wire};
 use crate::support::harness::{DEADLINE, DevCluster};
+use crate::support::wait;
 
 const FAST_OFFERS: &str = "--master-flag=allocation-interval=50ms";
 

@@ -4,11 +4,11 @@
 use std::fs;
 use std::time::Duration;
 
-use chaos::client::wait;
 use serde_json::Value;
 
 use super::running::Secured;
 use crate::support::harness::DEADLINE;
+use crate::support::wait;
 
 const GUIDE: &str = include_str!("../../../../docs/operations.md");
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::process::Child;
 
-use chaos::client::wait;
 use chaos::cluster::process::{self, Signal};
 use reqwest::{Certificate, Client};
 use serde_json::{Value, json};
@@ -14,6 +13,7 @@ use tokio::net::TcpStream;
 
 use super::Workspace;
 use crate::support::harness::{DEADLINE, free_port};
+use crate::support::wait;
 
 const MASTERS: [&str; 3] = ["127.0.0.1", "127.0.0.2", "127.0.0.3"];
 const AGENTS: [&str; 2] = ["127.0.0.3", "127.0.0.4"];

@@ -4,7 +4,6 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Output;
 
-use chaos::client::wait;
 use chaos::cluster::{AgentEntry, Cluster, Layout, MasterEntry, Member};
 use flate2::read::GzDecoder;
 use serde_json::Value;
@@ -13,6 +12,7 @@ use test_support::ports::PortLock;
 
 use super::{differences, lock_ports, restore_stamps};
 use crate::support::harness::{DEADLINE, assert_success, command, stderr_of};
+use crate::support::wait;
 
 /// The folder that the release's configuration files name.
 const RECORDED_FOLDER: &str = "/tmp/holdfast-release";

@@ -20,7 +20,6 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Output;
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::{self, Signal};
 use serde_json::Value;
@@ -28,6 +27,7 @@ use tempfile::TempDir;
 
 use super::cli::stdout;
 use crate::support::harness::{DEADLINE, DevCluster, command, stderr_of};
+use crate::support::wait;
 
 const PAGE: &str = include_str!("../../../../docs/backups.md");
 /// Each start appends the contents of its volumes to a file outside them.

@@ -3,12 +3,12 @@
 use std::fs;
 use std::process::Command;
 
-use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::{self, Signal};
 
 use super::{Operator, PAGE, start_cluster};
 use crate::support::harness::{DEADLINE, assert_success};
+use crate::support::wait;
 
 impl Operator {
     async fn replay(&mut self, heading: &str) {
