@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Shared by .ci/run, .ci/full and tests/run, which source it from the root of the repository.
+# Shared by the scripts of .ci/ and tests/run, which source it from the root of the repository.
 
 # shellcheck source=.ci/tools.sh
 . .ci/tools.sh
@@ -18,7 +18,8 @@ fail() {
 # reference, whose next build could not replace them otherwise.
 return_files() {
   if [ "$EUID" = 0 ] && [ -d "$1" ] && [ ! -O "$2" ]; then
-    chown -R --no-dereference --from=root --reference="$2" "$1"
+    # A build in another lane may delete files meanwhile. The step `system` checks the result.
+    chown -fR --no-dereference --from=root --reference="$2" "$1" || true
   fi
 }
 
@@ -38,21 +39,12 @@ trap cleanup EXIT
 
 step() { printf '\n== %d:%02d  %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$*"; }
 
-# background NAME COMMAND...: starts the command beside the following steps.
-# collect NAME: waits for it, prints its output and its time, and fails if it did.
-declare -A background_pids
-background() {
-  local name=$1 TIMEFORMAT="$1 took %0R s"
-  shift
-  (time "$@") >"$scratch/$name.out" 2>&1 &
-  background_pids[$name]=$!
-}
-
-collect() {
-  local code=0
-  wait "${background_pids[$1]}" || code=$?
-  cat "$scratch/$1.out"
-  return "$code"
+# require_known KIND 'KNOWN...' NAME...: refuses a name that is not among the known ones.
+require_known() {
+  local name
+  for name in "${@:3}"; do
+    [[ $name != *" "* && " $2 " == *" $name "* ]] || fail "unknown $1 '$name'; choose from: $2"
+  done
 }
 
 # within MINUTES COMMAND...: runs the command, and names it if it hangs.
@@ -95,19 +87,11 @@ drill() {
   fi
 }
 
-# run_drills FACTOR: each drill for the least number of rounds that covers its cases, times FACTOR.
-run_drills() {
-  start_cluster masters
-  # These masters give up on an agent quickly, so that the drills need not wait.
-  start_cluster agents --master-flag allocation-interval=100ms \
-    --master-flag agent-ping-timeout=1secs --master-flag max-agent-ping-timeouts=2
-  background master-drills master_drills "$1"
-  agent_drills "$1"
-  collect master-drills
-}
-
+# master_drills FACTOR, agent_drills FACTOR: each drill for the least number of rounds that covers
+# its cases, times FACTOR.
 master_drills() {
   local factor=$1
+  start_cluster masters
   drill masters leader-kill --rounds $((3 * factor))
   drill masters framework-failover --rounds $((3 * factor)) --tasks 12
   drill masters service-failover --rounds $((5 * factor))
@@ -117,6 +101,9 @@ master_drills() {
 
 agent_drills() {
   local factor=$1
+  # These masters give up on an agent quickly, so that the drills need not wait.
+  start_cluster agents --master-flag allocation-interval=100ms \
+    --master-flag agent-ping-timeout=1secs --master-flag max-agent-ping-timeouts=2
   drill agents agent-kill-mid-operation --rounds $((5 * factor))
   drill agents agent-reboot --rounds $((3 * factor))
   drill agents agent-partition --rounds $((10 * factor))
@@ -126,9 +113,7 @@ agent_drills() {
   stop_cluster agents
 }
 
-# simulate SEEDS: `--workspace` and `--test wire` select the same features as the test run does, so
-# nothing is built again.
+# simulate SEEDS: runs that many seeds, from SIM_FIRST on.
 simulate() {
-  SIM_SEEDS=$1 SIM_JOBS=2 cargo test --locked --workspace --test sim --test wire -- \
-    --exact storms --nocapture
+  SIM_SEEDS=$1 SIM_JOBS=2 cargo test --locked --workspace --test sim -- --exact storms --nocapture
 }

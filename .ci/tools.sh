@@ -88,10 +88,15 @@ install_test_tools() {
   install_python pyyaml==6.0.3
 }
 
-# Also installs the linters, the browser, and the oldest supported Rust where every user can run it.
+# Installs what the first run needs, with the oldest supported Rust where every user can run it.
+install_rust() {
+  install_packages curl gcc git libc6-dev
+  install_conda rust=1.95 cargo cargo-clippy cargo-fmt clippy-driver rustc rustdoc rustfmt
+}
+
+# Installs the tools of the system tests, the linters and the browser.
 install_tools() {
   install_test_tools
-  install_conda rust=1.95 cargo cargo-clippy cargo-fmt clippy-driver rustc rustdoc rustfmt
   install_conda cargo-deny cargo-deny
   install_packages chromium git shellcheck
   command -v npm >/dev/null || install_packages npm

@@ -2,6 +2,8 @@
 //! violations at once.
 //!
 //! - `layout.rs`: crate dependencies and folder rules
+//! - `builds.rs`: no library is built twice, and no test is left out
+//! - `ci.rs`: the steps and lanes of CI
 //! - `imports.rs`: the direction of imports between folders
 //! - `purity.rs`: pure modules and library boundaries
 //! - `formats.rs`: serialized names, which are a storage format
@@ -9,6 +11,8 @@
 //! - `docs.rs`: everything that the docs name exists
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
+mod builds;
+mod ci;
 mod docs;
 mod formats;
 mod imports;
