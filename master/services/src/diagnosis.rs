@@ -53,6 +53,7 @@ pub(super) fn restarting(context: &Context<'_>, instances: &[Instance<'_>]) -> B
             && matches!(it.record.intent, Intent::Run | Intent::RunInTurn)
             && (it.history.failures == 0 || it.phase == Phase::Stopping)
             && it.history.error.is_none()
+            && (it.sidecar_fault() != Some(SidecarFault::Failing) || it.phase == Phase::Stopping)
             && it.agent.is_some_and(|agent| context.obstacle(agent).is_none())
             && !it.is_locked()
     });

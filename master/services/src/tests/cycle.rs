@@ -63,9 +63,10 @@ impl World {
         self.events.extend((!events.is_empty()).then(|| events.join(" ")));
     }
 
-    /// Adds the result of the readiness check to a status, if the service has one.
+    /// Adds the result of the readiness check and a sidecar's fault to a status, if there are any.
     pub(super) fn with_readiness(&self, task: &Task, status: TaskStatus) -> TaskStatus {
         if self.state.service_of(&task.framework_id).is_none_or(|it| it.definition.ready.is_none())
+            && self.failing_sidecar.is_none()
         {
             return status;
         }

@@ -3,6 +3,7 @@
 use agent_protocol::heartbeat::{Disk, Heartbeat};
 
 use super::*;
+use crate::reason::Reason;
 
 /// An update of all three instances, one after the other.
 const IN_TURN: &str =
@@ -132,4 +133,21 @@ fn an_update_waits_for_a_sidecar_and_halts_if_it_keeps_failing() {
     );
     world.failing_sidecar = None;
     assert_eq!(world.settled_events(), "-1 restart/3, +1 restart, -2 restart/3, +2 restart");
+}
+
+/// Without a check, an instance is not ready for its first second. A sidecar can fail sooner.
+#[test]
+fn an_instance_that_halts_an_update_is_not_reported_as_restarting() {
+    let mut world = World::new(&["rack:a"]);
+    world.apply(CommandKind::RaiseLevel { level: level::LOST_READINESS });
+    world.deploy(&json!({}));
+    world.failing_sidecar = Some((2, SidecarFault::Failing));
+    world.define(&json!({"sidecars": [{"command": "export"}]}), false).unwrap();
+    let has_halted = (0..20).any(|_| {
+        world.run_passes(1);
+        world.status()["state"] == "halted"
+    });
+    assert!(has_halted && world.each("healthy")[0] == false, "{}", world.status());
+    let reasons = world.read(crate::status::reasons);
+    assert!(!reasons.iter().any(|(_, it)| matches!(it, Reason::Restarting)), "{reasons:?}");
 }
