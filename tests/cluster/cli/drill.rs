@@ -32,7 +32,7 @@ async fn leader_kill_finds_nothing() {
 
 #[tokio::test]
 async fn framework_failover_finds_nothing() {
-    let dev = DevCluster::start(3, 2);
+    let dev = DevCluster::start_with(3, 2, &["--master-flag", "allocation-interval=100ms"]);
     let dir = dev.dir();
     let dir = dir.to_str().unwrap();
     let output =
@@ -105,7 +105,7 @@ async fn drills_on_agents_find_nothing() {
 #[tokio::test]
 #[ignore = "system: a long run that loads the machine"]
 async fn storm_finds_nothing() {
-    let dev = DevCluster::start(3, 3);
+    let dev = DevCluster::start_with(3, 3, &["--master-flag", "allocation-interval=100ms"]);
     let report = dev.dir().join("report.html");
     let output = storm(&dev, &report);
     let stdout = String::from_utf8_lossy(&output.stdout);
@@ -143,7 +143,7 @@ async fn interrupted_run_cleans_up() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "system: a long run that loads the machine"]
 async fn planted_loss_is_reported() {
-    let dev = DevCluster::start(3, 2);
+    let dev = DevCluster::start_with(3, 2, &["--master-flag", "allocation-interval=100ms"]);
     let report = dev.dir().join("report.html");
     let output = std::thread::scope(|scope| {
         let drill = scope.spawn(|| storm(&dev, &report));
@@ -243,7 +243,7 @@ async fn benchmarks_succeed_and_clean_up() {
 /// Emulated agents get their offers and tasks, and reregister with a new leader.
 #[tokio::test]
 async fn s02_many_agents_reregister_without_a_log_entry() {
-    let dev = DevCluster::start(3, 0);
+    let dev = DevCluster::start_with(3, 0, &["--master-flag", "allocation-interval=100ms"]);
     let dir = dev.dir();
     let counts = ["--count=20", "--reservations=2", "--tasks=2", "--frameworks=3"];
     let output =
@@ -263,7 +263,7 @@ async fn s02_many_agents_reregister_without_a_log_entry() {
 
 #[tokio::test]
 async fn the_framework_of_the_bench_follows_the_leader() {
-    let dev = DevCluster::start(3, 0);
+    let dev = DevCluster::start_with(3, 0, &["--master-flag", "allocation-interval=100ms"]);
     let (dir, masters) = (dev.dir(), dev.cluster.masters().join(","));
     let mut bench = command(&["bench", "agents", "--count=20", "--reservations=0", "--tasks=20"]);
     bench.arg("--dir").arg(dir).stdout(Stdio::piped()).stderr(Stdio::piped());

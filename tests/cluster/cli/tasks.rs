@@ -174,6 +174,8 @@ async fn a_task_is_inspected_followed_and_killed_by_name() {
         let script = format!("echo one; echo {id}; echo bad >&2; [ {id} = new ] && exec sleep 999");
         let mut operation = launch(id, &offer, &resources, &script);
         operation["launch"]["task_infos"][0]["name"] = json!("db-0");
+        // Until the REVIVE, because an offer would be lost among the statuses.
+        framework.call("SUPPRESS", "suppress", json!({})).await;
         framework.accept(&[&offer], &[operation]).await;
         framework
             .wait_for_state(id, if id == "old" { "TASK_FAILED" } else { "TASK_RUNNING" })

@@ -21,15 +21,6 @@ pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 /// Role that the tests reserve for.
 pub(crate) const ROLE: &str = "ads";
 
-/// The masters' flags, unless a test sets them.
-const MASTER_DEFAULTS: [(&str, &str); 2] = [
-    // Tests use the log length to check that nothing was proposed. The audit log would add entries
-    // for rejected requests.
-    ("audit-trail-mb", "0"),
-    // With the default, each offer would take up to a second.
-    ("allocation-interval", "100ms"),
-];
-
 static NEXT_PORT_BLOCK: AtomicU32 = AtomicU32::new(0);
 /// The number of port blocks that stay reserved. There are fewer blocks than tests, so the oldest
 /// reservation, whose test has long ended, is released.
@@ -136,12 +127,12 @@ impl DevCluster {
             "--port",
             &numbers[2],
         ];
-        let mut dev = command(&[&base_flags[..], extra_flags].concat());
-        for (name, value) in MASTER_DEFAULTS {
-            if !extra_flags.iter().any(|flag| flag.replace('_', "-").contains(name)) {
-                dev.arg(format!("--master-flag={name}={value}"));
-            }
-        }
+        // Tests use the log length to check that nothing was proposed. The audit log would add
+        // entries for rejected requests, so it is off unless a test enables it.
+        let sets_audit_log = extra_flags.iter().any(|flag| flag.contains("audit-trail-mb"));
+        let audit_off: &[&str] =
+            if sets_audit_log { &[] } else { &["--master-flag=audit-trail-mb=0"] };
+        let mut dev = command(&[&base_flags[..], audit_off, extra_flags].concat());
         let output = dev.envs(environment.iter().copied()).output().unwrap();
         let cluster = Cluster::open(&dir);
         if !output.status.success() {
