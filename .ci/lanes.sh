@@ -35,6 +35,6 @@ lanes() {
 print_times() {
   [ -e "$scratch/times" ] || return 0
   printf '\n%-14s %6s %6s  %s\n' STEP START TIME RESULT
-  sort -k2,2Vb "$scratch/times"
+  sort -k2b,2V "$scratch/times"
   printf '%-21s %6s\n' total "$(minutes $SECONDS)"
 }
