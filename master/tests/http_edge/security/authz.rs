@@ -5,7 +5,7 @@ use reqwest::RequestBuilder;
 use serde_json::{Value, json};
 
 use crate::support::calls::{HttpResponse, form_body, reserved_cpus, send, static_disk, volume};
-use crate::support::{Agent, Cluster, client, get, json};
+use crate::support::{Agent, Cluster, client, get, json, until};
 
 /// `ops` may do everything for `ads`, and `other` everything for `web`. Other clients may change
 /// nothing.
@@ -61,7 +61,19 @@ pub(crate) async fn secured_cluster_with(extra_flags: &[&str]) -> (Cluster, Stri
     let leader = cluster.leader().await;
     let resources = "cpus:8;disk(ads):1000;disk(web):1000";
     let agent = Agent::register_as(&leader, Some(("agent", "agent")), "a1", resources).await;
+    until_bound(&leader, "agent").await;
     (cluster, leader, agent)
+}
+
+/// Waits until the only agent is bound to its principal. A new cluster does that after its feature
+/// level has risen, and the log entry would look like the trace of a denied call.
+pub(crate) async fn until_bound(leader: &str, principal: &str) {
+    until("the agent's principal", async || {
+        let request = client().get(format!("http://{leader}/api/v1/agents"));
+        let agents = send(request.basic_auth(principal, Some(principal))).await.json();
+        agents[0]["principal"] == principal
+    })
+    .await;
 }
 
 /// As in Mesos, an agent with static reservations needs the reserve permission for each of their

@@ -6,7 +6,7 @@ use http::Method;
 use reqwest::RequestBuilder;
 use serde_json::{Value, json};
 
-use crate::security::authz::request_variants;
+use crate::security::authz::{request_variants, until_bound};
 use crate::support::calls::{leased, reserved_cpus, send, static_disk, volume};
 use crate::support::{Agent, Cluster, client, json};
 
@@ -106,6 +106,7 @@ async fn secured_cluster() -> (Cluster, String, Agent) {
     let leader = cluster.leader().await;
     let resources = "cpus:8;disk(ads):1000;disk(web):1000";
     let agent = Agent::register_as(&leader, Some(("all", "all")), "a1", resources).await;
+    until_bound(&leader, "all").await;
     (cluster, leader, agent)
 }
 
