@@ -7,6 +7,7 @@ use super::{assert_none, root, sources};
 
 /// The folder of each library crate, and the workspace crates that it may depend on.
 pub(crate) const CRATES: &[(&str, &[&str])] = &[
+    ("common/durable", &[]),
     ("common/forms", &[]),
     ("common/msgpack", &[]),
     ("common/resources", &["forms"]),
@@ -18,12 +19,13 @@ pub(crate) const CRATES: &[(&str, &[&str])] = &[
     ("common/edge", &["agent-protocol", "resources", "proto", "tls"]),
     ("common/doctor", &["schema"]),
     ("ui", &["resources", "tls", "edge", "schema", "doctor", "client"]),
-    ("raft", &["msgpack", "resources", "proto", "tls"]),
+    ("raft", &["durable", "msgpack", "resources", "proto", "tls"]),
     ("master/core", &["agent-protocol", "msgpack", "resources", "proto"]),
     ("master/services", &["master-core", "resources", "agent-protocol", "schema", "edge", "proto"]),
     (
         "master",
         &[
+            "durable",
             "msgpack",
             "master-core",
             "master-services",
@@ -37,7 +39,10 @@ pub(crate) const CRATES: &[(&str, &[&str])] = &[
             "client",
         ],
     ),
-    ("agent", &["agent-protocol", "msgpack", "resources", "proto", "tls", "edge", "client"]),
+    (
+        "agent",
+        &["agent-protocol", "durable", "msgpack", "resources", "proto", "tls", "edge", "client"],
+    ),
     ("client/scheduler", &["client", "proto"]),
     ("chaos/linearizability", &[]),
     ("chaos", &["client", "linearizability", "proto", "scheduler"]),
