@@ -74,6 +74,16 @@ pub enum StartError {
         /// The marker file.
         path: PathBuf,
     },
+    /// A restore from a backup was interrupted, or still runs.
+    #[error(
+        "a restore has not finished: run holdfast snapshot restore again, or delete {} to start \
+         without data",
+        unfinished.display()
+    )]
+    RestoreInterrupted {
+        /// The directory that the restore was writing.
+        unfinished: PathBuf,
+    },
     /// A recovery was interrupted.
     #[error("a recovery of {} was interrupted: run holdfast recover again", dir.display())]
     RecoveryInterrupted {

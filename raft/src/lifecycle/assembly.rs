@@ -39,7 +39,7 @@ use crate::membership::removal::RemovalWatcher;
 use crate::membership::{JointConfigFinisher, removal};
 use crate::network::{self, Dialer, Handshake, Mailbox, PeerService};
 use crate::node::{Inner, Node};
-use crate::offline::recover;
+use crate::offline::{recover, restore};
 use crate::snapshot::download::SnapshotDownload;
 use crate::snapshot::store::SnapshotStore;
 use crate::status::Timing;
@@ -88,6 +88,7 @@ impl<M: Machine> Node<M> {
         config: NodeConfig,
         environment: Environment,
     ) -> Result<Self, StartError> {
+        restore::check(environment.disk.as_ref(), &config.work_dir)?;
         let files = Files::in_dir(&config.work_dir);
         files.prepare(&environment, &config.work_dir)?;
         recover::check(environment.disk.as_ref(), &config.work_dir)?;
@@ -220,6 +221,7 @@ impl<M: Machine> Node<M> {
             supervisor.spawn("leadership", watcher.run::<M>(raft.server_metrics())),
             supervisor.spawn_endless("reads", serving_reads),
             supervisor.spawn_endless("maintenance", maintenance.run()),
+            supervisor.spawn_endless("watermark", log.clone().sync_watermark_when_idle()),
             supervisor.spawn_endless("members", registry.run()),
             supervisor.spawn_endless("membership", finisher.run()),
             supervisor.spawn_endless("removal watcher", removal_watcher.run()),

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fs, io};
 
 use openraft::storage::RaftLogStorage;
@@ -23,6 +24,9 @@ const FILES: [&str; 4] =
     ["raft-log.redb", "raft-log-0.journal", "raft-log-1.journal", "raft-log.watermark"];
 /// A segment size that fits the header block and a few groups.
 const SMALL: usize = 8 << 10;
+/// A copy of the watermark as of its last sync.
+const SYNCED_WATERMARK: &str = "synced";
+const PAUSE: Duration = Duration::from_millis(10);
 
 /// Locked exclusively to copy the files and shared to write them. The writers have their own
 /// threads, and a crash image must be from one instant.
@@ -48,7 +52,7 @@ fn crash_image(dir: &Path) -> TempDir {
 struct LockingDisk;
 
 #[derive(Debug)]
-struct LockingFile(Box<dyn File>);
+struct LockingFile(Box<dyn File>, PathBuf);
 
 impl Disk for LockingDisk {
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
@@ -58,7 +62,7 @@ impl Disk for LockingDisk {
         OsDisk.has_content(path)
     }
     fn open(&self, path: &Path) -> Result<Box<dyn File>, OpenError> {
-        Ok(Box::new(LockingFile(OsDisk.open(path)?)))
+        Ok(Box::new(LockingFile(OsDisk.open(path)?, path.to_owned())))
     }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         OsDisk.rename(from, to)
@@ -80,6 +84,9 @@ impl File for LockingFile {
         self.0.set_len(len)
     }
     fn sync_data(&self) -> io::Result<()> {
+        if self.1.ends_with(FILES[3]) {
+            durable::write(self.1.with_file_name(SYNCED_WATERMARK), fs::read(&self.1)?, 0o600)?;
+        }
         self.0.sync_data()
     }
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
@@ -156,6 +163,24 @@ fn flip(path: PathBuf, offset: usize) {
     let mut bytes = fs::read(&path).unwrap();
     bytes[offset] ^= 1;
     fs::write(path, bytes).unwrap();
+}
+
+#[tokio::test]
+async fn loss_of_an_idle_logs_last_group_is_detected_after_a_power_failure() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = open(dir.path(), SMALL).unwrap();
+    let empty = crash_image(dir.path());
+    append(&mut log, vec![entry(0, 100)]).await;
+    tokio::spawn(log.clone().sync_watermark_when_idle());
+    let copied = async {
+        while fs::copy(dir.path().join(SYNCED_WATERMARK), empty.path().join(FILES[3])).is_err() {
+            tokio::time::sleep(PAUSE).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), copied).await.unwrap();
+    let error = open(empty.path(), SMALL).err().unwrap().to_string();
+    assert!(error.contains("groups 1 to 1 were synced but are missing"), "{error}");
+    log.close().await.unwrap();
 }
 
 /// Returns the crash image of a log with four groups.

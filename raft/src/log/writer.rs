@@ -44,6 +44,8 @@ pub(crate) enum Change<M: Machine> {
     /// A metadata row. Also reaches the database before it is acknowledged, so that a build that
     /// reads only the database sees the identity's version.
     Meta(&'static str, Bytes),
+    /// Sent once the log is idle. It is skipped if a group is written with it.
+    SyncWatermark,
     Close,
 }
 
@@ -65,6 +67,7 @@ struct Waiter<M: Machine> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum RequiredSync {
     Deferred,
+    Watermark,
     Journal,
     Database,
 }
@@ -160,6 +163,14 @@ impl<M: Machine> Writer<M> {
             return Ok(());
         }
         self.times.lock().writing_since = Some(Instant::now());
+        if required == RequiredSync::Watermark {
+            // No data depends on the watermark, so its failure is not fatal.
+            if let Err(error) = self.journal.sync_watermark() {
+                tracing::warn!(%error, "cannot sync the journal's watermark");
+            }
+            self.times.lock().writing_since = None;
+            return Ok(());
+        }
         let latency = self.disk.latency();
         if !latency.is_zero() {
             tokio::time::sleep(latency).await;
@@ -266,6 +277,7 @@ impl PendingChanges {
                 self.records.push(Record::Meta { key: Bytes::from_static(key.as_bytes()), row });
                 RequiredSync::Database
             }
+            Change::SyncWatermark => RequiredSync::Watermark,
             Change::Close => RequiredSync::Deferred,
         };
         (required, callback)
@@ -300,6 +312,7 @@ impl<M: Machine> Change<M> {
             | Self::Truncate { .. }
             | Self::Purge { .. }
             | Self::Meta(..)
+            | Self::SyncWatermark
             | Self::Close => 0,
         }
     }
@@ -328,6 +341,8 @@ fn clone_error(error: &io::Error) -> io::Error {
 #[derive(Debug, Default)]
 pub(crate) struct CommitTimes {
     pub(crate) recent: VecDeque<Duration>,
+    /// Number of commits since the log was opened.
+    pub(crate) count: u64,
     /// Start of the write in progress, if any.
     pub(crate) writing_since: Option<Instant>,
 }
@@ -337,6 +352,7 @@ impl CommitTimes {
 
     fn record(&mut self, time: Duration) {
         self.writing_since = None;
+        self.count += 1;
         if self.recent.len() == Self::SAMPLES_MAX {
             self.recent.pop_front();
         }

@@ -3,7 +3,7 @@
 //! elect a leader as after a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -12,7 +12,7 @@ use proto::holdfast::raft as wire;
 use resources::types::id::MasterId;
 use sha2::{Digest as _, Sha256};
 
-use crate::adapter::env::Environment;
+use crate::adapter::env::{Disk, Environment};
 use crate::adapter::runtime;
 use crate::adapter::types::{Membership, Peer, StoredMembership, Vote};
 use crate::config::Limits;
@@ -38,7 +38,7 @@ pub struct RestoreTarget {
 }
 
 /// Writes the work directory under a temporary name and renames it, so that an interrupted restore
-/// leaves no usable directory.
+/// leaves no usable directory, and the master refuses to start.
 ///
 /// # Errors
 /// See [`StartError`].
@@ -51,20 +51,41 @@ pub async fn restore<M: Machine>(
     if is_non_empty(&work_dir).map_err(io)? {
         return Err(StartError::AlreadyInitialised { dir: work_dir });
     }
-    let mut unfinished = work_dir.clone().into_os_string();
-    unfinished.push(".restoring");
-    let unfinished = PathBuf::from(unfinished);
-    match fs::remove_dir_all(&unfinished) {
-        Ok(()) => {}
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => return Err(io(error)),
-    }
+    let unfinished = unfinished_path(&work_dir);
+    clear(&unfinished).map_err(io)?;
     write::<M>(archive, RestoreTarget { work_dir: unfinished.clone(), ..target }).await?;
-    let moved = fs::rename(&unfinished, &work_dir).and_then(|()| match work_dir.parent() {
-        Some(parent) if parent != Path::new("") => File::open(parent)?.sync_all(),
-        _ => File::open(".")?.sync_all(),
-    });
-    moved.map_err(io)
+    durable::rename(&unfinished, &work_dir).map_err(io)
+}
+
+fn unfinished_path(work_dir: &Path) -> PathBuf {
+    // Collecting the components drops a trailing slash.
+    let mut path = work_dir.components().collect::<PathBuf>().into_os_string();
+    path.push(".restoring");
+    path.into()
+}
+
+/// Removes the files of an earlier attempt. Their directory stays, because `check` looks for it.
+fn clear(unfinished: &Path) -> io::Result<()> {
+    if unfinished.is_symlink() {
+        return fs::remove_file(unfinished);
+    }
+    match fs::read_dir(unfinished) {
+        Ok(mut entries) => entries.try_for_each(|entry| fs::remove_file(entry?.path())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Fails if an interrupted restore would make the master start empty. A directory with a log was
+/// put back on purpose, and is used.
+pub(crate) fn check(disk: &dyn Disk, work_dir: &Path) -> Result<(), StartError> {
+    let (unfinished, path) = (unfinished_path(work_dir), Files::in_dir(work_dir).log);
+    if disk.is_dir(&unfinished)
+        && !disk.has_content(&path).map_err(|source| StartError::Io { path, source })?
+    {
+        return Err(StartError::RestoreInterrupted { unfinished });
+    }
+    Ok(())
 }
 
 fn is_non_empty(dir: &Path) -> io::Result<bool> {

@@ -1,6 +1,7 @@
 //! Tests exporting a backup, restoring a cluster from it, and rejecting invalid backups.
 
 use std::collections::BTreeMap;
+use std::fs;
 
 use raft::{Archive, ArchiveError, Limits, RestoreTarget, StartError};
 use raft_test_support::register::{Register, put};
@@ -36,11 +37,19 @@ async fn cluster_is_restored_into_three_empty_directories() {
         (1..=3).map(|id| (MasterId(id), new.address(id).to_owned())).collect();
     for id in 1..=3 {
         let work_dir = new.config(id).work_dir;
+        // An interrupted attempt keeps the master from starting empty.
+        let unfinished = work_dir.with_added_extension("restoring");
+        fs::create_dir_all(&unfinished).unwrap();
+        let early = new.try_start_node(id).await;
+        assert!(matches!(early, Err(StartError::RestoreInterrupted { .. })), "{early:?}");
+        fs::write(unfinished.join("raft-log.redb"), "torn").unwrap();
         let target =
             RestoreTarget { id: MasterId(id), peers: peers.clone(), work_dir, cluster_id: None };
         raft::restore::<Register>(&archive, target.clone()).await.unwrap();
         let again = raft::restore::<Register>(&archive, target).await;
         assert!(matches!(again, Err(StartError::AlreadyInitialised { .. })), "{again:?}");
+        // It does not stop a master that has data.
+        fs::create_dir(&unfinished).unwrap();
         new.start_node(id).await;
     }
     let (node, _) = new.leader().await;

@@ -107,6 +107,10 @@ pub trait Disk: Send + Sync + 'static {
     /// # Errors
     /// Any I/O error.
     fn create_dir(&self, dir: &Path) -> io::Result<()>;
+    /// Returns whether a directory exists. A simulated disk has none.
+    fn is_dir(&self, _path: &Path) -> bool {
+        false
+    }
     /// Returns whether the file exists and is not empty.
     ///
     /// # Errors

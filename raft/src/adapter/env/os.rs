@@ -1,9 +1,9 @@
 //! The production environment: locked files, TCP sockets, OS threads and process exit.
 
-use std::fs::{self, DirBuilder, File as OsFile, OpenOptions, TryLockError};
+use std::fs::{self, File as OsFile, OpenOptions, TryLockError};
 use std::io;
 use std::net::SocketAddr;
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
 use tls::Stream;
@@ -69,9 +69,11 @@ impl Disk for OsDisk {
             return permissions::restrict(dir);
         }
         // Parent directories may be shared, so they keep the default mode.
-        dir.parent().map_or(Ok(()), fs::create_dir_all)?;
-        DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(dir)?;
-        sync_parent(dir)
+        dir.parent().map_or(Ok(()), |parent| durable::create_dir_all(parent, 0o777))?;
+        durable::create_dir_all(dir, DIRECTORY_MODE)
+    }
+    fn is_dir(&self, path: &Path) -> bool {
+        path.is_dir()
     }
     fn has_content(&self, path: &Path) -> io::Result<bool> {
         match fs::metadata(path) {
@@ -90,13 +92,12 @@ impl Disk for OsDisk {
         }
         if is_new {
             // Otherwise a power failure could lose the directory entry of a synced file.
-            sync_parent(path)?;
+            durable::sync_parent(path)?;
         }
         Ok(Box::new(LockedFile(file)))
     }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to)?;
-        sync_parent(to)
+        durable::rename(from, to)
     }
     fn remove(&self, path: &Path) -> io::Result<()> {
         fs::remove_file(path)
@@ -119,13 +120,6 @@ fn private_file() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.write(true).create(true).mode(FILE_MODE);
     options
-}
-
-fn sync_parent(path: &Path) -> io::Result<()> {
-    match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => OsFile::open(parent)?.sync_all(),
-        _ => OsFile::open(".")?.sync_all(),
-    }
 }
 
 /// A file whose lock is released when it is closed.

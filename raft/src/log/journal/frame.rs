@@ -171,6 +171,25 @@ fn frame(segment: &[u8], journal: u64, offset: usize) -> Option<Frame> {
     is_intact.then_some(Frame { generation: read_u64(8), sequence: read_u64(16), kind, payload })
 }
 
+/// Returns whether the intact groups of this generation are followed by a part of group `next`.
+pub(super) fn has_torn_group(segment: &[u8], journal: u64, generation: u64, next: u64) -> bool {
+    let mut offset = HEADER_BLOCK_BYTES;
+    while let Some(frame) = frame(segment, journal, offset) {
+        if frame.generation != generation || frame.kind == Kind::Seal {
+            return false;
+        }
+        offset = frame.payload.end.next_multiple_of(ALIGNMENT);
+    }
+    let Some(head) = segment.get(offset..offset + FRAME_HEADER_BYTES) else { return false };
+    // One field may be the damaged one. A frame of an earlier generation matches only the first.
+    let fields = [
+        head[..4] == FRAME_MAGIC,
+        head[8..16] == generation.to_be_bytes(),
+        head[16..24] == next.to_be_bytes(),
+    ];
+    fields.into_iter().filter(|matches| *matches).count() >= 2
+}
+
 /// Decodes the records of a frame.
 pub(super) fn records(segment: &Bytes, frame: &Frame) -> Result<Vec<Record>, DecodeError> {
     Record::decode_all(segment.slice(frame.payload.clone()))

@@ -211,7 +211,19 @@ impl Segments {
             }
         };
         // Truncation explains any other damage, and without a watermark it is the only sign of it.
-        Ok(Tail { records, last, damage: self.check_truncated().or(damage) })
+        let damage = self.check_truncated().or(damage);
+        let torn_slot = (0..SEGMENTS).find(|&slot| {
+            let generation = checkpoint.generations[slot];
+            frame::has_torn_group(&contents[slot], checkpoint.journal, generation, last + 1)
+        });
+        if let (Some(slot), None) = (torn_slot, &damage) {
+            tracing::warn!(
+                path = %self.files[slot].path.display(),
+                group = last + 1,
+                "dropping the journal's last write, which is incomplete or damaged"
+            );
+        }
+        Ok(Tail { records, last, damage })
     }
 
     fn check_truncated(&self) -> Option<StartError> {
@@ -364,6 +376,12 @@ impl Journal {
     fn write_watermark(&self) -> io::Result<()> {
         let (journal, generation, sequence) = (self.id, self.generation, self.sequence);
         Watermark { journal, generation, sequence }.write(self.watermark.as_ref())
+    }
+
+    /// Syncs the watermark, so that damage to the last group is detected after a power failure too.
+    /// The seal cannot serve for that: it may share the damaged block, or not fit the segment.
+    pub(crate) fn sync_watermark(&self) -> io::Result<()> {
+        self.watermark.sync_data()
     }
 
     /// Writes a seal, which records that all groups were synced. Without it, corruption of the last

@@ -217,6 +217,25 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_dropped_group_is_noticed() {
+        let is_torn = |image: &[u8], next| frame::has_torn_group(image, JOURNAL, 3, next);
+        for mut slot in [Slot::new(), Slot::groups(1, 1..=9).reuse()] {
+            for next in 10..=11 {
+                assert!(!is_torn(&slot.image, next));
+                slot.put(3, next - 1, Kind::Seal);
+                assert!(!is_torn(&slot.image, next));
+                let start = slot.end;
+                slot.group(3, next);
+                for position in (start..slot.end).filter(|it| is_in_a_group(*it)) {
+                    let mut image = slot.image.clone();
+                    image[position] ^= 1;
+                    assert!(is_torn(&image, next), "{position}");
+                }
+            }
+        }
+    }
+
     /// Returns false for padding: a group of 83 bytes is padded to 88.
     fn is_in_a_group(position: usize) -> bool {
         (position - HEADER_BLOCK_BYTES) % 88 < 83

@@ -2,9 +2,10 @@
 //! zeroed, or that was replaced by an older copy, looks like one with fewer writes; only a second
 //! file can reveal that.
 //!
-//! The watermark is written after the group's fsync and is never synced itself, so it adds no wait.
-//! After a power failure it may be stale or torn, but never ahead of the journal. Layout, big
-//! endian: journal id (8 bytes), generation (8), sequence (8), CRC-32 of these (4).
+//! The watermark is written after the group's fsync, and is synced only once the log is idle, so
+//! that a commit takes one fsync. After a power failure it may be stale or torn, but never ahead of
+//! the journal. Layout, big endian: journal id (8 bytes), generation (8), sequence (8), CRC-32 of
+//! these (4).
 
 use std::io;
 use std::path::{Path, PathBuf};

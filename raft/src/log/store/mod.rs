@@ -44,6 +44,9 @@ use crate::machine::Machine;
 
 use memory::{LogCache, size};
 
+/// The time without a commit after which the log counts as idle.
+const IDLE_INTERVAL: Duration = Duration::from_millis(500);
+
 /// A node's log. Clones share the same log.
 pub(crate) struct LogStore<M: Machine> {
     shared: Arc<Shared<M>>,
@@ -171,6 +174,25 @@ impl<M: Machine> LogStore<M> {
     /// Returns the start of the write in progress, if any.
     pub(crate) fn writing_since(&self) -> Option<Instant> {
         self.shared.commit_times.lock().writing_since
+    }
+
+    /// Has the writer sync the journal's watermark once after each burst of commits. The writer's
+    /// thread has no timer of its own.
+    pub(crate) async fn sync_watermark_when_idle(self) {
+        let (mut previous, mut synced) = (0, 0);
+        loop {
+            tokio::time::sleep(IDLE_INTERVAL).await;
+            let count = self.shared.commit_times.lock().count;
+            if count == previous
+                && count != synced
+                && let Ok(permit) = self.permit(0).await
+            {
+                // A writer that has stopped has reported why.
+                drop(self.send(Change::SyncWatermark, permit));
+                synced = count;
+            }
+            previous = count;
+        }
     }
 
     /// Writes what is queued and closes the file. Later writes fail.

@@ -52,6 +52,9 @@ impl<D: Disk> Disk for StallingDisk<D> {
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
         self.disk.create_dir(dir)
     }
+    fn is_dir(&self, path: &Path) -> bool {
+        self.disk.is_dir(path)
+    }
     fn has_content(&self, path: &Path) -> io::Result<bool> {
         self.disk.has_content(path)
     }
