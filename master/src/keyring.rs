@@ -1,10 +1,14 @@
 //! The keys of `--secrets-key`, and the encryption of secrets with AES-256-GCM. The file is read
-//! for each use, so a rotation or repair needs no restart.
+//! for each use, so a rotation or repair needs no restart. A changed file is synced first, so
+//! that a power failure cannot keep a secret and lose its key.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use edge::input;
+use parking_lot::Mutex;
 use resources::types::raw_message::RawMessage;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce};
 use ring::rand::{SecureRandom as _, SystemRandom};
@@ -15,6 +19,17 @@ use crate::state::services::secrets::{Encrypted, Secret, SecretId};
 const KEY_BYTES: usize = 32;
 /// Maximum number of keys in a file.
 const KEYS_MAX: usize = 16;
+
+/// The key file that this process has synced last. Most reads find it unchanged, and do not wait
+/// for the disk.
+static SYNCED: Mutex<Option<FileVersion>> = Mutex::new(None);
+
+#[derive(PartialEq, Eq)]
+struct FileVersion {
+    inode: u64,
+    changed_at: (i64, i64),
+    key_ids: Vec<String>,
+}
 
 /// Returns the text of a new key file.
 #[must_use]
@@ -65,7 +80,9 @@ impl Keyring {
     pub(crate) async fn load(path: Option<&PathBuf>) -> Self {
         let keys = match path.cloned() {
             Some(path) => {
-                let read = tokio::task::spawn_blocking(move || read(&path)).await;
+                let read =
+                    move || read_durable(&path, &SYNCED, || durable::sync_with_ancestors(&path));
+                let read = tokio::task::spawn_blocking(read).await;
                 read.unwrap_or_else(|error| Err(error.to_string()))
             }
             None => {
@@ -129,6 +146,30 @@ impl Keyring {
     }
 }
 
+/// Reads the keys, and calls `sync` unless this version of the file is synced already.
+fn read_durable(
+    path: &Path,
+    synced: &Mutex<Option<FileVersion>>,
+    sync: impl FnOnce() -> io::Result<()>,
+) -> Result<Vec<Key>, String> {
+    let keys = read(path)?;
+    let failed = |error: io::Error| {
+        format!("--secrets-key {}: cannot sync it: {error}; check its disk", path.display())
+    };
+    let metadata = fs::metadata(path).map_err(failed)?;
+    let version = Some(FileVersion {
+        inode: metadata.ino(),
+        changed_at: (metadata.ctime(), metadata.ctime_nsec()),
+        key_ids: keys.iter().map(|key| key.id.clone()).collect(),
+    });
+    // Opening a pipe a second time could block.
+    if metadata.is_file() && *synced.lock() != version {
+        sync().map_err(failed)?;
+        *synced.lock() = version;
+    }
+    Ok(keys)
+}
+
 fn read(path: &Path) -> Result<Vec<Key>, String> {
     let text = input::read_file(path).map_err(|error| error.to_string());
     text.and_then(|text| parse(&text)).map_err(|reason| {
@@ -178,6 +219,21 @@ mod tests {
             assert!(!both.fingerprints(&other, b"\0\xff\n").contains(&value.fingerprint));
         }
         assert_ne!(keyring(&old).encrypt(&own, b"\0\xff\n").unwrap().bytes, value.bytes);
+    }
+
+    #[test]
+    fn a_new_key_is_used_only_after_one_successful_sync() {
+        let (file, synced) = (tempfile::NamedTempFile::new().unwrap(), Mutex::default());
+        let failing = || Err(io::Error::other("I/O error"));
+        for _ in 0..2 {
+            fs::write(&file, generate()).unwrap();
+            for _ in 0..2 {
+                let error = read_durable(file.path(), &synced, failing).err().unwrap();
+                assert!(error.contains("cannot sync it: I/O error"), "{error}");
+            }
+            read_durable(file.path(), &synced, || Ok(())).unwrap();
+            read_durable(file.path(), &synced, failing).unwrap();
+        }
     }
 
     /// The derivation is a storage format. The expected values come from Node's crypto module.
