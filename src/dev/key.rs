@@ -1,8 +1,6 @@
 //! The key file for secrets, which all masters of a local cluster share.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::io;
 
 use chaos::cluster::{Cluster, Member};
 
@@ -15,12 +13,7 @@ pub(super) fn provide(cluster: &mut Cluster, member: Member) -> io::Result<()> {
     }
     let path = cluster.dir().join("secrets.key");
     if !path.try_exists()? {
-        let partial = path.with_extension("partial");
-        let mut file =
-            File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial)?;
-        file.write_all(master::keyring::generate().as_bytes())?;
-        file.sync_all()?;
-        fs::rename(partial, &path)?;
+        durable::write(&path, master::keyring::generate(), 0o600)?;
     }
     cluster.set_flag(member, "secrets-key", &path.to_string_lossy());
     Ok(())

@@ -3,9 +3,8 @@
 //! tokens over a restart.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs;
+use std::io;
 use std::path::Path;
 use std::sync::OnceLock;
 
@@ -103,13 +102,7 @@ impl Tokens {
 /// Writes a new key atomically and durably.
 fn generate(path: &Path) -> io::Result<Vec<u8>> {
     let key: [u8; KEY_BYTES] = rand::random();
-    let temp_path = path.with_extension("new");
-    let mut file =
-        File::options().write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;
-    file.write_all(&key)?;
-    file.sync_all()?;
-    fs::rename(&temp_path, path)?;
-    File::open(path.parent().unwrap_or(path))?.sync_all()?;
+    durable::write(path, key, 0o600)?;
     Ok(key.to_vec())
 }
 

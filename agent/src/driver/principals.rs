@@ -16,7 +16,6 @@ use tokio::sync::watch;
 use tonic::{Code, Request, Status};
 use tracing::{debug, warn};
 
-use crate::names::store;
 use crate::secrets::Link;
 
 const FILE: &str = "meta/principals.json";
@@ -128,7 +127,7 @@ impl PrincipalSync {
             let file = this.file.lock();
             let bytes = serde_json::to_vec(&*this.stored.borrow())?;
             // The old file could bring a revoked secret back at the next start.
-            store(&file, &bytes).inspect_err(|_| drop(fs::remove_file(&*file)))
+            durable::write(&*file, bytes, 0o600).inspect_err(|_| drop(fs::remove_file(&*file)))
         };
         if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
             warn!(%error, "cannot store the principals and audit records");

@@ -1,10 +1,8 @@
 //! Holds the agent's zone, decides when a lookup must ask the leader, and stores each change.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -137,7 +135,8 @@ impl Directory {
         while versions.wait_for(|version| *version > written).await.is_ok() {
             let version = *versions.borrow();
             let (bytes, path) = (self.zone.read().encode(), file.clone());
-            let Ok(result) = spawn_blocking(move || store(&path, &bytes)).await else { return };
+            let store = move || durable::write(path, bytes, 0o600);
+            let Ok(result) = spawn_blocking(store).await else { return };
             if let Err(error) = &result {
                 if !is_failing {
                     warn!(path = %file.display(), %error, "cannot store the names of services");
@@ -152,14 +151,4 @@ impl Directory {
             is_failing = result.is_err();
         }
     }
-}
-
-/// Replaces a private file atomically.
-pub(crate) fn store(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let temp_path = path.with_extension("new");
-    let mut file =
-        File::options().write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;
-    file.write_all(bytes)?;
-    file.sync_data()?;
-    fs::rename(temp_path, path)
 }

@@ -30,7 +30,7 @@ use resources::types::id::CheckpointId;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
-pub(crate) use self::directory::{Directory, store};
+pub(crate) use self::directory::Directory;
 use self::resolver::Resolver;
 pub(crate) use self::server::serve_standby;
 use self::server::{Handler, Sockets, Source};

@@ -1,9 +1,6 @@
 //! Renews the certificate of a joined agent. It needs no session, because an agent whose
 //! certificate has expired or is not valid yet cannot open one.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -60,7 +57,8 @@ async fn renew(tls: &Tls, masters: &MasterClient, learned: &[String]) -> Result<
         if read(&path)? != body.certificate {
             return Ok(());
         }
-        replace(&path, &renewed.pem).map_err(|error| format!("{}: {error}", path.display()))
+        durable::write(&path, &renewed.pem, 0o600)
+            .map_err(|error| format!("{}: {error}", path.display()))
     })
     .await
 }
@@ -73,13 +71,4 @@ async fn off_thread<T: Send + 'static>(
 
 fn read(path: &Path) -> Result<String, String> {
     edge::input::read_file(path).map_err(|error| format!("{}: {error}", path.display()))
-}
-
-fn replace(path: &Path, text: &str) -> io::Result<()> {
-    let partial = path.with_extension("partial");
-    let mut file =
-        File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(partial, path)
 }

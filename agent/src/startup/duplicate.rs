@@ -1,8 +1,8 @@
 //! Keeps an agent down after the masters found that its work directory is a clone. A marker file
 //! makes every later start fail, even while the other agent is briefly offline.
 
-use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use tracing::warn;
@@ -16,12 +16,7 @@ fn marker(work_dir: &Path) -> PathBuf {
 /// Writes the marker, and returns the error that ends the agent.
 pub(crate) fn mark(work_dir: &Path, reason: String) -> RunError {
     let marker = marker(work_dir);
-    let write = || -> io::Result<()> {
-        fs::write(&marker, format!("{reason}\n"))?;
-        File::open(&marker)?.sync_all()?;
-        File::open(work_dir.join("meta"))?.sync_all()
-    };
-    if let Err(error) = write() {
+    if let Err(error) = durable::write(&marker, format!("{reason}\n"), 0o644) {
         warn!(path = %marker.display(), %error, "cannot mark the work directory as a duplicate");
     }
     RunError::Duplicate { reason, marker }

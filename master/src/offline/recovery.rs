@@ -3,9 +3,7 @@
 //! anything is written, and is stored in the directory afterwards.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use raft::{
@@ -179,13 +177,7 @@ impl Survivor {
         self.offline.recover(&snapshot).await?;
         let path = work_dir.join(REPORT);
         let text = serde_json::to_vec_pretty(&self.report).map_err(io::Error::from);
-        let written = text.and_then(|text| {
-            let mut options = fs::File::options();
-            let mut file =
-                options.write(true).create(true).truncate(true).mode(0o600).open(&path)?;
-            file.write_all(&text)?;
-            file.sync_all()
-        });
+        let written = text.and_then(|text| durable::write(&path, text, 0o600));
         written.map_err(|source| RecoveryError::Report { path, source })?;
         Ok(self.report)
     }

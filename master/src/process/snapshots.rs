@@ -1,14 +1,14 @@
 //! Saves backups of the state on a schedule. Every master saves its own, so that they outlast the
 //! loss of the others. The schedule continues from the files, also after a restart.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{self, BufReader, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use durable::Draft;
 use parking_lot::Mutex;
 use raft::Archive;
 use tokio::task::spawn_blocking;
@@ -105,7 +105,7 @@ impl Series {
 
     /// Returns the Unix times of the backups, oldest first. Creates a missing directory.
     fn times(&self) -> io::Result<Vec<u64>> {
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
+        durable::create_dir_all(&self.directory, 0o700)?;
         let mut times = Vec::new();
         for entry in fs::read_dir(&self.directory)? {
             let name = entry?.file_name();
@@ -120,23 +120,15 @@ impl Series {
     fn save(&self, parts: Vec<Bytes>, now: u64, keep: usize) -> io::Result<()> {
         let earlier = self.times()?;
         let partial = self.directory.join(format!(".{}partial", self.prefix));
-        // A crash may have left one. If it cannot be removed, the write reports that.
-        let _ = fs::remove_file(&partial);
-        write_verified(&partial, parts).inspect_err(|_| _ = fs::remove_file(&partial))?;
         // The newest must sort last, even if the clock was set back.
         let path = self.path(earlier.last().map_or(now, |last| now.max(last.saturating_add(1))));
-        fs::rename(&partial, &path)?;
-        File::open(&self.directory)?.sync_all()?;
+        let draft = Draft::create_at(&partial, &path, 0o600)?;
+        parts.into_iter().try_for_each(|part| draft.file().write_all(&part))?;
+        Archive::read(BufReader::new(File::open(&partial)?)).map_err(io::Error::other)?;
+        draft.commit()?;
         tracing::info!(path = %path.display(), "saved a backup");
         earlier.iter().rev().skip(keep - 1).try_for_each(|time| fs::remove_file(self.path(*time)))
     }
-}
-
-fn write_verified(path: &Path, parts: Vec<Bytes>) -> io::Result<()> {
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
-    parts.into_iter().try_for_each(|part| file.write_all(&part))?;
-    file.sync_all()?;
-    Archive::read(BufReader::new(File::open(path)?)).map(drop).map_err(io::Error::other)
 }
 
 #[cfg(test)]

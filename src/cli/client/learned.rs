@@ -2,7 +2,6 @@
 //! of the masters. Commands work without either file, so errors are ignored.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -154,13 +153,11 @@ where
     if new.len() > ENTRIES_MAX {
         new.retain(|key, _| !old.contains_key(key));
     }
-    let temporary = path.with_extension(std::process::id().to_string());
-    let written = fs::create_dir_all(path.with_file_name(""))
-        .and_then(|()| fs::write(&temporary, serde_json::to_vec(&new)?))
-        .and_then(|()| fs::rename(&temporary, path));
+    let written = durable::create_dir_all(path.with_file_name(""), 0o777)
+        .and_then(|()| durable::Draft::create_concurrent(path, 0o666))
+        .and_then(|draft| draft.commit_with(serde_json::to_vec(&new)?));
     if let Err(error) = written {
         tracing::debug!(path = %path.display(), %error, "cannot save the masters' addresses");
-        drop(fs::remove_file(temporary));
     }
 }
 

@@ -1,11 +1,12 @@
 //! `holdfast context list|show|use|set|import|remove`. Edits keep the file's comments and layout.
 
 use std::fs;
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use clap::{ArgMatches, Subcommand};
+use durable::Draft;
 use serde_json::{Map, Value, json};
 use toml_edit::{Array, DocumentMut, Item, Table, value};
 
@@ -141,11 +142,7 @@ fn read_contexts(path: &Path, config: &File) -> Result<Vec<(String, Table)>, Fai
         return Err(usage("expected a table such as [context.production]"));
     }
     for (path, content) in embedded {
-        let written = fs::create_dir_all(path.with_file_name("")).and_then(|()| {
-            let file =
-                fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&path);
-            file?.write_all(content.as_bytes())
-        });
+        let written = store(&path, &content, 0o600);
         written.map_err(|error| Failure::Refused(format!("{}: {error}", path.display())))?;
     }
     Ok(contexts)
@@ -261,7 +258,49 @@ fn document(file: &File) -> Result<DocumentMut, Failure> {
 }
 
 fn write(path: &Path, document: &DocumentMut) -> Result<(), Failure> {
-    let folder = path.parent().unwrap_or(Path::new("."));
-    let written = fs::create_dir_all(folder).and_then(|()| fs::write(path, document.to_string()));
+    let written = store(path, &document.to_string(), 0o666);
     written.map_err(|error| Failure::Refused(format!("{}: {error}", path.display())))
+}
+
+/// Writes a file that the user may have set up, and keeps its links, owner and mode.
+fn store(path: &Path, text: &str, mode_if_new: u32) -> io::Result<()> {
+    if !path.exists() && !path.is_symlink() {
+        durable::create_dir_all(path.with_file_name(""), 0o777)?;
+        return Draft::create_concurrent(path, mode_if_new)?.commit_with(text);
+    }
+    // This refuses a write-protected file, and creates the target of a dangling link.
+    let old = fs::File::options().append(true).create(true).mode(mode_if_new).open(path)?;
+    let old = old.metadata()?;
+    let overwrite = || fs::write(path, text).and_then(|()| durable::sync(path));
+    if !old.is_file() || old.nlink() > 1 {
+        return overwrite();
+    }
+    let replaced = Draft::create_concurrent(path.canonicalize()?, 0o600).and_then(|draft| {
+        fchown(draft.file(), Some(old.uid()), Some(old.gid()))?;
+        draft.file().set_permissions(old.permissions())?;
+        draft.commit_with(text)
+    });
+    replaced.or_else(|error| match error.kind() {
+        // The file is a mount point, or it or its directory belongs to another user.
+        ErrorKind::ResourceBusy | ErrorKind::ReadOnlyFilesystem | ErrorKind::PermissionDenied => {
+            overwrite()
+        }
+        _ => Err(error),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_edit_keeps_a_link_and_the_mode() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, link) = (dir.path().join("dotfiles/config"), dir.path().join("config"));
+        store(&file, "old", 0o700).unwrap();
+        std::os::unix::fs::symlink(&file, &link).unwrap();
+        store(&link, "new", 0o666).unwrap();
+        assert_eq!(fs::read_to_string(&file).unwrap(), "new");
+        assert_eq!(fs::metadata(&file).unwrap().mode() & 0o777, 0o700);
+    }
 }

@@ -2,9 +2,7 @@
 //! need a running cluster.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
 use std::io::Write as _;
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -137,24 +135,14 @@ fn distinct(given: Vec<(MasterId, String)>) -> Result<BTreeMap<MasterId, String>
     Ok(peers)
 }
 
-/// Writes to a temporary file, syncs and verifies it, then renames it into place.
+/// Writes to a temporary file, verifies it, then renames it into place.
 fn save(file: &Path, bytes: &[u8]) -> Result<Summary, Failure> {
     let failed = |error: std::io::Error| Failure::Refused(format!("{}: {error}", file.display()));
-    let mut temporary = file.as_os_str().to_owned();
-    temporary.push(".part");
-    let temporary = PathBuf::from(temporary);
     // A snapshot holds data that ACLs restrict, so only the owner may read it.
-    let mut options = File::options();
-    options.write(true).create(true).truncate(true).mode(0o600);
-    let mut part = options.open(&temporary).map_err(failed)?;
-    // A leftover file would keep its old mode.
-    part.set_permissions(fs::Permissions::from_mode(0o600)).map_err(failed)?;
-    part.write_all(bytes).and_then(|()| part.sync_all()).map_err(failed)?;
-    let summary = read(&temporary)?.summary();
-    fs::rename(&temporary, file).map_err(failed)?;
-    let folder = file.parent().filter(|folder| *folder != Path::new(""));
-    let folder = File::open(folder.unwrap_or(Path::new("."))).map_err(failed)?;
-    folder.sync_all().map_err(failed)?;
+    let draft = durable::Draft::create(file, 0o600).map_err(failed)?;
+    draft.file().write_all(bytes).map_err(failed)?;
+    let summary = read(draft.temporary_path())?.summary();
+    draft.commit().map_err(failed)?;
     Ok(summary)
 }
 

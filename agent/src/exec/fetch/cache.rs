@@ -47,9 +47,8 @@ impl Cache {
         }
         let filled = file.set_len(0).and_then(|()| fill(&mut file));
         if filled.is_ok() && file.metadata()?.len() <= self.size {
-            file.sync_data()?;
             file.set_modified(SystemTime::now())?;
-            fs::rename(&partial, self.directory.join(key))?;
+            durable::rename(&partial, self.directory.join(key))?;
             self.evict()?;
         } else {
             // A file that is larger than the cache serves this task only.

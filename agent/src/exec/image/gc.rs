@@ -84,9 +84,8 @@ fn collect(root: &Path, delay: Duration, excluded: &[Reference]) -> io::Result<u
         };
         if directory.metadata()?.modified()?.elapsed().unwrap_or_default() >= delay {
             let doomed = store.new_staging_path();
-            fs::rename(path, &doomed)?;
             // The rename must be durable before the first file is deleted.
-            File::open(&store.images)?.sync_all()?;
+            durable::rename(path, &doomed)?;
             remove_tree(&doomed)?;
             info!(path = %path.display(), "unused image removed");
             removed += 1;

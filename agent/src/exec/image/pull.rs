@@ -2,14 +2,14 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use durable::Draft;
 use serde_json::json;
 
-use super::store::{DEFAULTS, ROOTFS, Store, remove_tree};
+use super::store::{DEFAULTS, ROOTFS, Store, read_digest, remove_tree};
 use super::tool::{self, SKOPEO, UMOCI};
 use super::{Image, ImagePlan, defaults};
 use crate::exec::fetch::budget::check_free_space;
@@ -81,11 +81,13 @@ impl Pull<'_> {
         let source = format!("docker://{}@{}", self.plan.reference.repository(), image.digest);
         let answer = self.inspect(&["--config", &source], COMPLETION_TIMEOUT)?;
         image.defaults.complete(&serde_json::from_slice::<serde_json::Value>(&answer)?["config"]);
+        self.write(&image.rootfs.with_file_name(DEFAULTS), &serde_json::to_vec(&image.defaults)?)
+    }
+
+    /// Replaces a file of the store. Its draft is staged, out of reach of a collection.
+    fn write(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let staging = Staging::create(&self.store, || self.check())?;
-        let draft = staging.path.join(DEFAULTS);
-        fs::write(&draft, serde_json::to_vec(&image.defaults)?)?;
-        File::open(&draft)?.sync_all()?;
-        fs::rename(draft, image.rootfs.with_file_name(DEFAULTS))
+        Draft::create_at(staging.path.join("draft"), path, 0o644)?.commit_with(bytes)
     }
 
     fn inspect(&self, arguments: &[&str], timeout: Duration) -> io::Result<Vec<u8>> {
@@ -104,7 +106,7 @@ impl Pull<'_> {
             return Ok(image);
         }
         let name_file = self.store.name_file(&self.plan.reference);
-        let name_file =
+        let _lock =
             lock::wait(&name_file, Sharing::Exclusive, lock::open_or_create, || self.check())?;
         // The previous holder of the lock may have pulled it.
         if let Some(image) = self.cached()? {
@@ -115,7 +117,10 @@ impl Pull<'_> {
             Some(image) => image,
             None => self.download(&digest)?,
         };
-        name_file.write_all_at(digest.as_bytes(), 0)?;
+        // If a power failure lost the name, the task could restart with another image.
+        if read_digest(&name_file).as_ref() != Some(&digest) {
+            self.write(&name_file, digest.as_bytes())?;
+        }
         Ok(image)
     }
 
@@ -155,7 +160,7 @@ impl Pull<'_> {
         rustix::fs::syncfs(&staging.directory)?;
         loop {
             // The lock moves with the directory, so the image cannot be collected in between.
-            match fs::rename(&staging.path, self.store.images.join(digest)) {
+            match durable::rename(&staging.path, self.store.images.join(digest)) {
                 // Another supervisor has pulled the same image under another name.
                 Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {}
                 renamed => renamed?,

@@ -3,7 +3,7 @@
 //! start, the volume is emptied again.
 
 use std::fs;
-use std::io::{self, Read, Write as _};
+use std::io::{self, Read};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 
@@ -12,7 +12,6 @@ use ring::digest::{SHA256, digest};
 
 use super::builder::{Builder, Limits, remove};
 use super::entry::{Attributes, Entry, Inode, Kind};
-use super::receive::{Draft, sync_parent};
 use super::walk::{LOST_AND_FOUND, is_mount_root, open_directory, root_names, sorted_names};
 use super::{Member, Summary, TarReader, at, unsupported};
 use crate::core::event::VolumeKey;
@@ -76,19 +75,15 @@ impl ImportMarker {
         let inode = Inode::Open(root.as_fd());
         let attributes = inode.attributes(&inode.stat()?)?;
         if let Some(directory) = self.0.parent() {
-            fs::create_dir_all(directory)?;
-            sync_parent(directory)?;
+            durable::create_dir_all(directory, 0o777)?;
         }
-        let draft = Draft::create(&self.0)?;
         let mut bytes = Vec::new();
         msgpack::try_append_compact(&mut bytes, &attributes).map_err(io::Error::other)?;
-        (&draft.file).write_all(&bytes)?;
-        draft.commit()
+        durable::write(&self.0, bytes, 0o600).map_err(at(&self.0))
     }
 
     fn remove(&self) -> io::Result<()> {
-        fs::remove_file(&self.0)?;
-        sync_parent(&self.0)
+        durable::remove_file(&self.0)
     }
 }
 

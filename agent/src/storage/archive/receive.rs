@@ -8,11 +8,12 @@
 //! room for it, as after a rename. A pass that runs out of space therefore reads on, and frees
 //! everything that the sender no longer has. It still fails, but the next pass only has to add.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+
+use durable::Draft;
 
 use super::builder::{Builder, FileWriter, Limits};
 use super::entry::{Entry, Kind};
@@ -23,8 +24,8 @@ use super::{Summary, at, invalid, send};
 /// as `receive`.
 pub(crate) fn write_inventory(root: &OwnedFd, index: &Path, mut out: impl Write) -> io::Result<()> {
     if !is_intact(index) {
-        let draft = Draft::create(index)?;
-        if send::scan(root, &draft.file)?.entries > 0 {
+        let draft = Draft::create(index, 0o600).map_err(at(index))?;
+        if send::scan(root, draft.file())?.entries > 0 {
             rustix::fs::syncfs(root)?;
         }
         draft.commit()?;
@@ -55,14 +56,13 @@ pub(crate) fn receive(
     let Some(base) = base.filter(|base| base.inventory_id == input.inventory_id) else {
         return Err(invalid("the stream is based on an outdated inventory; run the pass again"));
     };
-    fs::remove_file(index)?;
-    sync_parent(index)?;
-    let draft = Draft::create(index)?;
+    durable::remove_file(index)?;
+    let draft = Draft::create(index, 0o600).map_err(at(index))?;
     let receiver = Receiver {
         input,
         base,
         shortage: None,
-        index: RecordWriter::new(&draft.file, rand::random())?,
+        index: RecordWriter::new(draft.file(), rand::random())?,
         builder: Builder::new(root, Limits { bytes_max, allows_external_links: true })?,
     };
     let summary = receiver.run()?;
@@ -208,37 +208,4 @@ fn end_within(block: Block, entry: &Entry) -> io::Result<u64> {
         (Some(end), Kind::File(size)) if end <= *size => Ok(end),
         _ => Err(invalid("a block lies outside its file")),
     }
-}
-
-/// A file that gets its name once it is complete and durable. It is removed if dropped before.
-pub(super) struct Draft<'a> {
-    pub(super) file: File,
-    temporary: PathBuf,
-    path: &'a Path,
-}
-
-impl<'a> Draft<'a> {
-    pub(super) fn create(path: &'a Path) -> io::Result<Self> {
-        let temporary = path.with_added_extension("new");
-        let file =
-            OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary);
-        Ok(Self { file: file.map_err(at(&temporary))?, temporary, path })
-    }
-
-    pub(super) fn commit(self) -> io::Result<()> {
-        self.file.sync_all()?;
-        fs::rename(&self.temporary, self.path)?;
-        sync_parent(self.path)
-    }
-}
-
-impl Drop for Draft<'_> {
-    fn drop(&mut self) {
-        // The file is gone after a commit. One that remains is overwritten by the next draft.
-        drop(fs::remove_file(&self.temporary));
-    }
-}
-
-pub(super) fn sync_parent(path: &Path) -> io::Result<()> {
-    File::open(path.parent().unwrap_or(path))?.sync_all()
 }

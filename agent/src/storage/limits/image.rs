@@ -362,11 +362,10 @@ impl Image {
 
     fn commit_draft(&self) -> Result<(), String> {
         let draft = self.draft();
-        open_file(&draft)?.sync_all().map_err(failure("sync", &draft))?;
-        failpoint::pass("a draft is synced");
-        fs::rename(&draft, self.path()).map_err(failure("rename", &draft))?;
+        failpoint::pass("a draft is complete");
+        durable::rename(&draft, self.path()).map_err(failure("rename", &draft))?;
         failpoint::pass("a draft is the image");
-        self.directory.sync()
+        Ok(())
     }
 
     fn check_free(&self, needed: u64, purpose: &str) -> Result<(), String> {

@@ -178,7 +178,7 @@ fn killed_anywhere_in_grow_and_shrink() {
             break;
         }
     }
-    for name in ["an image is extended", "a draft is synced", "a draft is the image"] {
+    for name in ["an image is extended", "a draft is complete", "a draft is the image"] {
         assert!(passed.contains(name), "{passed:?}");
     }
 }

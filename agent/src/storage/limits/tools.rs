@@ -73,10 +73,6 @@ impl LockedDirectory {
         let lock = self.descriptor.try_clone().map_err(failure("pass on", &self.path))?;
         run_in(&self.path, lock.into(), codes, tool, arguments)
     }
-
-    pub(super) fn sync(&self) -> Result<(), String> {
-        rustix::fs::fsync(&self.descriptor).map_err(failure("sync", &self.path))
-    }
 }
 
 /// Runs a tool in `directory`, and returns its output if it exits with one of `codes`.

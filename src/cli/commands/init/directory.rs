@@ -1,11 +1,12 @@
 //! The output directory. Files are named by their relative paths, are readable only by their owner,
-//! and appear complete or not at all.
+//! appear complete or not at all, and survive a power failure.
 
 use std::fmt::Display;
-use std::fs::{self, DirBuilder, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::fs::{self, File};
+use std::io;
 use std::path::Path;
+
+use durable::Draft;
 
 use crate::exit::Failure;
 
@@ -22,7 +23,7 @@ pub(super) struct Directory {
 
 impl Directory {
     pub(super) fn create(path: &Path) -> Result<Self, Failure> {
-        fs::create_dir_all(path).map_err(|error| unusable(path, error))?;
+        durable::create_dir_all(path, 0o777).map_err(|error| unusable(path, error))?;
         Self::open(path)
     }
 
@@ -91,24 +92,24 @@ impl Directory {
         if self.read(file).is_ok_and(|old| old == text) {
             return Ok(());
         }
-        self.remove(PARTIAL)?;
-        File::options()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(self.path(PARTIAL))
-            .and_then(|mut out| out.write_all(text.as_bytes()).and_then(|()| out.sync_all()))
-            .map_err(|error| self.failure(file, error))?;
-        self.rename(PARTIAL, file)
+        let partial = self.path(PARTIAL);
+        self.put(file, |path| Draft::create_at(partial, path, 0o600)?.commit_with(text))
     }
 
     pub(super) fn rename(&mut self, from: &str, to: &str) -> Result<(), Failure> {
+        let from = self.path(from);
+        self.put(to, |path| durable::rename(from, path))
+    }
+
+    /// Creates a file's folder, calls `create` with the file's path, and records the change.
+    fn put(
+        &mut self,
+        to: &str,
+        create: impl FnOnce(String) -> io::Result<()>,
+    ) -> Result<(), Failure> {
         let folder = self.path(to.rsplit_once('/').map_or("", |(folder, _)| folder));
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(folder)
-            .and_then(|()| fs::rename(self.path(from), self.path(to)))
+        durable::create_dir_all(folder, 0o700)
+            .and_then(|()| create(self.path(to)))
             .map_err(|error| self.failure(to, error))?;
         if !self.written.iter().any(|file| file == to) {
             self.written.push(to.to_owned());
@@ -121,7 +122,7 @@ impl Directory {
         if !self.has(file) {
             return Ok(());
         }
-        fs::remove_file(self.path(file)).map_err(|error| self.failure(file, error))
+        durable::remove_file(self.path(file)).map_err(|error| self.failure(file, error))
     }
 
     pub(super) fn failure(&self, file: &str, error: impl Display) -> Failure {

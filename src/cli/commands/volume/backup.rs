@@ -3,7 +3,6 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IsTerminal as _, Read, Write};
 use std::os::fd::AsFd as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,6 +11,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use clap::Args;
 use client::query;
+use durable::Draft;
 use reqwest::{Method, RequestBuilder, Response};
 use schema::mesos::Raw;
 use schema::{ImportSummary, Volume, VolumeAccess, VolumeName, routes};
@@ -67,7 +67,7 @@ impl Export {
     pub(super) async fn run(self, client: &mut Client, output: Output) -> Result<(), Failure> {
         let volume = self.which.find(client).await?;
         let mut destination = Destination::create(&self.file)?;
-        let has_temporary_file = destination.paths.is_some();
+        let has_temporary_file = destination.draft.is_some();
         let mut filter = Filter::compress(&self.file, &destination.file)
             .map_err(|error| Failure::Usage(format!("{}: {error}", self.file.display())))?;
         let out: &mut (dyn Write + Send) = match &mut filter {
@@ -315,8 +315,7 @@ pub(crate) async fn interrupted() -> io::Result<()> {
 /// The output of an export. A regular file is replaced only by a complete, durable archive.
 struct Destination {
     file: File,
-    /// The temporary and the final path.
-    paths: Option<(PathBuf, PathBuf)>,
+    draft: Option<Draft>,
 }
 
 impl Destination {
@@ -334,30 +333,19 @@ impl Destination {
         if is_standard_stream(path) {
             return Ok(Self {
                 file: io::stdout().as_fd().try_clone_to_owned()?.into(),
-                paths: None,
+                draft: None,
             });
         }
         if fs::metadata(path).is_ok_and(|found| !found.is_file()) {
-            return Ok(Self { file: OpenOptions::new().write(true).open(path)?, paths: None });
+            return Ok(Self { file: OpenOptions::new().write(true).open(path)?, draft: None });
         }
         let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
-        let temporary = path.with_added_extension(format!("{}.partial", std::process::id()));
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-        Ok(Self { file, paths: Some((temporary, path)) })
+        let draft = Draft::create_concurrent(path, 0o600)?;
+        Ok(Self { file: draft.file().try_clone()?, draft: Some(draft) })
     }
 
     fn commit(self) -> io::Result<()> {
-        let Some((temporary, path)) = &self.paths else { return Ok(()) };
-        self.file.sync_all()?;
-        fs::rename(temporary, path)?;
-        File::open(path.parent().unwrap_or(path))?.sync_all()
-    }
-}
-
-impl Drop for Destination {
-    fn drop(&mut self) {
-        // After a commit the temporary file is gone already.
-        drop(self.paths.as_ref().map(|(temporary, _)| fs::remove_file(temporary)));
+        self.draft.map_or(Ok(()), Draft::commit)
     }
 }
 
