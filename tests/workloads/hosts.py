@@ -5,6 +5,7 @@ import os
 import signal
 import subprocess
 import time
+from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 
@@ -14,6 +15,8 @@ AGENTS = [f"192.0.2.{number}" for number in range(11, 17)]
 NAMES = {}
 # Further flags of each host.
 FLAGS = {}
+# The number of power cuts of each host, which gives it its boot id.
+POWER_CUTS = Counter()
 # The servers that `run` installs outside the system's directories, and the users of their packages.
 PROGRAMS = "restic mysqld mysql cassandra nodetool cqlsh hdfs"
 USERS = "mysql cassandra hdfs"
@@ -88,11 +91,35 @@ def create(prepare=lambda host: None):
         mount -t tmpfs -o mode=755 none /mnt; mkdir -p /mnt/backups/wal; chmod 1777 /mnt/backups/wal
         ip link set lo up; ip link add br0 up address 02:00:00:00:00:01 type bridge
         ip addr add 192.0.2.254/24 dev br0""")
+    for host in AGENTS:
+        shell(f"truncate -s 32G {host}.img; mkfs.ext4 -q -J size=32 {host}.img")
+        mount_disk(host)
     for host in MASTERS + AGENTS:
         connect(host)
         prepare(host)
         boot(host)
     until(lambda: require(len(query("agent list")) == len(AGENTS), "agents are missing"))
+
+
+def mount_disk(host):
+    shell(f"mkdir -p cluster/data/{name(host)}; mount -o loop,noinit_itable {host}.img cluster/data/{name(host)}")
+
+
+def loop_device(host):
+    return output("losetup", "-nO", "NAME", "--associated", f"{host}.img").strip()
+
+
+def shut_down_disk(host):
+    """Stops all writes to an agent's image, without a log flush. Refuses any other file system."""
+    device, root = loop_device(host), os.open(f"cluster/data/{name(host)}", os.O_DIRECTORY)
+    try:
+        require(device and os.stat(device).st_rdev == os.fstat(root).st_dev, f"{host} is not on its own image")
+        output("xfs_io", "-x", "-c", "shutdown", "/proc/self/fd/0", stdin=root)
+        with suppress(OSError):
+            os.mkdir("written-after-shutdown", dir_fd=root)
+            raise Failed(f"xfs_io did not shut down {host}.img")
+    finally:
+        os.close(root)
 
 
 def connect(host):
@@ -102,13 +129,25 @@ def connect(host):
         ip -n {host} link set eth0 up; ip -n {host} link set lo up""")
 
 
+def cgroups_root(host):
+    return f"workloads-{Path.cwd().suffix[1:]}-{host}"
+
+
+def cgroups(host):
+    """Lists the cgroups of a host's tasks in all hierarchies, children first."""
+    found = (it for up in ("", "*/") for it in Path("/sys/fs/cgroup").glob(f"{up}{cgroups_root(host)}/*/**/"))
+    return sorted({it.resolve() for it in found}, reverse=True)
+
+
 def boot(host):
     kind = "master" if host in MASTERS else "agent"
     line = f"./holdfast {kind} --config cluster/hosts/{name(host)}/{kind}.toml {FLAGS.get(host, '')}"
     if kind == "agent":
         line += " --isolation auto"
-        line += f" --dns-listen {host}:53 --cgroups-root workloads-{Path.cwd().suffix[1:]}"
-    script = f"mount --bind host.conf /etc/resolv.conf; hostname localhost; {line} >> {host}.log 2>&1 &"
+        line += f" --dns-listen {host}:53 --cgroups-root {cgroups_root(host)} --boot-id boot-{POWER_CUTS[host]}"
+    # A copy of another host's mount would keep that file system in memory through its power cut.
+    script = "".join(f"umount cluster/data/{name(it)}; " for it in AGENTS if it != host)
+    script += f"mount --bind host.conf /etc/resolv.conf; hostname localhost; {line} >> {host}.log 2>&1 &"
     enter = ["nsenter", f"--net=/run/netns/{host}", "unshare", "--mount", "--uts"]
     output(*enter, "sh", "-ec", script, env={"PATH": "/usr/local/sbin:/usr/sbin:/usr/bin"})
 
@@ -127,13 +166,17 @@ def thaw(pid):
                 group = group.parent
 
 
+def send(number, pids):
+    for pid in pids:
+        with suppress(ProcessLookupError):
+            os.kill(int(pid), number)
+
+
 def crash(hosts):
     """Kills every process of these hosts. All are stopped first, so that none sees another end."""
     while pids := [pid for host in hosts for pid in processes(host)]:
-        for number in signal.SIGSTOP, signal.SIGKILL:
-            for pid in pids:
-                with suppress(ProcessLookupError):
-                    os.kill(int(pid), number)
+        send(signal.SIGSTOP, pids)
+        send(signal.SIGKILL, pids)
         for pid in pids:
             thaw(pid)
         # A process leaves its namespace before it releases its ports and locks.
@@ -149,9 +192,21 @@ def plug(host):
 
 
 def power_off(host):
-    """Unlike after `crash` alone, no peer sees its connections close."""
+    """Unlike after `crash` alone, the agent's host loses what was not synced, and no peer sees its connections close."""
     unplug(host)
+    # The processes stop first, so that none sees a disk error.
+    stopped = set()
+    while running := set(processes(host)) - stopped:
+        send(signal.SIGSTOP, running)
+        stopped |= running
+    shut_down_disk(host)
     crash([host])
+    # The kernel's state is lost too.
+    POWER_CUTS[host] += 1
+    until(lambda: [output("rmdir", str(it)) for it in cgroups(host)])
+    shell(f"umount --lazy cluster/data/{name(host)}")
+    until(lambda: require(not loop_device(host), f"the disk of {host} is still in use"))
+    mount_disk(host)
 
 
 def power_on(host):

@@ -78,10 +78,8 @@ def nothing_is_left():
     for kind in "service", "volume", "reservation":
         expect(f"{kind} list", query(f"{kind} list"), [])
     expect("open jobs", open_jobs(), [])
-    root = f"workloads-{Path.cwd().suffix[1:]}"
-    cgroups = [it for up in ("", "*/") for it in Path("/sys/fs/cgroup").glob(f"{up}{root}/*")]
-    expect("cgroups", [it for it in cgroups if it.is_dir()], [])
     for host in AGENTS:
+        expect(f"cgroups of {host}", hosts.cgroups(host), [])
         agent, folder = hosts.agent_pid(host), Path(f"cluster/data/{host}/agent").resolve()
         expect(f"processes on {host}", hosts.processes(host), [agent])
         mounts = Path(f"/proc/{agent}/mounts").read_text().splitlines()

@@ -4,7 +4,11 @@
 id=$$-$SRANDOM
 report() { echo "$1 $id ${*:2}" >>"$JOURNAL"; }
 
+# A reported row must survive a power cut. The signal of a stop may also reach `sync`.
+persist() { until sync "$1/rows" "$1/"; do (($? > 128)) || exit 4; done; }
+
 : >>main/rows
+persist main
 mapfile -t rows <main/rows
 count=${#rows[@]} newest=0@none
 ((count == 0)) || newest=${rows[-1]}
@@ -21,7 +25,9 @@ mkfifo serving
 while [ -z "$final" ] || ((count < final)); do
   count=$((count + 1))
   for volume in main extra; do
-    [ ! -d $volume ] || echo "$count@$id" >>$volume/rows || exit 4
+    [ -d $volume ] || continue
+    echo "$count@$id" >>$volume/rows || exit 4
+    persist $volume
   done
   report wrote $count
   read -rt 0.2 <>serving || true
