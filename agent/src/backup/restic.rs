@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt as _;
@@ -20,6 +20,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::net::unix::pipe::Receiver;
+use tracing::warn;
 
 use super::job::Job;
 use super::space::{Scratch, Space};
@@ -50,7 +51,10 @@ const RETRIES_MAX: u32 = 3;
 /// The directory below the work directory in which restic keeps indexes and trees, encrypted.
 const CACHE: &str = "restic-cache";
 /// Parts of restic's errors about data that is missing or corrupt. It has no exit code for them.
-const DAMAGE_SIGNS: [&str; 6] = [
+const DAMAGE_SIGNS: [&str; 8] = [
+    // From `init`, if only the repository's config is missing.
+    "repository already contains keys",
+    "repository already contains snapshots",
     "ciphertext verification failed",
     "invalid data returned",
     "not found in repository",
@@ -154,6 +158,9 @@ impl<'a> Restic<'a> {
         // The output is read to its end even after a failure, because it may name a snapshot.
         let watched = self.watch(&mut process.child, stderr.into(), call.has_command);
         let ((status, log), value) = tokio::try_join!(watched, read(receiver))?;
+        if log.has_unusable_cache {
+            remove_damaged_caches(&self.job.host().context.work_dir.join(CACHE));
+        }
         if status.success() { Ok(value) } else { Err(self.explain(status, &log)) }
     }
 
@@ -270,6 +277,20 @@ impl<'a> Restic<'a> {
     }
 }
 
+/// Removes each repository's cache whose version is unreadable. restic does not sync that file, and
+/// never repairs it.
+fn remove_damaged_caches(root: &Path) {
+    for path in fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path()) {
+        let version = fs::read(path.join("version"));
+        if version.is_ok_and(|it| String::from_utf8_lossy(&it).parse::<u32>().is_err()) {
+            match fs::remove_dir_all(&path) {
+                Ok(()) => warn!(path = %path.display(), "removed a damaged restic cache"),
+                Err(error) => warn!(path = %path.display(), %error, "cannot remove a restic cache"),
+            }
+        }
+    }
+}
+
 /// Checks output such as `restic 0.18.1 compiled with go1.25.1 on linux/amd64`.
 pub(super) fn check_version(output: &str) -> io::Result<()> {
     let version = output.strip_prefix("restic ").and_then(|it| it.split_whitespace().next());
@@ -321,6 +342,7 @@ struct Log {
     last: String,
     retry: Option<Retry>,
     has_damage: bool,
+    has_unusable_cache: bool,
 }
 
 /// A series of failed requests.
@@ -355,7 +377,7 @@ impl Log {
             text.chars().filter(|it| !it.is_control()).take(MESSAGE_CHARS_MAX).collect::<String>()
         };
         // The last two signs also occur for files that are not part of the repository.
-        let (certain, general) = DAMAGE_SIGNS.split_at(4);
+        let (certain, general) = DAMAGE_SIGNS.split_at(DAMAGE_SIGNS.len() - 2);
         let has = |signs: &[&str]| signs.iter().any(|sign| text.contains(sign));
         self.has_damage |= has(certain) || text.contains("<data/") && has(general);
         if let Some((_, rest)) = text.split_once(" returned error, retrying after ") {
@@ -365,6 +387,8 @@ impl Log {
             self.retry = Some(Retry { since, count, cause });
         } else if text.contains(" operation successful after ") {
             self.retry = None;
+        } else if text.starts_with("unable to open cache") {
+            self.has_unusable_cache = true;
         } else if self.first.is_empty() {
             self.first = short(text);
         } else if !text.is_empty() {

@@ -157,7 +157,12 @@ async fn upload(
         if request.has_backups {
             return repository_is_missing(&restic.repository);
         }
-        restic.output(&Call::new(["init", "--json"])).await?;
+        match restic.output(&Call::new(["init", "--json"])).await {
+            Err(error) if error.kind() == ErrorKind::InvalidData => {
+                return fail(format!("{error}; back up again, which starts a new repository"));
+            }
+            created => created?,
+        };
         result = attempt().await;
     }
     let summary = summary.take();

@@ -101,6 +101,21 @@ fn a_changed_password_opens_the_repository_from_its_file() {
 }
 
 #[test]
+#[ignore = "system: needs restic"]
+fn a_power_failure_in_a_first_backup_has_no_lasting_effect() {
+    let rig = Rig::new(DiskKind::Root, &[]);
+    rig.shell("mv $RESTIC_REPOSITORY/config $WORK/config");
+    rig.fails(rig.capture(60_000), "starts a new repository");
+    assert!(rig.reports.recv().unwrap().found_damage);
+
+    rig.shell("mv $WORK/config $RESTIC_REPOSITORY/config");
+    rig.back_up();
+    rig.shell("truncate -s 0 $WORK/restic-cache/*/version");
+    rig.back_up();
+    assert_eq!(rig.shell("find $WORK/restic-cache -name version -empty"), "");
+}
+
+#[test]
 fn only_a_host_of_amazon_follows_the_region() {
     for (url, region, host) in [
         ("https://s3.amazonaws.com/b", "eu-west-1", "s3.eu-west-1.amazonaws.com"),
