@@ -54,23 +54,16 @@ pub(super) fn all(adviser: &Adviser<'_>) -> Vec<Remedy> {
             let create = create.step("back it up to a new repository");
             steps.extend(adviser.checked(adviser.job(service, JobAction::Backup(index)), create));
         }
-        steps.extend(verify_newest(adviser, service, index));
+        // An earlier backup may be beyond repair. Verifying the newest clears the finding for all.
+        steps.extend(
+            catalog.and_then(|it| it.newest()).map(|it| verify(adviser, service, index, it.id)),
+        );
         all.push(Remedy::new(RemedyTopic::DamagedBackup, &it.instance, steps));
     }
     for (it, service, index) in
         health.clone().filter(|it| it.0.unproven.is_some()).take(REMEDIES_MAX)
     {
-        let verify = verify_newest(adviser, service, index);
-        let is_alone = view.state.agents().filter(|it| view.is_connected(&it.id)).nth(1).is_none();
-        let first = match (is_alone, it.unreadable) {
-            (true, _) => {
-                Some("add an agent that reaches the target, or rehearse a restore elsewhere")
-            }
-            (false, true) => Some("let every agent reach the same storage at `backup.to`"),
-            (false, false) => None,
-        };
-        let steps = first.map(|text| Action::Manual.step(text)).into_iter();
-        let steps: Vec<_> = steps.chain(verify.filter(|_| !is_alone)).collect();
+        let steps = prove(adviser, service, index, it.unreadable);
         all.push(Remedy::new(RemedyTopic::UnprovenBackup, &it.instance, steps));
     }
     let returned = health.filter(|(it, ..)| !it.returned_agents.is_empty());
@@ -81,20 +74,52 @@ pub(super) fn all(adviser: &Adviser<'_>) -> Vec<Remedy> {
     all
 }
 
-/// An earlier backup may be beyond repair. Verifying the newest one clears the finding for all.
-fn verify_newest(adviser: &Adviser<'_>, service: &Service, index: u32) -> Option<Step> {
-    let (state, name) = (&adviser.view.state, service.name());
+/// Returns the steps to a proven backup of an instance's current data.
+fn prove(adviser: &Adviser<'_>, service: &Service, index: u32, is_unreadable: bool) -> Vec<Step> {
+    let view = adviser.view;
+    let catalog = view.state.catalog(&service.definition.role, service.name(), index);
+    // Reading back an abandoned backup proves nothing about that data.
+    let Some(current) = catalog.and_then(|it| it.newest_current()) else {
+        return vec![back_up(adviser, service, index)];
+    };
+    if view.state.agents().filter(|it| view.is_connected(&it.id)).nth(1).is_none() {
+        let text = "add an agent that reaches the target, or rehearse a restore elsewhere";
+        return vec![Action::Manual.step(text)];
+    }
+    let share = Action::Manual.step("let every agent reach the same storage at `backup.to`");
+    let read = verify(adviser, service, index, current.id);
+    if is_unreadable { vec![share, read] } else { vec![read] }
+}
+
+fn back_up(adviser: &Adviser<'_>, service: &Service, index: u32) -> Step {
+    let (view, instance) = (adviser.view, format!("{}-{index}", service.name()));
+    if let Some(step) = prerequisite(adviser, service, index) {
+        return step;
+    }
+    if view.state.locate_instance(&instance).is_some_and(|(_, id)| !view.is_connected(&id)) {
+        return Action::Wait.step("wait for its agent, then back up its current data");
+    }
+    let rejection = adviser.rejection(adviser.job(service, JobAction::Backup(index)));
+    adviser.explained(rejection, Action::CreateBackup { instance }.step("back up its current data"))
+}
+
+fn verify(adviser: &Adviser<'_>, service: &Service, index: u32, id: MoveId) -> Step {
+    prerequisite(adviser, service, index).unwrap_or_else(|| {
+        let rejection = adviser.rejection(adviser.job(service, JobAction::Verify(id)));
+        let step = Action::VerifyBackup { id: id.0 }.step("read back the newest backup");
+        adviser.explained(rejection, step)
+    })
+}
+
+/// Returns the step that must come before a new job for an instance, if there is one.
+fn prerequisite(adviser: &Adviser<'_>, service: &Service, index: u32) -> Option<Step> {
+    let state = &adviser.view.state;
     // Restored masters may list a backup that was removed long ago.
     if state.is_restore_open() {
         return Some(follow_restore());
     }
-    if state.running_jobs().any(|job| job.service == name && job.index == index) {
-        return Some(Action::Wait.step("wait for the instance's running job"));
-    }
-    let id = state.catalog(&service.definition.role, name, index)?.newest()?.id;
-    let rejection = adviser.rejection(adviser.job(service, JobAction::Verify(id)));
-    let step = Action::VerifyBackup { id: id.0 }.step("read back the newest backup");
-    Some(adviser.explained(rejection, step))
+    let is_busy = state.running_jobs().any(|it| it.service == service.name() && it.index == index);
+    is_busy.then(|| Action::Wait.step("wait for the instance's running job"))
 }
 
 fn of_wait(adviser: &Adviser<'_>, wait: JobWait) -> Option<Remedy> {

@@ -30,6 +30,7 @@ async fn only_a_complete_and_permitted_restore_changes_an_instance() {
     // The old volume is in the trash now.
     it.run("volume export db-0-wal -f wal.tar");
     it.run("service restore db-0 --from-file wal=wal.tar --yes --wait");
+    it.until("doctor -o json", |text| text.contains("back up its current data")).await;
     it.run("service clone db copy --wait");
     assert_eq!(it.starts(), ["db-0 first first", "db-0 first second", "copy-0 first first"]);
 
