@@ -6,6 +6,7 @@
 //! - `ci.rs`: the steps and lanes of CI
 //! - `imports.rs`: the direction of imports between folders
 //! - `purity.rs`: pure modules and library boundaries
+//! - `durability.rs`: files are renamed only by the crate `durable`
 //! - `formats.rs`: serialized names, which are a storage format
 //! - `planted.rs`: the simulation's planted bugs
 //! - `docs.rs`: everything that the docs name exists
@@ -14,6 +15,7 @@
 mod builds;
 mod ci;
 mod docs;
+mod durability;
 mod formats;
 mod imports;
 mod layout;
