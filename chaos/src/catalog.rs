@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use crate::cluster::loop_disk::FileSystem;
+use crate::drills::storm::power_loss;
 use crate::drills::{
     agent_kill, agent_partition, agent_reboot, disk_full, dropped_packets, fixture,
     framework_failover, large_state, leader_kill, lost_answers, machine_loss, masters_wiped,
@@ -45,6 +47,8 @@ pub enum Drill {
     MastersWiped,
     /// Fills the disks of agents and masters.
     DiskFull,
+    /// Cuts the power of hosts, which lose their unsynced writes.
+    PowerLoss,
     /// Drops all packets to one of the leader's ports.
     DroppedPackets,
     /// Drops the masters' responses to a starting agent.
@@ -56,9 +60,9 @@ pub enum Drill {
 }
 
 impl Drill {
-    /// All drills, broadest first. `masters-wiped` must precede `replace-members`, because masters
-    /// that joined an existing cluster cannot bootstrap a new one.
-    pub const ALL: [Self; 20] = [
+    /// All drills, broadest first. `masters-wiped` and `power-loss` must precede `replace-members`,
+    /// because masters that joined an existing cluster cannot bootstrap a new one.
+    pub const ALL: [Self; 21] = [
         Self::Storm,
         Self::Partitions,
         Self::KillStorm,
@@ -74,6 +78,7 @@ impl Drill {
         Self::StaleCheckpoint,
         Self::MastersWiped,
         Self::DiskFull,
+        Self::PowerLoss,
         Self::DroppedPackets,
         Self::LostAnswers,
         Self::ReplaceMembers,
@@ -107,6 +112,7 @@ impl Drill {
             Self::StaleCheckpoint => "stale-checkpoint",
             Self::MastersWiped => "masters-wiped",
             Self::DiskFull => "disk-full",
+            Self::PowerLoss => "power-loss",
             Self::DroppedPackets => "dropped-packets",
             Self::LostAnswers => "lost-answers",
             Self::QuietLeader => "quiet-leader",
@@ -136,6 +142,7 @@ impl Drill {
             Self::StaleCheckpoint => "An agent restarts with a checkpoint older than its volumes",
             Self::MastersWiped => "All masters' directories are wiped or rolled back",
             Self::DiskFull => "The disk of an agent, the leader or a follower fills up",
+            Self::PowerLoss => "One, most or all hosts lose power and their unsynced writes",
             Self::DroppedPackets => "A port of the leader silently drops all packets",
             Self::LostAnswers => "A starting agent gets no response to its registrations",
             Self::QuietLeader => "No fault: a busy machine must not cause an election",
@@ -154,6 +161,7 @@ impl Drill {
             Self::DroppedPackets => 9,
             Self::ReplaceMembers | Self::DiskFull | Self::LostAnswers => 6,
             Self::AgentPartition | Self::MastersWiped => 5,
+            Self::PowerLoss => power_loss::ROUND_TIME.as_secs(),
             Self::AgentReboot
             | Self::StaleCheckpoint
             | Self::ServiceFailover
@@ -183,8 +191,13 @@ impl Drill {
     #[must_use]
     pub fn rounds_in(self, time: Duration) -> usize {
         let rounds = time.as_secs() / self.round_time().as_secs();
-        // `dropped-packets` needs one round for each of the leader's two ports.
-        let rounds_min = if self == Self::DroppedPackets { 2 } else { 1 };
+        let rounds_min = match self {
+            // One round for each of the leader's two ports.
+            Self::DroppedPackets => 2,
+            // One, most and all hosts.
+            Self::PowerLoss => 3,
+            _ => 1,
+        };
         usize::try_from(rounds.max(rounds_min)).unwrap_or(usize::MAX)
     }
 
@@ -220,6 +233,9 @@ impl Drill {
             Self::StaleCheckpoint => stale_checkpoint::run(options).await?.into(),
             Self::MastersWiped => masters_wiped::run(options).await?.into(),
             Self::DiskFull => disk_full::run(options).await?.into(),
+            Self::PowerLoss => {
+                Box::pin(power_loss::run(options, FileSystem::default(), None)).await?.into()
+            }
             Self::DroppedPackets => dropped_packets::run(options).await?.into(),
             Self::LostAnswers => lost_answers::run(options).await?.into(),
         })

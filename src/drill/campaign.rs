@@ -1,7 +1,6 @@
 //! `holdfast drill list` and `holdfast drill run`: runs several drills in sequence, starting a
 //! cluster if needed, and writes one report.
 
-use std::convert::Infallible;
 use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -85,7 +84,7 @@ pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
     let record = Record::default();
     let run = tokio::select! {
         run = run_all(&flags, &drills, &dir, &record) => run,
-        Err(failure) = handle_interrupts(interrupts, &record) => Err(failure),
+        error = handle_interrupts(interrupts, &record) => Err(refused(&error)),
     };
     if is_started_here {
         dev::run(&["stop".to_owned(), format!("--dir={}", dir.display())]).await?;
@@ -101,15 +100,12 @@ pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
 }
 
 /// Cancels the run on the first signal, and aborts it on the second.
-async fn handle_interrupts(
-    mut interrupts: Interrupts,
-    record: &Record,
-) -> Result<Infallible, Failure> {
+pub(super) async fn handle_interrupts(mut interrupts: Interrupts, record: &Record) -> &'static str {
     interrupts.next().await;
     record.cancel();
     tracing::info!("finishing the round and repairing the cluster; press Ctrl-C again to skip");
     interrupts.next().await;
-    Err(refused(&"interrupted twice: faults may still be active; see: holdfast dev stop"))
+    "interrupted twice: faults may still be active; see: holdfast dev stop"
 }
 
 fn select_drills(names: &[String]) -> Result<Vec<Drill>, Failure> {

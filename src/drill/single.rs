@@ -1,17 +1,23 @@
 //! `holdfast drill NAME`: runs one drill on a running cluster and prints its table.
 
+use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use chaos::catalog::Drill;
+use chaos::cluster::loop_disk::FileSystem;
 use chaos::drills::fixture::Options;
+use chaos::drills::storm::power_loss;
 use chaos::drills::{framework_failover, quiet_leader};
+use chaos::report::Summary;
 use chaos::report::record::Record;
 use clap::Command;
 
+use super::campaign::handle_interrupts;
 use crate::cli;
 use crate::exit::Failure;
 use crate::flags::Process;
+use crate::signals::Interrupts;
 
 /// Flags of a drill that runs for a number of rounds: by default five, or one if `ONCE`.
 #[derive(Debug, clap::Args)]
@@ -56,6 +62,47 @@ struct Quiet {
     /// Number of busy-looping threads
     #[arg(long, value_name = "N", default_value = "2")]
     hogs: u32,
+}
+
+/// Flags of `holdfast drill power-loss`.
+#[derive(Debug, clap::Args)]
+struct PowerLoss {
+    #[command(flatten)]
+    rounds: Rounds,
+    /// File system of each host: ext4 or xfs
+    #[arg(long, value_name = "TYPE", default_value = "ext4", value_parser = file_system)]
+    file_system: FileSystem,
+    /// Write the calls and their results as JSON lines, for another linearizability checker
+    #[arg(long, value_name = "FILE")]
+    history: Option<PathBuf>,
+}
+
+impl PowerLoss {
+    /// Handles interrupts, because the cluster's processes would exit with this one.
+    async fn run(self) -> Result<Summary, Failure> {
+        let refused =
+            |error: &dyn Display| Failure::Refused(format!("drill power-loss: {error:#}"));
+        let interrupts = Interrupts::new().map_err(|error| refused(&error))?;
+        let options = self.rounds.options();
+        let record = options.record.clone();
+        let drill = Box::pin(power_loss::run(options, self.file_system, self.history.as_deref()));
+        let summary: Summary = tokio::select! {
+            report = drill => report.map_err(|error| refused(&error))?.into(),
+            error = handle_interrupts(interrupts, &record) => return Err(refused(&error)),
+        };
+        if !record.is_running() && summary.violations.is_empty() {
+            return Err(refused(&"interrupted"));
+        }
+        Ok(summary)
+    }
+}
+
+fn file_system(text: &str) -> Result<FileSystem, String> {
+    match text {
+        "ext4" => Ok(FileSystem::Ext4),
+        "xfs" => Ok(FileSystem::Xfs),
+        _ => Err("expected ext4 or xfs".to_owned()),
+    }
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
@@ -127,6 +174,10 @@ fn process(drill: Drill) -> Option<Process> {
             "Backs up PostgreSQL to S3 while the leader and the agents are killed, wipes its \
              agent and recovers it, and checks that no row from before the backup is lost",
         ),
+        Drill::PowerLoss => (
+            "drill power-loss",
+            "Cuts the power of one, most and all hosts, and checks that nothing is lost",
+        ),
         _ => return None,
     };
     Some(Process { name, about, example: example(drill) })
@@ -138,6 +189,7 @@ fn example(drill: Drill) -> &'static str {
         Drill::FrameworkFailover => "--rounds 3 --tasks 10",
         Drill::ReplaceMembers => "--rounds 1",
         Drill::QuietLeader => "--for 30mins",
+        Drill::PowerLoss => "--rounds 20 --file-system xfs",
         _ => "--rounds 50",
     }
 }
@@ -147,6 +199,7 @@ pub(super) fn command(drill: Drill) -> Option<Command> {
     process(drill).map(|process| match drill {
         Drill::FrameworkFailover => process.command::<Failover>(),
         Drill::QuietLeader => process.command::<Quiet>(),
+        Drill::PowerLoss => process.command::<PowerLoss>(),
         Drill::ReplaceMembers => process.command::<Rounds<true>>(),
         _ => process.command::<Rounds>(),
     })
@@ -169,6 +222,7 @@ pub(super) async fn run(drill: Drill, argv: &[String]) -> Result<(), Failure> {
             quiet_leader::run(&dir, time, hogs as usize, &Record::default()).await
         }
         Drill::ReplaceMembers => run_rounds(process.parse::<Rounds<true>>(argv)?.0.options()).await,
+        Drill::PowerLoss => Ok(process.parse::<PowerLoss>(argv)?.0.run().await?),
         _ => run_rounds(process.parse::<Rounds>(argv)?.0.options()).await,
     };
     let summary = summary.map_err(|error| Failure::Refused(format!("drill {name}: {error:#}")))?;

@@ -69,9 +69,11 @@ pub fn trash(work_dir: &Path) -> io::Result<Vec<PathBuf>> {
 /// # Errors
 /// Fails if it cannot be written.
 pub fn write_marker(work_dir: &Path, id: &str) -> io::Result<()> {
-    let mut file = File::create(volumes_dir(work_dir).join(id).join(MARKER))?;
+    let volume = volumes_dir(work_dir).join(id);
+    let mut file = File::create(volume.join(MARKER))?;
     file.write_all(marker_text(id).as_bytes())?;
-    file.sync_all()
+    file.sync_all()?;
+    File::open(volume)?.sync_all()
 }
 
 /// Copies a directory recursively.

@@ -3,11 +3,13 @@
 //!
 //! - `process.rs`: spawning, signals and `/proc`
 //! - `disk.rs`: volume directories and markers
+//! - `loop_disk.rs`: file systems that can lose their unsynced writes
 //! - `namespace.rs`: mount and network namespaces
 //! - `proxy.rs`: TCP proxies that inject network faults
 //! - `network.rs`: a virtual network between all processes
 
 pub mod disk;
+pub mod loop_disk;
 pub mod namespace;
 pub mod network;
 pub mod process;

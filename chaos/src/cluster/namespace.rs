@@ -1,9 +1,10 @@
-//! Linux namespaces that give selected processes a small disk or their own network. A holder
+//! Linux namespaces that give selected processes their own disk or network. A holder
 //! process keeps each one alive and exits with this process; others enter through `nsenter`.
 //! Requires root or unprivileged user namespaces.
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -15,6 +16,9 @@ const READY: &str = "ready";
 /// Mounts a small disk on the directory `$1`, `$2` kilobytes of it.
 const SMALL_DISK: &str =
     "mount -t tmpfs -o size=$2k,nr_inodes=1024,mode=0755 none \"$1\" && echo ready && exec cat";
+
+/// Mounts the image `$2` on the directory `$1`. The loop device is released with the mount.
+const IMAGE: &str = "mount -o loop \"$2\" \"$1\" && echo ready && exec cat";
 
 /// Brings up the loopback interface of a new network namespace.
 const NETWORK: &str = "ip link set lo up && echo ready && exec cat";
@@ -40,6 +44,12 @@ impl Namespace {
         Self::spawn_holder("--mount", SMALL_DISK, &[dir, &kilobytes.to_string()])
     }
 
+    /// Creates a mount namespace in which the file system in `image` is mounted on `dir`.
+    pub(super) fn with_image(dir: &Path, image: &Path) -> anyhow::Result<Self> {
+        let (dir, image) = dir.to_str().zip(image.to_str()).context("the path is not UTF-8")?;
+        Self::spawn_holder("--mount", IMAGE, &[dir, image])
+    }
+
     /// Creates a network namespace with only a loopback interface.
     ///
     /// # Errors
@@ -56,6 +66,8 @@ impl Namespace {
         }
         command.args([kind, "--", "sh", "-c", script, "sh"]).args(arguments);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        // A drill needs its namespaces to finish the round after Ctrl-C.
+        command.process_group(0);
         let mut holder = command.spawn().context("unshare cannot be started")?;
         let mut line = String::new();
         if let Some(stdout) = holder.stdout.take() {

@@ -53,7 +53,8 @@ pub(super) async fn tear_down(
     fixture.settle(Failures::Forbidden).await.map(drop)
 }
 
-async fn kill_all(fixture: &Fixture) -> anyhow::Result<()> {
+/// Kills all masters and agents, and waits for their exit.
+pub(super) async fn kill_all(fixture: &Fixture) -> anyhow::Result<()> {
     let members: Vec<Member> = fixture.cluster.members().collect();
     fixture.cluster.terminate(&members, &[Signal::KILL]).await
 }

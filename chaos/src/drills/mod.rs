@@ -4,7 +4,8 @@
 //! - On masters: `leader_kill`, `framework_failover`, `replace_members`, `quiet_leader`,
 //!   `masters_wiped`, `large_state`, `dropped_packets`
 //! - On agents: `agent_kill`, `agent_reboot`, `agent_partition`, `stale_checkpoint`, `lost_answers`
-//! - On both: `disk_full`, `storm`, `service_failover`, `volume_move`, `machine_loss`
+//! - On both: `disk_full`, `storm` with `power_loss`, `service_failover`, `volume_move`,
+//!   `machine_loss`
 //! - On any cluster, through its API: `live`
 //! - Shared: `workload` (calls), `fixture` (setup and checks), `links` (virtual network), `outcome`
 //!   (reports), `postgres` (a database under load), `cleanup`

@@ -138,6 +138,46 @@ async fn interrupted_run_cleans_up() {
     assert_eq!(dev.read("/api/v1/reservations").await, Value::Array(Vec::new()));
 }
 
+#[tokio::test]
+async fn power_loss_is_skipped_without_root_or_tools() {
+    let dev = DevCluster::start(1, 1);
+    let mut drill = command(&["drill", "power-loss", "--dir"]);
+    let output = drill.arg(dev.dir()).env("PATH", dev.dir()).output().unwrap();
+    assert_success(&output);
+    assert!(String::from_utf8_lossy(&output.stdout).contains("skipped: all rounds: "));
+    assert!(dev.cluster.members().all(|member| dev.cluster.is_alive(member)));
+}
+
+#[tokio::test]
+#[ignore = "system: needs root, e2fsprogs and xfsprogs"]
+async fn interrupted_power_loss_leaves_no_loop_device() {
+    let mut dev = DevCluster::start(1, 1);
+    let (dir, agents) = (dev.dir(), dev.read("/api/v1/agents").await);
+    let has_devices = || {
+        let listed = std::process::Command::new("losetup").output().unwrap().stdout;
+        String::from_utf8_lossy(&listed).contains(dir.to_str().unwrap())
+    };
+    for signal in [Signal::INT, Signal::KILL] {
+        let history = tempfile::NamedTempFile::new().unwrap();
+        let mut drill = command(&["drill", "power-loss", "--rounds=1000", "--history"]);
+        let mut drill = drill.arg(history.path()).arg("--dir").arg(&dir).spawn().unwrap();
+        let has_begun = async || {
+            let has_calls = history.as_file().metadata().unwrap().len() > 0;
+            (has_calls && has_devices()).then_some(()).ok_or_else(String::new)
+        };
+        let begun = wait::until("the first call", DEADLINE, has_begun).await;
+        process::signal(drill.id(), signal).unwrap();
+        assert!(!drill.wait().unwrap().success());
+        begun.unwrap();
+        let are_released = async || (!has_devices()).then_some(()).ok_or_else(String::new);
+        wait::until("the loop devices are released", DEADLINE, are_released).await.unwrap();
+        if signal == Signal::KILL {
+            assert_success(&dev.resume());
+        }
+        assert_eq!(dev.read("/api/v1/agents").await[0]["id"], agents[0]["id"]);
+    }
+}
+
 /// Unreserves some of the drill's disk, as if a master had lost an acknowledged write. The drill
 /// must report it.
 #[tokio::test(flavor = "multi_thread")]

@@ -9,12 +9,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
-use linearizability::account::{Account, AccountOp, Call};
+use linearizability::account::{Account, AccountOp, Call, WriteResult};
 use linearizability::{Entry, Verdict};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::watch;
 
+use super::export::HistoryFile;
 use super::requests;
 use super::worker::{AccountAddress, KeyBudget, Phase, RecordedCall, StormState};
 use crate::client::{Client, Outcome, observe};
@@ -51,11 +52,12 @@ pub(super) struct Ledger {
     prefix: String,
     keys: Arc<KeyBudget>,
     epoch: Instant,
+    history: HistoryFile,
 }
 
 impl Ledger {
     /// Creates empty accounts on every agent, for a run of duration `time`.
-    pub(super) fn open(fixture: &Fixture, time: Duration) -> Self {
+    pub(super) fn open(fixture: &Fixture, time: Duration, history: HistoryFile) -> Self {
         let prefix = format!("x{}", fixture.run_prefix);
         let mut tracked = Vec::new();
         for shift in 0..2 {
@@ -75,20 +77,24 @@ impl Ledger {
             }
         }
         let keys = Arc::new(KeyBudget::for_run(time));
-        Self { accounts: tracked, prefix, keys, epoch: Instant::now() }
+        Self { accounts: tracked, prefix, keys, epoch: Instant::now(), history }
     }
 
     /// Reserves the initial balance of each bank account.
     pub(super) async fn fill_bank(&mut self, fixture: &Fixture) -> anyhow::Result<()> {
         let mut target = fixture.leader_address().await?;
         for tracked in self.accounts.iter_mut().filter(|tracked| tracked.address.is_bank) {
-            let batch = [(0, vec![AccountOp::Reserve(BANK_MILLI)])];
+            let (ops, begun) = (vec![AccountOp::Reserve(BANK_MILLI)], self.epoch.elapsed());
+            let batch = [(0, ops.clone())];
             let addresses = std::slice::from_ref(&tracked.address);
             let (_, body) = requests::call(&fixture.workload, addresses, &batch);
             let answer = fixture.workload.attempt(&mut target, &body).await?;
             if answer.outcome != Outcome::Accepted {
                 bail!("disk for the bank: {:?}", answer.outcome);
             }
+            let call = Call::Write { ops, result: WriteResult::Accepted };
+            let entry = Entry { call, begun, ended: Some(self.epoch.elapsed()) };
+            self.history.append(&tracked.address.label, &entry)?;
             tracked.initial.balance = BANK_MILLI;
             tracked.observed.balance = BANK_MILLI;
         }
@@ -118,33 +124,41 @@ impl Ledger {
         }))
     }
 
-    /// Checks all of a round's responses, after the cluster has recovered.
+    /// Adds a round's calls to the histories of their accounts.
+    pub(super) fn add_calls(
+        &mut self,
+        round: usize,
+        recorded: &[RecordedCall],
+    ) -> anyhow::Result<()> {
+        let mut used: Vec<&mut TrackedAccount> =
+            self.accounts.iter_mut().filter(|tracked| tracked.shift == round % 2).collect();
+        for RecordedCall { calls, begun, ended } in recorded {
+            for (account, call) in calls {
+                let entry = Entry { call: call.clone(), begun: *begun, ended: *ended };
+                self.history.append(&used[*account].address.label, &entry)?;
+                used[*account].calls.push(entry);
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the calls that were added in this round, after the cluster has recovered.
     pub(super) async fn check(
         &mut self,
         fixture: &Fixture,
         round: usize,
-        recorded: Vec<RecordedCall>,
+        recorded: &[RecordedCall],
     ) -> anyhow::Result<Vec<String>> {
         let count = recorded.len();
-        let mut violations = self.check_bank(fixture, round, &recorded);
-        let used: Vec<usize> = (0..self.accounts.len())
-            .filter(|place| self.accounts[*place].shift == round % 2)
-            .collect();
-        for RecordedCall { calls, begun, ended } in recorded {
-            for (account, call) in calls {
-                self.accounts[used[account]].calls.push(Entry { call, begun, ended });
-            }
-        }
+        let mut violations = self.check_bank(fixture, round, recorded);
         let (found, mismatches) = self.observe_accounts(fixture).await?;
         violations.extend(mismatches);
         let now = self.epoch.elapsed();
         let mut searches = Vec::new();
         for (tracked, found) in self.accounts.iter_mut().zip(found) {
-            tracked.calls.push(Entry {
-                call: Call::Read(found.clone()),
-                begun: now,
-                ended: Some(now),
-            });
+            let entry = Entry { call: Call::Read(found.clone()), begun: now, ended: Some(now) };
+            self.history.append(&tracked.address.label, &entry)?;
+            tracked.calls.push(entry);
             let was_idle = tracked.shift != round % 2;
             // An idle account that has not changed was already checked.
             if !was_idle || found != tracked.observed {

@@ -8,10 +8,14 @@
 //! - `requests.rs`: their API calls
 //! - `ledger.rs`: the accounts and their checks
 //! - `final_checks.rs`: checks of lists, metrics and logs
+//! - `export.rs`: the history as a file
+//! - `power_loss.rs`: the drill `power-loss`, with the same workload and checks
 
+mod export;
 mod fault;
 mod final_checks;
 mod ledger;
+pub mod power_loss;
 mod requests;
 mod worker;
 
@@ -22,6 +26,7 @@ use anyhow::Context as _;
 use rand::RngExt as _;
 use tokio::task::JoinSet;
 
+use self::export::HistoryFile;
 use self::fault::{Fault, Targets};
 use self::final_checks::Baseline;
 use self::ledger::Ledger;
@@ -67,6 +72,10 @@ struct Storm {
     round_time: Duration,
     /// `None` if the drill runs without a virtual network.
     network: Option<Network>,
+}
+
+/// The workload and its checks, which are independent of the faults.
+struct Load {
     ledger: Ledger,
     baseline: Baseline,
 }
@@ -79,60 +88,84 @@ pub async fn run(options: Options, time: Duration, fault_mix: FaultMix) -> anyho
     let until = Instant::now() + time;
     let mut fixture = Fixture::prepare(&options).await?;
     fixture.deadline = Some(until);
-    fixture.has_many_operations = true;
-    fixture.add_slots_everywhere(SLOTS);
-    let mut storm = Storm {
-        fault_mix,
-        round_time: time.min(ROUND_TIME),
-        network: None,
-        ledger: Ledger::open(&fixture, time),
-        baseline: Baseline::begin(&fixture.cluster),
-    };
+    let mut load = Load::new(&mut fixture, time, HistoryFile::default());
+    let mut storm = Storm { fault_mix, round_time: time.min(ROUND_TIME), network: None };
     // A proxy would hide the immediate connection failure that follows a kill.
     if fault_mix != FaultMix::LeaderHunt {
         storm.network = links::set_up(&mut fixture).await?;
     }
-    storm.ledger.fill_bank(&fixture).await?;
-    Ok(fixture
-        .run_rounds(usize::MAX, storm, run_round, async |fixture, storm| {
-            storm.tear_down(fixture).await
-        })
-        .await)
+    load.ledger.fill_bank(&fixture).await?;
+    let tear_down = async |fixture: &mut Fixture, (storm, load): &mut (Storm, Load)| {
+        load.ledger.close(fixture).await?;
+        links::tear_down(fixture, storm.network.take()).await
+    };
+    Ok(fixture.run_rounds(usize::MAX, (storm, load), run_round, tear_down).await)
 }
 
 async fn run_round(
     fixture: &mut Fixture,
-    storm: &mut Storm,
+    (storm, load): &mut (Storm, Load),
     round: usize,
 ) -> anyhow::Result<Round> {
+    load.run_round(fixture, round, async |fixture, state| {
+        let faults = storm.inject_faults(fixture, state).await;
+        // Heal even after an error, because the cleanup needs a working network.
+        storm.network.as_ref().map_or(Ok(()), Network::heal)?;
+        Ok(format!("{} faults", faults?))
+    })
+    .await
+}
+
+impl Load {
+    /// Prepares slots and accounts for a run of about `time`.
+    fn new(fixture: &mut Fixture, time: Duration, history: HistoryFile) -> Self {
+        fixture.has_many_operations = true;
+        fixture.add_slots_everywhere(SLOTS);
+        Self {
+            ledger: Ledger::open(fixture, time, history),
+            baseline: Baseline::begin(&fixture.cluster),
+        }
+    }
+
+    /// Runs the workers during `inject`, which injects, heals and describes the faults. Then waits
+    /// for recovery and checks the invariants.
+    async fn run_round(
+        &mut self,
+        fixture: &mut Fixture,
+        round: usize,
+        inject: impl AsyncFnOnce(&mut Fixture, &StormState) -> anyhow::Result<String>,
+    ) -> anyhow::Result<Round> {
+        send_slot_steps(fixture).await?;
+        let state = self.ledger.shared_state(fixture, round)?;
+        let workers = spawn_workers(fixture, &state);
+        state.set_phase(Phase::Running);
+        let fault = inject(fixture, &state).await;
+        state.set_phase(Phase::Stopped);
+        let calls = join_workers(workers).await?;
+        self.ledger.add_calls(round, &calls)?;
+        let fault = fault?;
+
+        let faults_ended_at = Instant::now();
+        let healed = fixture.settle(Failures::Forbidden).await;
+        let missing = healed.as_ref().err().map(|error| format!("{error:#}"));
+        fixture.record.record_checks(Invariant::Heals, 1, missing.as_slice());
+        let mut settled = healed?;
+        settled.recovery_ms = faults_ended_at.elapsed().as_millis();
+        settled.calls = calls.len();
+        settled.violations.append(&mut state.violations.lock());
+        settled.violations.extend(self.ledger.check(fixture, round, &calls).await?);
+        settled.violations.extend(final_checks::compare(fixture).await?);
+        settled.violations.extend(self.baseline.check(fixture).await?);
+        Ok(Round { round, target: "all".to_owned(), fault, ..settled })
+    }
+}
+
+async fn send_slot_steps(fixture: &mut Fixture) -> anyhow::Result<()> {
     for agent in 0..fixture.workload.agents.len() {
         fixture.plan(agent, STEPS_MAX);
     }
     let burst = fixture.send().await?;
-    fixture.collect(burst).await?;
-
-    let state = storm.ledger.shared_state(fixture, round)?;
-    let workers = spawn_workers(fixture, &state);
-    state.set_phase(Phase::Running);
-    let faults = storm.inject_faults(fixture, &state).await;
-    // Heal even after an error, because the cleanup needs a working network.
-    storm.network.as_ref().map_or(Ok(()), Network::heal)?;
-    state.set_phase(Phase::Stopped);
-    let calls = join_workers(workers).await?;
-    let faults = faults?;
-
-    let faults_ended_at = Instant::now();
-    let healed = fixture.settle(Failures::Forbidden).await;
-    let missing = healed.as_ref().err().map(|error| format!("{error:#}"));
-    fixture.record.record_checks(Invariant::Heals, 1, missing.as_slice());
-    let mut settled = healed?;
-    settled.recovery_ms = faults_ended_at.elapsed().as_millis();
-    settled.calls = calls.len();
-    settled.violations.append(&mut state.violations.lock());
-    settled.violations.extend(storm.ledger.check(fixture, round, calls).await?);
-    settled.violations.extend(final_checks::compare(fixture).await?);
-    settled.violations.extend(storm.baseline.check(fixture).await?);
-    Ok(Round { round, target: "all".to_owned(), fault: format!("{faults} faults"), ..settled })
+    fixture.collect(burst).await
 }
 
 fn spawn_workers(fixture: &mut Fixture, state: &Arc<StormState>) -> JoinSet<Vec<RecordedCall>> {
@@ -199,30 +232,30 @@ impl Storm {
             killed.extend(fault.heal(fixture, self.network.as_ref())?);
         }
         fixture.cluster.wait_for_exit(&killed, DEADLINE).await?;
-        let dead = fixture.cluster.members().filter(|member| !fixture.cluster.is_alive(*member));
-        let dead: Vec<Member> = dead.collect();
-        let crashed: Vec<String> = dead
-            .iter()
-            .filter(|member| !killed.contains(member))
-            .map(|member| format!("{} exited unexpectedly", fixture.cluster.name(*member)))
-            .collect();
-        let all = fixture.cluster.members().count();
-        fixture.record.record_checks(Invariant::NoCrashes, all, &crashed);
-        anyhow::ensure!(crashed.is_empty(), "{}", crashed.join("; "));
-        let lost = killed.iter().filter(|member| matches!(member, Member::Master(_))).count();
-        if lost * 2 < fixture.workload.masters.len() {
-            // A majority is alive, so it must elect a leader before the others restart.
-            let leader = fixture.leader().await;
-            let missing = leader.as_ref().err().map(|error| format!("{error:#}"));
-            fixture.record.record_checks(Invariant::Heals, 1, missing.as_slice());
-            leader.context("no leader although a majority is running")?;
-        }
+        check_exits(fixture, &killed).await?;
         fixture.start_dead()
     }
+}
 
-    /// Removes the accounts and restarts every process in the host's network.
-    async fn tear_down(&mut self, fixture: &mut Fixture) -> anyhow::Result<()> {
-        self.ledger.close(fixture).await?;
-        links::tear_down(fixture, self.network.take()).await
+/// Checks that only the `killed` processes are down, and that a remaining majority has a leader.
+async fn check_exits(fixture: &Fixture, killed: &[Member]) -> anyhow::Result<()> {
+    let dead = fixture.cluster.members().filter(|member| !fixture.cluster.is_alive(*member));
+    let dead: Vec<Member> = dead.collect();
+    let crashed: Vec<String> = dead
+        .iter()
+        .filter(|member| !killed.contains(member))
+        .map(|member| format!("{} exited unexpectedly", fixture.cluster.name(*member)))
+        .collect();
+    let all = fixture.cluster.members().count();
+    fixture.record.record_checks(Invariant::NoCrashes, all, &crashed);
+    anyhow::ensure!(crashed.is_empty(), "{}", crashed.join("; "));
+    let lost = killed.iter().filter(|member| matches!(member, Member::Master(_))).count();
+    if lost * 2 < fixture.workload.masters.len() {
+        // A majority is alive, so it must elect a leader before the others restart.
+        let leader = fixture.leader().await;
+        let missing = leader.as_ref().err().map(|error| format!("{error:#}"));
+        fixture.record.record_checks(Invariant::Heals, 1, missing.as_slice());
+        leader.context("no leader although a majority is running")?;
     }
+    Ok(())
 }
