@@ -14,6 +14,7 @@ use tonic::Code;
 
 use crate::support::harness::{DEADLINE, DevCluster, ROLE, operator_call};
 use crate::support::scheduler::{Framework, info, launch, unreserved};
+use crate::support::wait;
 
 /// Returns `count` non-adjacent ports, each as a separate resource.
 fn ports(count: u64) -> Vec<Value> {
@@ -120,12 +121,31 @@ async fn masters_and_agents_refuse_protobuf_that_would_expand() {
     dev.assert_no_errors();
 }
 
+/// Sends a call once, and waits until its operation has finished. On a busy machine a large one
+/// outlasts the master's time limit for the answer, which then only names the operation.
+async fn finish(dev: &DevCluster, kind: &str, resources: &[Value]) {
+    let answer = dev.call(0, kind, resources).await;
+    if !answer.text.contains("is unknown") {
+        answer.expect(kind, 202, "");
+    }
+    let (leader, id) = (dev.leader_address().await, answer.operation_id());
+    let probe = async || {
+        let found = dev.client.get(&leader, &format!("/api/v1/operations/{id}")).await?;
+        if found["state"] == "OPERATION_FINISHED" {
+            Ok(())
+        } else {
+            Err(found["state"].to_string())
+        }
+    };
+    wait::until(kind, DEADLINE, probe).await.unwrap();
+}
+
 #[tokio::test]
 async fn large_requests_below_the_limits_are_served() {
     let dev =
         DevCluster::start_with(1, 1, &["--agent-resources", "cpus:4;mem:1024;ports:[1-20000]"]);
     let before = dev.slave(0).await["unreserved_resources_full"].clone();
-    dev.call(0, "RESERVE_RESOURCES", &ports(5_000)).await.expect("reserve", 202, "");
+    finish(&dev, "RESERVE_RESOURCES", &ports(5_000)).await;
     let reservations = dev.reserved_on(0).await;
     let expected: Vec<Value> =
         ports(5_000).iter().map(|it| it["ranges"]["range"][0].clone()).collect();
@@ -140,7 +160,7 @@ async fn large_requests_below_the_limits_are_served() {
     let dry_run = dry_run.json();
     assert_eq!(dry_run["failing_omitted"], 1_000 - dry_run["failing"].as_array().unwrap().len());
 
-    dev.call(0, "UNRESERVE_RESOURCES", &ports(5_000)).await.expect("unreserve", 202, "");
+    finish(&dev, "UNRESERVE_RESOURCES", &ports(5_000)).await;
     assert_eq!(dev.slave(0).await["unreserved_resources_full"], before);
 
     // The limit on resource names in quotas applies across calls.
