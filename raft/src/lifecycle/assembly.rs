@@ -202,10 +202,8 @@ impl<M: Machine> Node<M> {
             closing: closing.clone(),
         };
         let failover = Arc::new(parts.failover(&config, environment, &shared));
-        let serving = {
-            let fatal = environment.fatal.clone();
-            parts.server(&config, &shared, failover.clone(), fatal, closing.clone())
-        };
+        let fatal = environment.fatal.clone();
+        let serving = parts.server(&config, &shared, failover.clone(), fatal, closing.clone());
         let (checker, repair) = parts.divergence_tasks(&config, &leadership);
         let removal_watcher = parts.removal_watcher(&config, environment, &leadership);
         let (registry, watchdog) = (parts.registry(), parts.watchdog(&config, &shared));
