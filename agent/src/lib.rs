@@ -68,12 +68,13 @@ pub use crate::emulated::{
 };
 pub use crate::exec::nested::keep_nested;
 use crate::exec::program::SupervisorCommand;
-pub use crate::exec::runner::shutdown::stop_tasks;
+pub use crate::exec::runner::survivors::stop_tasks;
 pub use crate::exec::supervisor::supervise;
 use crate::session::Stop;
 pub use crate::session::{ConnectionPool, Transport};
 pub use crate::startup::disks::Conflict;
 use crate::startup::progress::Progress;
+use crate::startup::rebuild::Rebuild;
 pub use crate::startup::reconfiguration::Difference;
 use crate::startup::reconfiguration::describe_mismatch;
 pub use crate::storage::checkpoint::{BackendError, Storage};
@@ -119,10 +120,13 @@ pub enum RunError {
     },
     /// The checkpoint is inconsistent.
     #[error(
-        "the checkpoint is corrupt: {0}; keep a copy of the work directory and restore it from a \
-         backup; volumes are untouched"
+        "the checkpoint is corrupt: {0}; move meta/agent.redb away and start the agent with \
+         --rebuild-checkpoint; volumes are untouched"
     )]
     Corrupt(String),
+    /// The checkpoint cannot be rebuilt.
+    #[error("--rebuild-checkpoint: {0}; nothing was changed")]
+    Rebuild(String),
     /// The root of a MOUNT disk is not a mount point.
     #[error(
         "--resources: MOUNT disk {}: not a mount point, see /proc/self/mountinfo; mount it first",
@@ -292,12 +296,13 @@ async fn serve_orders(
     stopped: watch::Receiver<bool>,
 ) -> Result<(), RunError> {
     let config = Arc::new(config);
-    let signals = wait_for_signal()?;
-    let recovered = {
-        let config = config.clone();
-        tokio::task::spawn_blocking(move || recovery::recover(&config, &progress)).await
-    };
-    let mut recovered = recovered.map_err(|error| RunError::Corrupt(error.to_string()))??;
+    let mut signals = pin!(wait_for_signal()?);
+    tokio::select! {
+        biased;
+        rebuilt = rebuild_checkpoint(&config) => rebuilt?,
+        _ = &mut signals => return Ok(()),
+    }
+    let mut recovered = on_disk(&config, move |it| recovery::recover(it, &progress)).await?;
     let work_dir = config.work_dir.clone();
     if let Some(tokens) = &config.access.executor_tokens {
         let path = work_dir.join(config::token::KEY_FILE);
@@ -319,10 +324,8 @@ async fn serve_orders(
 
     let mut session = {
         let handle = handle.clone();
-        let identity = config.identity.as_ref().map(|identity| identity.tls.clone());
         tokio::spawn(async move {
-            let pool = identity.map_or_else(ConnectionPool::default, ConnectionPool::with_tls);
-            run_sessions(&config, &pool, rand::random(), handle, stopped).await
+            run_sessions(&config, &connection_pool(&config), rand::random(), handle, stopped).await
         })
     };
     let mut state = handle.state();
@@ -354,6 +357,33 @@ async fn serve_orders(
     driver_tx.send_replace(None);
     driver.stop().await;
     result
+}
+
+fn connection_pool(config: &Config) -> ConnectionPool {
+    let tls = config.identity.as_ref().map(|identity| identity.tls.clone());
+    tls.map_or_else(ConnectionPool::default, ConnectionPool::with_tls)
+}
+
+/// Runs a step of the startup that blocks on the disk.
+async fn on_disk<T: Send + 'static>(
+    config: &Arc<Config>,
+    step: impl FnOnce(&Config) -> Result<T, RunError> + Send + 'static,
+) -> Result<T, RunError> {
+    let config = Arc::clone(config);
+    let result = tokio::task::spawn_blocking(move || step(&config)).await;
+    result.map_err(|error| RunError::Corrupt(error.to_string()))?
+}
+
+/// Rebuilds a lost checkpoint if the flags ask for it. Waits for as long as there is no leader.
+async fn rebuild_checkpoint(config: &Arc<Config>) -> Result<(), RunError> {
+    if !config.rebuilds_checkpoint {
+        return Ok(());
+    }
+    let Some(rebuild) = on_disk(config, Rebuild::begin).await? else { return Ok(()) };
+    let pool = connection_pool(config);
+    let record = session::record::fetch(config, &pool, &rebuild.checkpoint_id).await;
+    let record = record.map_err(RunError::Rebuild)?;
+    on_disk(config, move |config| rebuild.finish(config, &record)).await
 }
 
 /// Waits for recovery to finish, then runs the session loop.

@@ -187,6 +187,12 @@ pub(crate) fn hung_disks(view: &View) -> Vec<(String, String)> {
         .collect()
 }
 
+/// Returns the agent and path of the first disks that have failed.
+pub(crate) fn failed_disks(view: &View) -> Vec<(String, String)> {
+    let disks = view.failed_disks().take(ENTRIES_MAX);
+    disks.map(|(id, disk)| (id.to_string(), disk.path.clone())).collect()
+}
+
 fn hosts(view: &View) -> Diagnostics {
     let (mut found, mut disks, mut certificates) = (Diagnostics::default(), Vec::new(), Vec::new());
     for id in view.sessions.keys() {

@@ -274,6 +274,19 @@ tests:
       - {eval_time: 290m, alertname: HoldfastAgentDiskHung}
   - interval: 1m
     input_series:
+      - series: 'master_agent_disk_failed{instance="m1:5050",agent="c-S0",path="/ssd"}'
+        values: _x120 1+0x59 _x120
+    alert_rule_test:
+      - {eval_time: 110m, alertname: HoldfastAgentDiskFailed}
+      - eval_time: 170m
+        alertname: HoldfastAgentDiskFailed
+        exp_alerts:
+          - exp_labels: {severity: critical, agent: c-S0, path: /ssd}
+            exp_annotations:
+              summary: Writes to the disk of /ssd on agent c-S0 fail.
+      - {eval_time: 290m, alertname: HoldfastAgentDiskFailed}
+  - interval: 1m
+    input_series:
       - series: 'master_services_down{instance="m1:5050"}'
         values: 0+0x119 2+0x59 0+0x119
     alert_rule_test:

@@ -137,6 +137,13 @@ groups:
         annotations:
           summary: The disk of {{ $labels.path }} on agent {{ $labels.agent }} completes no writes.
 
+      - alert: HoldfastAgentDiskFailed
+        expr: max by (agent, path) (master_agent_disk_failed) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Writes to the disk of {{ $labels.path }} on agent {{ $labels.agent }} fail.
+
       - alert: HoldfastServicesDown
         expr: sum(master_services_down) > 0
         for: 2m

@@ -42,7 +42,7 @@ const LAYERS: [(&str, &str); 15] = [
     (
         "agent/src/exec",
         "system frame run_dir program script logs fetch image isolation helper volumes extras \
-         protocol nested runner supervisor",
+         protocol records nested runner supervisor",
     ),
     (
         "agent/src/exec/isolation",
@@ -50,8 +50,8 @@ const LAYERS: [(&str, &str); 15] = [
     ),
     (
         "agent/src/exec/runner",
-        "context check volume_plan allocation plan events gc executor_stream monitor links \
-         shutdown",
+        "context check volume_plan allocation plan events gc executor_stream survivors monitor \
+         links",
     ),
     ("chaos/src", "wait outcome report cluster client check drills catalog"),
     ("src/cli", "output client resource resolve selection watch listing mutation commands"),

@@ -36,9 +36,10 @@ use crate::exec::frame::encode_frame;
 use crate::exec::isolation::entry::{Entry, MAIN};
 use crate::exec::isolation::limits::UNLIMITED;
 use crate::exec::nested;
-use crate::exec::protocol::{EventKind, JobOrder, events_after};
-use crate::exec::run_dir::{Claim, run_directory};
-use crate::exec::runner::monitor::{connect, spawn_supervisor};
+use crate::exec::protocol::{EventKind, JobOrder};
+use crate::exec::records::read_after;
+use crate::exec::run_dir::{Claim, connect, run_directory};
+use crate::exec::runner::monitor::spawn_supervisor;
 use crate::exec::runner::plan;
 use crate::exec::system::process::{self, Backoff};
 use crate::secrets::JobInputs;
@@ -186,7 +187,7 @@ impl Sandbox {
             sleep(POLL_INTERVAL).await;
         }
         let reason =
-            events_after(&self.run_dir, 0)?.into_iter().rev().find_map(|it| match it.kind {
+            read_after(&self.run_dir, 0)?.records.into_iter().rev().find_map(|it| match it.kind {
                 EventKind::Failed(reason) => Some(reason),
                 EventKind::Status { message, .. } => message,
                 _ => None,

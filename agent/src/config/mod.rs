@@ -74,6 +74,10 @@ pub struct Flags {
     #[arg(long, num_args = 0..=1, require_equals = true, action = clap::ArgAction::Set)]
     #[arg(value_name = "BOOL", default_value = "false", default_missing_value = "true")]
     pub import_mesos: bool,
+    /// Replace a corrupt or missing checkpoint from the masters' state, keeping all volumes
+    #[arg(long, num_args = 0..=1, require_equals = true, action = clap::ArgAction::Set)]
+    #[arg(value_name = "BOOL", default_value = "false", default_missing_value = "true")]
+    pub rebuild_checkpoint: bool,
     /// Address of the agent's HTTP server
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:5051")]
     pub listen: String,
@@ -222,6 +226,8 @@ pub struct Config {
     pub join_cluster: Option<ClusterId>,
     /// Whether to import the work directory from Mesos, unless that is done.
     pub imports_mesos: bool,
+    /// Whether to rebuild the checkpoint, unless it is sound.
+    pub rebuilds_checkpoint: bool,
     /// The listen address of the HTTP server.
     pub listen: Address,
     /// The address advertised to clients and masters.
@@ -367,6 +373,7 @@ impl Flags {
         let credential = self.credential.filter(|path| !path.is_empty());
         let isolation = self.isolation.config()?;
         let has_quotas = isolation.has(isolation::Isolator::DiskXfs);
+        let variables = self.executor_environment_variables.as_deref();
         Ok(Config {
             masters,
             zk,
@@ -374,6 +381,7 @@ impl Flags {
             literal: reader.literal,
             join_cluster,
             imports_mesos: self.import_mesos,
+            rebuilds_checkpoint: self.rebuild_checkpoint,
             hostname: hostname.unwrap_or_else(|| listen.host.clone()),
             listen,
             advertise,
@@ -397,10 +405,7 @@ impl Flags {
             reconfiguration_policy: policy(&self.reconfiguration_policy)?,
             boot_id: self.boot_id,
             executors,
-            executor_environment: environment::task_environment(
-                self.executor_environment_variables.as_deref(),
-                std::env::vars_os(),
-            )?,
+            executor_environment: environment::task_environment(variables, std::env::vars_os())?,
             flags,
             ignored_flags,
             log_file: self.external_log_file.filter(|path| !path.is_empty()).map(PathBuf::from),
@@ -495,7 +500,9 @@ impl Flags {
             .chain(self.dns.values());
         let texts = texts.chain(self.fetcher.values()).chain(self.images.values());
         let texts = texts.chain(self.logs.values()).chain(self.isolation.values());
-        let texts = texts.chain([("import_mesos".to_owned(), self.import_mesos.to_string())]);
+        let switches =
+            [("import_mesos", self.import_mesos), ("rebuild_checkpoint", self.rebuild_checkpoint)];
+        let texts = texts.chain(switches.map(|(name, it)| (name.to_owned(), it.to_string())));
         texts.chain(self.access.values()).collect()
     }
 }

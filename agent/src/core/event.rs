@@ -12,6 +12,7 @@ use super::tasks::DurableTasks;
 use super::tasks::event::{RunnerAction, TaskEvent, TaskWrite};
 use agent_protocol::backup::{BackupReport, BackupWork};
 use agent_protocol::copy::{CopyStamp, Flaw};
+use agent_protocol::heartbeat::Disk;
 use agent_protocol::message::{
     AgentInfo, AgentMessage, Fence, MasterMessage, Order, OrderResult, Outcome, Retry,
 };
@@ -34,8 +35,14 @@ pub(crate) enum Event {
     Closed,
     /// The result of a CREATE: one marker per volume, or an error if no directory was created.
     VolumesCreated(Seq, Result<Vec<Marker>, String>),
-    /// The directories of a DESTROY are durably moved or emptied.
+    /// The directories of a DESTROY are durably moved or emptied, or their removal has failed.
     VolumesRemoved(Seq),
+    /// The directory of a destroyed volume is still there. Precedes `VolumesRemoved`.
+    RemovalFailed(Box<Removal>),
+    /// A removal that had failed is complete, or no longer possible.
+    RemovalEnded(Box<Removal>),
+    /// A disk has failed with this error, or works again.
+    DiskChanged(Disk, Option<String>),
     /// The result of changing a volume's hard limit. After an error the limit is unchanged.
     VolumeResized(Seq, Result<(), String>),
     /// The result of a periodic volume check.
@@ -158,6 +165,8 @@ pub(crate) enum Write {
     Stamp(VolumeKey, CopyStamp),
     /// Deletes the record and the stamp of a destroyed volume.
     RemoveVolume(VolumeKey),
+    /// The removals to retry. Replaces the previous ones.
+    Removals(Vec<Removal>),
     /// A framework, executor or task row.
     Tasks(TaskWrite),
 }
@@ -178,6 +187,15 @@ pub(crate) struct UnavailableVolume {
     pub(crate) volume: Resource,
     /// The cause, for the operator.
     pub(crate) reason: String,
+}
+
+/// The removal of a destroyed volume's directory.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Removal {
+    /// The DESTROY order.
+    pub(crate) seq: Seq,
+    pub(crate) volume: Resource,
+    pub(crate) record: VolumeRecord,
 }
 
 /// The result of checking one volume.
@@ -224,6 +242,9 @@ pub(crate) struct Marker {
 }
 
 impl Marker {
+    /// The marker in a rebuilt checkpoint, until the directory's stamp has been read.
+    pub(crate) const UNKNOWN: Self = Self { device: 0, inode: 0, birth: None };
+
     /// Creates a marker without a creation time.
     pub(crate) fn new(device: u64, inode: u64) -> Self {
         Self { device, inode, birth: None }
@@ -238,9 +259,9 @@ impl Marker {
 }
 
 /// The checkpoint's record of one volume.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct VolumeRecord {
-    /// The order that created it.
+    /// The order that created it. With [`Marker::UNKNOWN`], the last order that may have.
     pub(crate) create_seq: Seq,
     /// The identity of its directory.
     pub(crate) marker: Marker,
@@ -262,9 +283,11 @@ pub(crate) enum VolumeStep {
     Destroy {
         /// The order's sequence number.
         seq: Seq,
-        /// The volumes with their checkpoint records.
+        /// The volumes with their checkpoint records. One without a record keeps its files.
         volumes: Vec<(Resource, Option<VolumeRecord>)>,
     },
+    /// Repeat a removal that has failed. No batch waits for it.
+    Retry(Box<Removal>),
     /// Change the volume's hard limit, if it has one.
     Resize {
         /// The order's sequence number.
@@ -312,6 +335,10 @@ pub(crate) struct DurableState {
     pub(crate) applied_seq: Seq,
     /// Last CREATE that failed.
     pub(crate) failed_seq: Seq,
+    /// The last order that may have been executed before the checkpoint was rebuilt.
+    pub(crate) rebuilt_seq: Seq,
+    /// Removals that have failed.
+    pub(crate) removals: Vec<Removal>,
     /// Outcomes not acknowledged.
     pub(crate) completed: BTreeMap<Seq, CompletedOrder>,
     /// Orders that are started but not settled.
@@ -393,6 +420,7 @@ impl fmt::Display for VolumeStep {
                 });
                 write!(f, "remove {seq} [{}]", list(volumes))
             }
+            Self::Retry(it) => write!(f, "remove {} [{}] again", it.seq, it.volume),
             Self::Resize { seq, resize } => {
                 write!(f, "resize {seq} [{}] to {} bytes", resize.volume, resize.bytes)
             }
@@ -422,6 +450,7 @@ impl fmt::Display for Write {
                 write!(f, "stamp {key} {:?}, used by {}", stamp.contents, stamp.used_seq)
             }
             Self::RemoveVolume(key) => write!(f, "volume {key} removed"),
+            Self::Removals(all) => write!(f, "removals {}", list(all.iter().map(|it| &it.volume))),
             Self::Tasks(row) => row.fmt(f),
         }
     }

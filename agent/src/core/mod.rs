@@ -10,6 +10,7 @@
 //! - `orders.rs`: executes batches of orders
 //! - `requests.rs`: unnumbered instructions from the leader, and task output
 //! - `volume_status.rs`: volumes that become unavailable or return
+//! - `disks.rs`: failed disks, and the removals that wait for them
 //! - `copies.rs`: the stamps that tell the copies of a volume apart
 //! - `volume_locks.rs`: volumes whose data is being copied
 //! - `shutdown.rs`: graceful shutdown, removal and adoption
@@ -26,6 +27,7 @@
 )]
 
 mod copies;
+mod disks;
 mod display;
 pub(crate) mod event;
 mod orders;
@@ -46,6 +48,7 @@ use resources::set::Resources;
 use resources::types::id::{AgentId, ClusterId, Seq};
 
 use self::copies::Copies;
+use self::disks::Disks;
 use self::event::{
     Action, CompletedOrder, DurableState, Event, Identity, Pause, UnavailableVolume, VolumeKey,
     VolumeRecord, Write, pause,
@@ -78,10 +81,12 @@ pub(crate) struct Core {
     total: Resources,
     applied_seq: Seq,
     failed_seq: Seq,
+    rebuilt_seq: Seq,
     completed: BTreeMap<Seq, CompletedOrder>,
     forget_upto: Option<Seq>,
     volumes: BTreeMap<VolumeKey, VolumeRecord>,
     unavailable: BTreeMap<VolumeKey, UnavailableVolume>,
+    disks: Disks,
     copies: Copies,
     /// The locked volumes, each with the sequence number of its CREATE.
     locks: BTreeMap<VolumeKey, (Seq, volume_locks::Activity)>,
@@ -138,10 +143,12 @@ impl Core {
             total,
             applied_seq: durable.applied_seq,
             failed_seq: durable.failed_seq,
+            rebuilt_seq: durable.rebuilt_seq,
             completed: durable.completed,
             forget_upto: None,
             volumes: durable.volumes,
             unavailable,
+            disks: Disks::new(durable.removals),
             copies: Copies::new(durable.stamps),
             locks: BTreeMap::new(),
             is_disk_full: false,
@@ -171,23 +178,16 @@ impl Core {
                 self.session = Session::Opened;
                 self.send_deferred(&mut actions);
             }
-            Event::Received(fence, message) => {
-                let is_open = self.session != Session::Closed;
-                if is_open && self.check_fence(&fence, &mut actions) {
-                    let unavailable = self.unavailable.len();
-                    self.advance_fence(fence, &message, &mut actions);
-                    self.receive(message, &mut actions);
-                    if self.unavailable.len() > unavailable {
-                        self.report_volumes(&mut actions);
-                    }
-                }
-            }
+            Event::Received(fence, message) => self.on_received(fence, message, &mut actions),
             Event::Closed => self.reset_session(),
             Event::VolumesCreated(seq, markers) => {
                 self.on_volumes_created(seq, markers, &mut actions)
             }
             Event::VolumeResized(seq, result) => self.on_volume_resized(seq, result, &mut actions),
             Event::VolumesRemoved(seq) => self.on_volumes_removed(seq, &mut actions),
+            Event::RemovalFailed(removal) => actions.push(self.disks.defer(*removal)),
+            Event::RemovalEnded(removal) => self.on_removal_ended(&removal, &mut actions),
+            Event::DiskChanged(disk, error) => self.on_disk_changed(disk, error, &mut actions),
             Event::VolumesChecked(checks) => self.on_volumes_checked(checks, &mut actions),
             Event::VolumeImported(key) => {
                 actions.extend(self.copies.on_import(key, self.applied_seq.next()));
@@ -246,6 +246,18 @@ impl Core {
     /// Returns the orders that are received but not settled, in sequence.
     pub(crate) fn pending(&self) -> impl Iterator<Item = &Order> {
         self.batch.iter().flat_map(ActiveBatch::pending).chain(&self.queue)
+    }
+
+    fn on_received(&mut self, fence: Fence, message: MasterMessage, actions: &mut Vec<Action>) {
+        let is_open = self.session != Session::Closed;
+        if is_open && self.check_fence(&fence, actions) {
+            let unavailable = self.unavailable.len();
+            self.advance_fence(fence, &message, actions);
+            self.receive(message, actions);
+            if self.unavailable.len() > unavailable {
+                self.report_volumes(actions);
+            }
+        }
     }
 
     fn start(&mut self, actions: &mut Vec<Action>) {
@@ -494,6 +506,7 @@ impl Core {
             resources_digest: self.total.reported_digest(),
             settled: self.completed.values().map(|completed| completed.result.clone()).collect(),
             unavailable: self.unavailable.values().map(|entry| entry.volume.clone()).collect(),
+            failed_disks: self.disks.failed.clone(),
             copies: self.copies.report(&self.tasks.used_volumes()),
             tasks: self.tasks.report(),
             executors: self.tasks.named_executors(),

@@ -11,6 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use agent_protocol::copy::Contents;
 use agent_protocol::message::{Order, OrderResult, Outcome};
 use agent_protocol::usage::size_bytes;
 use resources::operation::Operation;
@@ -235,8 +236,8 @@ impl Core {
         self.finish_batch(actions);
     }
 
-    /// Returns the reason to fail an order that fits the total: a full disk, or a volume that is
-    /// unavailable or in use.
+    /// Returns the reason to fail an order that fits the total: a full or failed disk, or a volume
+    /// that is unavailable or in use.
     fn failure_reason(&self, order: &Order) -> Option<String> {
         match &order.operation {
             Operation::Create { .. } | Operation::Launch(_) if self.is_disk_full => Some(
@@ -244,6 +245,11 @@ impl Core {
                  agent"
                     .to_owned(),
             ),
+            Operation::Create { volumes } => volumes.iter().find_map(|it| self.disks.failure(it)),
+            // The task may have run already, and must not start a second time.
+            Operation::Launch(_) if order.seq <= self.rebuilt_seq => {
+                Some("the agent has rebuilt its checkpoint since this launch".to_owned())
+            }
             Operation::Launch(launch) => {
                 let needed = launch.needed();
                 let mut keys = needed.volumes().filter_map(VolumeKey::of);
@@ -264,7 +270,6 @@ impl Core {
             }
             Operation::Reserve { .. }
             | Operation::Unreserve { .. }
-            | Operation::Create { .. }
             | Operation::Grow { .. }
             | Operation::Shrink { .. } => None,
         }
@@ -272,16 +277,19 @@ impl Core {
 
     /// Returns whether an order may fail without proving that agent and master have diverged. A
     /// CREATE or a launch always may. So may an order that was committed before the master could
-    /// know of an earlier failure, which is at most `PENDING_ORDERS_MAX` orders later.
+    /// know of an earlier failure, which is at most `PENDING_ORDERS_MAX` orders later. A
+    /// rebuilt checkpoint does not know of earlier failures.
     fn may_fail(&self, order: &Order) -> bool {
         let may_depend_on_failure = self.failed_seq > Seq::default()
             && order.seq.0 <= self.failed_seq.0.saturating_add(PENDING_ORDERS_MAX);
         may_depend_on_failure
+            || order.seq <= self.rebuilt_seq
             || matches!(order.operation, Operation::Create { .. } | Operation::Launch(_))
     }
 
     fn volume_step(&self, order: &Order) -> Option<VolumeStep> {
-        let is_replayed = self.batch.as_ref().is_some_and(|batch| batch.origin == Origin::Recovery);
+        let is_replayed = order.seq <= self.rebuilt_seq
+            || self.batch.as_ref().is_some_and(|batch| batch.origin == Origin::Recovery);
         // Masters give this id only to the orders of `agent reconcile --recreate`.
         let recreation = self.agent_id.as_ref().map(|agent_id| format!("{agent_id}.{}", order.seq));
         let source = match is_replayed {
@@ -296,7 +304,14 @@ impl Core {
                 Some(VolumeStep::Create { seq: order.seq, volumes: volumes.clone(), source })
             }
             Operation::Destroy { volumes } => {
-                let record = |volume| Some(*self.volumes.get(&VolumeKey::of(volume)?)?);
+                // A forced DESTROY of an unavailable volume keeps its files, also if they come back
+                // with a repaired disk. Without a record, nothing is removed now or later.
+                let record = |volume| {
+                    let key = VolumeKey::of(volume)?;
+                    let keeps_files = self.unavailable.contains_key(&key)
+                        && self.copies.contents(&key) == Contents::Complete;
+                    self.volumes.get(&key).copied().filter(|_| !keeps_files)
+                };
                 let volumes = volumes.iter().map(|volume| (volume.clone(), record(volume)));
                 Some(VolumeStep::Destroy { seq: order.seq, volumes: volumes.collect() })
             }

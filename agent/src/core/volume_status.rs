@@ -41,6 +41,7 @@ impl Core {
             return;
         }
         actions.extend(self.copies.on_use(self.tasks.used_volumes(), self.tasks.wall_time()));
+        actions.extend(self.retry_removals());
         let mut has_changed = false;
         for VolumeCheck { key, record, problem, flaw } in checks {
             if self.volumes.get(&key) != Some(&record)
@@ -48,13 +49,16 @@ impl Core {
             {
                 continue;
             }
+            let Some(volume) = self.total.find_volume(&key.role, &key.id).cloned() else {
+                continue;
+            };
+            // Reads of a failed disk prove nothing, whether they succeed or not.
+            let (problem, flaw) =
+                self.disks.failure(&volume).map_or((problem, flaw), |it| (Some(it), None));
             if let Some(checkpoint) = flaw.and_then(|flaw| self.copies.on_flaw(&key, flaw)) {
                 actions.push(checkpoint);
                 has_changed = true;
             }
-            let Some(volume) = self.total.find_volume(&key.role, &key.id).cloned() else {
-                continue;
-            };
             let previous = match problem {
                 Some(reason) => self.unavailable.insert(key, UnavailableVolume { volume, reason }),
                 None if self.unavailable.remove(&key).is_none() => continue,
@@ -68,7 +72,7 @@ impl Core {
     }
 
     pub(super) fn report_volumes(&mut self, actions: &mut Vec<Action>) {
-        if matches!(self.session, Session::Registered(_)) {
+        if matches!(self.session, Session::Registering(_) | Session::Registered(_)) {
             let reason = "reregistering to report a change in volume availability".to_owned();
             self.close(reason, Pause::Short, actions);
         }

@@ -1,53 +1,108 @@
-//! Writes to each disk of the agent from time to time, so that the watchdog notices one that hangs.
-//! Each disk has its own thread, which such a disk blocks.
+//! Writes to each disk of the agent from time to time. The watchdog notices a write that hangs, and
+//! the core learns of writes that keep failing. Each disk has its own thread, which it may block.
 
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::io::{self, Write as _};
-use std::path::Path;
-use std::sync::Arc;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, mpsc as thread_channel};
 use std::time::Duration;
 
 use agent_protocol::heartbeat::Disk;
 use agent_protocol::message::AgentInfo;
-use rustix::fs::{Mode, OFlags};
 use tokio::sync::mpsc;
+use tracing::{error, info};
 
 use super::handle::Input;
+use crate::core::event::Event;
+use crate::storage::health;
+use crate::storage::volumes::directory::{is_unmounted, open_root};
 use crate::watchdog::{Subject, Watchdog};
 
 /// Time between writes.
 const INTERVAL: Duration = Duration::from_secs(3);
+/// A disk changes its state only if this many further writes have the same result.
+const CONFIRMATIONS: usize = 2;
+const CONFIRMATION_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the start waits for the first writes, one of which may hang.
+const START_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Starts the threads, which exit after the event loop.
+/// Starts the threads, which exit after the event loop. Their first results precede the first
+/// registration, so that a restart of the agent does not put a failed disk back in service.
 pub(super) fn start(
     work_dir: &Path,
     info: &AgentInfo,
     watchdog: &Arc<Watchdog>,
     inputs: &mpsc::Sender<Input>,
 ) -> io::Result<()> {
+    let (pending, all_done) = thread_channel::channel::<()>();
     let roots = info.resources.iter().filter_map(|it| it.disk_source()?.root.clone());
     for root in roots.map(Some).chain([None]).collect::<BTreeSet<_>>() {
         let path = root.as_ref().map_or_else(|| work_dir.to_owned(), |root| work_dir.join(root));
         let disk = Disk { root, path: path.display().to_string() };
-        let (watchdog, inputs) = (Arc::clone(watchdog), inputs.clone());
+        let (watchdog, inputs, pending) = (Arc::clone(watchdog), inputs.clone(), pending.clone());
+        let mut probe = Probe { disk, path, watchdog, inputs, failure: None };
         super::spawn("agent-disk", move || {
-            while !inputs.is_closed() {
-                let watch = watchdog.watch(Subject::Disk(disk.clone()));
-                // An error is an answer too. Full and missing disks have checks of their own.
-                let _answer = write(&path);
-                drop(watch);
+            probe.update(0);
+            drop(pending);
+            while !probe.inputs.is_closed() {
                 std::thread::sleep(INTERVAL);
+                probe.update(CONFIRMATIONS);
             }
         })?;
     }
+    drop(pending);
+    let _disconnected = all_done.recv_timeout(START_TIMEOUT);
     Ok(())
 }
 
-/// Writes and syncs a file without a name, because the root of a MOUNT disk is also its volume.
-fn write(directory: &Path) -> io::Result<()> {
-    let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
-    let mut file = File::from(rustix::fs::open(directory, flags, Mode::WUSR)?);
-    file.write_all(&[0])?;
-    file.sync_data()
+struct Probe {
+    disk: Disk,
+    path: PathBuf,
+    watchdog: Arc<Watchdog>,
+    inputs: mpsc::Sender<Input>,
+    failure: Option<Failure>,
+}
+
+#[derive(Clone)]
+struct Failure {
+    error: String,
+    is_mount_point: bool,
+}
+
+impl Probe {
+    fn update(&mut self, confirmations: usize) {
+        let found = self.test();
+        let is_confirmed = |_| {
+            std::thread::sleep(CONFIRMATION_INTERVAL);
+            self.test().is_some() == found.is_some()
+        };
+        if found.is_some() == self.failure.is_some() || !(0..confirmations).all(is_confirmed) {
+            return;
+        }
+        let (path, error) = (&self.disk.path, found.as_ref().map(|it| it.error.clone()));
+        match &error {
+            Some(error) => error!(path, error, "a disk has failed; its volumes are unavailable"),
+            None => info!(path, "a failed disk works again"),
+        }
+        self.failure = found;
+        let event = Event::DiskChanged(self.disk.clone(), error);
+        // An error means that the loop has ended.
+        drop(self.inputs.blocking_send(Input::Event(event)));
+    }
+
+    fn test(&self) -> Option<Failure> {
+        let _watch = self.watchdog.watch(Subject::Disk(self.disk.clone()));
+        if let Some(error) = health::failure(&self.path) {
+            // A failed file system may not answer at all, but the one around it does.
+            let is_mount_point = open_root(&self.path).map_or_else(
+                |_| self.path.parent().is_some_and(|it| open_root(it).is_ok()),
+                |it| !is_unmounted(&it),
+            );
+            return Some(Failure { error: error.to_string(), is_mount_point });
+        }
+        // While a disk is unmounted for its repair, the write goes to another one or nowhere.
+        self.failure.clone().filter(|failure| {
+            !open_root(&self.path).is_ok_and(|it| !(failure.is_mount_point && is_unmounted(&it)))
+        })
+    }
 }

@@ -83,7 +83,9 @@ impl EventLoop {
         while let Some(input) = next_input.take().or_else(|| inbox.blocking_recv()) {
             let _watch = self.watchdog.watch(Subject::EventLoop);
             match input {
-                Input::Event(event @ Event::VolumesChecked(_)) => self.note_volumes(event),
+                Input::Event(event @ (Event::VolumesChecked(_) | Event::DiskChanged(..))) => {
+                    self.note_volumes(event)
+                }
                 Input::Event(event) => self.step(event),
                 Input::Tasks(event) => {
                     let mut events = vec![event];

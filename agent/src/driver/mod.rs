@@ -14,11 +14,11 @@
 //! - `volume_locks.rs`: locks volumes for copies, and rolls back interrupted imports
 //! - `hints.rs`: hints that another master leads
 //! - `host_monitor.rs`: measures the disks and checks the certificate
-//! - `disk_probe.rs`: tests that the disks complete writes
+//! - `disk_probe.rs`: finds disks that hang or have failed
 //! - `task_monitor.rs`: measures the CPU and memory use of instances
 //! - `volume_monitor.rs`: checks the volumes periodically
 //!
-//! At most 1,024 inputs are queued. A storage failure aborts the process.
+//! At most 1,024 inputs are queued. A failure to write the checkpoint aborts the process.
 
 mod agent_info;
 mod counters;
@@ -246,11 +246,14 @@ fn change_volumes(
             VolumeStep::Destroy { seq, volumes: destroyed } => {
                 transfers.release(destroyed.iter().map(|(volume, _)| volume));
                 backups.release(destroyed.iter().map(|(volume, _)| volume));
-                if let Err(failure) = volumes.destroy(seq, &destroyed) {
-                    abort(&failure.to_string());
+                for removal in volumes.destroy_or_defer(seq, &destroyed) {
+                    // The send below notices that the loop has ended.
+                    drop(inputs.blocking_send(Input::Event(Event::RemovalFailed(removal.into()))));
                 }
                 Event::VolumesRemoved(seq)
             }
+            VolumeStep::Retry(removal) if volumes.retry(&removal) => Event::RemovalEnded(removal),
+            VolumeStep::Retry(_) => continue,
             VolumeStep::Resize { seq, resize } => {
                 // An image may have to be unmounted.
                 if matches!(volumes.space_of(&resize.volume), Some((Enforcement::Image, _))) {

@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
 use agent_protocol::backup::WorkStatus;
+use agent_protocol::heartbeat::Disk;
 use agent_protocol::message::{AgentInfo, AgentMessage, Fence, MasterMessage, OrderResult};
 use agent_protocol::transfer::TransferStatus;
 use resources::task::{ExecutorName, StatusSource, TaskState, TaskStatus};
@@ -181,13 +182,21 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
     }
 
     async fn run(mut self, mut inbox: mpsc::Receiver<Input>) {
+        let failure_time = self.storage.as_ref().and_then(|it| it.directories.failure_time());
+        let mut repair_at = failure_time.map(|time| Instant::now() + time);
+        if repair_at.is_some() {
+            self.step(disk_changed(Some("Input/output error")));
+        }
         self.step(Event::Started);
         loop {
+            if repair_at.take_if(|at| *at <= Instant::now()).is_some() {
+                self.step(disk_changed(None));
+            }
             let tick = self.core.next_tick().and_then(|at| self.started_at.checked_add(at));
             let end = self.runner.as_ref().and_then(|runner| runner.processes.next_event());
-            let tick = tick.into_iter().chain(end.map(|wait| Instant::now() + wait)).min();
-            let tick =
-                tick.into_iter().chain(self.transfers.due_at()).chain(self.backups.due_at()).min();
+            let end = end.map(|wait| Instant::now() + wait);
+            let due = [tick, end, self.transfers.due_at(), self.backups.due_at(), repair_at];
+            let tick = due.into_iter().flatten().min();
             // All arms are cancel-safe: a directory change takes effect only when its arm
             // completes.
             let input = tokio::select! {
@@ -362,6 +371,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
                 Event::VolumesCreated(seq, Ok(volumes.iter().map(|_| marker).collect()))
             }
             VolumeStep::Destroy { seq, .. } => Event::VolumesRemoved(seq),
+            VolumeStep::Retry(removal) => Event::RemovalEnded(removal),
             VolumeStep::Resize { seq, .. } => Event::VolumeResized(seq, Ok(())),
         });
     }
@@ -426,6 +436,10 @@ async fn next_volume_change(storage: &mut Option<EmulatedStorage>) -> Result<Eve
         Some(storage) => storage.next_completion().await,
         None => std::future::pending().await,
     }
+}
+
+fn disk_changed(error: Option<&str>) -> Event {
+    Event::DiskChanged(Disk { root: None, path: "agent".to_owned() }, error.map(str::to_owned))
 }
 
 fn wall_time() -> Timestamp {

@@ -60,6 +60,9 @@ impl SimulatedMachine {
 pub trait Directories: Send + Sync + 'static {
     /// Returns the duration of the next change.
     fn latency(&self) -> Duration;
+    /// Returns for how long from now the disk returns errors, after which it is empty. A starting
+    /// agent asks once.
+    fn failure_time(&self) -> Option<Duration>;
     /// Durably creates a volume's directory and returns its inode number. An existing one is kept.
     ///
     /// # Errors
@@ -219,6 +222,7 @@ impl EmulatedStorage {
                 }
                 Ok(Event::VolumesRemoved(seq))
             }
+            VolumeStep::Retry(removal) => Ok(Event::RemovalEnded(removal)),
             VolumeStep::Resize { seq, resize } => {
                 Ok(Event::VolumeResized(seq, self.directories.resize(resize.bytes)))
             }

@@ -52,8 +52,9 @@ pub(crate) fn log_prefix(sidecar: &str) -> String {
 /// Returns the directory for the secret files of a run that has no mount namespace. No route serves
 /// it, and unlike the run directory it is within reach of the task's user.
 pub(crate) fn secrets_directory(run_dir: &Path) -> PathBuf {
-    let work_dir = run_dir.ancestors().nth(3).unwrap_or(run_dir);
-    work_dir.join("secret-files").join(run_dir.file_name().unwrap_or_default())
+    super::run_dir::work_dir_of(run_dir)
+        .join("secret-files")
+        .join(run_dir.file_name().unwrap_or_default())
 }
 
 /// Removes the files that hold the secrets of a run whose processes are gone.

@@ -6,6 +6,7 @@
 //! - `supervisor/`: the supervisor process
 //! - `runner/`: the agent's side, which starts, recovers and monitors supervisors
 //! - `nested/`: additional processes inside a running task
+//! - `records.rs`: the format of a supervisor's event log
 //! - `protocol.rs`: the plans, orders and events between agent and supervisor
 //! - `extras.rs`: the parts of a plan that only the instances of services have
 //! - `volumes/`: gives a task's user access to its volumes
@@ -28,6 +29,7 @@ pub(crate) mod logs;
 pub(crate) mod nested;
 pub(crate) mod program;
 pub(crate) mod protocol;
+pub(crate) mod records;
 pub(crate) mod run_dir;
 pub(crate) mod runner;
 mod script;

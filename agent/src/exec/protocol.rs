@@ -2,8 +2,6 @@
 //! so fields may only be added, each with a default.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -17,14 +15,12 @@ use resources::task::{StatusReason, TaskState};
 
 use super::extras::ProcessExtras;
 use super::fetch::FilePlan;
-use super::frame::read_frame;
 use super::image::ImagePlan;
 use super::isolation::host::Isolation;
 use super::isolation::limits::{Allocation, Limitation};
 use super::isolation::mounts::{MountPlan, VolumePlan};
 use super::isolation::rlimits::Rlimit;
 use super::program::Program;
-use super::run_dir::EVENT_LOG_FILE;
 use crate::config::logs::LogConfig;
 use crate::core::tasks::row::{Crash, CrashOutcome};
 use crate::secrets::SecretValues;
@@ -299,18 +295,6 @@ pub(crate) enum ProbeResult {
     Http(Option<u32>),
 }
 
-/// One record of the event log.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Record {
-    /// The position in the log, starting at 1.
-    pub(crate) number: u64,
-    /// Wall time, nanoseconds since 1970.
-    pub(crate) at: u64,
-    /// The content.
-    #[serde(rename = "said")]
-    pub(crate) kind: EventKind,
-}
-
 /// The content of a supervisor event.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum EventKind {
@@ -360,27 +344,10 @@ pub(crate) enum EventKind {
     Exceeded(Limitation),
 }
 
-/// Returns the complete records with a number above `last_event`.
-pub(crate) fn events_after(run_dir: &Path, last_event: u64) -> io::Result<Vec<Record>> {
-    let mut file = match File::open(run_dir.join(EVENT_LOG_FILE)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        file => io::BufReader::new(file?),
-    };
-    let mut records = Vec::new();
-    while let Some(record) = read_frame::<Record>(&mut file)? {
-        if record.number > last_event {
-            records.push(record);
-        }
-    }
-    Ok(records)
-}
-
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
-    use crate::exec::frame::encode_frame;
+    use crate::exec::frame::{encode_frame, read_frame};
     use crate::exec::program::HelperRole;
 
     #[test]
@@ -388,19 +355,5 @@ mod tests {
         let roles = [HelperRole::Keep, HelperRole::Enter, HelperRole::Help];
         let read = roles.map(|it| read_frame(&mut &encode_frame(&it).unwrap()[..]).unwrap());
         assert_eq!(read, [JobOrder::Keep, JobOrder::Enter, JobOrder::Help].map(Some));
-    }
-
-    #[test]
-    fn partial_record_is_ignored() {
-        let run_dir = tempfile::tempdir().unwrap();
-        let record = |number| Record { number, at: 5, kind: EventKind::Ended(256) };
-        let mut bytes = encode_frame(&record(1)).unwrap();
-        bytes.extend(encode_frame(&record(2)).unwrap());
-        for length in 0..=bytes.len() {
-            fs::write(run_dir.path().join(EVENT_LOG_FILE), &bytes[..length]).unwrap();
-            let records = events_after(run_dir.path(), 0).unwrap();
-            assert_eq!(records.len(), 2 * length / bytes.len(), "{length}");
-        }
-        assert_eq!(events_after(run_dir.path(), 1).unwrap(), [record(2)]);
     }
 }

@@ -4,7 +4,7 @@
 //!
 //! - `proof`: the claim. Either the supervisor's identity, written before any task starts, or
 //!   `void`, written by a recovering agent.
-//! - `words`: the event log. Records are numbered from 1, each with a 4-byte big-endian length.
+//! - `words`: the event log; see `records.rs`.
 //! - `s`: a socket. The agent sends orders; the supervisor sends one byte after new events.
 //! - `isolation`, `allocation`, `disk`, `entries/`, `bundles/`: see `exec/isolation/`.
 //!
@@ -13,10 +13,13 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use tracing::debug;
 
 use super::system::process;
 
@@ -30,6 +33,25 @@ const VOID: &str = "void";
 /// Returns the directory that holds a run's claim, event log and socket.
 pub(crate) fn run_directory(work_dir: &Path, container: &str) -> PathBuf {
     work_dir.join("meta/runs").join(container)
+}
+
+/// Returns the work directory that contains a run directory.
+pub(crate) fn work_dir_of(run_dir: &Path) -> &Path {
+    run_dir.ancestors().nth(3).unwrap_or(run_dir)
+}
+
+/// Connects to a supervisor's socket; `None` if it has exited. The path may exceed the length limit
+/// of a socket address, so it goes through the directory's descriptor.
+pub(crate) fn connect(run_dir: &Path) -> io::Result<Option<UnixStream>> {
+    let directory = File::open(run_dir)?;
+    let path = format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd());
+    match UnixStream::connect(path) {
+        Ok(stream) => Ok(Some(stream)),
+        Err(error) => {
+            debug!(%error, run = %run_dir.display(), "cannot connect to the supervisor");
+            Ok(None)
+        }
+    }
 }
 
 /// Lists the run directories in `runs` whose supervisor is running.
@@ -92,11 +114,6 @@ impl Claim {
             }
             Self::Supervisor(_) | Self::Void => None,
         }
-    }
-
-    /// Returns whether a run was claimed, and has no supervisor now.
-    pub(crate) fn has_ended(run_dir: &Path) -> bool {
-        run_dir.join(CLAIM_FILE).exists() && Self::running(run_dir).is_none()
     }
 
     fn parse(text: &str) -> io::Result<Self> {

@@ -6,6 +6,7 @@
 //! - `foreign_masters.rs`: masters of another cluster
 //! - `master_client.rs`: single HTTP requests to the leader
 //! - `pool.rs`: connections
+//! - `record.rs`: fetches the masters' record of an agent that has lost its checkpoint
 //! - `renewal.rs`: renews the certificate of a joined agent
 //! - `zk.rs`: leader lookup at a `zk://` URL
 //!
@@ -16,6 +17,7 @@ mod foreign_masters;
 mod leader_finder;
 mod master_client;
 mod pool;
+pub(crate) mod record;
 pub(crate) mod renewal;
 mod zk;
 

@@ -11,6 +11,7 @@ use tracing::warn;
 use resources::resource::{DiskSourceKind, Resource};
 
 use crate::RunError;
+use crate::storage::health;
 use crate::storage::mounts::{MOUNTINFO, mount_points};
 use crate::storage::volumes::{LEFTOVERS, TRASH, root_of};
 
@@ -80,11 +81,14 @@ pub(crate) fn check(
     Ok(unmounted)
 }
 
-/// Creates the roots of PATH disks.
+/// Creates the roots of PATH disks, except on a failed disk: the agent still serves the others.
 pub(crate) fn make_roots(work_dir: &Path, declared: &[Resource]) -> Result<(), RunError> {
     for resource in declared {
-        if let Some((DiskSourceKind::Path, root)) = root_of(work_dir, resource) {
-            fs::create_dir_all(&root).map_err(|source| RunError::io(&root, source))?;
+        if let Some((DiskSourceKind::Path, root)) = root_of(work_dir, resource)
+            && let Err(source) = durable::create_dir_all(&root, 0o777)
+            && health::failure(&root).is_none()
+        {
+            return Err(RunError::io(&root, source));
         }
     }
     Ok(())

@@ -2,6 +2,7 @@
 //! and only then records the new start, so a refused start leaves the checkpoint unchanged.
 //!
 //! - `recovery.rs`: the startup sequence
+//! - `rebuild.rs`: replaces a corrupt or missing checkpoint
 //! - `copies.rs`: stamps the volumes of older releases
 //! - `detect.rs`: resource and boot id detection
 //! - `disks.rs`: validation of PATH and MOUNT disks
@@ -11,7 +12,7 @@
 //! - `literal.rs`: flags that the last start read literally
 //! - `progress.rs`: progress for `/health` and the metrics
 //!
-//! A damaged checkpoint is never repaired or replaced automatically.
+//! A damaged checkpoint is replaced only with `--rebuild-checkpoint`.
 
 mod copies;
 mod detect;
@@ -20,5 +21,6 @@ pub(crate) mod duplicate;
 mod literal;
 mod mesos;
 pub(crate) mod progress;
+pub(crate) mod rebuild;
 pub(crate) mod reconfiguration;
 pub(crate) mod recovery;

@@ -26,9 +26,10 @@ use crate::core::event::{
 use crate::core::tasks::event::Settings;
 use crate::core::{Core, is_unregistered_import};
 use crate::exec::isolation::host::Isolation;
+use crate::exec::run_dir::run_directory;
 use crate::exec::runner::context::LaunchContext;
 use crate::exec::runner::gc::GcPolicy;
-use crate::exec::runner::plan;
+use crate::exec::runner::{plan, survivors};
 use crate::names::Listeners;
 use crate::startup::progress::Progress;
 use crate::startup::{copies, detect, disks, duplicate, mesos, reconfiguration};
@@ -110,12 +111,9 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
 
     let Stored { checkpoint_id, mut durable, origin, .. } = stored;
     if boot_counter == 1 && origin.is_none() {
-        info!(
-            work_dir = %work_dir.display(),
-            "the work directory is empty, so this is a new agent; if this host had one, stop this \
-             one and check that its data disk is mounted"
-        );
+        log_new_agent(work_dir);
     }
+    stop_unknown(work_dir, &isolation, &durable)?;
     durable.agent_id.take_if(|_| forgets_agent_id);
     if let Some(cluster_id) = &config.join_cluster {
         join_cluster(cluster_id, &mut durable, &checkpoint)?;
@@ -150,6 +148,26 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     })
 }
 
+fn log_new_agent(work_dir: &Path) {
+    info!(
+        work_dir = %work_dir.display(),
+        "the work directory is empty, so this is a new agent; if this host had one, stop this one \
+         and check that its data disk is mounted"
+    );
+}
+
+/// Stops the executors that the checkpoint lacks. Any of them may use any volume, and the masters
+/// release the volumes of each task that the registration omits.
+fn stop_unknown(
+    work_dir: &Path,
+    isolation: &Isolation,
+    durable: &DurableState,
+) -> Result<(), RunError> {
+    let known = durable.tasks.executors.values().map(|(row, _)| row.container.as_str());
+    survivors::stop_all_except(work_dir, isolation, &known.collect())
+        .map_err(|source| RunError::io(&run_directory(work_dir, ""), source))
+}
+
 /// Brings the records of the volumes up to date, and returns those that are unavailable.
 fn check_volumes(
     work_dir: &Path,
@@ -170,8 +188,8 @@ fn check_volumes(
 
 /// Creates or imports the work directory, and returns its canonical path.
 fn prepare_work_dir(config: &Config) -> Result<PathBuf, RunError> {
-    let created =
-        std::fs::create_dir_all(&config.work_dir).and_then(|()| config.work_dir.canonicalize());
+    let created = durable::create_dir_all(&config.work_dir, 0o777)
+        .and_then(|()| config.work_dir.canonicalize());
     let work_dir = created.map_err(|source| RunError::io(&config.work_dir, source))?;
     duplicate::check(&work_dir)?;
     mesos::import(config, &work_dir)?;
@@ -248,10 +266,12 @@ fn refresh_records(
     let used: BTreeSet<VolumeKey> = used.filter_map(VolumeKey::of).collect();
     let mut writes = Vec::new();
     for (key, record) in &mut durable.volumes {
-        let volume = total.find_volume(&key.role, &key.id);
-        let marker = volume.and_then(|volume| volumes.refresh(volume, record, used.contains(key)));
-        if let Some(marker) = marker.filter(|marker| *marker != record.marker) {
-            record.marker = marker;
+        let Some(volume) = total.find_volume(&key.role, &key.id) else { continue };
+        let resolved = volumes.resolve(volume, *record);
+        let marker = volumes.refresh(volume, &resolved, used.contains(key));
+        let current = marker.map_or(*record, |marker| VolumeRecord { marker, ..resolved });
+        if current != *record {
+            *record = current;
             writes.push(Write::Volume(key.clone(), *record));
         }
     }

@@ -5,6 +5,7 @@
 //! - `limits/`: images and project quotas, which enforce the sizes of volumes
 //! - `usage/`: measures how full the volumes are
 //! - `archive/`: the contents of a volume as a stream, for backups and moves
+//! - `health.rs`: tests whether a disk has failed
 //! - `mounts.rs`: the mount table
 //! - `failpoint.rs`: crash injection for tests
 //!
@@ -14,6 +15,7 @@
 pub(crate) mod archive;
 pub(crate) mod checkpoint;
 pub(crate) mod failpoint;
+pub(crate) mod health;
 pub(crate) mod limits;
 pub(crate) mod mounts;
 pub(crate) mod usage;

@@ -6,6 +6,8 @@
 //! - `crash.rs`, `crash_tasks.rs`: a crash at every step
 //! - `bad_input.rs`, `restart.rs`, `restored_checkpoint.rs`: damaged or changed environments
 //! - `supervised.rs`, `custom_executors.rs`, `task_termination.rs`, `task_users.rs`: real tasks
+//! - `rebuild.rs`, `survivors.rs`: a lost checkpoint, and the tasks that outlive their records
+//! - `failed_disks.rs`: disks that return errors
 //! - `copies.rs`: the stamps of volumes
 //! - `clean_stops.rs`: signals and grace periods
 //! - `field_reports.rs`, `volume_reports.rs`: failures known from other clusters
@@ -18,14 +20,17 @@ mod copies;
 mod crash;
 mod crash_tasks;
 mod custom_executors;
+mod failed_disks;
 mod field_reports;
 pub(crate) mod harness;
 pub(crate) mod live_agent;
+mod rebuild;
 mod restart;
 mod restored_checkpoint;
 #[cfg(test)]
 mod script;
 mod supervised;
+mod survivors;
 mod task_termination;
 mod task_users;
 mod volume_reports;

@@ -7,6 +7,7 @@
 //! - `message`: messages between master and agent
 //! - `team`: the Unix users, backup directory and share of each team
 //! - `transfer`: messages about the volumes that agents copy for a move
+//! - `disk`: disks that have failed
 //! - `heartbeat`: confirms the health of instances
 //! - `usage`: the measured usage of volumes
 #![deny(
@@ -20,6 +21,7 @@
 pub mod account;
 pub mod backup;
 pub mod copy;
+pub mod disk;
 pub mod heartbeat;
 pub mod message;
 pub mod team;

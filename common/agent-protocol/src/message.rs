@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::backup::{BackupReport, BackupWork};
 use crate::copy::{CopyReport, Stamping};
+use crate::disk::FailedDisk;
 use crate::heartbeat::Heartbeat;
 use crate::transfer::{Scheme, Transfer, TransferReport};
 use crate::usage::UsageReport;
@@ -136,8 +137,11 @@ pub struct Registration {
     pub resources_digest: u128,
     /// Unacknowledged results, in ascending order.
     pub settled: Vec<OrderResult>,
-    /// Volumes whose directory is missing or has been replaced.
+    /// Volumes whose directory is missing, has been replaced or is on a failed disk.
     pub unavailable: Vec<Resource>,
+    /// Disks that return errors or are read-only. Older agents send none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_disks: Vec<FailedDisk>,
     /// Running tasks and unacknowledged terminal tasks, sorted by framework and task id.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tasks: Vec<TaskReport>,
@@ -162,6 +166,17 @@ pub struct Registration {
     /// The features that the agent supports. Only the leader needs them.
     #[serde(skip)]
     pub features: Features,
+}
+
+/// The masters' record of an agent, from which it rebuilds a lost checkpoint.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AgentRecord {
+    /// The registration that the rebuilt checkpoint should lead to. It has no tasks.
+    pub registration: Registration,
+    /// All resources at the registration's `applied_seq`.
+    pub total: Vec<Resource>,
+    /// The last order that the agent may have executed.
+    pub issued_seq: Seq,
 }
 
 /// A message from an agent to the master.

@@ -42,6 +42,8 @@ pub enum Kind {
     AgentDiskFull,
     /// A file system of an agent completes no writes.
     AgentDiskHung,
+    /// A file system of an agent returns errors or is read-only.
+    AgentDiskFailed,
     /// An agent's clock differs from the leader's.
     AgentClock,
     /// An agent cannot use a volume.

@@ -8,8 +8,8 @@ use schema::mesos::Raw;
 use schema::routes::{self, Endpoint};
 use schema::{
     AgentPresence, AgentRow, BackupJob, BackupStatus, Certificate, Diagnostics, DiagnosticsReport,
-    DrainStatus, Fitness, Found, InstanceCause, Leader, Member, MoveStatus, Remedy, RemedyTopic,
-    Row, SecretKeys, Server, ServiceReportList, ServiceStatus, Steps, VolumeRow,
+    DrainStatus, FailedDisk, Fitness, Found, InstanceCause, Leader, Member, MoveStatus, Remedy,
+    RemedyTopic, Row, SecretKeys, Server, ServiceReportList, ServiceStatus, Steps, VolumeRow,
 };
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -98,6 +98,7 @@ pub struct Survey {
     /// Each master's view of the fitness of all, by its id.
     pub(crate) fitness: BTreeMap<u64, Fitness>,
     pub(crate) diagnostics: Diagnostics,
+    pub(crate) failed_disks: Vec<FailedDisk>,
     /// `None` if the leader's release has neither these nor `causes`.
     pub(crate) remedies: Option<Vec<Remedy>>,
     pub(crate) causes: BTreeMap<String, InstanceCause>,
@@ -197,6 +198,7 @@ impl Survey {
         let report = self.take(Subject::Agents, what, diagnostics).unwrap_or_default();
         (self.diagnostics, self.remedies, self.causes) =
             (report.basic, report.remedies, report.causes);
+        self.failed_disks = report.failed_disks;
         let services = or_none(services.map(|list| list.services));
         let reports = self.take(Subject::Services, "the services", services);
         let primaries = reports.iter().flatten();

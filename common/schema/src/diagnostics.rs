@@ -90,6 +90,23 @@ pub struct DiagnosticsReport {
     /// The instances whose health is misleading, by their names. At most 1,000.
     #[serde(default)]
     pub causes: BTreeMap<String, InstanceCause>,
+    /// The disks that return errors or are read-only.
+    #[serde(default)]
+    pub failed_disks: Vec<FailedDisk>,
+}
+
+/// A disk of an agent on which writes fail.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct FailedDisk {
+    /// The agent's id.
+    pub agent_id: String,
+    /// The work directory, or the root of a PATH or MOUNT disk.
+    pub path: String,
+    /// The error of the operating system.
+    pub error: String,
+    /// The steps that bring the disk back.
+    pub steps: Vec<Step>,
 }
 
 /// The steps against one fault. The leader has checked that the state accepts their commands.

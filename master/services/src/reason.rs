@@ -219,6 +219,9 @@ impl Reason {
             Self::Unconfirmed(id, Lapse::HungDisk(path)) => {
                 format!("the disk of {path} on its agent {id} does not complete writes")
             }
+            Self::Unconfirmed(id, Lapse::FailedDisk(path)) => {
+                format!("the disk of {path} on its agent {id} has failed")
+            }
             Self::Unconfirmed(id, Lapse::Stalled) => {
                 format!(
                     "its health is unknown, because its supervisor or its agent {id} is blocked"

@@ -60,10 +60,19 @@ pub(super) fn samples(inputs: &MetricInputs) -> Vec<Sample> {
         let sample = Sample::gauge("master_agent_disk_used_ratio", help, ratio);
         Some(sample.label("agent", disk.agent_id.clone()).label("path", disk.path.clone()))
     }));
-    samples.extend(inputs.hung_disks.iter().map(|(agent, path)| {
-        let sample =
-            Sample::gauge("master_agent_disk_hung", "A disk that completes no writes.", 1.0);
-        sample.label("agent", agent.clone()).label("path", path.clone())
-    }));
+    samples.extend(faulty_disks(inputs));
     samples
+}
+
+fn faulty_disks(inputs: &MetricInputs) -> impl Iterator<Item = Sample> {
+    let families = [
+        ("master_agent_disk_hung", "A disk that completes no writes.", &inputs.hung_disks),
+        ("master_agent_disk_failed", "A disk on which writes fail.", &inputs.failed_disks),
+    ];
+    families.into_iter().flat_map(|(family, help, disks)| {
+        disks.iter().map(move |(agent, path)| {
+            let sample = Sample::gauge(family, help, 1.0);
+            sample.label("agent", agent.clone()).label("path", path.clone())
+        })
+    })
 }

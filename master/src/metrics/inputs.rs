@@ -47,6 +47,7 @@ pub(crate) struct MetricInputs {
     pub(crate) diagnostics: schema::Diagnostics,
     /// The agent and path of each disk that hangs. Empty on a follower.
     pub(crate) hung_disks: Vec<(String, String)>,
+    pub(crate) failed_disks: Vec<(String, String)>,
 }
 
 /// The Raft status of this master.

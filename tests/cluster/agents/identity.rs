@@ -14,13 +14,13 @@ use crate::support::harness::{
 };
 use crate::support::wait;
 
-const AGENT: Member = Member::Agent(0);
+pub(super) const AGENT: Member = Member::Agent(0);
 const MASTER: Member = Member::Master(0);
 
 /// A child process that is killed on drop.
-struct Process {
+pub(super) struct Process {
     child: Child,
-    log: PathBuf,
+    pub(super) log: PathBuf,
 }
 
 impl Process {
@@ -31,7 +31,7 @@ impl Process {
     }
 
     /// Runs the agent's command line on `work_dir`, with another port and extra flags.
-    fn agent_on(dev: &DevCluster, work_dir: &Path, extra_flags: &[&str]) -> Self {
+    pub(super) fn agent_on(dev: &DevCluster, work_dir: &Path, extra_flags: &[&str]) -> Self {
         let work_dir = format!("--work-dir={}", work_dir.display());
         let listen = format!("--listen=127.0.0.1:{}", dev.port + 15);
         let overrides = [&[work_dir.as_str(), listen.as_str()], extra_flags].concat();
@@ -41,7 +41,7 @@ impl Process {
         Self::start(dev, "copy", &inherited.chain(overrides.iter().copied()).collect::<Vec<_>>())
     }
 
-    async fn exit_code(&mut self) -> Option<i32> {
+    pub(super) async fn exit_code(&mut self) -> Option<i32> {
         let exit_status = wait::until("the process ends", DEADLINE, async || {
             self.child.try_wait().unwrap().ok_or_else(|| "running".to_owned())
         });
@@ -67,12 +67,12 @@ async fn wait_for_log_line(log: &Path, text: &str) -> String {
     .unwrap()
 }
 
-async fn kill(dev: &DevCluster, member: Member) {
+pub(super) async fn kill(dev: &DevCluster, member: Member) {
     dev.cluster.signal(member, Signal::KILL).unwrap();
     dev.cluster.wait_for_exit(&[member], DEADLINE).await.unwrap();
 }
 
-fn cli(dev: &DevCluster, arguments: &[&str]) -> Output {
+pub(super) fn cli(dev: &DevCluster, arguments: &[&str]) -> Output {
     holdfast(&[&["--master", &dev.cluster.masters().join(",")], arguments].concat())
 }
 
@@ -81,7 +81,7 @@ fn stdout_of(output: &Output) -> String {
 }
 
 /// Waits until the only agent's entry satisfies `is_wanted`.
-async fn agent_entry(
+pub(super) async fn agent_entry(
     dev: &DevCluster,
     description: &str,
     is_wanted: impl Fn(&Value) -> bool,
@@ -95,7 +95,7 @@ async fn agent_entry(
 }
 
 /// Creates the volume `id` and writes a file into it. Returns the file.
-async fn volume_with_data(dev: &DevCluster, id: &str) -> PathBuf {
+pub(super) async fn volume_with_data(dev: &DevCluster, id: &str) -> PathBuf {
     dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 100.0)]).await.expect("reserve", 202, "");
     dev.call(0, "CREATE_VOLUMES", &[volume(id, 64.0)]).await.expect("create", 202, "");
     let file = dev.work_dir(0).join("volumes/roles").join(ROLE).join(id).join("rows");

@@ -1,6 +1,6 @@
 //! End-to-end tests of agents.
 //!
-//! - `identity.rs`, `reconcile.rs`: restored, copied and mismatched state
+//! - `identity.rs`, `reconcile.rs`, `rebuild.rs`: restored, copied, lost and mismatched state
 //! - `volumes.rs`, `volume_safety.rs`, `unavailable_volumes.rs`: the volume lifecycle and its
 //!   failures
 //! - `frameworks.rs`, `task_groups.rs`, `task_security.rs`: running tasks
@@ -12,6 +12,7 @@ mod frameworks;
 mod identity;
 mod mesos_behaviour;
 mod mesos_import;
+mod rebuild;
 mod reconcile;
 mod resource_release;
 mod task_groups;

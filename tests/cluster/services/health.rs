@@ -67,7 +67,7 @@ async fn an_instance_is_not_healthy_while_its_supervisor_or_agent_is_stopped() {
 
 #[tokio::test]
 #[ignore = "system: needs root"]
-async fn a_hung_disk_ends_readiness_and_is_reported() {
+async fn a_hung_or_failed_disk_ends_readiness_and_is_reported() {
     test_support::require::root();
     let folder = tempfile::tempdir().unwrap();
     let [image, disk] = ["image", "disk"].map(|it| folder.path().join(it).display().to_string());
@@ -83,14 +83,21 @@ async fn a_hung_disk_ends_readiness_and_is_reported() {
     stdout(apply(&dev, &file, &["--wait"]));
     assert!(Path::new(&disk).join("volumes").exists());
 
-    let frozen = Fault::new(&format!("fsfreeze -f {disk}"), &format!("fsfreeze -u {disk}"));
-    expect(&dev, "degraded", &format!("the disk of {disk}")).await;
-    assert!(doctor(&dev).contains("agent_disk_hung"));
-    let metrics = dev.client.text(&dev.leader_address().await, "/metrics").await.unwrap();
-    assert!(metrics.contains("\nmaster_agent_disk_hung{agent="), "{metrics}");
-    drop(frozen);
-    expect(&dev, "ready", "").await;
-    assert!(!doctor(&dev).contains("agent_disk_hung"));
+    for (kind, cause, repair) in [
+        ("hung", "fsfreeze -f", "fsfreeze -u"),
+        ("failed", "mount -o remount,ro", "mount -o remount,rw"),
+    ] {
+        // The kernel refuses the remount while the agent's own write is under way.
+        let cause = format!("timeout 60 sh -c 'until {cause} {disk}; do :; done'");
+        let fault = Fault::new(&cause, &format!("{repair} {disk}"));
+        expect(&dev, "degraded", &format!("the disk of {disk}")).await;
+        assert!(doctor(&dev).contains(&format!("agent_disk_{kind}")));
+        let metrics = dev.client.text(&dev.leader_address().await, "/metrics").await.unwrap();
+        assert!(metrics.contains(&format!("\nmaster_agent_disk_{kind}{{agent=")), "{metrics}");
+        drop(fault);
+        expect(&dev, "ready", "").await;
+        assert!(!doctor(&dev).contains(&format!("agent_disk_{kind}")));
+    }
 }
 
 #[tokio::test]

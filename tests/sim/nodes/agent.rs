@@ -164,6 +164,8 @@ struct VolumeDirsState {
     /// The existing directories, by volume name.
     dirs: BTreeMap<String, VolumeDir>,
     created_count: u64,
+    /// Whether the next agent finds a failed disk, which is then replaced while it runs.
+    is_failing: bool,
 }
 
 struct VolumeDir {
@@ -185,7 +187,12 @@ impl VolumeDirs {
         seed: u64,
     ) -> Self {
         let random = StdRng::seed_from_u64(seed);
-        let state = Mutex::new(VolumeDirsState { random, dirs: BTreeMap::new(), created_count: 0 });
+        let state = Mutex::new(VolumeDirsState {
+            random,
+            dirs: BTreeMap::new(),
+            created_count: 0,
+            is_failing: false,
+        });
         Self { id, disk, processes, observations, is_low_on_disk, state }
     }
 
@@ -194,9 +201,11 @@ impl VolumeDirs {
         self.state.lock().random.random()
     }
 
-    /// Replaces the disk with an empty one.
+    /// Replaces the disk with an empty one. The old one first returns errors for a while.
     pub(crate) fn erase(&self) {
-        self.state.lock().dirs.clear();
+        let mut state = self.state.lock();
+        state.dirs.clear();
+        state.is_failing = true;
     }
 
     /// Returns the names of the volumes that have a directory, excluding strays.
@@ -217,6 +226,12 @@ pub(crate) fn volume_name(volume: &Resource) -> String {
 impl Directories for VolumeDirs {
     fn latency(&self) -> Duration {
         Duration::from_millis(self.state.lock().random.random_range(0..40))
+    }
+
+    fn failure_time(&self) -> Option<Duration> {
+        let mut state = self.state.lock();
+        let is_failing = std::mem::take(&mut state.is_failing);
+        is_failing.then(|| Duration::from_millis(state.random.random_range(0..1_500)))
     }
 
     fn make(&self, seq: Seq, source: CreateSource, volume: &Resource) -> Result<u64, String> {

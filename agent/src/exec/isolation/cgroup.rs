@@ -67,6 +67,10 @@ impl Cgroup {
         Self { path: self.path.join(name), ..self.clone() }
     }
 
+    pub(crate) fn exists(&self) -> bool {
+        self.directories().iter().any(|it| it.exists())
+    }
+
     fn parent(&self) -> Self {
         Self { path: self.path.parent().unwrap_or(&self.path).to_owned(), ..self.clone() }
     }

@@ -129,6 +129,11 @@ impl Isolation {
         Some(self.cgroups.as_ref()?.child(run_dir.file_name()?))
     }
 
+    /// Returns the cgroup of an earlier run. These settings apply if it has no record of its own.
+    pub(crate) fn find_cgroup(&self, run_dir: &Path) -> Option<Cgroup> {
+        Self::recorded(run_dir).cgroup_of(run_dir).or_else(|| self.cgroup_of(run_dir))
+    }
+
     /// Stores the settings of a run, for an agent that restarts with other flags.
     pub(crate) fn record(&self, run_dir: &Path) -> io::Result<()> {
         if *self == Self::default() { Ok(()) } else { write_file(&run_dir.join(RECORD_FILE), self) }

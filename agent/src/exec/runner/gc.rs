@@ -210,7 +210,7 @@ fn make_private(sandbox: &Path) {
 }
 
 /// Lists the sandboxes of all runs, excluding links such as `latest`.
-fn sandboxes(work_dir: &Path) -> Vec<PathBuf> {
+pub(super) fn sandboxes(work_dir: &Path) -> Vec<PathBuf> {
     let mut level = vec![work_dir.join("slaves")];
     for component in ["", "frameworks", "", "executors", "", "runs", ""] {
         let next = level.iter().flat_map(|folder| {

@@ -8,7 +8,7 @@
 //! - `events.rs`: the queue from those tasks to the core
 //! - `executor_stream.rs`: the event streams of custom executors
 //! - `links.rs`: removes the links to volumes that are no longer used
-//! - `shutdown.rs`: stops all tasks when the host shuts down
+//! - `survivors.rs`: finds executors in the process table, and stops them
 //! - `gc.rs`: removes old sandboxes
 
 pub(crate) mod allocation;
@@ -20,7 +20,7 @@ pub(crate) mod gc;
 mod links;
 pub(crate) mod monitor;
 pub(crate) mod plan;
-pub(crate) mod shutdown;
+pub(crate) mod survivors;
 pub(crate) mod volume_plan;
 
 use std::collections::BTreeMap;

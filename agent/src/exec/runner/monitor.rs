@@ -2,7 +2,7 @@
 //! its events to the core. The events are in a file, so an agent restart loses none.
 
 use std::io;
-use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
@@ -24,21 +24,20 @@ use resources::types::raw_message::RawMessage;
 use resources::types::time::Timestamp;
 
 use super::events::EventSender;
-use super::{gc, launch_failure};
+use super::launch_failure;
+use super::survivors::{self, Session};
 use crate::core::tasks::event::{
     ExecutorRecovery, SupervisorEvent, SupervisorEventKind, TaskEvent,
 };
 use crate::core::tasks::row::ExecutorRow;
 use crate::exec::extras::remove_secrets;
 use crate::exec::frame::encode_frame;
-use crate::exec::isolation::host::Isolation;
-use crate::exec::isolation::runtime::BUNDLES;
 use crate::exec::program::SupervisorCommand;
 use crate::exec::protocol::{
-    self, ALIVE, Job, JobOrder, Probe, ProbeResult, Record, SUPERVISOR_VERSION, TaskPlan,
-    events_after,
+    self, ALIVE, Job, JobOrder, Probe, ProbeResult, SUPERVISOR_VERSION, TaskPlan,
 };
-use crate::exec::run_dir::{Claim, SOCKET, SupervisorIdentity, make_run_directory};
+use crate::exec::records::{self, Record};
+use crate::exec::run_dir::{Claim, SupervisorIdentity, connect, make_run_directory, work_dir_of};
 use crate::exec::system::process;
 use crate::secrets::{SecretValues, Secrets};
 use crate::storage::failpoint;
@@ -46,6 +45,24 @@ use crate::watchdog::{Subject, Watch, Watchdog};
 
 /// Pause after a thread could not be started.
 const THREAD_RETRY: Duration = Duration::from_secs(1);
+
+/// The supervisor of an earlier run of the agent, according to its run directory.
+enum Found {
+    /// It runs, and has this protocol version.
+    Connected(UnixStream, u32),
+    /// It has exited or cannot be reached.
+    Lost(Option<Session>),
+    Unclaimed,
+}
+
+/// The state of an event log after its readable records.
+#[derive(PartialEq, Eq)]
+enum LogState {
+    Open,
+    Ended,
+    /// The record with this number and all later ones cannot be read.
+    Damaged(u64),
+}
 
 /// The async task that monitors one executor.
 pub(super) struct ExecutorMonitor {
@@ -119,65 +136,45 @@ impl ExecutorMonitor {
         TaskEvent::SupervisorEvents(self.name.clone(), events.collect())
     }
 
-    /// Recovers an executor of an earlier run of the agent.
+    /// Adopts an executor of an earlier run of the agent, or else stops what is left of it.
     pub(super) async fn recover(mut self) {
         let (run_dir, boot_id) = (self.run_dir.clone(), self.boot_id.clone());
-        let claim = spawn_blocking(move || {
-            let claim = Claim::read_or_void(&run_dir)?;
-            Ok::<_, io::Error>(match claim {
-                Claim::Supervisor(identity) if identity.boot_id == boot_id => (
-                    is_claimant_running(&identity).then(|| connect(&run_dir)).transpose()?,
-                    Some(identity),
-                ),
-                Claim::Supervisor(_) => (None, Some(claim_of_another_boot())),
-                Claim::Void => (None, None),
+        let found = spawn_blocking(move || {
+            Ok(match Claim::read_or_void(&run_dir)? {
+                Claim::Supervisor(it) if it.boot_id == boot_id => match reconnect(&run_dir, &it) {
+                    Some(stream) => Found::Connected(stream, it.version),
+                    None => Found::Lost(Some((it.pid, Some(it.started)))),
+                },
+                Claim::Supervisor(_) => Found::Lost(None),
+                Claim::Void => Found::Unclaimed,
             })
         });
-        let found = match claim.await.unwrap_or_else(|error| Err(io::Error::other(error))) {
-            Ok((_, None)) => {
-                self.events
-                    .send(TaskEvent::ExecutorRecovery(self.name, ExecutorRecovery::NeverStarted))
-                    .await;
-                return;
-            }
-            Ok((stream, Some(identity))) => {
-                let stream = stream.flatten().and_then(|stream| {
-                    stream.set_nonblocking(true).ok()?;
-                    UnixStream::from_std(stream).ok()
-                });
-                (stream, identity)
-            }
-            Err(error) => {
-                error!(executor = %self.name, %error, "cannot read the executor's run directory");
-                // Kill first: reporting the loss frees the executor's volumes for other tasks.
-                self.kill_leftovers(None).await;
-                self.events
-                    .send(TaskEvent::ExecutorRecovery(self.name, ExecutorRecovery::Vanished))
-                    .await;
-                return;
-            }
-        };
-        match found {
-            (Some(stream), identity) => {
+        let found = found.await.unwrap_or_else(|error| Err(io::Error::other(error)));
+        let found = found.unwrap_or_else(|error| {
+            error!(executor = %self.name, %error, "cannot read the executor's run directory");
+            Found::Lost(None)
+        });
+        let (session, outcome) = match found {
+            Found::Connected(stream, version) => {
                 self.forward_events().await;
-                self.events
-                    .send(TaskEvent::ExecutorRecovery(self.name.clone(), ExecutorRecovery::Alive))
-                    .await;
+                let alive = TaskEvent::ExecutorRecovery(self.name.clone(), ExecutorRecovery::Alive);
+                self.events.send(alive).await;
                 info!(executor = %self.name, "executor recovered");
-                self.monitor(stream, None, identity.version).await;
+                return self.monitor(stream, None, version).await;
             }
-            (None, identity) => {
-                remove_secrets(&self.run_dir);
-                if !self.forward_events().await {
-                    if identity.boot_id == self.boot_id {
-                        self.kill_leftovers(Some((identity.pid, Some(identity.started)))).await;
-                    }
-                    self.events
-                        .send(TaskEvent::ExecutorRecovery(self.name, ExecutorRecovery::Vanished))
-                        .await;
+            Found::Lost(session) => {
+                if self.forward_events().await == LogState::Ended {
+                    return remove_secrets(&self.run_dir);
                 }
+                (session, ExecutorRecovery::Vanished)
             }
-        }
+            // Only the first event precedes the claim, so this run directory was lost.
+            Found::Unclaimed if self.last_event > 1 => (None, ExecutorRecovery::Vanished),
+            Found::Unclaimed => (None, ExecutorRecovery::NeverStarted),
+        };
+        // The files may be wrong, and reporting the end frees the volumes for other tasks.
+        self.stop_run(session).await;
+        self.events.send(TaskEvent::ExecutorRecovery(self.name, outcome)).await;
     }
 
     /// Forwards orders and events until the supervisor exits. Cancel-safe: a byte on the socket
@@ -186,10 +183,10 @@ impl ExecutorMonitor {
         let session = child.as_ref().and_then(Child::id);
         let (mut reader, mut writer) = stream.into_split();
         let mut bytes = [0; 64];
-        let mut has_ended = false;
+        let mut log = LogState::Open;
         let subject = Subject::Supervisor(self.name.clone());
         let watch = (version >= 4).then(|| self.watchdog.watch(subject));
-        while !has_ended {
+        while log == LogState::Open {
             tokio::select! {
                 read = reader.read(&mut bytes) => {
                     watch.iter().for_each(Watch::renew);
@@ -197,7 +194,7 @@ impl ExecutorMonitor {
                     if matches!(read, Ok(count @ 1..) if has_no_events(count)) {
                         continue;
                     }
-                    has_ended = self.forward_events().await;
+                    log = self.forward_events().await;
                     if !matches!(read, Ok(1..)) {
                         break;
                     }
@@ -218,19 +215,26 @@ impl ExecutorMonitor {
             }
         }
         drop((reader, writer, watch));
+        if let LogState::Damaged(record) = log {
+            error!(
+                executor = %self.name, run = %self.run_dir.display(), record,
+                "the supervisor's event log is damaged; stopping its tasks, whose state is unknown"
+            );
+            self.stop_run(None).await;
+        }
         if let Some(mut child) = child
             && let Err(error) = child.wait().await
         {
             debug!(%error, "cannot wait for the supervisor");
         }
         // An event may have been logged between the last read and the exit.
-        if !has_ended && !self.forward_events().await {
+        if log != LogState::Ended && self.forward_events().await != LogState::Ended {
             let run_dir = self.run_dir.clone();
             let supervisor = match spawn_blocking(move || Claim::read_or_void(&run_dir)).await {
                 Ok(Ok(Claim::Supervisor(identity))) => Some((identity.pid, Some(identity.started))),
                 _ => session.map(|session| (session, None)),
             };
-            self.kill_leftovers(supervisor).await;
+            self.stop_run(supervisor).await;
             self.events.send(TaskEvent::SupervisorLost(self.name.clone())).await;
         }
     }
@@ -259,11 +263,11 @@ impl ExecutorMonitor {
         true
     }
 
-    /// Kills what a lost supervisor (its pid and start time) has left, and waits until it is gone.
-    async fn kill_leftovers(&self, supervisor: Option<(u32, Option<u64>)>) {
+    /// Stops all processes of the executor, and waits until they are gone.
+    async fn stop_run(&self, claimed: Option<Session>) {
         loop {
-            let (container, run_dir) = (self.row.container.clone(), self.run_dir.clone());
-            if run_detached(move || kill_leftovers(supervisor, &container, &run_dir)).await {
+            let run_dir = self.run_dir.clone();
+            if run_detached(move || survivors::stop_run(&run_dir, claimed)).await {
                 return;
             }
             warn!(executor = %self.name, "cannot start a thread to kill its processes; retrying");
@@ -271,20 +275,19 @@ impl ExecutorMonitor {
         }
     }
 
-    /// Forwards new events to the core. Returns true after the final event.
-    async fn forward_events(&mut self) -> bool {
-        let (run_dir, last_event) = (self.run_dir.clone(), self.last_event);
-        let records = match events_after(&run_dir, last_event) {
-            Ok(records) => records,
+    /// Forwards new events to the core.
+    async fn forward_events(&mut self) -> LogState {
+        let (records, state) = match records::read_after(&self.run_dir, self.last_event) {
+            Ok(log) => (log.records, log.damaged.map_or(LogState::Open, LogState::Damaged)),
             Err(error) => {
                 error!(executor = %self.name, %error, "cannot read the supervisor's event log");
-                return false;
+                return LogState::Open;
             }
         };
-        let Some(last) = records.last() else { return false };
+        let Some(last) = records.last() else { return state };
         self.last_event = last.number;
         let (mut events, mut failure, mut is_last) = (Vec::new(), None, false);
-        for Record { number, at, kind } in records {
+        for Record { number, at, kind, .. } in records {
             let kind = match kind {
                 protocol::EventKind::Failed(reason) => {
                     failure = Some(reason);
@@ -324,7 +327,7 @@ impl ExecutorMonitor {
         if let Some(reason) = failure {
             self.events.send(TaskEvent::LaunchFailed(self.name.clone(), reason)).await;
         }
-        has_ended
+        if has_ended { LogState::Ended } else { state }
     }
 
     fn status(&self, at: u64, kind: protocol::EventKind) -> Option<TaskStatus> {
@@ -432,7 +435,9 @@ pub(crate) fn spawn_supervisor(
     failpoint::pass("the directory of a run is made");
     let (mut agent_end, child_end) = std::os::unix::net::UnixStream::pair()?;
     let mut command = Command::new(&program.path);
-    command.arg0("holdfast").args(&program.arguments).stdin(Stdio::from(OwnedFd::from(child_end)));
+    command.arg0(survivors::PROGRAM_NAME).args(&program.arguments);
+    command.envs(survivors::owner(work_dir_of(run_dir)).map(|it| (survivors::OWNER_VARIABLE, it)));
+    command.stdin(Stdio::from(OwnedFd::from(child_end)));
     command.stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(false);
     // The supervisor outlives the agent and must not keep inherited descriptors open. The agent's
     // own files are already close-on-exec, and the child's standard streams are set up afterwards.
@@ -444,28 +449,12 @@ pub(crate) fn spawn_supervisor(
     Ok((child, UnixStream::from_std(agent_end)?))
 }
 
-/// Returns whether the claiming process is still running and its pid was not reused.
-fn is_claimant_running(identity: &SupervisorIdentity) -> bool {
-    process::start_time(identity.pid) == Some(identity.started)
-}
-
-/// Returns a placeholder claim that matches no process of this boot.
-fn claim_of_another_boot() -> SupervisorIdentity {
-    SupervisorIdentity { version: 0, pid: 0, started: 0, boot_id: String::new() }
-}
-
-/// Connects to a supervisor's socket; `None` if it has exited. The path may exceed the length limit
-/// of a socket address, so it goes through the directory's descriptor.
-pub(crate) fn connect(run_dir: &Path) -> io::Result<Option<std::os::unix::net::UnixStream>> {
-    let directory = std::fs::File::open(run_dir)?;
-    let path = format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd());
-    match std::os::unix::net::UnixStream::connect(path) {
-        Ok(stream) => Ok(Some(stream)),
-        Err(error) => {
-            debug!(%error, run = %run_dir.display(), "cannot connect to the supervisor");
-            Ok(None)
-        }
-    }
+/// Connects to the process that has claimed a run, unless it has exited or its pid was reused.
+fn reconnect(run_dir: &Path, identity: &SupervisorIdentity) -> Option<UnixStream> {
+    process::start_time(identity.pid).filter(|it| *it == identity.started)?;
+    let stream = connect(run_dir).ok()??;
+    stream.set_nonblocking(true).ok()?;
+    UnixStream::from_std(stream).ok()
 }
 
 fn is_safe_in_version_1(process: &protocol::ProcessPlan, passwd: &str) -> bool {
@@ -485,32 +474,6 @@ fn is_known_to_version_2(plan: &TaskPlan) -> bool {
         && process.rlimits.is_empty()
         && process.files.iter().all(|file| file.is_plain_copy())
         && !(has_tls || limits.has_cpu_limit || limits.has_memory_limit)
-}
-
-/// Without their supervisor, processes are recognised by their cgroup, by its session, by the
-/// container id in their environment, or by an ancestor with one of the last two.
-fn kill_leftovers(supervisor: Option<(u32, Option<u64>)>, container: &str, run_dir: &Path) {
-    // First, because a frozen process cannot be killed by its pid.
-    let cgroup = Isolation::recorded(run_dir).cgroup_of(run_dir);
-    cgroup.iter().for_each(|cgroup| cgroup.kill());
-    // The pid may belong to another process by now, which then leads a session of its own.
-    let is_ours = |(pid, started): &(u32, Option<u64>)| {
-        process::start_time(*pid).is_none_or(|found| Some(found) == *started)
-    };
-    let session = supervisor.filter(is_ours).map(|(pid, _)| pid);
-    let variable = format!("MESOS_CONTAINER_ID={container}");
-    process::kill_until_gone(|| {
-        let table = process::table();
-        let found = table
-            .iter()
-            .filter(|it| Some(it.session) == session || process::has_variable(it.pid, &variable));
-        process::with_descendants(&table, found.map(|it| it.pid).collect())
-    });
-    cgroup.iter().for_each(|cgroup| cgroup.destroy());
-    remove_secrets(run_dir);
-    if let Err(error) = gc::remove_tree(&run_dir.join(BUNDLES)) {
-        warn!(%error, run = %run_dir.display(), "the files of a container stay with its sandbox");
-    }
 }
 
 /// Runs blocking work on a detached thread, which runtime shutdown does not wait for. Returns false

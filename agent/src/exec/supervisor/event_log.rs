@@ -9,8 +9,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use rustix::fs::FallocateFlags;
 
-use crate::exec::frame::encode_frame;
-use crate::exec::protocol::{ALIVE, EventKind, NEW_EVENTS, Record};
+use crate::exec::protocol::{ALIVE, EventKind, NEW_EVENTS};
+use crate::exec::records;
 use crate::exec::run_dir::EVENT_LOG_FILE;
 
 /// Delay before retrying a failed write.
@@ -75,8 +75,7 @@ impl EventLog {
         let is_final = events.iter().any(super::is_final);
         for kind in events {
             self.number += 1;
-            let record = Record { number: self.number, at, kind };
-            self.pending.extend(encode_frame(&record).unwrap_or_default());
+            self.pending.extend(records::encode(self.number, at, kind).unwrap_or_default());
         }
         self.write(is_final);
     }

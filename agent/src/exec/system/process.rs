@@ -61,10 +61,23 @@ pub(crate) fn with_descendants(table: &[Entry], mut found: Vec<u32>) -> Vec<u32>
     found
 }
 
+/// Returns a variable that a process was started with, unless it has overwritten its environment.
+pub(crate) fn variable(pid: u32, name: &str) -> Option<String> {
+    let environment = fs::read(format!("/proc/{pid}/environ")).ok()?;
+    let mut entries = environment.split(|byte| *byte == 0);
+    let value = entries.find_map(|it| it.strip_prefix(name.as_bytes())?.strip_prefix(b"="))?;
+    String::from_utf8(value.to_vec()).ok()
+}
+
 /// Whether a process was started with this `NAME=value` in its environment.
-pub(crate) fn has_variable(pid: u32, variable: &str) -> bool {
-    let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
-    environment.split(|byte| *byte == 0).any(|found| found == variable.as_bytes())
+pub(crate) fn has_variable(pid: u32, entry: &str) -> bool {
+    entry.split_once('=').is_some_and(|(name, it)| variable(pid, name).as_deref() == Some(it))
+}
+
+/// Returns the `argv[0]` of a process.
+pub(crate) fn program_name(pid: u32) -> Option<String> {
+    let arguments = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+    String::from_utf8(arguments.split(|byte| *byte == 0).next()?.to_vec()).ok()
 }
 
 /// Returns whether a process can still run. A zombie cannot, unless only its main thread has

@@ -17,6 +17,7 @@ use std::fmt;
 use std::fs::File;
 use std::path::Path;
 
+use agent_protocol::message::AgentInfo;
 use proto::convert::mesos_checkpoint::SlaveInfo;
 use tracing::{info, warn};
 
@@ -117,6 +118,23 @@ pub(super) fn resume(
         return Err(refusal(work_dir, reason));
     }
     Ok(with_defaults(config, origin))
+}
+
+/// Returns the origin for the rebuilt checkpoint of a work directory, if it came from Mesos.
+pub(super) fn rebuild_origin(
+    config: &Config,
+    work_dir: &Path,
+    last: &AgentInfo,
+) -> Option<MesosOrigin> {
+    (config.imports_mesos || files::exist(work_dir)).then(|| {
+        let imported = files::reservations_and_volumes(work_dir).ok().flatten();
+        MesosOrigin {
+            hostname: Some(last.hostname.clone()),
+            attributes: last.attributes.clone(),
+            resources: last.resources.to_vec(),
+            digest: digest_of(&imported.unwrap_or_default()),
+        }
+    })
 }
 
 /// Takes the host name, attributes and resources that the flags omit from the Mesos agent.

@@ -16,8 +16,7 @@ pub(crate) enum OpenError {
     },
     /// The file is damaged.
     #[error(
-        "{path}: the checkpoint is corrupt ({what}); keep a copy of this file and restore it from \
-         a backup; if the backup is older, `holdfast agent reconcile` then shows what differs; \
+        "{path}: the checkpoint is corrupt ({what}); start the agent with --rebuild-checkpoint; \
          nothing was changed, and the volumes are untouched"
     )]
     Corrupt {
@@ -28,8 +27,8 @@ pub(crate) enum OpenError {
     },
     /// The file is missing from a work directory that has been used.
     #[error(
-        "{path}: the checkpoint is missing, though {because}; put it back from a backup, or start \
-         with another --work-dir as a new agent; nothing was made or removed"
+        "{path}: the checkpoint is missing, though {because}; start the agent with \
+         --rebuild-checkpoint; nothing was made or removed"
     )]
     Missing {
         /// The file.

@@ -56,6 +56,8 @@ pub(super) fn load(database: &Database) -> Result<Stored, LoadError> {
         masters: optional("masters", row("masters")?)?.unwrap_or_default(),
         applied_seq: optional("applied", row("applied")?)?.unwrap_or_default(),
         failed_seq: optional("failed", row("failed")?)?.unwrap_or_default(),
+        rebuilt_seq: optional("rebuilt", row("rebuilt")?)?.unwrap_or_default(),
+        removals: optional("removals", row("removals")?)?.unwrap_or_default(),
         ..DurableState::default()
     };
     for entry in transaction.open_table(SETTLED)?.iter()? {

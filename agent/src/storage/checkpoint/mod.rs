@@ -3,6 +3,7 @@
 //!
 //! - `row.rs`, `load.rs`: writing and reading rows
 //! - `origin.rs`: the checkpoint of a work directory from Mesos
+//! - `rebuild.rs`: a checkpoint from the masters' record
 //! - `overlay.rs`: opens the file without modifying it
 //! - `preallocated.rs`, `free_space.rs`: keep commits working on a full disk
 //! - `error.rs`: errors
@@ -16,6 +17,8 @@
 //! | `meta` | `agent_id`, `fence`, `masters`, `applied`, `failed` | one each |
 //! | `meta` | `mesos` | the state that was imported from Mesos, if any |
 //! | `meta` | `stamped_boot` | the last start of a release that keeps `stamps` |
+//! | `meta` | `rebuilt` | the last order that a lost checkpoint may have had |
+//! | `meta` | `removals` | destroyed volumes whose directory could not be removed |
 //! | `resources` | resource without amount, mount and creator | (resource, shares) |
 //! | `intents` | seq | order that is started but not settled |
 //! | `settled` | seq | unacknowledged outcome, with its operation |
@@ -40,6 +43,7 @@ mod load;
 mod origin;
 mod overlay;
 mod preallocated;
+mod rebuild;
 mod row;
 
 use std::fs::{self, File, Permissions};
@@ -53,6 +57,7 @@ pub use redb::{BackendError, StorageBackend as Storage};
 use redb::{
     Builder, Database, DatabaseError, ReadableDatabase as _, StorageError, TableDefinition,
 };
+use rustix::io::Errno;
 
 use agent_protocol::message::AgentInfo;
 use resources::set::Resources;
@@ -193,15 +198,7 @@ impl Checkpoint {
         let database = open_database(work_dir, &path)?;
         let name = work_dir.join(ID_FILE);
         if is_absent(&name)? {
-            // Rename into place: a crash must not leave an empty file, which would look like an id
-            // mismatch.
-            let temp_path = name.with_extension("new");
-            fs::write(&temp_path, format!("{checkpoint_id}\n"))
-                .map_err(|source| io_error(&temp_path, source))?;
-            sync(&temp_path)?;
-            fs::rename(&temp_path, &name).map_err(|source| io_error(&name, source))?;
-            failpoint::pass("the id file is written");
-            sync(&work_dir.join("meta"))?;
+            write_id_file(work_dir, checkpoint_id)?;
         }
         // Older agents left both files world-readable.
         for file in [&path, &name] {
@@ -298,6 +295,14 @@ pub(crate) fn read_id_file(work_dir: &Path) -> Result<Option<String>, OpenError>
     }
 }
 
+fn write_id_file(work_dir: &Path, checkpoint_id: &CheckpointId) -> Result<(), OpenError> {
+    let path = work_dir.join(ID_FILE);
+    durable::write(&path, format!("{checkpoint_id}\n").as_bytes(), PRIVATE)
+        .map_err(|source| io_error(&path, source))?;
+    failpoint::pass("the id file is written");
+    Ok(())
+}
+
 /// Returns evidence that the work directory once had a checkpoint, if there is any.
 fn evidence_of_use(work_dir: &Path, recorded_id: Option<&str>) -> Option<String> {
     if let Some(id) = recorded_id {
@@ -329,12 +334,10 @@ fn create(
     fill(&database)
         .map_err(|failure| io_error(&temp_path, std::io::Error::other(failure.to_string())))?;
     database.close().map_err(|error| open_error(&temp_path, error))?;
-    sync(&temp_path)?;
     failpoint::pass("the checkpoint is made under another name");
-    fs::rename(&temp_path, path).map_err(|source| io_error(path, source))?;
+    durable::rename(&temp_path, path).map_err(|source| io_error(path, source))?;
     failpoint::pass("the checkpoint has its name");
-    sync(&directory)?;
-    sync(work_dir)
+    durable::sync(work_dir).map_err(|source| io_error(work_dir, source))
 }
 
 /// Writes the initial rows of a new checkpoint.
@@ -351,11 +354,6 @@ fn initialize(database: &Database, checkpoint_id: &CheckpointId) -> Result<(), S
     transaction.open_table(VOLUMES)?;
     transaction.commit()?;
     Ok(())
-}
-
-fn sync(path: &Path) -> Result<(), OpenError> {
-    let synced = File::open(path).and_then(|file| file.sync_all());
-    synced.map_err(|source| io_error(path, source))
 }
 
 /// Returns whether nothing exists at `path`. A dangling link counts as present.
@@ -401,6 +399,8 @@ fn open_error(path: &Path, error: DatabaseError) -> OpenError {
         }
         DatabaseError::Storage(StorageError::Io(source))
             if source.kind() != std::io::ErrorKind::InvalidData
+                // A bad sector in the file.
+                && Errno::from_io_error(&source) != Some(Errno::IO)
                 && source.kind() != std::io::ErrorKind::UnexpectedEof =>
         {
             OpenError::Io { path, source }

@@ -108,6 +108,7 @@ fn write_row(
         Write::Fence(fence) => put("fence", &encode(fence))?,
         Write::AgentId(agent_id) => put("agent_id", &encode(agent_id))?,
         Write::Masters(masters) => put("masters", &encode(masters))?,
+        Write::Removals(removals) => put("removals", &encode(removals))?,
         Write::Applied { seq, failed } => {
             put("applied", &encode(seq))?;
             put("failed", &encode(failed))?;

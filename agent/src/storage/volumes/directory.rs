@@ -66,7 +66,7 @@ pub(super) fn marker_of(file: &OwnedFd) -> rustix::io::Result<Marker> {
 }
 
 /// Returns true only if the kernel confirms that this directory is not a mount root.
-pub(super) fn is_unmounted(directory: &OwnedFd) -> bool {
+pub(crate) fn is_unmounted(directory: &OwnedFd) -> bool {
     let stat = rustix::fs::statx(directory, "", AtFlags::EMPTY_PATH, StatxFlags::empty());
     let unset = stat.map(|stat| stat.stx_attributes_mask.difference(stat.stx_attributes));
     unset.is_ok_and(|unset| unset.contains(StatxAttributes::MOUNT_ROOT))

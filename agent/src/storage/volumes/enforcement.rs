@@ -18,6 +18,7 @@ use super::stamp::{StampedDirectory, Verdict};
 use super::{VolumeLocation, Volumes, name_of, root_of};
 use crate::config::VolumeEnforcement;
 use crate::core::event::{Marker, VolumeRecord, VolumeResize};
+use crate::storage::health;
 use crate::storage::limits::image::{self, Image};
 use crate::storage::limits::{IfLocked, Limit, LockedDirectory, Space, quota};
 
@@ -39,7 +40,9 @@ pub(crate) fn probe(
             let mut disks = declared.iter().filter(|resource| resource.name == "disk");
             let probed = disks.try_for_each(|disk| match root_of(work_dir, disk) {
                 None => quota::probe(work_dir),
-                Some((DiskSourceKind::Path, root)) => quota::probe(&root),
+                // A failed disk must not keep the agent from serving the others.
+                Some((DiskSourceKind::Path, root)) => quota::probe(&root)
+                    .or_else(|reason| health::failure(&root).map(drop).ok_or(reason)),
                 Some(_) => Ok(()),
             });
             probed.map_err(|reason| format!("--isolation=disk/xfs: {reason}"))

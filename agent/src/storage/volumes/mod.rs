@@ -11,6 +11,8 @@
 //! - `staging.rs`: btrfs subvolumes, and the places for the copies of backups
 //! - `stamp.rs`: identifies directories across reboots and restores
 //! - `trash.rs`: moves directories to the trash and empties it
+//! - `deferred.rs`: repeats removals that have failed
+//! - `rebuilt.rs`: recognises directories after the checkpoint was lost
 //! - `directory.rs`, `removal.rs`: directory operations on file descriptors
 //!
 //! Only a disk's root is trusted. Below it, no symbolic link is followed and no other file system
@@ -18,8 +20,10 @@
 
 mod adopt;
 mod create;
+mod deferred;
 pub(crate) mod directory;
 pub(crate) mod enforcement;
+pub(crate) mod rebuilt;
 mod removal;
 pub(crate) mod staging;
 pub(crate) mod stamp;
@@ -61,7 +65,7 @@ pub(crate) fn root_of(work_dir: &Path, resource: &Resource) -> Option<(DiskSourc
     Some((*kind, work_dir.join(root.as_deref().unwrap_or_default())))
 }
 
-/// A failure to remove a volume. The process aborts and retries at its next start.
+/// A failure to remove a volume.
 #[derive(Debug, Error)]
 #[error("{path}: cannot {action}: {source}")]
 pub(crate) struct VolumeFailure {
@@ -159,38 +163,49 @@ impl Volumes {
         found.is_ok_and(|found| found.original().is_some_and(is_later))
     }
 
-    /// Removes the directories of a DESTROY, skipping any that do not match their record.
+    /// Removes the directories of a DESTROY up to the first failure.
+    #[cfg(test)]
     pub(crate) fn destroy(
         &self,
         seq: Seq,
         volumes: &[(Resource, Option<VolumeRecord>)],
     ) -> Result<(), VolumeFailure> {
-        for (n, (volume, record)) in volumes.iter().enumerate() {
-            let location = match self.locate(volume) {
-                Ok(location) => location,
-                Err(reason) => {
-                    warn!(volume = %volume.human(), reason, "destroyed volume has no directory");
-                    continue;
-                }
-            };
-            let verdict = |directory: &OwnedFd| match record {
-                Some(record) => Ok(self.identify(volume, record, &location, directory)?.1),
-                None => Ok(Verdict::Different),
-            };
-            if location.open().and_then(|directory| verdict(&directory)) == Ok(Verdict::Later) {
-                info!(
-                    volume = %volume.human(),
-                    "not removed: a later order has created a volume at this path"
-                );
-                continue;
+        let mut all = volumes.iter().enumerate();
+        all.try_for_each(|(n, (volume, record))| self.destroy_one(seq, n, volume, record.as_ref()))
+    }
+
+    /// Removes the directory of volume `n` of a DESTROY, unless it does not match its record.
+    fn destroy_one(
+        &self,
+        seq: Seq,
+        n: usize,
+        volume: &Resource,
+        record: Option<&VolumeRecord>,
+    ) -> Result<(), VolumeFailure> {
+        let location = match self.locate(volume) {
+            Ok(location) => location,
+            Err(reason) => {
+                warn!(volume = %volume.human(), reason, "destroyed volume has no directory");
+                return Ok(());
             }
-            let is_volume = |directory: &OwnedFd| verdict(directory).map(|it| it == Verdict::Same);
-            match &location {
-                VolumeLocation::Mount(root) => clear_mount(root, is_volume)?,
-                VolumeLocation::Directory { root, relative } => {
-                    let _lock = self.lift_limit(volume, record.as_ref(), &location);
-                    self.discard(root, relative, &format!("{seq}-{n}"), is_volume)?;
-                }
+        };
+        let verdict = |directory: &OwnedFd| match record {
+            Some(record) => Ok(self.identify(volume, record, &location, directory)?.1),
+            None => Ok(Verdict::Different),
+        };
+        if location.open().and_then(|directory| verdict(&directory)) == Ok(Verdict::Later) {
+            info!(
+                volume = %volume.human(),
+                "not removed: a later order has created a volume at this path"
+            );
+            return Ok(());
+        }
+        let is_volume = |directory: &OwnedFd| verdict(directory).map(|it| it == Verdict::Same);
+        match &location {
+            VolumeLocation::Mount(root) => clear_mount(root, is_volume)?,
+            VolumeLocation::Directory { root, relative } => {
+                let _lock = self.lift_limit(volume, record, &location);
+                self.discard(root, relative, &format!("{seq}-{n}"), is_volume)?;
             }
         }
         Ok(())
@@ -228,6 +243,7 @@ impl Volumes {
 
     /// Returns what is wrong with the stamps of a directory that still counts as the volume.
     pub(crate) fn find_flaw(&self, volume: &Resource, record: &VolumeRecord) -> Option<Flaw> {
+        let record = &self.resolve(volume, *record);
         let location = self.locate(volume).ok()?;
         let directory = location.open().ok()?;
         let (found, verdict) = self.identify(volume, record, &location, &directory).ok()?;
@@ -272,6 +288,7 @@ impl Volumes {
         location: &VolumeLocation,
         directory: &OwnedFd,
     ) -> rustix::io::Result<(StampedDirectory, Verdict)> {
+        let record = &self.resolve(volume, *record);
         let found = StampedDirectory::read(location, directory)?;
         // A backup restored onto the bare mount point is not on the volume's disk.
         let is_bare_mount_point = matches!(location, VolumeLocation::Mount(_))
@@ -329,7 +346,7 @@ fn clear_mount(
         Err(errno) => return Err(fail("open the mount")(errno.into())),
     };
     if !is_volume(&directory).map_err(|e| fail("inspect the mount")(e.into()))? {
-        error!(path = %root.display(), "not emptied: this is not the destroyed volume's mount");
+        error!(path = %root.display(), "not emptied: the destroyed volume was unavailable");
         return Ok(());
     }
     // Otherwise the last user could add files, which the next volume would adopt as an operator's.

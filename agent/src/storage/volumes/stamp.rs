@@ -30,8 +30,8 @@ use resources::types::id::{CheckpointId, Seq};
 use super::VolumeLocation;
 use super::directory::{IfMissing, marker_of, open_parent};
 use crate::core::event::{Marker, VolumeRecord};
-use crate::storage::checkpoint;
 use crate::storage::limits::Limit;
+use crate::storage::{checkpoint, health};
 
 /// Upper bound on the size of a stamp.
 const BYTES_MAX: usize = 4_096;
@@ -93,9 +93,15 @@ pub(super) struct StampedDirectory {
 impl StampedDirectory {
     pub(super) fn read(location: &VolumeLocation, directory: &OwnedFd) -> rustix::io::Result<Self> {
         let mut value = [0; BYTES_MAX];
-        let length = rustix::fs::fgetxattr(directory, attribute_name(), &mut value[..]).ok();
-        let attribute = length.map(|length| parse(&value[..length]));
+        let length = rustix::fs::fgetxattr(directory, attribute_name(), &mut value[..]);
+        let attribute = length.ok().map(|length| parse(&value[..length]));
         let file = open_file(location, OFlags::RDONLY, IfMissing::Fail).ok().map(read_file);
+        // Stamps that a failing disk withholds are not missing. New ones would lack the limit.
+        if let (Err(errno), None | Some(None)) = (length, &file)
+            && health::is_failure(&errno.into())
+        {
+            return Err(errno);
+        }
         Ok(Self {
             marker: marker_of(directory)?,
             is_stamped: attribute.is_some() || file.is_some(),
@@ -141,6 +147,7 @@ impl StampedDirectory {
         match self.original() {
             Some(stamp) if stamp.owner != *owner => Verdict::Foreign,
             Some(stamp) if stamp.seq > record.create_seq => Verdict::Later,
+            _ if record.marker == Marker::UNKNOWN => Verdict::Different,
             _ if has_matching_stamp || self.marker.is_same(record.marker) => Verdict::Same,
             _ => Verdict::Different,
         }

@@ -121,7 +121,7 @@ impl Volumes {
             }
             None => {
                 error!(
-                    path = %path.display(), "not removed: not the destroyed volume's directory"
+                    path = %path.display(), "not removed: the destroyed volume was unavailable"
                 );
             }
         }

@@ -215,9 +215,13 @@ impl Agent {
                         events.push(Event::VolumesCreated(seq, made));
                     }
                     Action::Volumes(VolumeStep::Destroy { seq, volumes }) => {
-                        self.recovered.volumes.destroy(seq, &volumes).unwrap();
+                        let failed = self.recovered.volumes.destroy_or_defer(seq, &volumes);
                         failpoint::pass("the volumes are out of the way");
                         events.push(Event::VolumesRemoved(seq));
+                        events.extend(failed.into_iter().map(|it| Event::RemovalFailed(it.into())));
+                    }
+                    Action::Volumes(VolumeStep::Retry(it)) if self.recovered.volumes.retry(&it) => {
+                        events.push(Event::RemovalEnded(it));
                     }
                     Action::Volumes(VolumeStep::Resize { seq, resize }) => {
                         let resized = self.recovered.volumes.resize(&resize);

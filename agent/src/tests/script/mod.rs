@@ -72,6 +72,7 @@ impl Model {
                 durable.volumes.remove(&key);
                 durable.stamps.remove(&key);
             }
+            Write::Removals(removals) => durable.removals = removals,
             Write::Stamp(key, stamp) => drop(durable.stamps.insert(key, stamp)),
             Write::Tasks(row) => tasks::write(&mut durable.tasks, row),
         }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use schema::{Action, AgentRow, Diagnostics, DrainState, DrainStatus, RemedyTopic, Steps};
+use schema::{
+    Action, AgentRow, Diagnostics, DrainState, DrainStatus, FailedDisk, RemedyTopic, Steps,
+};
 
 use super::{NAMED_MAX, fullness, listed, manual, short, volumes};
 use crate::finding::{Finding, Kind, Severity, Subject};
@@ -11,6 +13,7 @@ use crate::survey::{Survey, merged};
 pub(super) fn all(survey: &Survey) -> Vec<Finding> {
     let mut findings = states(survey);
     findings.extend(disks(&survey.diagnostics));
+    findings.extend(failed_disks(&survey.failed_disks));
     findings.extend(hung_disks(survey));
     findings.extend(clocks(survey));
     findings.extend(survey.drains.iter().filter_map(|it| drain(survey, it)));
@@ -83,6 +86,13 @@ fn clocks(survey: &Survey) -> Option<Finding> {
     let message = format!("agents whose clock differs from the leader's: {names}");
     let finding = problem(Kind::AgentClock, message, merged(all().take(1))?);
     Some(Finding { severity: Severity::Warning, ..finding })
+}
+
+fn failed_disks(all: &[FailedDisk]) -> Option<Finding> {
+    let names = all.iter().map(|it| format!("{} {}: {}", short(&it.agent_id), it.path, it.error));
+    let message = format!("disks that have failed: {}", listed(names)?);
+    let steps: Steps = all.iter().take(NAMED_MAX).flat_map(|it| it.steps.clone()).collect();
+    Some(problem(Kind::AgentDiskFailed, message, steps))
 }
 
 fn hung_disks(survey: &Survey) -> Option<Finding> {

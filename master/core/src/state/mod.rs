@@ -99,7 +99,7 @@ use self::services::secrets::Secrets;
 use self::table::Table;
 
 /// The highest feature level that this build supports.
-pub const LEVEL: u32 = level::COPY_STATES;
+pub const LEVEL: u32 = level::FAILED_DISKS;
 
 /// The log position and time at which a command is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

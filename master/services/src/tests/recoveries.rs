@@ -1,6 +1,7 @@
 //! The jobs that switch an instance to other volumes: restores, recoveries and clones.
 
 use agent_protocol::backup::WorkStatus;
+use agent_protocol::disk::FailedDisk;
 use agent_protocol::message::Registration;
 use agent_protocol::transfer::MoveId;
 use master_core::state::command::backup::{
@@ -478,4 +479,21 @@ fn lack_of_disk_names_the_trash_only_if_that_would_make_room() {
     world.relocate(1);
     world.deploy(&sized(700));
     assert!(world.request_move(0).unwrap_err().contains(advice));
+}
+
+#[test]
+fn recovery_leaves_a_failed_disk_and_avoids_others() {
+    let mut world = single();
+    world.apply(CommandKind::RaiseLevel { level: level::FAILED_DISKS });
+    let disk = FailedDisk { root: None, path: "/w".to_owned(), error: "I/O error".to_owned() };
+    for number in [0, 1] {
+        let state = world.state.clone();
+        world.register_with(&state, number, true, |it| {
+            it.failed_disks = vec![disk.clone()];
+            it.unavailable.extend(state.agent(&agent(number)).unwrap().total.volumes().cloned());
+        });
+    }
+    world.start_job(RECOVER).unwrap();
+    world.complete_jobs();
+    assert_eq!(world.copies(), "c-S0/db-0-data? c-S2/db-0-data*");
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use agent_protocol::transfer::MoveId;
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
-use schema::{Action, Remedy, RemedyTopic, Step};
+use schema::{Action, FailedDisk, Remedy, RemedyTopic, Step};
 
 use super::adviser::{Adviser, Affected, REMEDIES_MAX, is_new_leader, start_agent};
 use crate::api::extension::reconcile;
@@ -67,6 +67,16 @@ pub(super) fn all(adviser: &Adviser<'_>) -> Vec<Remedy> {
     all
 }
 
+pub(super) fn failed_disks(adviser: &Adviser<'_>) -> Vec<FailedDisk> {
+    let disks = adviser.view.failed_disks().take(REMEDIES_MAX).map(|(id, disk)| {
+        let mut found = FailedDisk::default();
+        (found.agent_id, found.steps) = (id.to_string(), vec![remount_disk(id, &disk.path)]);
+        (found.path, found.error) = (disk.path.clone(), disk.error.clone());
+        found
+    });
+    disks.collect()
+}
+
 pub(super) fn follow_restore() -> Step {
     Action::RestoreStatus.step("finish the restore of the masters")
 }
@@ -108,6 +118,7 @@ fn steps(adviser: &Adviser<'_>, instance: &Affected<'_>) -> Vec<Step> {
             reactivate.into_iter().chain([move_away()]).collect()
         }
         Reason::Unconfirmed(id, Lapse::HungDisk(path)) => vec![repair_disk(id, path)],
+        Reason::Unconfirmed(id, Lapse::FailedDisk(path)) => or_rescue(Some(remount_disk(id, path))),
         Reason::Unconfirmed(id, Lapse::Silent | Lapse::Stalled) => {
             vec![Action::Manual.step(format!("check the host of agent {id}, and its network"))]
         }
@@ -142,6 +153,14 @@ fn repair_disk(id: &AgentId, path: &str) -> Step {
     Action::Manual.step(format!(
         "on the host of {id}, repair or thaw the file system of {path}; if that fails, switch the \
          host off, and run `holdfast doctor` again"
+    ))
+}
+
+/// A task keeps the failed file system open, so that it can be neither checked nor mounted anew.
+fn remount_disk(id: &AgentId, path: &str) -> Step {
+    Action::MountDisk { agent: id.to_string() }.step(format!(
+        "stop the tasks that use {path} on agent {id}, and the agent too if that disk has image \
+         volumes; then unmount, repair and mount it, and start them again"
     ))
 }
 

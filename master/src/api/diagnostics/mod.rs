@@ -61,6 +61,7 @@ pub(crate) fn read(
         remedies.extend(jobs::all(&adviser));
         remedies.extend(teams::all(&adviser));
         report.remedies = Some(remedies);
+        report.failed_disks = instances::failed_disks(&adviser);
     }
     respond::json(request, &report)
 }

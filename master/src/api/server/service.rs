@@ -8,6 +8,7 @@ use axum::body::Body;
 use axum::response::Response;
 use proto::holdfast::agent::name_service_server::NameServiceServer;
 use proto::holdfast::agent::principal_service_server::PrincipalServiceServer;
+use proto::holdfast::agent::record_service_server::RecordServiceServer;
 use proto::holdfast::agent::secret_service_server::SecretServiceServer;
 use proto::holdfast::operator::operator_service_server::OperatorServiceServer;
 use tokio::runtime::Handle as Runtime;
@@ -147,6 +148,12 @@ impl Service {
             let mut request = request;
             request.extensions_mut().insert(source);
             return Ok(self.names.call(request).await?.map(Body::new));
+        }
+        if is_service_path::<RecordServiceServer<AgentGrpcService>>(path) {
+            let mut request = request;
+            request.extensions_mut().insert(source);
+            let mut service = RecordServiceServer::from_arc(self.agents);
+            return Ok(service.call(request).await?.map(Body::new));
         }
         if is_service_path::<SecretServiceServer<SecretGrpcService>>(path) {
             return Ok(self.secrets.call(request).await?.map(Body::new));

@@ -33,8 +33,8 @@ pub(crate) async fn check(
         };
         let text = format!(
             "Invalid DESTROY operation on agent {agent_id}: Persistent volume {volume} is \
-             unavailable: its directory is missing or was replaced, and its data may \
-             be elsewhere; restore it, or destroy it with ?force=true"
+             unavailable: its directory is missing or was replaced, or its disk has failed, and \
+             its data may still exist; restore it, or destroy it with ?force=true"
         );
         let failure = ApiError::bad_request(text);
         return Err(match operations.len() {

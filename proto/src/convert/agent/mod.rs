@@ -10,8 +10,10 @@ mod usage;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use agent_protocol::disk::FailedDisk;
 use agent_protocol::message::{
-    AgentInfo, AgentMessage, Fence, MasterMessage, Order, OrderResult, Outcome, Registration, Retry,
+    AgentInfo, AgentMessage, AgentRecord, Fence, MasterMessage, Order, OrderResult, Outcome,
+    Registration, Retry,
 };
 use agent_protocol::transfer::Scheme;
 use resources::cluster::capability::Features;
@@ -260,6 +262,7 @@ impl TryFrom<wire::Fence> for Fence {
 
 impl From<&Registration> for wire::Register {
     fn from(registration: &Registration) -> Self {
+        let disk = |FailedDisk { root, path, error }| wire::FailedDisk { root, path, error };
         Self {
             protocol_version: PROTOCOL_VERSION,
             checkpoint_id: registration.checkpoint_id.to_string(),
@@ -271,6 +274,7 @@ impl From<&Registration> for wire::Register {
             resources_digest: registration.resources_digest.to_be_bytes().to_vec().into(),
             settled: registration.settled.iter().map(Into::into).collect(),
             unavailable: list_to_wire(&registration.unavailable, Format::Post),
+            failed_disks: registration.failed_disks.iter().cloned().map(disk).collect(),
             tasks: registration.tasks.iter().map(Into::into).collect(),
             executors: registration.executors.iter().map(Into::into).collect(),
             copies: (!registration.copies.is_empty())
@@ -291,6 +295,7 @@ impl TryFrom<wire::Register> for Registration {
 
     fn try_from(register: wire::Register) -> Result<Self, InvalidWire> {
         check_version(register.protocol_version)?;
+        let disk = |wire::FailedDisk { root, path, error }| FailedDisk { root, path, error };
         Ok(Self {
             checkpoint_id: id("checkpoint_id", CheckpointId::parse(register.checkpoint_id))?,
             boot_counter: register.boot_counter,
@@ -313,12 +318,36 @@ impl TryFrom<wire::Register> for Registration {
                 .map(TryInto::try_into)
                 .collect::<Result<_, _>>()?,
             unavailable: list_from_wire("unavailable", register.unavailable)?,
+            failed_disks: register.failed_disks.into_iter().map(disk).collect(),
             tasks: register.tasks.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
             executors: register
                 .executors
                 .into_iter()
                 .map(TryInto::try_into)
                 .collect::<Result<_, _>>()?,
+        })
+    }
+}
+
+impl From<&AgentRecord> for wire::AgentRecord {
+    fn from(record: &AgentRecord) -> Self {
+        Self {
+            registration: Some((&record.registration).into()),
+            total: list_to_wire(&record.total, Format::Post),
+            issued_seq: record.issued_seq.0,
+        }
+    }
+}
+
+impl TryFrom<wire::AgentRecord> for AgentRecord {
+    type Error = InvalidWire;
+
+    fn try_from(record: wire::AgentRecord) -> Result<Self, InvalidWire> {
+        let registration = record.registration.ok_or(InvalidWire::Absent("registration"))?;
+        Ok(Self {
+            registration: registration.try_into()?,
+            total: list_from_wire("total", record.total)?,
+            issued_seq: Seq(record.issued_seq),
         })
     }
 }

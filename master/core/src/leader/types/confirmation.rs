@@ -29,6 +29,8 @@ pub enum Lapse {
     Silent,
     /// The disk with this path has one of its volumes, or its agent's work directory.
     HungDisk(String),
+    /// The disk with this path has one of its volumes, and returns errors.
+    FailedDisk(String),
     /// Its agent or its supervisor is blocked.
     Stalled,
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use agent_protocol::backup::BackupReport;
+use agent_protocol::disk::FailedDisk;
 use agent_protocol::transfer::Scheme;
 use agent_protocol::usage::{UsageReport, VolumeUsage, size_bytes};
 use resources::cluster::capability::Features;
@@ -201,10 +202,20 @@ impl View {
             |task: &Task| self.is_connected(&task.agent_id) && self.lapse(task).is_none();
         Budget::new(&self.state, service, &holdings, self.now, &is_confirmed)
     }
-    /// Returns why heartbeats do not confirm the last status of an instance. Only the leader knows.
+    /// Returns why the last status of an instance cannot be relied on. Only the leader knows.
     #[must_use]
     pub fn lapse(&self, task: &Task) -> Option<Lapse> {
-        self.registered.get(&task.agent_id)?.lapse(task)
+        let volumes = || task.resources.iter().filter(|it| it.is_persistent_volume());
+        let mut disks =
+            self.state.agent(&task.agent_id).into_iter().flat_map(|it| &it.failed_disks);
+        match disks.find(|disk| volumes().any(|it| disk.holds(it))) {
+            Some(disk) => Some(Lapse::FailedDisk(disk.path.clone())),
+            None => self.registered.get(&task.agent_id)?.lapse(task),
+        }
+    }
+    /// Returns each failed disk with its agent.
+    pub fn failed_disks(&self) -> impl Iterator<Item = (&AgentId, &FailedDisk)> {
+        self.state.agents().flat_map(|it| it.failed_disks.iter().map(|disk| (&it.id, disk)))
     }
     /// Returns each disk that hung at its agent's last heartbeat, with that agent.
     pub fn hung_disks(&self) -> impl Iterator<Item = (&AgentId, &str)> {

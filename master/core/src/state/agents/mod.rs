@@ -7,6 +7,7 @@
 //!
 //! - `confirm.rs`: applies an agent's confirmation of orders
 //! - `reconcile/`: compares a registration with the log and resolves differences
+//! - `rebuild.rs`: the record from which an agent rebuilds its checkpoint
 //! - `import.rs`: admits agents that come from Mesos
 //! - `sync_status.rs`: whether the agent's disk matches the log
 //! - `usage.rs`: used and free resources
@@ -23,6 +24,7 @@ pub mod gone;
 mod import;
 pub mod presence;
 mod principal;
+pub mod rebuild;
 pub mod reconcile;
 mod sync_status;
 pub mod tokens;
@@ -31,6 +33,7 @@ pub mod usage;
 use std::fmt;
 use std::sync::Arc;
 
+use agent_protocol::disk::FailedDisk;
 use agent_protocol::message::{AgentInfo, Order, Registration};
 use resources::containers::persistent::{PersistentMap, Shared};
 use resources::containers::trie::Trie;
@@ -98,8 +101,10 @@ pub struct Agent {
     /// The disk state that the masters accepted in a reconciliation. The agent continues from
     /// `confirmed_seq` once it learns of this. Cleared by its next confirmation.
     pub adopted: Option<Box<DiskState>>,
-    /// Volumes whose directory is missing or was replaced.
+    /// Volumes whose directory is missing, was replaced or is on a failed disk.
     pub unavailable: Vec<Resource>,
+    /// Disks that return errors or are read-only.
+    pub failed_disks: Vec<FailedDisk>,
     /// Owners, leases, purge claims and safeguards of the reservations and volumes.
     pub(super) ownership: Shared<Ownership>,
     /// Resources used by live tasks and executors. A shared volume is counted once per user.
@@ -154,6 +159,7 @@ impl Agent {
             resource_version: now.index.0,
             adopted: None,
             unavailable: registration.unavailable.clone(),
+            failed_disks: registration.failed_disks.clone(),
             ownership: Shared::default(),
             used: Resources::new(),
             used_by: PersistentMap::default(),

@@ -64,8 +64,8 @@ impl Agent {
     }
 
     /// Returns the resources withheld from offers: the trash, purge claims, expired leases, locks
-    /// of moves, the volumes and ports that an unknown process may be using, and volumes that may
-    /// be outdated after a restore.
+    /// of moves, the volumes and ports that an unknown process may be using, volumes that may be
+    /// outdated after a restore, and failed disks.
     #[must_use]
     pub fn withheld(&self) -> Resources {
         let mut withheld: Resources = self.trashed().collect();
@@ -74,6 +74,7 @@ impl Agent {
             self.possibly_used(),
             self.withheld_by_moves(),
             self.possibly_outdated(),
+            self.on_failed_disks(),
         ];
         for part in self.claims().map(|(_, claimed)| claimed).chain(&others) {
             // The parts may overlap.
@@ -81,6 +82,13 @@ impl Agent {
             withheld.add_all(part);
         }
         withheld
+    }
+
+    /// Returns the volumes and the other space on failed disks.
+    #[must_use]
+    pub fn on_failed_disks(&self) -> Resources {
+        let disks = self.failed_disks.iter();
+        disks.flat_map(|disk| self.total.iter().filter(|it| disk.holds(it))).collect()
     }
 
     /// Returns the withheld resources that are not in use. Usage counts against them first.

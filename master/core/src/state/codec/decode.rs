@@ -373,6 +373,7 @@ impl PartialAgent {
             next_seq: row.next_seq,
             resource_version: row.resource_version,
             unavailable: row.unavailable,
+            failed_disks: row.failed_disks,
             adopted: row.adopts.map(Box::new),
             ownership: Ownership { safeguards: row.safeguards.into_iter().collect(), ..ownership }
                 .into(),

@@ -38,6 +38,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use agent_protocol::account::Accounts;
+use agent_protocol::disk::FailedDisk;
 use agent_protocol::message::AgentInfo;
 use resources::cluster::quota::QuotaConfig;
 use resources::cluster::weight::Weight;
@@ -261,6 +262,8 @@ struct AgentRow {
     next_seq: Seq,
     resource_version: u64,
     unavailable: Vec<Resource>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    failed_disks: Vec<FailedDisk>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     adopts: Option<DiskState>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -412,6 +415,7 @@ fn agent_rows(agent: &Agent) -> impl Iterator<Item = Row> + '_ {
         next_seq: agent.next_seq,
         resource_version: agent.resource_version,
         unavailable: agent.unavailable.clone(),
+        failed_disks: agent.failed_disks.clone(),
         adopts: agent.adopted.as_deref().copied(),
         safeguards: agent
             .ownership

@@ -87,3 +87,5 @@ pub const MEMBER_KEYS: u32 = BACKUP_TIMES;
 pub const BACKUP_PROOFS: u32 = BACKUP_TIMES;
 /// The records of teams, their quota, and principals with several roles.
 pub const TEAMS: u32 = BACKUP_TIMES;
+/// The failed disks of agents, on which nothing is offered or placed.
+pub const FAILED_DISKS: u32 = 16;

@@ -38,6 +38,7 @@ impl Room {
     #[must_use]
     pub fn unreserved(agent: &Agent) -> Self {
         let mut free = agent.total.unreserved();
+        free.subtract_all(&agent.on_failed_disks());
         free.subtract_all(&agent.used);
         Self(free)
     }

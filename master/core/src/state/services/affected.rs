@@ -25,6 +25,7 @@ fn concerns_all(old: &Agent, new: &Agent) -> bool {
         presence,
         activation,
         unavailable,
+        failed_disks,
         ownership,
         adopted,
         boot_counter,
@@ -59,7 +60,8 @@ fn concerns_all(old: &Agent, new: &Agent) -> bool {
     let now = &new.ownership;
     (checkpoint_id, info, status, presence)
         != (&new.checkpoint_id, &new.info, &new.status, &new.presence)
-        || (activation, unavailable) != (&new.activation, &new.unavailable)
+        || (activation, unavailable, failed_disks)
+            != (&new.activation, &new.unavailable, &new.failed_disks)
         || (stopping, reports) != (&new.stopping, &now.reports)
         || (adopted, boot_counter) != (&new.adopted, &new.boot_counter)
         || (claims, locks, holds, safeguards)

@@ -41,6 +41,7 @@ pub(crate) mod schedulers;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use agent_protocol::disk::FailedDisk;
 use agent_protocol::message::{AgentInfo, Domain, Fence, OrderResult, Outcome, Registration};
 use agent_protocol::transfer::Scheme;
 use resources::cluster::machine::{MachineId, Unavailability, Window};
@@ -354,6 +355,11 @@ pub(crate) fn registration(work_dir: &str, line: &Line<'_>) -> Registration {
         },
         settled: settled(line.named.get("settled").unwrap_or(&"")),
         unavailable: line.named.get("unavailable").map(|text| list(text)).unwrap_or_default(),
+        failed_disks: Vec::from_iter(line.named.get("failed").map(|path| FailedDisk {
+            root: None,
+            path: path.to_string(),
+            error: "I/O error".to_owned(),
+        })),
         tasks: schedulers::task_reports(line.text("tasks")),
         executors: schedulers::executor_names(line.text("executors")),
         imported: line.named.get("imported").map(|text| list(text)),

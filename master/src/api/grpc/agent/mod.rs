@@ -5,11 +5,13 @@
 //! - `frames.rs`: gRPC message framing, with a limit of 16 MiB per message
 //! - `names/`: the stream of DNS names beside a session
 //! - `queue.rs`: staggers reconnects after a failover
+//! - `record.rs`: serves an agent that rebuilds its checkpoint
 
 mod admission;
 mod frames;
 pub(crate) mod names;
 mod queue;
+mod record;
 
 use std::pin::Pin;
 use std::sync::Arc;

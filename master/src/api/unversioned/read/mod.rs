@@ -115,6 +115,7 @@ pub(crate) async fn samples(app: &App, request: &ApiRequest) -> Vec<Sample> {
             inputs.state = StateTotals::for_leader(&view.state, offered);
             inputs.diagnostics = diagnostics::collect(&view, &app.config.authorizer, None);
             inputs.hung_disks = diagnostics::hung_disks(&view);
+            inputs.failed_disks = diagnostics::failed_disks(&view);
             inputs.backups = diagnostics::backups(&view, None);
             // No rule on roles lists the `monitor` of 0.2.0, which must keep its alerts.
             let viewer = app.viewer(request);

@@ -65,6 +65,10 @@ impl Sessions {
             let reason = "--domain can be recorded once every master has answered and is upgraded";
             return self.reject(id, reason.to_owned(), RetryAdvice::LATER);
         }
+        if state.level() < level::FAILED_DISKS {
+            // An older master would ignore them. Their volumes are still listed as unavailable.
+            registration.failed_disks.clear();
+        }
         drop_needless_stamps(state, &mut registration);
         let peer = Peer::new(&registration);
         let mut actions = match self.resolve_duplicate(state, id, &peer, now) {

@@ -220,6 +220,7 @@ fn classify(known: &Agent, registration: &Registration, found: Reregistration) -
     let has_same_info = found.agent.info == known.info
         && found.agent.boot_counter == known.boot_counter
         && found.agent.unavailable == known.unavailable
+        && found.agent.failed_disks == known.failed_disks
         && found.agent.ownership.reports == known.ownership.reports
         && found.agent.presence == known.presence
         && (found.agent.adopted.is_none() || found.agent.adopted == known.adopted);
@@ -292,6 +293,7 @@ fn compare_known(
     agent.boot_counter = registration.boot_counter;
     agent.presence = Presence::Present;
     agent.unavailable = registration.unavailable.clone();
+    agent.failed_disks = registration.failed_disks.clone();
     state.store_reports(&mut agent, registration);
     // Raise an alarm only when the status changes, not on every reconnect.
     let is_changed = agent.status != known.status && !found.is_empty();

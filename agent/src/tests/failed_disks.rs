@@ -1,0 +1,106 @@
+//! Tests disks that return errors, and the removals that wait for them.
+
+use std::fs;
+use std::path::Path;
+
+use agent_protocol::heartbeat::Disk;
+
+use super::harness::{Agent, DiskKind, Fixture, Mounted, temp_dir};
+use crate::core::event::Event;
+use crate::storage::health;
+
+fn with_volume(kind: DiskKind) -> (Fixture, Agent) {
+    let mut fixture = Fixture::new(kind);
+    let mut agent = fixture.start();
+    agent.serve(&[vec![fixture.reserve(64), fixture.create(&[("a", 64)])]]);
+    fs::write(fixture.directory("a").join("rows"), "old").unwrap();
+    (fixture, agent)
+}
+
+fn changed(root: &Path, error: Option<&str>) -> Event {
+    let path = root.display().to_string();
+    Event::DiskChanged(Disk { root: Some(path.clone()), path }, error.map(str::to_owned))
+}
+
+#[test]
+fn volumes_are_unavailable_from_the_failure_until_the_check_after_the_repair() {
+    let disk = temp_dir();
+    let (mut fixture, mut agent) = with_volume(DiskKind::Path(disk.path().to_owned()));
+    let reported = |agent: &mut Agent| {
+        agent.register();
+        (agent.registration().failed_disks.len(), agent.registration().unavailable.len())
+    };
+    agent.step(changed(Path::new("/other"), Some("I/O error")));
+    assert_eq!(reported(&mut agent), (1, 0));
+    agent.step(changed(disk.path(), Some("I/O error")));
+    agent.check_volumes();
+    assert_eq!(reported(&mut agent), (2, 1));
+    agent.serve(&[vec![fixture.reserve(8), fixture.create(&[("b", 8)])]]);
+    assert!(agent.failures()[0].ends_with("has failed: I/O error"));
+
+    agent.step(changed(disk.path(), None));
+    assert_eq!(reported(&mut agent), (1, 1));
+    agent.check_volumes();
+    assert_eq!(reported(&mut agent), (1, 0));
+}
+
+#[test]
+fn a_forced_destroy_on_a_failed_disk_keeps_the_files_after_the_repair() {
+    let disk = temp_dir();
+    let (mut fixture, mut agent) = with_volume(DiskKind::Path(disk.path().to_owned()));
+    agent.step(changed(disk.path(), Some("I/O error")));
+    agent.serve(&[vec![fixture.destroy(&[("a", 64)])]]);
+    agent.step(changed(disk.path(), None));
+    agent.check_volumes();
+    assert_eq!(agent.total().volumes().count(), 0);
+    assert!(fixture.directory("a").join("rows").exists());
+}
+
+#[test]
+fn a_failed_removal_is_repeated_after_a_restart_and_spares_a_later_volume() {
+    for is_reused in [false, true] {
+        let (mut fixture, mut agent) = with_volume(DiskKind::Root);
+        let (obstacle, rows) =
+            (fixture.work_dir().join(".trash"), fixture.directory("a").join("rows"));
+        fs::write(&obstacle, "").unwrap();
+        agent.serve(&[vec![fixture.destroy(&[("a", 64)]), fixture.create(&[("b", 8)])]]);
+        agent.check_volumes();
+        assert!(agent.failures().is_empty() && rows.exists() && fixture.directory("b").exists());
+
+        drop(agent);
+        fs::remove_file(obstacle).unwrap();
+        let mut agent = fixture.start();
+        if is_reused {
+            agent.serve(&[vec![fixture.create(&[("a", 8)])]]);
+            assert!(!rows.exists());
+            fs::write(&rows, "new").unwrap();
+        }
+        agent.check_volumes();
+        assert_eq!((rows.exists(), fixture.trash()), (is_reused, 0));
+        assert_eq!(agent.recovered.core.step(Event::VolumesChecked(Vec::new())), []);
+    }
+}
+
+#[test]
+#[ignore = "system: needs root"]
+fn a_read_only_disk_has_failed_and_loses_its_destroyed_volume_after_the_repair() {
+    test_support::require::root();
+    for kind in [DiskKind::Path, DiskKind::Mount] {
+        let disk = Mounted::tmpfs("size=1m");
+        let (mut fixture, mut agent) = with_volume(kind(disk.path().to_owned()));
+        let rows = fixture.directory("a").join("rows");
+        fs::write(&rows, vec![1; 2 << 20]).unwrap_err();
+        assert!(health::failure(disk.path()).is_none(), "it is only full");
+
+        disk.mount("remount,ro");
+        assert!(health::failure(disk.path()).is_some());
+        agent.serve(&[vec![fixture.destroy(&[("a", 64)])]]);
+        drop(agent);
+        let mut agent = fixture.start();
+        agent.check_volumes();
+        assert!(rows.exists());
+        disk.mount("remount,rw");
+        agent.check_volumes();
+        assert!(!rows.exists());
+    }
+}
