@@ -207,7 +207,7 @@ impl View {
     pub fn lapse(&self, task: &Task) -> Option<Lapse> {
         let volumes = || task.resources.iter().filter(|it| it.is_persistent_volume());
         let mut disks =
-            self.state.agent(&task.agent_id).into_iter().flat_map(|it| &it.failed_disks);
+            self.state.agent(&task.agent_id).into_iter().flat_map(|it| it.failed_disks.iter());
         match disks.find(|disk| volumes().any(|it| disk.holds(it))) {
             Some(disk) => Some(Lapse::FailedDisk(disk.path.clone())),
             None => self.registered.get(&task.agent_id)?.lapse(task),

@@ -102,9 +102,9 @@ pub struct Agent {
     /// `confirmed_seq` once it learns of this. Cleared by its next confirmation.
     pub adopted: Option<Box<DiskState>>,
     /// Volumes whose directory is missing, was replaced or is on a failed disk.
-    pub unavailable: Vec<Resource>,
+    pub unavailable: Box<[Resource]>,
     /// Disks that return errors or are read-only.
-    pub failed_disks: Vec<FailedDisk>,
+    pub failed_disks: Shared<Vec<FailedDisk>>,
     /// Owners, leases, purge claims and safeguards of the reservations and volumes.
     pub(super) ownership: Shared<Ownership>,
     /// Resources used by live tasks and executors. A shared volume is counted once per user.
@@ -158,8 +158,8 @@ impl Agent {
             next_seq: Seq(1),
             resource_version: now.index.0,
             adopted: None,
-            unavailable: registration.unavailable.clone(),
-            failed_disks: registration.failed_disks.clone(),
+            unavailable: registration.unavailable.clone().into(),
+            failed_disks: registration.failed_disks.clone().into(),
             ownership: Shared::default(),
             used: Resources::new(),
             used_by: PersistentMap::default(),
@@ -290,6 +290,9 @@ impl State {
             agent.total = agent.total.shared_with(&neighbor.base);
             agent.base = Arc::clone(&neighbor.base);
             Arc::make_mut(&mut agent.info).resources = Arc::clone(&neighbor.info.resources);
+        }
+        if neighbor.failed_disks == agent.failed_disks {
+            agent.failed_disks = neighbor.failed_disks.clone();
         }
         if neighbor.ownership == agent.ownership {
             agent.ownership = neighbor.ownership.clone();

@@ -372,8 +372,8 @@ impl PartialAgent {
             total,
             next_seq: row.next_seq,
             resource_version: row.resource_version,
-            unavailable: row.unavailable,
-            failed_disks: row.failed_disks,
+            unavailable: row.unavailable.into(),
+            failed_disks: row.failed_disks.into(),
             adopted: row.adopts.map(Box::new),
             ownership: Ownership { safeguards: row.safeguards.into_iter().collect(), ..ownership }
                 .into(),

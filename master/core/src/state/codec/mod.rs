@@ -414,8 +414,8 @@ fn agent_rows(agent: &Agent) -> impl Iterator<Item = Row> + '_ {
         confirmed_seq: agent.confirmed_seq,
         next_seq: agent.next_seq,
         resource_version: agent.resource_version,
-        unavailable: agent.unavailable.clone(),
-        failed_disks: agent.failed_disks.clone(),
+        unavailable: agent.unavailable.to_vec(),
+        failed_disks: agent.failed_disks.to_vec(),
         adopts: agent.adopted.as_deref().copied(),
         safeguards: agent
             .ownership

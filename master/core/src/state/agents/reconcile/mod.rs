@@ -292,8 +292,10 @@ fn compare_known(
     }
     agent.boot_counter = registration.boot_counter;
     agent.presence = Presence::Present;
-    agent.unavailable = registration.unavailable.clone();
-    agent.failed_disks = registration.failed_disks.clone();
+    agent.unavailable = registration.unavailable.clone().into();
+    if *agent.failed_disks != registration.failed_disks {
+        agent.failed_disks = registration.failed_disks.clone().into();
+    }
     state.store_reports(&mut agent, registration);
     // Raise an alarm only when the status changes, not on every reconnect.
     let is_changed = agent.status != known.status && !found.is_empty();
