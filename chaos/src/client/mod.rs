@@ -150,6 +150,20 @@ impl Client {
         serde_json::from_str(&text).map_err(|error| format!("{address}{path}: {error}"))
     }
 
+    /// Like [`Self::get`], but a 404 gives `None`.
+    ///
+    /// # Errors
+    /// Describes any other result than a 200.
+    pub async fn find(&self, address: &str, path: &str) -> Result<Option<Value>, String> {
+        let response = self.transport.send(address, &Request::get(path)).await;
+        let response = response.map_err(|it| it.to_string())?;
+        match response.status {
+            StatusCode::OK => serde_json::from_slice(&response.body).map_err(|it| it.to_string()),
+            StatusCode::NOT_FOUND => Ok(None),
+            status => Err(format!("{address}{path} answers {status} {}", response.message())),
+        }
+    }
+
     /// GETs `path` at `address` and returns the body.
     ///
     /// # Errors
