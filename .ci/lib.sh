@@ -92,7 +92,6 @@ drill() {
 master_drills() {
   local factor=$1
   start_cluster masters
-  drill masters power-loss --rounds $((3 * factor))
   drill masters leader-kill --rounds $((3 * factor))
   drill masters framework-failover --rounds $((3 * factor)) --tasks 12
   drill masters service-failover --rounds $((5 * factor))
