@@ -158,7 +158,7 @@ pub(super) const AGENT: &[Row] = &[
         Only("false", "executors use TCP; protect it with --authenticate-http-executors"),
     ),
     ("docker_ignore_runtime", Only("false", "set the command and the environment in each task")),
-    ("strict", Ignored("a corrupt checkpoint is always fatal")),
+    ("strict", Ignored("a corrupt checkpoint is fatal without --rebuild-checkpoint")),
     ("agent_features", Ignored("the capabilities of an agent are fixed")),
     (
         "launcher launcher_dir http_command_executor",

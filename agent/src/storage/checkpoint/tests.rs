@@ -83,7 +83,10 @@ fn damaged_file_is_rejected_and_kept() {
         let error = open(folder.path(), "k2").expect_err(name);
         assert!(matches!(error, OpenError::Corrupt { .. }), "{name}: {error}");
         let text = error.to_string();
-        assert!(text.contains("agent.redb") && text.contains("restore it"), "{name}: {text}");
+        assert!(
+            text.contains("agent.redb") && text.contains("--rebuild-checkpoint"),
+            "{name}: {text}"
+        );
         assert_eq!(fs::read(&path).unwrap(), bytes, "{name}");
     }
 }
