@@ -303,7 +303,9 @@ async fn s02_many_agents_reregister_without_a_log_entry() {
 
 #[tokio::test]
 async fn the_framework_of_the_bench_follows_the_leader() {
-    let dev = DevCluster::start_with(3, 0, &["--master-flag", "allocation-interval=100ms"]);
+    // A handover fails unless the successor catches up with the load within the election timeout.
+    let flags = ["--master-flag=allocation-interval=100ms", "--master-flag=election-timeout=3s"];
+    let dev = DevCluster::start_with(3, 0, &flags);
     let (dir, masters) = (dev.dir(), dev.cluster.masters().join(","));
     let mut bench = command(&["bench", "agents", "--count=20", "--reservations=0", "--tasks=20"]);
     bench.arg("--dir").arg(dir).stdout(Stdio::piped()).stderr(Stdio::piped());
