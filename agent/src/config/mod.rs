@@ -169,7 +169,8 @@ pub struct Flags {
     /// Whether to reconnect to the executors of the previous run, or kill them and exit
     #[arg(long, value_name = "reconnect|cleanup", default_value = "reconnect")]
     pub recover: String,
-    /// Accepted for Mesos compatibility and ignored; a corrupt checkpoint is always fatal
+    /// Accepted for Mesos compatibility and ignored; a corrupt checkpoint is fatal without
+    /// --rebuild-checkpoint
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
           default_value = "true", default_missing_value = "true")]
     pub strict: String,
