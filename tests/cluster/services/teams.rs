@@ -119,7 +119,9 @@ async fn a_team_is_confined_to_its_users_quota_and_share() {
     teams.until("--context=ops doctor", "team shop is not confined").await;
     let context = teams.ok("--context=ops principal create joe --role shop --user games");
     teams.with_file("context import file", &context);
-    assert!(!teams.ok("--context=ops doctor").contains("not confined"));
+    // The exit code also depends on the speed of the disk.
+    let report = format!("{:?}", teams.command("--context=ops doctor").output().unwrap());
+    assert!(report.contains("FSYNC") && !report.contains("not confined"), "{report}");
     teams.ok("--context=ops quota set shop --limit mem:100");
 
     // None of these names the role.

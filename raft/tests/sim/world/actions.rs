@@ -27,7 +27,10 @@ impl World {
 
     /// Returns the round-trip time that one node has measured to another.
     pub(crate) fn round_trip(&self, from: u64, to: u64) -> Option<Duration> {
-        self.running(from).membership().iter().find(|member| member.id.0 == to)?.round_trip
+        let Running { node, runtime } = self.running(from);
+        // Outside its runtime, the node would age its samples by the real clock.
+        let _simulated_time = runtime.enter();
+        node.membership().iter().find(|member| member.id.0 == to)?.round_trip
     }
 
     /// Writes keys on a leader and runs until all are acknowledged.
