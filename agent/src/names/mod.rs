@@ -31,6 +31,7 @@ use tokio::task::JoinSet;
 use tracing::{info, warn};
 
 pub(crate) use self::directory::Directory;
+pub(crate) use self::hosts::HostAddresses;
 use self::resolver::Resolver;
 pub(crate) use self::server::serve_standby;
 use self::server::{Handler, Sockets, Source};

@@ -30,7 +30,7 @@ use crate::exec::run_dir::run_directory;
 use crate::exec::runner::context::LaunchContext;
 use crate::exec::runner::gc::GcPolicy;
 use crate::exec::runner::{plan, survivors};
-use crate::names::Listeners;
+use crate::names::{HostAddresses, Listeners};
 use crate::startup::progress::Progress;
 use crate::startup::{copies, detect, disks, duplicate, mesos, reconfiguration};
 use crate::storage::checkpoint;
@@ -316,6 +316,7 @@ fn launch_context(
         work_dir: work_dir.to_owned(),
         boot_id,
         endpoint: config.advertise.to_string(),
+        addresses: HostAddresses::new(&config.masters),
         agent_id: durable.agent_id.as_ref().map(ToString::to_string).unwrap_or_default(),
         shutdown_grace: config.executors.shutdown_grace,
         reregistration_timeout: config.executors.reregistration_timeout,

@@ -54,6 +54,46 @@ async fn member_commands_run_on_the_primary_until_they_succeed() {
     assert!(stdout(apply(&dev, &service["definition"].to_string(), &[])).contains("unchanged"));
 }
 
+#[test]
+fn each_process_of_an_instance_gets_its_address_unless_the_file_sets_one() {
+    let (dev, folder) = (DevCluster::start(1, 1), tempfile::tempdir().unwrap());
+    let log = folder.path().join("log");
+    let note = |name: &str| format!("echo {name} $HOLDFAST_IP > {name}");
+    let file = service(&json!({
+        "instances": 1, "env": {"LOG": log},
+        "init": [{"command": note("init")}, {"command": note("own"), "env": {"HOLDFAST_IP": "x"}}],
+        "command": format!("{}; exec sleep 600", note("main")),
+        "ready": {"command": "test -s main && test $HOLDFAST_IP = 127.0.0.1"},
+        "members": {"join": "echo $(cat init own main) join $HOLDFAST_MEMBER_IP > $LOG"},
+    }));
+    stdout(apply(&dev, &file, &["--wait"]));
+    stdout(run(&dev, &["service", "scale", "db", "2", "--wait"]));
+    let expected = "init 127.0.0.1 own x main 127.0.0.1 join 127.0.0.1\n";
+    assert_eq!(fs::read_to_string(log).unwrap(), expected);
+}
+
+#[tokio::test]
+async fn a_leave_that_hangs_is_killed_and_gets_its_corrected_file() {
+    let (dev, folder) = (DevCluster::start(1, 1), tempfile::tempdir().unwrap());
+    let log = folder.path().join("log");
+    let file = |script: &str| {
+        service(&json!({
+            "env": {"LOG": log}, "members": {"leave": "exec sh leave", "timeout": "24h"},
+            "files": [{"path": "leave", "content": script}, {"path": "other", "content": "kept"}],
+        }))
+    };
+    stdout(apply(&dev, &file("echo $$ > $LOG; exec sleep 600"), &["--wait"]));
+    stdout(run(&dev, &["service", "replace", "db-1"]));
+    let probe = async || {
+        let text = fs::read_to_string(&log).unwrap_or_default();
+        text.trim().parse::<u32>().map_err(|_| text)
+    };
+    let pid = wait::until("the first attempt", DEADLINE, probe).await.unwrap();
+    stdout(apply(&dev, &file("echo 'corrected and' $(cat other) > $LOG"), &["--wait"]));
+    assert_eq!(fs::read_to_string(log).unwrap(), "corrected and kept\n");
+    assert!(!fs::exists(format!("/proc/{pid}")).unwrap());
+}
+
 #[tokio::test]
 async fn doctor_reports_two_primaries_and_none() {
     let dev = DevCluster::start(1, 1);

@@ -14,6 +14,7 @@ use crate::config::images::ImageConfig;
 use crate::config::logs::LogConfig;
 use crate::config::token::Tokens;
 use crate::exec::isolation::host::Isolation;
+use crate::names::HostAddresses;
 use crate::storage::volumes::Volumes;
 
 /// The agent-wide inputs of all plans.
@@ -25,6 +26,8 @@ pub(crate) struct LaunchContext {
     pub(crate) boot_id: String,
     /// `host:port` of the executor API.
     pub(crate) endpoint: String,
+    /// The IP addresses for the variables of instances.
+    pub(crate) addresses: Arc<HostAddresses>,
     /// The agent's id.
     pub(crate) agent_id: String,
     /// The default shutdown grace period of executors.
@@ -50,8 +53,8 @@ pub(crate) struct LaunchContext {
 }
 
 impl LaunchContext {
-    /// Returns the agent's IP address. A name is not looked up, because no launch may wait for a
-    /// name server.
+    /// Returns the agent's IP address. A name is not looked up, because plans are made on the event
+    /// loop.
     pub(super) fn address(&self) -> Option<IpAddr> {
         let advertised = self.endpoint.parse().map(|it: SocketAddr| it.ip()).ok();
         advertised.or_else(|| self.environment.get("LIBPROCESS_IP")?.parse().ok())

@@ -285,6 +285,7 @@ impl Runner {
             boot_id: self.context.boot_id.clone(),
             program: self.program.clone(),
             endpoint: self.context.endpoint.clone(),
+            addresses: Arc::clone(&self.context.addresses),
             events: self.events.clone(),
             watchdog: Arc::clone(&self.watchdog),
             name,

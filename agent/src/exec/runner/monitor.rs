@@ -39,6 +39,7 @@ use crate::exec::protocol::{
 use crate::exec::records::{self, Record};
 use crate::exec::run_dir::{Claim, SupervisorIdentity, connect, make_run_directory, work_dir_of};
 use crate::exec::system::process;
+use crate::names::HostAddresses;
 use crate::secrets::{SecretValues, Secrets};
 use crate::storage::failpoint;
 use crate::watchdog::{Subject, Watch, Watchdog};
@@ -74,6 +75,7 @@ pub(super) struct ExecutorMonitor {
     pub(super) program: SupervisorCommand,
     /// `host:port` of the agent.
     pub(super) endpoint: String,
+    pub(super) addresses: Arc<HostAddresses>,
     /// The number of the last event forwarded to the core.
     pub(super) last_event: u64,
     pub(super) orders: mpsc::UnboundedReceiver<JobOrder>,
@@ -95,6 +97,7 @@ impl ExecutorMonitor {
             };
             job.secrets = values;
         }
+        Box::pin(self.add_own_address(&mut job)).await;
         let (run_dir, program) = (self.run_dir.clone(), self.program.clone());
         let spawned = spawn_blocking(move || spawn_supervisor(&run_dir, &program, job)).await;
         let spawned = spawned.unwrap_or_else(|error| Err(io::Error::other(error)));
@@ -108,6 +111,31 @@ impl ExecutorMonitor {
                 warn!(executor = %self.name, reason, "launch failed");
                 self.events.send(TaskEvent::LaunchFailed(self.name, reason)).await;
             }
+        }
+    }
+
+    /// Sets `HOLDFAST_IP` in the processes of an instance, whose checks and commands inherit it.
+    async fn add_own_address(&self, job: &mut Job) {
+        let instance = job.tasks.iter().find(|it| it.is_service);
+        let host = instance.and_then(|it| it.process.environment.get("HOLDFAST_HOST"));
+        let Some(host) = host else { return };
+        let Some(address) = self.addresses.of(host).await else { return };
+        for TaskPlan { process, extras, .. } in job.tasks.iter_mut().chain(&mut job.restart) {
+            let companions = extras.init.iter_mut().chain(&mut extras.sidecars);
+            for process in companions.map(|it| &mut it.process).chain([process]) {
+                // Files of earlier releases may set this variable themselves.
+                process.environment.entry("HOLDFAST_IP".to_owned()).or_insert(address.to_string());
+            }
+        }
+    }
+
+    async fn add_member_address(&self, order: &mut JobOrder) {
+        if let JobOrder::RunMemberCommand(command) = order
+            && let Some(host) = command.environment.get("HOLDFAST_MEMBER_HOST")
+            && let Some(address) = self.addresses.of(host).await
+        {
+            let variable = command.environment.entry("HOLDFAST_MEMBER_IP".to_owned());
+            variable.or_insert(address.to_string());
         }
     }
 
@@ -201,7 +229,8 @@ impl ExecutorMonitor {
                 }
                 order = self.orders.recv() => {
                     // The agent is stopping; the executor keeps running.
-                    let Some(order) = order else { return };
+                    let Some(mut order) = order else { return };
+                    self.add_member_address(&mut order).await;
                     if let JobOrder::Add(plans) = &order
                         && self.reject_if_too_old(plans, version).await
                     {

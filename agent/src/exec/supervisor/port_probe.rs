@@ -37,8 +37,8 @@ impl Addresses {
         let known = Mutex::new(vec![Ipv4Addr::LOCALHOST.into()]);
         let addresses = Self { known, unresolved: Mutex::default(), taken: Mutex::default() };
         let agent = environment.get("MESOS_AGENT_ENDPOINT").and_then(|it| it.rsplit_once(':'));
-        let own = environment.get("HOLDFAST_HOST").map(String::as_str);
-        for host in own.into_iter().chain(agent.map(|(host, _)| host)) {
+        let own = ["HOLDFAST_IP", "HOLDFAST_HOST"].into_iter().filter_map(|it| environment.get(it));
+        for host in own.map(String::as_str).chain(agent.map(|(host, _)| host)) {
             match host.trim_matches(['[', ']']).parse() {
                 Ok(address) => addresses.add(address),
                 Err(_) => addresses.unresolved.lock().push(host.to_owned()),
@@ -192,6 +192,9 @@ mod tests {
             probe_port(&Probe::Tcp(port), &addresses, Duration::MAX)
         };
         assert_eq!(probe("127.0.0.7").result, ProbeResult::Tcp(true));
+        let routable = Addresses::new(&[("HOLDFAST_IP".into(), "127.0.0.7".into())].into());
+        let found = probe_port(&Probe::Tcp(port), &routable, Duration::MAX);
+        assert_eq!(found.result, ProbeResult::Tcp(true));
         let refused = format!("{port}: connection refused");
         assert_eq!(
             probe("127.0.0.8").text,
