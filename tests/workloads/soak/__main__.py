@@ -2,11 +2,13 @@
 
 After each round the faults are repaired, and an operator follows the cluster's advice until all is
 well. The seed chooses the steps, but their timing varies between runs. Odd seeds have one master,
-and even seeds three. Every third seed has scheduled backups.
+and even seeds three. Every third seed has scheduled backups. After the rounds, a replicated database
+has some incidents.
 
 - `actions.py`: the steps
 - `writer.sh`, `journal.py`: the instances, and the safety checks of what they report
 - `advice.py`, `checks.py`: the operator, and the state that must be reached
+- `member.py`, `database.py`: the replicated database, and its incidents
 - `cluster.py`: the services, and the commands that change them
 """
 
@@ -22,9 +24,10 @@ import checks
 import hosts
 from actions import WEIGHTS, Step
 from cluster import SIZES, Cluster, agent_states, instances, log, members, open_jobs
+from database import NAME, Database
 from hosts import Failed, holdfast, query, require, until
 from journal import Violation
-from test_journal import test_verdicts
+from test_journal import test_database_verdicts, test_verdicts
 
 STEPS_PER_ROUND = 12
 INSTANCES = [name for service, size in SIZES.items() for name in members(service)[:size]]
@@ -75,6 +78,7 @@ def converge(cluster):
     backups = set(until(open_jobs))
     until(lambda: checks.expect("unfinished backups", backups & set(open_jobs()), set()))
     cluster.journal.end_round()
+    advice.repeat(cluster)
     log("all is well")
 
 
@@ -92,7 +96,7 @@ def remove_everything(cluster):
     cluster.journal.read()
 
 
-def soak(seed, rounds, skipped):
+def soak(seed, rounds, skipped, incidents):
     rng = Random(seed)
     del hosts.AGENTS[4:], hosts.MASTERS[1 if seed % 2 else 3 :]
     # Swarm testing: a run with fewer kinds of steps tries more of their combinations.
@@ -107,6 +111,9 @@ def soak(seed, rounds, skipped):
         log("following the advice")
         converge(cluster)
     remove_everything(cluster)
+    if incidents:
+        Database(cluster, Random(f"database {seed}")).run(incidents)
+        remove_everything(cluster)
     checks.nothing_panicked()
 
 
@@ -116,16 +123,18 @@ def main():
     parser.add_argument("workload", choices=["soak"])
     parser.add_argument("seed", type=int)
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--incidents", type=int, choices=range(5), default=2)
     parser.add_argument("--skip", type=int, nargs="+", default=[], metavar="STEP")
     parser.add_argument("--logs", type=os.path.abspath, help="keep a failed run's logs there")
     options = parser.parse_args()
     test_verdicts()
+    test_database_verdicts()
     os.chdir(options.folder)
     try:
-        soak(options.seed, options.rounds, options.skip)
+        soak(options.seed, options.rounds, options.skip, options.incidents)
     except (Failed, Violation) as error:
         views = ["doctor", "restore status", "volume list", "move list", "backup jobs"]
-        for view in views + [f"service inspect {service}" for service in SIZES]:
+        for view in views + [f"service inspect {service}" for service in [*SIZES, NAME]]:
             subprocess.run(["./holdfast", *view.split()], check=False)
         if options.logs:
             others = shutil.ignore_patterns("cluster", "holdfast", "repositories")

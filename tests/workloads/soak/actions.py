@@ -9,6 +9,7 @@ import signal
 import time
 from contextlib import suppress
 
+import advice
 import hosts
 from cluster import SIZES, TOKEN_PREFIX, Outcome, agent_states, instances, log, members, open_jobs
 from hosts import AGENTS, MASTERS, query, require, until
@@ -238,8 +239,11 @@ class Step:
         # Only a machine that is off may be given up, and the instance may have left this one.
         if (self.instance, self.host) not in [(it["name"], it["host"]) for it in until(instances)]:
             return
-        if self.rng.randrange(4):
-            self.attempt(f"service recover {self.instance} --yes", [(self.instance, ROLLBACK)])
-        else:
-            self.attempt(f"service replace {self.instance} --force", [(self.instance, WIPE)])
+        recovery, replacement = ("recover", "--yes", ROLLBACK), ("replace", "--force", WIPE)
+        kind, flag, loss = recovery if self.rng.randrange(4) else replacement
+        command = f"service {kind} {self.instance} {flag}"
+        if self.number % 2 and (advised := until(lambda: advice.for_lost(kind, self.instance))):
+            command = advised
+            self.cluster.old_advice.append(advised)
+        self.attempt(command, [(self.instance, loss)])
         self.linger(self.one_of(0, 10))

@@ -6,8 +6,9 @@ The operator cannot see the journal, and no step gets permission to lose data.
 import json
 import subprocess
 
-from cluster import Outcome
+from cluster import Cluster, Outcome
 from hosts import query, require
+from journal import Violation
 
 # These findings report a busy machine, and crashes that the test has caused.
 EXPECTED = {"master", "crash_loop"}
@@ -41,4 +42,22 @@ def follow(cluster, found):
     steps = [step for it in found for step in commands(it["steps"])]
     for step in sorted(steps, key=lambda it: it["gives_up_data"]):
         if cluster.attempt(step["argv"]) != Outcome.REFUSED:
+            if "--lost" in step["argv"]:
+                cluster.old_advice.append(step["argv"])
             return
+
+
+def for_lost(kind: str, instance: str) -> list[str]:
+    """Returns the advised command of a kind for an instance on a lost machine, if there is one."""
+    for step in (step for it in findings() for step in it["steps"]):
+        if (step["action"]["type"], step["action"].get("instance")) == (kind, instance):
+            return step["argv"]
+    return []
+
+
+def repeat(cluster: Cluster) -> None:
+    """Runs old advice while all is well, so that each command must be refused."""
+    while cluster.old_advice:
+        command = cluster.old_advice.pop()
+        if cluster.attempt(command) == Outcome.DONE:
+            raise Violation(f"outdated advice was accepted: {' '.join(command)}")

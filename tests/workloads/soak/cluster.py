@@ -64,6 +64,8 @@ class Cluster:
         # Whether the masters may have other definitions or another token than these.
         self.may_differ = True
         self.faulty_hosts = set()
+        # The advised commands that name a lost machine, to run again once all is well.
+        self.old_advice = []
         Path("repositories").mkdir()
         hosts.create(configure)
 

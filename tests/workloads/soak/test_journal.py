@@ -1,9 +1,12 @@
-"""Shows that the journal notices each kind of violation. Every soak run begins with this."""
+"""Shows that the checks notice each kind of violation. Every soak run begins with this."""
 
+import os
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from database import harm
 from journal import ROLLBACK, WIPE, Journal, Violation
+from member import Ledger, Voter
 
 BEGINNING = """started 1-a db-0 t0 h1 9 0 0@none
 started 2-b db-1 t1 h2 9 0 0@none
@@ -42,3 +45,20 @@ def test_verdicts():
             except Violation as violation:
                 verdict = str(violation)
             assert expected in verdict, (lines, verdict)
+
+
+def test_database_verdicts() -> None:
+    ledger = Ledger(committed=5)
+    for name, position in ("a", 5), ("b", 5), ("c", 1):
+        ledger.voters[name] = Voter(id=name, position=position, host=name, pid=os.getpid(), task="")
+    replace = {"type": "replace", "instance": "a"}
+    assert not harm(ledger, replace, "a")
+    assert "another machine" in harm(ledger, replace, "d")
+    assert "works" in harm(ledger, {"type": "recover"}, "a")
+    for name, violations in ("b", 0), ("a", 1):
+        with ledger.keeping_quorum("a stop"):
+            ledger.voters[name]["pid"] = 0
+        assert len(ledger.violations) == violations
+        assert "no quorum" in harm(ledger, replace, "a")
+    del ledger.voters["b"]
+    assert "newest data" in harm(ledger, {"type": "mark_gone"}, "a")
