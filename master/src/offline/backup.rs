@@ -13,6 +13,7 @@ use thiserror::Error;
 
 use crate::machine::Replica;
 use crate::state::State;
+use crate::state::codec::{self, SnapshotError};
 
 /// The reason why a backup cannot be read or restored.
 #[derive(Debug, Error)]
@@ -35,6 +36,9 @@ pub enum BackupError {
         #[source]
         source: ArchiveError,
     },
+    /// The checksums match, but a later release has written the state.
+    #[error("{0}")]
+    TooNew(SnapshotError, Box<Archive>),
     /// The work directory cannot be created.
     #[error(transparent)]
     Directory(#[from] StartError),
@@ -99,8 +103,13 @@ impl Backup {
         let file = File::open(path)
             .map_err(|source| BackupError::File { path: path.to_owned(), source })?;
         let archive = Archive::read(BufReader::new(file)).map_err(corrupt)?;
-        let replica = archive.to_machine::<Replica>().map_err(corrupt)?;
-        Ok(Self { archive, replica })
+        match archive.to_machine::<Replica>() {
+            Ok(replica) => Ok(Self { archive, replica }),
+            Err(error) => Err(match codec::from_chunks(archive.chunks()) {
+                Err(new @ SnapshotError::TooNew { .. }) => BackupError::TooNew(new, archive.into()),
+                Ok(_) | Err(_) => corrupt(error),
+            }),
+        }
     }
 
     /// Summarizes the backup's contents.

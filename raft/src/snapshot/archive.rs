@@ -134,6 +134,11 @@ impl Archive {
         self.chunks.iter().map(|chunk| chunk.0.len() as u64).sum()
     }
 
+    /// Returns the serialized state.
+    pub fn chunks(&self) -> impl Iterator<Item = Vec<u8>> {
+        self.chunks.iter().map(|chunk| chunk.0.clone())
+    }
+
     /// Deserializes the state.
     ///
     /// # Errors

@@ -6,7 +6,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use master::offline::backup::{AgentSummary, Backup, Summary};
+use master::offline::backup::{AgentSummary, Backup, BackupError, Summary};
 use resources::types::id::MasterId;
 use schema::mesos::AgentState;
 use schema::routes;
@@ -85,8 +85,7 @@ pub(crate) async fn run(
             let progress = Progress::start("waiting for the leader's snapshot");
             let bytes = client.download(&routes::get_snapshot().path, &progress).await?;
             progress.set_text(|| format!("writing and verifying {}", file.display()));
-            let summary = save(&file, &bytes)?;
-            print_summary(output, "saved to", &file, &summary)
+            save(output, &file, &bytes)
         }
         Command::Inspect { file, agents } => {
             let summary = read(&file)?.summary();
@@ -136,14 +135,27 @@ fn distinct(given: Vec<(MasterId, String)>) -> Result<BTreeMap<MasterId, String>
 }
 
 /// Writes to a temporary file, verifies it, then renames it into place.
-fn save(file: &Path, bytes: &[u8]) -> Result<Summary, Failure> {
+fn save(output: Output, file: &Path, bytes: &[u8]) -> Result<(), Failure> {
     let failed = |error: std::io::Error| Failure::Refused(format!("{}: {error}", file.display()));
     // A snapshot holds data that ACLs restrict, so only the owner may read it.
     let draft = durable::Draft::create(file, 0o600).map_err(failed)?;
     draft.file().write_all(bytes).map_err(failed)?;
-    let summary = read(draft.temporary_path())?.summary();
+    let archive = match Backup::read(draft.temporary_path()) {
+        // A timer on a host that is upgraded after the masters must go on saving.
+        Err(BackupError::TooNew(_, archive)) => archive,
+        read => {
+            let summary = read.map_err(refused)?.summary();
+            draft.commit().map_err(failed)?;
+            return print_summary(output, "saved to", file, &summary);
+        }
+    };
     draft.commit().map_err(failed)?;
-    Ok(summary)
+    anstream::eprintln!("warning: only the checksums were verified; upgrade this command line");
+    let (index, term, bytes) = (archive.index(), archive.term(), archive.bytes());
+    if output.is_data() {
+        return print_data(output, &json!({"index": index, "term": term, "bytes": bytes}));
+    }
+    print(&format!("snapshot saved to {}: entry {index}\n", file.display()))
 }
 
 fn print_summary(output: Output, verb: &str, at: &Path, summary: &Summary) -> Result<(), Failure> {
@@ -246,7 +258,50 @@ fn comparison(compared: &AgentComparison) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use master::state::command::{Command, CommandKind, SourceAddr};
+    use master::state::{LEVEL, Moment, State, codec};
+    use prost::Message as _;
+    use proto::holdfast::raft::{SnapshotChunk, SnapshotHead};
+    use resources::types::id::LogIndex;
+    use sha2::{Digest as _, Sha256};
+
     use super::*;
+
+    /// Returns a file with one chunk and correct checksums.
+    fn archive(data: Vec<u8>) -> Vec<u8> {
+        let hash = |bytes: &[u8]| Sha256::digest(bytes).to_vec();
+        let part =
+            |it: Vec<u8>| [&u32::try_from(it.len()).unwrap().to_be_bytes(), &it[..]].concat();
+        let chunk = SnapshotChunk { number: 0, checksum: hash(&data).into(), data: data.into() };
+        let head = SnapshotHead {
+            version: 1,
+            digest: hash(b"").into(),
+            chunks: 1,
+            checksum: hash(&chunk.checksum).into(),
+            ..SnapshotHead::default()
+        };
+        let mut file = b"holdfast snapshot 1\n".to_vec();
+        file.extend([head.encode_to_vec(), chunk.encode_to_vec()].map(part).concat());
+        file.extend(part(hash(&file)));
+        file
+    }
+
+    #[test]
+    fn a_newer_snapshot_is_saved_and_a_damaged_one_is_not() {
+        let (mut state, kind) = (State::default(), CommandKind::RaiseLevel { level: LEVEL + 1 });
+        let (source, if_versions) = (SourceAddr("test".into()), BTreeMap::new());
+        let now = Moment { index: LogIndex(1), clock: state.clock(), wall: state.clock() };
+        state.apply(now, &Command { principal: None, source, key: None, if_versions, kind });
+        let newer = archive(codec::chunks(&state.snapshot()).flatten().collect());
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("saved");
+        save(Output::Json, &file, &newer).unwrap();
+        assert!(matches!(Backup::read(&file), Err(BackupError::TooNew(..))));
+        for damaged in [&newer[..newer.len() - 1], &archive(b"no state".to_vec())] {
+            assert!(save(Output::Json, &file, damaged).is_err());
+            assert_eq!(std::fs::read(&file).unwrap(), newer);
+        }
+    }
 
     #[test]
     fn peers_of_a_restore() {
