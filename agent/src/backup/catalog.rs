@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
 use agent_protocol::backup::{
-    Capture, FoundRepository, Health, Method, Origin, Repository, Snapshot,
+    Capture, FoundRepository, Health, Method, Origin, Repository, Round, Snapshot,
 };
 use serde_json::Value;
 
@@ -28,12 +28,17 @@ const PRUNE_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
 /// Returns the tags that all snapshots of a job have.
 pub(super) fn job_tags(capture: &Capture) -> String {
     let mut tags = vec![format!("holdfast={}", capture.token)];
-    if let Some(Origin { cluster, generation, parents, health, definition }) = &capture.origin {
+    if let Some(Origin { cluster, generation, parents, health, definition, round }) =
+        &capture.origin
+    {
         let health = health.as_str();
         tags.push(format!(
             "cluster={cluster},generation={generation},health={health},definition={definition}"
         ));
         tags.extend(parents.iter().map(|(cluster, last)| format!("parent.{cluster}={last}")));
+        if let Some(Round { id, started_at_ms, instances }) = round {
+            tags.push(format!("round={id},round_ms={started_at_ms},instances={instances}"));
+        }
     }
     tags.join(",")
 }
@@ -84,7 +89,13 @@ impl Listed {
             parents: parents.collect(),
             health: health.unwrap_or_default(),
             definition: self.tag("definition").unwrap_or_default().to_owned(),
+            round: self.round(),
         })
+    }
+
+    fn round(&self) -> Option<Round> {
+        let (id, started_at_ms) = self.number("round").zip(self.number("round_ms"))?;
+        Some(Round { id, started_at_ms, instances: self.tag("instances")?.parse().ok()? })
     }
 
     fn number(&self, name: &str) -> Option<u64> {

@@ -118,6 +118,20 @@ pub struct Origin {
     pub health: Health,
     /// A digest of the definition that the data belongs to. Empty if 0.3.0 stored it.
     pub definition: String,
+    /// The backups that were taken together with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub round: Option<Round>,
+}
+
+/// Identifies the backups of one request or scheduled run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Round {
+    /// Its first job. Other clusters and restored masters use the same ids.
+    pub id: u64,
+    /// The leader's Unix time at that job's start.
+    pub started_at_ms: u64,
+    /// The number of instances that the service had.
+    pub instances: u32,
 }
 
 /// The state of an instance at a backup.

@@ -11,6 +11,7 @@ use super::{Sample, count, flag};
 use crate::leader::types::confirmation::Lapse;
 use crate::leader::{MeasuredVolume, View};
 use crate::state::Task;
+use crate::state::jobs::backups::Purpose;
 use crate::state::services::Service;
 use crate::state::services::holdings::Holdings;
 
@@ -129,7 +130,8 @@ fn measure(
         })
     });
     let agent = task.and_then(|it| state.agent(&it.agent_id));
-    let backup = state.catalog(role, service.name(), index).and_then(|it| it.newest());
+    let backup =
+        state.catalog(role, service.name(), index).and_then(|it| it.choose(Purpose::Latest));
     InstanceUsage {
         name: service.definition.instance_name(index),
         service: service.name().to_owned(),

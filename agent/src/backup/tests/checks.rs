@@ -27,6 +27,7 @@ fn origin(cluster: &str, generation: u64) -> Option<Origin> {
         parents,
         health: Health::Healthy,
         definition,
+        round: Some(agent_protocol::backup::Round { id: 4, started_at_ms: 2, instances: 3 }),
     })
 }
 

@@ -100,7 +100,7 @@ pub enum StartBackupJob {
         role: Option<String>,
         /// The new service. It may have the name of the original if that no longer exists.
         name: String,
-        /// Use this backup, and for other instances the newest that is not later.
+        /// Use this backup, and for other instances those of its round.
         backup_id: Option<u64>,
     },
     /// Lists a service's backups in a target, so that they can be restored or cloned.
@@ -118,7 +118,7 @@ pub enum StartBackupJob {
     RestoreService {
         /// The service.
         service: String,
-        /// Use this backup, and for other instances the newest that is not later.
+        /// Use this backup, and for other instances those of its round.
         backup_id: Option<u64>,
         /// Also recovers lost instances, and confirms that their old tasks cannot run.
         #[serde(default)]
@@ -132,8 +132,8 @@ pub enum StartBackupJob {
         #[serde(default)]
         keep_data: bool,
     },
-    /// Changes the password of all repositories that a service's password opens. The caller must
-    /// then give the service's secret the new value.
+    /// Changes the password of all repositories that a service's password opens, and then its
+    /// secret. That step is left out below feature level 16, or if the caller may not set it.
     Rekey {
         /// The service.
         service: String,

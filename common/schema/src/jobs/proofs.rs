@@ -26,6 +26,8 @@ pub struct BackupRecord {
     /// Whether another cluster stored it.
     #[serde(default)]
     pub foreign: bool,
+    /// The number that the backups of one request or scheduled run share.
+    pub round: Option<u64>,
 }
 
 impl From<Backup> for BackupRecord {
@@ -37,6 +39,7 @@ impl From<Backup> for BackupRecord {
             health: None,
             cluster_id: None,
             foreign: false,
+            round: None,
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent_protocol::backup::{
-    BackupReport, BackupWork, FoundRepository, Snapshot, WorkKind, WorkStatus,
+    BackupReport, BackupWork, FoundRepository, Origin, Snapshot, WorkKind, WorkStatus,
 };
 use agent_protocol::transfer::MoveId;
 use resources::cluster::capability::Features;
@@ -202,7 +202,7 @@ impl Coordinator {
             self.dispatch.sent.insert(agent_id.clone(), None);
             return None;
         };
-        // Masters of 0.3.0 would drop an origin, and cannot decode the error for damage.
+        // Masters of 0.3.0 cannot decode the error for damage.
         let (has_proofs, mut readers) = (state.level() >= level::BACKUP_PROOFS, Vec::new());
         let outcome = match &report.status {
             WorkStatus::Capturing | WorkStatus::Running | WorkStatus::Retrying(_) => return None,
@@ -219,7 +219,7 @@ impl Coordinator {
             }
             WorkStatus::Stored(_) => failure("the agent reported a malformed snapshot id"),
             WorkStatus::Scanned(found) => {
-                scanned(job, work, found, has_proofs).unwrap_or_else(PassOutcome::Failed)
+                scanned(job, work, found, state.level()).unwrap_or_else(PassOutcome::Failed)
             }
             WorkStatus::Failed(error) if report.found_damage && has_proofs => {
                 PassOutcome::Failed(JobError::Damaged(shortened(error)))
@@ -325,8 +325,13 @@ fn scanned(
     job: &Job,
     work: &BackupWork,
     all: &[FoundRepository],
-    keeps_origins: bool,
+    level: u32,
 ) -> Result<PassOutcome, JobError> {
+    // Masters of earlier releases would drop what they do not know.
+    let known = |it: Origin| {
+        let round = it.round.filter(|_| level >= level::ONE_VIEW);
+        (level >= level::BACKUP_PROOFS).then_some(Origin { round, ..it })
+    };
     let mut found = Vec::new();
     let last = |it: &&FoundRepository| it.snapshots.last().map(Snapshot::generation);
     let intact = all.iter().filter(|it| !it.manifest.is_empty()).max_by_key(last);
@@ -340,9 +345,8 @@ fn scanned(
         }
         let volumes = definition.volumes.iter().map(|volume| volume.name.clone()).collect();
         let snapshots = repository.snapshots.iter().filter(|it| is_valid(it)).cloned();
-        let snapshots = snapshots
-            .map(|it| Snapshot { origin: it.origin.filter(|_| keeps_origins), ..it })
-            .collect();
+        let snapshots =
+            snapshots.map(|it| Snapshot { origin: it.origin.and_then(known), ..it }).collect();
         let is_truncated = repository.snapshots.len() >= FoundRepository::SNAPSHOTS_MAX;
         found.push((
             Listing { index, path: repository.path.clone(), volumes, snapshots, is_truncated },

@@ -6,6 +6,7 @@ use agent_protocol::backup::{
 use agent_protocol::transfer::MoveId;
 use master_core::jobs::backups::{Coordinator, Output};
 use master_core::state::command::backup::{BackupCommand, JobAction, JobRequest, Unusable};
+use master_core::state::jobs::backups::Purpose;
 
 use super::recoveries::{RECOVER, RESTORE, current};
 use super::*;
@@ -18,8 +19,11 @@ pub(super) fn policy(changes: &Value) -> Value {
 }
 
 pub(super) fn cluster() -> World {
-    let mut world = World::new(&["", "", ""]);
-    world.apply(CommandKind::RaiseLevel { level: level::BACKUP_JOBS });
+    cluster_at(master_core::state::LEVEL)
+}
+
+pub(super) fn cluster_at(level: u32) -> World {
+    let mut world = World::at_level(level, &["", "", ""]);
     world.set_secret("data", "key", "value").unwrap();
     world
 }
@@ -170,6 +174,7 @@ fn schedule_waits_an_interval_and_retries_a_failure_sooner() {
     for (minutes, answer, begun, has_failed) in rows {
         world.pass_minutes(minutes);
         assert_eq!(world.work(answer).len(), begun, "at {}", world.now);
+        world.work(succeed);
         assert_eq!(world.state.catalogs().next().unwrap().failure.is_some(), has_failed);
     }
     assert_eq!(world.listed(), [2, 3]);
@@ -185,17 +190,19 @@ fn retention_spares_the_last_good_backup_and_those_in_use() {
     world.start_job(JobAction::Backup(0)).unwrap();
     world.start_job(JobAction::Verify(MoveId(1))).unwrap();
     assert_eq!(world.work(succeed), ["c-S0: back up db-0 to /backups/db/db-0"]);
-    assert_eq!(world.work(succeed), ["c-S0: verify a1 in /backups/db/db-0"]);
+    world.work(succeed);
+    assert_eq!(world.work(succeed), ["c-S1: verify a1 in /backups/db/db-0"]);
     assert_eq!(world.listed(), [1, 3]);
 
     // A removal that fails undoes no backup, and is repeated after the next one.
     world.start_job(JobAction::Backup(0)).unwrap();
     world.work(succeed);
+    world.work(succeed);
     world.refuses_job(JobAction::Verify(MoveId(3)), "no backup 3");
     world.work(fail);
     world.expect_job(5, "FINISHED");
     assert!(world.state.catalogs().all(|it| it.prune_error.is_some()));
-    assert_eq!(world.back_up()[1], "c-S0: forget a5,a3,a1 in /backups/db/db-0");
+    assert_eq!(world.back_up()[2], "c-S0: forget a5,a3,a1 in /backups/db/db-0");
     assert_eq!(world.listed(), [6]);
 }
 
@@ -204,7 +211,7 @@ fn damaged_backup_displaces_no_good_one() {
     let mut world = backed_up(&policy(&json!({"keep": {"last": 2}})));
     world.back_up();
     world.start_job(JobAction::Verify(MoveId(2))).unwrap();
-    world.work(fail);
+    (0..3).for_each(|_| drop(world.work(fail)));
     world.back_up();
     assert_eq!(world.listed(), [1, 2, 4]);
     world.back_up();
@@ -227,7 +234,7 @@ fn last_backup_before_a_replacement_stays() {
     world.settle();
     world.back_up();
     world.back_up();
-    assert_eq!(world.listed(), [1, 3]);
+    assert_eq!(world.listed(), [1, 4]);
 }
 
 #[test]
@@ -249,7 +256,7 @@ fn backup_starts_again_where_its_instance_has_moved() {
     assert_eq!(world.state.running_jobs().count(), 2, "the last two requests share a job");
     world.relocate(1);
     assert_eq!(world.work(succeed), ["c-S1: back up db-0 to /backups/db/db-0"]);
-    world.work(succeed);
+    (0..2).for_each(|_| drop(world.work(succeed)));
     assert_eq!(world.listed(), [1, 2, 3]);
 }
 
@@ -285,9 +292,12 @@ fn restored_masters_remove_nothing_until_finished_and_never_what_they_do_not_kno
     let lost = world.restore(older);
     world.refuses_job(JobAction::Backup(0), "restore of the masters");
     (0..3).for_each(|number| world.rejoin(&lost, number));
-    assert_eq!(world.back_up().len(), 1);
+    assert_eq!(world.back_up().len(), 2);
     world.finish(false).unwrap();
-    assert_eq!(world.back_up()[1], "c-S0: forget a2,a1 in /backups/db/db-0");
+    // Only the backup of a healthy instance displaces the first.
+    world.settle();
+    world.pass_minutes(1);
+    assert_eq!(world.back_up()[2], "c-S0: forget a2,a1 in /backups/db/db-0");
 }
 
 #[test]
@@ -327,11 +337,11 @@ fn new_cluster_gets_the_service_from_its_newest_repository() {
     assert_eq!(world.work(succeed), ["c-S0: restore a72 from /mounted/db/db-0.71"]);
     assert_eq!(world.state.service("db").unwrap().start_reason(0).as_str(), "restart");
     assert_eq!(world.runs_on(), [agent(0)]);
-    assert_eq!(world.back_up(), ["c-S0: back up db-0 to /mounted/db/db-0.8"]);
+    assert_eq!(world.back_up()[0], "c-S0: back up db-0 to /mounted/db/db-0.8");
     assert_eq!(world.listed(), [5, 6, 9]);
 
     // Backup 5 was captured at 70. Only a listing that covers that time shows that it is gone.
-    for (captures, is_listed) in [(60..61, true), (100..356, true), (355..356, false)] {
+    for (captures, is_listed) in [(100..356, true), (355..356, false)] {
         let snapshots = captures.map(snapshot).collect();
         let all = vec![FoundRepository { snapshots, ..found("db/db-0", 0, good) }];
         let scan = JobAction::Scan { repository: repository.clone(), agent_id: None };
@@ -350,14 +360,13 @@ fn a_wrong_clock_changes_neither_the_order_nor_the_times_of_other_backups() {
         (level::BACKUP_TIMES, [10, 11, 12, 13, 1], &[12, 13, 1]),
         (level::BACKUP_JOBS, [10, 720, 11, 12, 13], &[10, 720]),
     ] {
-        let mut world = cluster();
-        world.apply(CommandKind::RaiseLevel { level });
+        let mut world = cluster_at(level);
         world.deploy(&policy(&json!({"keep": {"hourly": 3}})));
         for (hour, id) in hours.into_iter().zip(1..) {
             world.wall = Some(Timestamp::default() + Duration::from_secs(3600 * hour));
             world.back_up();
             let catalog = world.state.catalogs().next().unwrap();
-            assert_eq!(catalog.newest_current().unwrap().id, MoveId(id));
+            assert_eq!(catalog.choose(Purpose::Current).unwrap().id, MoveId(id));
         }
         let all = world.state.catalogs().flat_map(|it| it.backups());
         let found: Vec<u64> = all.map(|it| it.snapshot.captured_at_ms / 3_600_000).collect();

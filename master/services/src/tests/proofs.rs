@@ -7,7 +7,7 @@ use agent_protocol::backup::{
 };
 use agent_protocol::transfer::MoveId;
 use master_core::state::command::backup::{BackupCommand, JobAction, JobError};
-use master_core::state::jobs::backups::Catalog;
+use master_core::state::jobs::backups::{Catalog, Purpose};
 
 use super::backups::{cluster, damage, fail, policy, snapshot, succeed};
 use super::recoveries::RESTORE;
@@ -18,7 +18,6 @@ const ALL: JobAction = JobAction::RestoreService { backup: None, recovers: false
 
 fn deployed(keys: &Value) -> World {
     let mut world = cluster();
-    world.apply(CommandKind::RaiseLevel { level: level::BACKUP_PROOFS });
     world.deploy(keys);
     world
 }
@@ -39,7 +38,7 @@ impl World {
     }
 
     fn proven(&self) -> Option<u64> {
-        self.first_catalog().newest_proven().map(|it| it.id.0)
+        self.first_catalog().choose(Purpose::Proven).map(|it| it.id.0)
     }
 
     fn next_start(&self, service: &str, index: u32) -> String {
@@ -201,7 +200,6 @@ fn two_lines_of_descent_need_a_choice() {
         (vec![first.clone(), continued(&first, "rehearsal"), second.clone()], None),
     ] {
         let mut world = cluster();
-        world.apply(CommandKind::RaiseLevel { level: level::BACKUP_PROOFS });
         world.scan(&Vec::from_iter(&captures));
         let Some(chosen) = chosen else {
             world.refuses_job(world.clone_as("db"), "several clusters, whose newest are 3 and 4");

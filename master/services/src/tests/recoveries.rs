@@ -27,15 +27,9 @@ fn keys(changes: &Value) -> Value {
     keys
 }
 
-fn single() -> World {
-    backed_up(&keys(&json!({})))
-}
-
-/// Returns a backed-up instance at the current feature level.
+/// Returns a backed-up instance.
 pub(super) fn current() -> World {
-    let mut world = single();
-    world.apply(CommandKind::RaiseLevel { level: level::COPY_STATES });
-    world
+    backed_up(&keys(&json!({})))
 }
 
 impl World {
@@ -103,7 +97,7 @@ fn restore_stops_the_instance_only_once_the_new_volumes_are_full() {
         (None, "c-S0/db-0-data! c-S0/db-0-data.2*"),
         (Some(agent(2)), "c-S0/db-0-data! c-S2/db-0-data*"),
     ] {
-        let mut world = single();
+        let mut world = current();
         let (task, ports) = (world.each("task_id"), world.each("ports"));
         world.start_job(JobAction::Restore(RestoreRequest { target, ..NEWEST })).unwrap();
         world.work(|_| WorkStatus::Running);
@@ -135,7 +129,7 @@ fn restore_that_ends_early_leaves_instance_and_data_untouched() {
         ),
     ];
     for (end, reason) in endings {
-        let mut world = single();
+        let mut world = current();
         let before = (world.each("task_id"), world.reserved(0));
         world.start_job(RESTORE).unwrap();
         end(&mut world);
@@ -149,14 +143,14 @@ fn restore_that_ends_early_leaves_instance_and_data_untouched() {
 fn replacement_and_deletion_take_precedence_and_an_update_waits() {
     let replace = ServiceAction::Replace { instance: "db-0".to_owned(), is_forced: false };
     for action in [replace, ServiceAction::Delete { deletes_volumes: true }] {
-        let mut world = single();
+        let mut world = current();
         world.start_job(RESTORE).unwrap();
         world.request(action).unwrap();
         world.complete_jobs();
         world.expect_job(2, "FAILED");
         assert_eq!(world.reserved(0), "data/db-0-data:64!");
     }
-    let mut world = single();
+    let mut world = current();
     let task = world.each("task_id");
     world.start_job(RESTORE).unwrap();
     world.deploy(&keys(&json!({"volumes": [{"name": "data", "size": 100}]})));
@@ -167,7 +161,7 @@ fn replacement_and_deletion_take_precedence_and_an_update_waits() {
 
 #[test]
 fn restore_is_refused_without_room_or_with_other_volumes_or_during_a_move() {
-    let mut world = single();
+    let mut world = current();
     let from = |source| JobAction::Restore(RestoreRequest { source, ..NEWEST });
     world.refuses_job(from(DataSource::Backup(MoveId(9))), "no backup 9");
     world
@@ -201,7 +195,7 @@ fn restore_waits_for_the_budget_and_a_backup_does_not() {
 
 #[test]
 fn stopped_instance_is_restored_and_stays_stopped() {
-    let mut world = single();
+    let mut world = current();
     world.request(ServiceAction::Suspend { instance: None, is_forced: false }).unwrap();
     world.start_job(RESTORE).unwrap();
     world.complete_jobs();
@@ -210,7 +204,7 @@ fn stopped_instance_is_restored_and_stays_stopped() {
 
 #[test]
 fn report_from_before_a_restart_of_the_agent_switches_nothing() {
-    let mut world = single();
+    let mut world = current();
     world.start_job(RESTORE).unwrap();
     world.work(|_| WorkStatus::Running);
     world.reboot(false);
@@ -257,7 +251,7 @@ fn recovery_needs_a_loss_and_a_confirmation_and_never_starts_empty() {
         |it| it.reboot(true),
     ];
     for lose in losses {
-        let mut world = single();
+        let mut world = current();
         world.refuses_job(RECOVER, "has lost no agent or disk");
         lose(&mut world);
         world.outdated.insert(agent(1));
@@ -268,12 +262,14 @@ fn recovery_needs_a_loss_and_a_confirmation_and_never_starts_empty() {
         world.work(fail);
         world.settle();
         assert_eq!(world.reserved(1) + &world.reserved(2), "");
-        world.start_job(RECOVER).unwrap();
+        // The agent that has failed would come last.
+        let restore = RestoreRequest { target: Some(agent(2)), ..NEWEST };
+        world.start_job(JobAction::Recover { restore, is_confirmed: true }).unwrap();
         world.settle();
         assert!(world.copies().ends_with("c-S2/db-0-data"));
         world.complete_jobs();
         assert!(world.copies().ends_with("c-S2/db-0-data*"), "{}", world.status());
-        assert_eq!(world.back_up(), ["c-S2: back up db-0 to /backups/db/db-0.3"]);
+        assert_eq!(world.back_up()[0], "c-S2: back up db-0 to /backups/db/db-0.3");
     }
 }
 
@@ -283,7 +279,7 @@ fn returned_volume_is_neither_used_nor_destroyed_until_an_operator_decides() {
         (true, JobAction::KeepRecovered(0), "c-S0/db-0-data! c-S1/db-0-data*"),
         (false, KEEP_RETURNED, "c-S0/db-0-data* c-S1/db-0-data!"),
     ] {
-        let mut world = single();
+        let mut world = current();
         world.start_job(JobAction::Backup(0)).unwrap();
         world.disconnected.insert(agent(0));
         world.refuses_job(RESTORE, "service recover db-0");
@@ -336,8 +332,8 @@ fn recovery_keeps_spread_and_protection_and_is_exempt_from_quota() {
 fn failed_clone_waits_for_its_data_unless_it_is_replaced() {
     let remedies: [fn(&mut World) -> _; 2] =
         [|it| it.start_job(RESTORE), |it| it.replace("db-0", false)];
-    for remedy in remedies {
-        let mut world = single();
+    for (remedy, home) in remedies.into_iter().zip([2, 1]) {
+        let mut world = current();
         for deletes_volumes in [false, true] {
             world.refuses_job(world.clone_as("db"), "exists or still has volumes");
             world.request(ServiceAction::Delete { deletes_volumes }).unwrap();
@@ -350,7 +346,7 @@ fn failed_clone_waits_for_its_data_unless_it_is_replaced() {
         assert!(world.reason(0).contains("its data was not restored"));
         remedy(&mut world).unwrap();
         world.complete_jobs();
-        assert_eq!(world.copies(), "c-S0/db-0-data! c-S1/db-0-data*");
+        assert_eq!(world.copies(), format!("c-S0/db-0-data! c-S{home}/db-0-data*"));
     }
 }
 
@@ -360,7 +356,7 @@ fn clone_needs_a_backup_of_each_instance_and_spreads_them() {
     world.refuses_job(world.clone_as("copy"), "db-1 has no backup");
     assert!(world.state.service("copy").is_none());
     world.start_job(JobAction::Backup(1)).unwrap();
-    world.work(succeed);
+    world.complete_jobs();
     world.start_job(world.clone_as("copy")).unwrap();
     let expected =
         ["c-S0: restore a2 from /backups/db/db-1", "c-S2: restore a1 from /backups/db/db-0"];
@@ -370,13 +366,13 @@ fn clone_needs_a_backup_of_each_instance_and_spreads_them() {
 
 #[test]
 fn restored_masters_never_fill_a_volume_again_that_has_been_switched_to() {
-    let mut world = single();
+    let mut world = current();
     world.start_job(RESTORE).unwrap();
     world.work(|_| WorkStatus::Running);
     let older = world.state.clone();
     world.complete_jobs();
     let lost = world.restore(older);
-    (0..3).for_each(|number| world.rejoin(&lost, number));
+    (0..3).for_each(|number| world.rejoin_unstamped(&lost, number));
     assert_eq!((world.work(succeed).len(), world.runs_on(), world.reclaim()), (0, vec![], 2));
     world.refuses_job(RESTORE, "restore of the masters");
     let volume = (Role::parse("data").unwrap(), "db-0-data.2".parse().unwrap());
@@ -398,7 +394,7 @@ fn recovery_skips_the_backups_of_data_that_was_given_up() {
         id.0
     };
     for (restored, expected) in [(&[1][..], 1), (&[1, 2], 2)] {
-        let mut world = single();
+        let mut world = current();
         world.back_up();
         for id in restored {
             let source = DataSource::Backup(MoveId(*id));
@@ -412,7 +408,7 @@ fn recovery_skips_the_backups_of_data_that_was_given_up() {
         assert_eq!(recovered_from(&mut world), expected);
     }
 
-    let (mut world, source) = (single(), DataSource::Upload(["data".to_owned()].into()));
+    let (mut world, source) = (current(), DataSource::Upload(["data".to_owned()].into()));
     world.start_job(JobAction::Restore(RestoreRequest { source, ..NEWEST })).unwrap();
     world.work(succeed);
     world.apply(CommandKind::Backup(BackupCommand::Uploaded(MoveId(2))));
@@ -427,7 +423,7 @@ fn recovery_skips_the_backups_of_data_that_was_given_up() {
 
 #[test]
 fn restored_masters_need_no_choice_among_the_trash_of_a_deleted_service() {
-    let mut world = single();
+    let mut world = current();
     world.start_job(JobAction::Restore(NEWEST)).unwrap();
     world.complete_jobs();
     world.request(ServiceAction::Delete { deletes_volumes: true }).unwrap();
@@ -483,8 +479,7 @@ fn lack_of_disk_names_the_trash_only_if_that_would_make_room() {
 
 #[test]
 fn recovery_leaves_a_failed_disk_and_avoids_others() {
-    let mut world = single();
-    world.apply(CommandKind::RaiseLevel { level: level::FAILED_DISKS });
+    let mut world = current();
     let disk = FailedDisk { root: None, path: "/w".to_owned(), error: "I/O error".to_owned() };
     for number in [0, 1] {
         let state = world.state.clone();

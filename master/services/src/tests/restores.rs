@@ -18,7 +18,6 @@ use super::*;
 /// A cluster of two agents, with `db-0` on the first.
 fn deployed() -> World {
     let mut world = World::new(&["", ""]);
-    world.apply(CommandKind::RaiseLevel { level: level::MESOS_IMPORT });
     world.deploy(&json!({"instances": 1}));
     assert_eq!(world.runs_on(), [agent(0)]);
     world
@@ -156,6 +155,12 @@ impl World {
         self.reconcile(number);
     }
 
+    /// Without stamps, only an operator can choose among copies.
+    pub(super) fn rejoin_unstamped(&mut self, lost: &State, number: u32) {
+        self.register_with(lost, number, false, |it| it.copies.clear());
+        self.reconcile(number);
+    }
+
     /// Proposes every deletion that is due, and returns the number of volumes left.
     pub(super) fn reclaim(&mut self) -> usize {
         let (state, now) = (self.state.snapshot(), self.now);
@@ -202,7 +207,7 @@ fn moved_instance_waits_for_the_choice_of_its_copy_in_any_order() {
             after(&mut world);
             let lost = world.restore(backup);
             for number in order {
-                world.rejoin(&lost, number);
+                world.rejoin_unstamped(&lost, number);
                 assert!(!world.runs_on().contains(&agent(number)));
                 world.reclaim();
             }
@@ -244,7 +249,7 @@ fn both_copies_on_the_agent_of_an_instance_are_marked() {
     world.replace("db-0", false).unwrap();
     world.settle();
     let lost = world.restore(backup);
-    world.rejoin(&lost, 0);
+    world.rejoin_unstamped(&lost, 0);
     let copies = world.state.restore_conflicts().remove(0).copies;
     let marks: BTreeSet<_> =
         copies.iter().map(|it| (it.name.1.as_str(), it.has_instance)).collect();
@@ -422,7 +427,6 @@ fn volume_with_the_id_of_an_instance_is_used_or_named() {
             volume.reservations = vec![top].into();
         }
         let mut world = World::new(&["", ""]);
-        world.apply(CommandKind::RaiseLevel { level: level::RESTORE_HOLDS });
         let (resources, source) = (vec![volume.to_plain_disk()], Vec::new());
         world.apply(rig::operate(agent(1), "reserve", Operation::Reserve { resources, source }));
         world.apply(rig::operate(agent(1), "create", Operation::Create { volumes: vec![volume] }));

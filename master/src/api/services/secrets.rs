@@ -67,6 +67,26 @@ pub(crate) async fn set(app: &App, request: &mut ApiRequest) -> Result<Response,
     change(app, request, &view, &id, command).await
 }
 
+/// Returns the command that copies a secret to a service's backup password, if the caller may set
+/// that. A job whose new password is missing, binary or undecryptable reports that itself.
+pub(super) async fn new_password(
+    app: &App,
+    request: &ApiRequest,
+    state: &State,
+    service: &str,
+    new: &str,
+) -> Option<SecretCommand> {
+    let service = state.service(service).filter(|_| state.level() >= level::ONE_VIEW)?;
+    let (role, policy) = (&service.definition.role, service.definition.backup.as_ref()?);
+    let (id, new) = (SecretId::new(role, &policy.password), SecretId::new(role, new));
+    authorize(app, request, role).and_then(|()| authorize_users(app, request, state, &id)).ok()?;
+    let keys = app.keyring().await;
+    let plain =
+        keys.decrypt(&new, &state.secrets().current().find(|it| it.id == new)?.value).ok()?;
+    let (value, fingerprints) = (keys.encrypt(&id, &plain).ok()?, keys.fingerprints(&id, &plain));
+    Some(SecretCommand::Set { id, value, fingerprints, is_text: true })
+}
+
 fn parse(body: &[u8]) -> Result<(SecretId, Vec<u8>), ApiError> {
     const FORM: &str = "Expecting a JSON object with the strings 'name', 'role' and 'value_base64'";
     let body: SetSecret = negotiate::json_object(body).map_err(|_| ApiError::bad_request(FORM))?;

@@ -23,11 +23,11 @@ use super::service::{name, service_of};
 use crate::cli::client::Client;
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::Mutation;
-use crate::cli::output::{Output, human, print_warnings, row, time};
+use crate::cli::output::{Output, cell, human, print_warnings, row, time};
 use crate::exit::Failure;
 
 const COLUMNS: &str = "ID, INSTANCE, CAPTURED, AGE, SIZE, METHOD, PAUSE, VERIFIED, PROVEN \
-                       | ROLE, ADDED, REPOSITORY, SNAPSHOT";
+                       | ROLE, ADDED, REPOSITORY, SNAPSHOT, ROUND";
 /// A probe gives up a silent target after ten seconds.
 const PROBE_WAIT: Duration = Duration::from_secs(15);
 const PROBE_POLL: Duration = Duration::from_millis(200);
@@ -157,7 +157,7 @@ async fn create(
     for index in 0..service.desired {
         let body = StartBackupJob::Backup { instance: format!("{name}-{index}") };
         let key = flags.key.as_ref().map(|key| format!("{key}-{index}"));
-        match (JobFlags { key, ..*flags }).start(client, &body, false).await {
+        match (JobFlags { key, ..*flags }).start(client, &body, None).await {
             Ok(started) => jobs.extend(started),
             Err(failure @ Failure::Conflict(_)) => refusal = refusal.or(Some(failure)),
             Err(failure) => return Err(failure),
@@ -230,8 +230,9 @@ fn cells(backup: &BackupRecord) -> Vec<String> {
     ];
     let marks = Vec::from_iter(marks.into_iter().flatten()).join(", ");
     let age = if marks.is_empty() { age } else { format!("{age} ({marks})") };
+    let round = cell(&backup.round);
     row![
         id, instance, date, age, size, method, pause, verified, proven, role, added, repository,
-        snapshot
+        snapshot, round
     ]
 }

@@ -42,7 +42,7 @@ pub(crate) struct CloneService {
     /// Name of the new service
     #[arg(value_parser = name)]
     new: String,
-    /// Use this backup, and for other instances the newest that is not later [default: the newest]
+    /// Use this backup, and for other instances those of its round [default: the newest]
     #[arg(long, value_name = "ID")]
     backup: Option<u64>,
     /// Role of the backups, if several roles have had a service of this name
@@ -59,7 +59,7 @@ struct Switch {
     #[arg(value_parser = name)]
     instance: String,
     /// Backup to use, of any instance in the same role; for a service, the other instances get
-    /// their newest that is not later [default: the newest]
+    /// those of its round [default: the newest usable]
     #[arg(long, value_name = "ID", conflicts_with = "from_file")]
     backup: Option<u64>,
     #[command(flatten)]
@@ -72,6 +72,8 @@ struct Switch {
     /// back one member of a replicated service
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    lost: Lost,
     /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
@@ -79,10 +81,29 @@ struct Switch {
     flags: JobFlags,
 }
 
+/// The flag of the commands that `doctor` advises after a loss.
+#[derive(Debug, Args)]
+pub(crate) struct Lost {
+    /// Proceed only while `holdfast doctor` advises this, for the loss of this agent (id or id
+    /// suffix); confirms that a disconnected machine is off
+    #[arg(long, value_name = "AGENT", num_args = 0..=1, default_missing_value = "")]
+    #[arg(conflicts_with = "force")]
+    lost: Option<String>,
+}
+
+impl Lost {
+    pub(crate) fn query(&self) -> Option<(&str, &str)> {
+        Some(("lost", self.lost.as_deref()?))
+    }
+}
+
 impl Restore {
     pub(crate) async fn run(self, client: &mut Client, output: Output) -> Result<(), Failure> {
         let Self { switch, repository } = self;
         if repository.is_given() {
+            if switch.lost.query().is_some() {
+                return Err(Failure::Usage("--lost cannot be used with --from".to_owned()));
+            }
             return repository
                 .restore(client, output, (&switch.instance, switch.backup), &switch.flags)
                 .await;
@@ -179,7 +200,7 @@ impl Switch {
         let asks = !self.yes && !self.flags.dry_run;
         if asks {
             let preview = JobFlags { dry_run: true, key: None, ..self.flags };
-            let jobs = preview.start(client, &body, false).await?;
+            let jobs = preview.start(client, &body, self.lost.query()).await?;
             jobs.iter().filter_map(|it| source(it)).for_each(|line| anstream::eprintln!("{line}"));
             print_warnings(&job::warnings(&jobs));
             let condition = if machine_is_off { " Lost machines must be off." } else { "" };
@@ -187,7 +208,7 @@ impl Switch {
                 "All instances of {service} stop, and restart on this data.{condition} Continue?"
             ))?;
         }
-        let jobs = self.flags.start(client, &body, false).await?;
+        let jobs = self.flags.start(client, &body, self.lost.query()).await?;
         if !asks && !output.is_data() {
             jobs.iter().filter_map(|it| source(it)).try_for_each(|line| print_line(&line))?;
             print_warnings(&job::warnings(&jobs));
@@ -205,10 +226,11 @@ impl Switch {
         let archives = self.exports.open(client, &self.instance).await?;
         let names: Vec<String> = archives.keys().cloned().collect();
         let to = job::agent_id(client, self.to.as_deref()).await?;
+        let query = self.lost.query().or(self.force.then_some(("force", "true")));
         let (asks, mut backup_id) = (!self.yes && !self.flags.dry_run, self.backup);
         if asks {
             let call = routes::start_backup_job(&body(backup_id, names.clone(), to.clone()));
-            for job in &client.preview(call.flag("force", self.force)).await?.jobs {
+            for job in &client.preview(call.query(query)).await?.jobs {
                 // A backup that ends during the prompt is not the one that was confirmed.
                 backup_id = job.backup_id;
                 source(job).inspect(|line| anstream::eprintln!("{line}"));
@@ -216,7 +238,7 @@ impl Switch {
             }
             ask(question)?;
         }
-        let mut jobs = self.flags.start(client, &body(backup_id, names, to), self.force).await?;
+        let mut jobs = self.flags.start(client, &body(backup_id, names, to), query).await?;
         if let Some(line) = source(&jobs[0]).filter(|_| !asks && !output.is_data()) {
             print_line(&line)?;
             print_warnings(&jobs[0].warnings);

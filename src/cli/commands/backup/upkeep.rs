@@ -76,7 +76,11 @@ impl Delete {
         for backup_ids in repositories.into_values() {
             let key = flags.key.as_ref().map(|key| format!("{key}-{}", backup_ids[0]));
             let body = StartBackupJob::Delete { backup_ids, keep_data: self.keep_data };
-            jobs.extend(JobFlags { key, ..flags }.start(client, &body, self.force).await?);
+            jobs.extend(
+                JobFlags { key, ..flags }
+                    .start(client, &body, self.force.then_some(("force", "true")))
+                    .await?,
+            );
         }
         flags.finish(client, output, jobs, true).await
     }
@@ -98,10 +102,11 @@ impl Rekey {
         client.execute(routes::set_secret(&new).into()).await?;
         let change = async {
             let body = StartBackupJob::Rekey { service, new_password: new_password.clone() };
-            let mut job = flags.start(client, &body, false).await?.remove(0);
+            let mut job = flags.start(client, &body, None).await?.remove(0);
             let deadline = Instant::now() + flags.timeout;
             jobs::follow(client, &mut job, BackupJobState::Finished, deadline).await?;
             jobs::check(&job, BackupJobState::Finished)?;
+            // Below feature level 16, the job has not done this.
             client.execute(routes::set_secret(&SetSecret { name: current, ..new }).into()).await?;
             Ok::<_, Failure>(job)
         };

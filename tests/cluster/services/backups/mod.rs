@@ -4,6 +4,7 @@
 //! - `commands.rs`: restores, clones, permissions and failures
 //! - `pair.rs`: the backup and restore commands of a service
 //! - `mistakes.rs`: backups that lack the expected data
+//! - `rounds.rs`: the backups of several instances, and their password
 //! - `runbook.rs`: the runbook of `docs/backups.md`
 //! - `targets.rs`: targets that fail in each way, and the restore that follows
 //! - `unfinished.rs`: volumes that a job has not filled
@@ -12,6 +13,7 @@ mod advice;
 mod commands;
 mod mistakes;
 mod pair;
+mod rounds;
 mod runbook;
 mod targets;
 mod unfinished;

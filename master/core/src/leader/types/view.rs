@@ -20,10 +20,12 @@ use thiserror::Error;
 use crate::leader::types::confirmation::{Confirmation, Lapse};
 use crate::leader::types::event::SessionView;
 use crate::state::command::backup::Unusable;
+use crate::state::command::level;
 use crate::state::jobs::backups::Job;
 use crate::state::services::Service;
 use crate::state::services::budget::Budget;
 use crate::state::services::holdings::Holdings;
+use crate::state::services::roster::Roster;
 use crate::state::{Agent, LeaderRecord, StateSnapshot, Task};
 
 /// Maximum number of agents that a request lists as unusable. A job on a further one fails later.
@@ -179,11 +181,19 @@ impl View {
     #[must_use]
     pub fn unusable_agents(&self) -> BTreeMap<AgentId, Unusable> {
         let present = self.state.agents().filter(|agent| agent.presence.is_present());
-        let unusable = present.filter_map(|agent| match self.features(&agent.id) {
-            None => Some((agent.id.clone(), Unusable::Disconnected)),
-            Some(it) => {
-                (!it.has(Features::BACKUPS)).then(|| (agent.id.clone(), Unusable::Outdated))
-            }
+        let unusable = present.filter_map(|agent| {
+            let reason = match (self.features(&agent.id), self.registered.get(&agent.id)) {
+                // The session of a host without power stays open for a while.
+                (None, _) | (_, Some(Confirmation::Lapsed(_))) => Unusable::Disconnected,
+                (Some(it), _) if !it.has(Features::BACKUPS) => Unusable::Outdated,
+                (_, Some(Confirmation::Current(it)))
+                    if it.is_stalled || !it.hung_disks.is_empty() =>
+                {
+                    (self.state.level() >= level::ONE_VIEW).then_some(Unusable::Stalled)?
+                }
+                (Some(_), _) => return None,
+            };
+            Some((agent.id.clone(), reason))
         });
         unusable.take(UNUSABLE_MAX).collect()
     }
@@ -200,7 +210,8 @@ impl View {
         let holdings = Holdings::of(&self.state, service.name());
         let is_confirmed =
             |task: &Task| self.is_connected(&task.agent_id) && self.lapse(task).is_none();
-        Budget::new(&self.state, service, &holdings, self.now, &is_confirmed)
+        let roster = Roster::new(&self.state, service, &holdings, self.now, &is_confirmed);
+        Budget::new(&self.state, service, &roster)
     }
     /// Returns why the last status of an instance cannot be relied on. Only the leader knows.
     #[must_use]

@@ -9,7 +9,7 @@ use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::state::Moment;
-use crate::state::command::backup::BackupCommand;
+use crate::state::command::backup::{BackupCommand, JobAction};
 use crate::state::command::moves::{MoveCommand, MoveRequest};
 use crate::state::command::rejection::Rejection;
 use crate::state::command::service::secret::SecretCommand;
@@ -185,6 +185,12 @@ impl KeyTable {
         self.by_age.values().map(Arc::as_ref)
     }
 
+    /// Returns whether a request with this key would get a stored response.
+    #[must_use]
+    pub fn contains(&self, principal: Option<Principal>, key: IdempotencyKey) -> bool {
+        self.entries.contains_key(&KeyName { principal, key })
+    }
+
     /// Returns the number of stored keys.
     #[must_use]
     pub const fn len(&self) -> u64 {
@@ -247,7 +253,13 @@ fn body_digest(command: &Command) -> [u8; 32] {
             digest(&("move", subject, target, bytes_per_second, grace))
         }
         CommandKind::Backup(BackupCommand::Start(it)) => {
-            digest(&("job", &it.service, &it.role, &it.action))
+            // A retry encrypts the new password with another nonce.
+            let action = if let JobAction::ChangePassword(secret, _) = &it.action {
+                &JobAction::Rekey(secret.clone())
+            } else {
+                &it.action
+            };
+            digest(&("job", &it.service, &it.role, action))
         }
         kind @ (CommandKind::FormCluster { .. }
         | CommandKind::AnnounceLeader { .. }

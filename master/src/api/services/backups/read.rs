@@ -102,6 +102,7 @@ fn describe_backup(state: &State, backup: &Backup) -> BackupRecord {
     }
     record.health = Some(backup.health().as_str().to_owned());
     record.cluster_id = backup.origin().map(|it| it.cluster.clone());
+    record.round = backup.round().map(|it| it.id);
     record.foreign = record.cluster_id.is_some() && !state.has_stored(backup);
     record
 }

@@ -4,7 +4,7 @@ use agent_protocol::backup::Health;
 
 use crate::state::State;
 use crate::state::command::backup::JobError;
-use crate::state::jobs::backups::{Backup, Job, JobKind, JobPhase, Proof};
+use crate::state::jobs::backups::{Backup, Job, JobKind, JobPhase, Needs, Proof, Purpose};
 
 pub(super) fn warnings(state: &State, job: &Job) -> Vec<String> {
     let Some(backup) = &job.backup else { return consequences(state, job) };
@@ -31,11 +31,14 @@ fn doubts(state: &State, job: &Job, backup: &Backup) -> Vec<String> {
         found.push(format!("is unproven: {error}"));
     }
     found.extend(backup.abandoned_by.map(|id| format!("holds data that job {id} gave up")));
+    let catalog = state.catalog(&backup.role, &backup.service, backup.index);
+    let choose = |purpose| catalog?.choose(purpose);
+    if choose(Purpose::Restore).is_some_and(|it| it.id == backup.id) {
+        let newest = choose(Purpose::Current).filter(|it| it.id != backup.id);
+        found.extend(newest.map(|it| format!("is older than {}, which could not be read", it.id)));
+    }
     if backup.health() == Health::Unhealthy {
-        let catalog = state.catalog(&backup.role, &backup.service, backup.index);
-        let healthy = catalog.into_iter().flat_map(|it| it.backups());
-        let last =
-            healthy.filter(|it| it.health() == Health::Healthy).max_by_key(|it| it.recency());
+        let last = choose(Purpose::Retain(Needs { proof: false, health: true }));
         let last =
             last.map(|it| format!("; the last healthy one is {}", it.id)).unwrap_or_default();
         found.push(format!("was taken while {} was unhealthy{last}", backup.instance()));
@@ -57,6 +60,26 @@ fn doubts(state: &State, job: &Job, backup: &Backup) -> Vec<String> {
     found
 }
 
+/// Returns the doubts about the backups of a whole service, which its first job shows.
+fn of_group(state: &State, job: &Job) -> Option<impl Iterator<Item = String>> {
+    let ((_, size), backup) = job.group.filter(|it| it.0 == job.id).zip(job.backup.as_ref())?;
+    let (name, catalog) = (&job.service, state.catalog(&job.role, &job.service, job.index)?);
+    let mut all = state.jobs().filter(|it| it.group == job.group).flat_map(|it| &it.backup);
+    let mixed = all.any(|it| it.round() != backup.round()).then(|| {
+        let whole = state.last_whole_round(catalog, Purpose::Restore);
+        let hint = whole.map(|it| format!("; --backup {} selects the last whole one", it.id));
+        format!("the backups are of different rounds{}", hint.unwrap_or_default())
+    });
+    let resized = catalog.instances_at(backup).filter(|it| *it != size).map(|then| {
+        format!(
+            "the size of {name} is {size}, but was {then} at backup {}; if its data lists the \
+             members, run `holdfast service scale {name} {then}` before the restore",
+            backup.id
+        )
+    });
+    Some(mixed.into_iter().chain(resized))
+}
+
 fn consequences(state: &State, job: &Job) -> Vec<String> {
     let (name, instance, mut found) = (&job.service, job.instance(), Vec::new());
     let Some(service) = state.service(name).filter(|_| job.kind.switches()) else { return found };
@@ -67,6 +90,7 @@ fn consequences(state: &State, job: &Job) -> Vec<String> {
              `holdfast service replace {instance}` instead"
         ));
     }
+    found.extend(of_group(state, job).into_iter().flatten());
     if job.kind == JobKind::Clone {
         found.extend(service.clone_warning());
     }

@@ -12,12 +12,14 @@ use schema::StartedBackupJobs;
 
 use super::parse::Parser;
 use super::read;
+use crate::api::advice::guard::check_advised;
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::{ApiError, RejectionError};
 use crate::api::request::options::{Options, RunMode};
 use crate::api::services::definitions::try_templates;
+use crate::api::services::secrets;
 use crate::api::services::write::{authorize_definition, json};
 use crate::api::write::admin;
 use crate::auth::Action;
@@ -41,8 +43,14 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
     app.check_level(level::BACKUP_JOBS)?;
     let view = app.view(request, Consistency::Linearizable).await?;
     let overrides_budget = request.flag("force")?;
-    let wanted =
+    let mut wanted =
         Parser { view: &view, viewer: app.viewer(request), overrides_budget }.parse(body)?;
+    if let JobAction::Rekey(new) = &wanted.action
+        && let Some(change) =
+            secrets::new_password(app, request, &view.state, &wanted.service, new).await
+    {
+        wanted.action = JobAction::ChangePassword(new.clone(), Box::new(change));
+    }
     let kind = CommandKind::Backup(BackupCommand::Start(Box::new(wanted.clone())));
     request.set_command(&kind);
     app.check_level(kind.required_level())?;
@@ -55,6 +63,7 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
         return Err(ApiError::Overloaded { reason, retry_after: Duration::from_secs(1) });
     }
     check_registered(request, &view, wanted)?;
+    check_advised(app, request, &options, &kind).await?;
     let dry_run = options.run_mode == RunMode::DryRun;
     let (response, state) = execute(app, request, options, &view, kind).await?;
     let state::Response::MoveStarted { move_id } = response else {
@@ -186,7 +195,9 @@ fn authorize(
         }
         // A scan sends secrets of the role to a server of the caller's choice, as a service can.
         JobAction::Scan { .. } => return Ok(may(Action::ManageService)?),
-        JobAction::Delete { .. } | JobAction::Rekey(_) => return Ok(may(Action::ManageService)?),
+        JobAction::Delete { .. } | JobAction::Rekey(_) | JobAction::ChangePassword(..) => {
+            return Ok(may(Action::ManageService)?);
+        }
         JobAction::RestoreService { .. } => None,
         JobAction::Clone { definition, .. } => {
             may(Action::ManageService)?;
@@ -220,9 +231,16 @@ fn authorize(
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use agent_protocol::heartbeat::{Disk, Heartbeat};
+    use master_core::leader::types::confirmation::Confirmation;
+    use master_core::leader::types::event::SessionView;
+    use resources::cluster::capability::Features;
     use resources::types::role::Role;
 
     use super::*;
+    use crate::api::render::unversioned::tests::{apply, view};
     use crate::state::command::backup::Unusable;
 
     #[test]
@@ -244,6 +262,30 @@ mod tests {
             let age = seconds.map(Duration::from_secs);
             let found = awaits_agents(wanted.clone(), age, |_| has_registered, is_accepted);
             assert_eq!(found, waits, "{age:?}, needed: {is_needed}");
+        }
+    }
+
+    #[test]
+    fn a_connected_agent_is_unusable_while_it_is_silent_or_hangs() {
+        let mut view = view();
+        let mut state = State::clone(&view.state);
+        let id = state.agents().next().unwrap().id.clone();
+        let session = serde_json::json!({"connected_at": view.now, "address": "agent"});
+        let session = serde_json::from_value(session).unwrap();
+        view.sessions.insert(id.clone(), SessionView { features: Features::BUILT_IN, ..session });
+        let hung_disks = [Disk { root: None, path: "/w".to_owned() }].into();
+        let hung = Confirmation::Current(Heartbeat { hung_disks, ..Heartbeat::default() }.into());
+        for (level, confirmation, expected) in [
+            (level::BACKUP_PROOFS, hung.clone(), None),
+            (level::ONE_VIEW, hung, Some(Unusable::Stalled)),
+            (level::ONE_VIEW, Confirmation::Lapsed(Arc::default()), Some(Unusable::Disconnected)),
+            (level::ONE_VIEW, Confirmation::Current(Arc::default()), None),
+            (level::ONE_VIEW, Confirmation::Awaited, None),
+        ] {
+            apply(&mut state, 9, CommandKind::RaiseLevel { level });
+            view.state = Arc::new(state.snapshot());
+            view.registered.insert(id.clone(), confirmation);
+            assert_eq!(view.unusable_agents().remove(&id), expected);
         }
     }
 }

@@ -149,6 +149,23 @@ pub enum JobError {
     Foreign(JobId),
     #[error("another cluster may be using the repositories of {0}; see `holdfast doctor`")]
     Shared(String),
+    #[error("all backups of the current data of {0} are damaged; to try one, use --backup")]
+    OnlyDamaged(String),
+    #[error(
+        "{0}-{1} was added after these backups; run `holdfast service scale {0} {1}`, repeat this \
+         command, and then scale up again"
+    )]
+    Grown(String, u32),
+    #[error("agent {0} or one of its disks hangs; repair it, or switch its machine off")]
+    AgentStalled(AgentId),
+}
+
+impl JobError {
+    /// Returns whether an agent has tried and failed. Its absence says nothing about a backup.
+    pub(crate) fn is_verdict(&self) -> bool {
+        let cause = if let Self::Unreadable(_, cause) = self { cause } else { self };
+        matches!(cause, Self::Other(_))
+    }
 }
 
 impl From<Code> for JobError {

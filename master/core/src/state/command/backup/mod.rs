@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use agent_protocol::backup::{Repository, Snapshot};
+use agent_protocol::backup::{Repository, Snapshot, WorkKind};
 use agent_protocol::transfer::MoveId;
 use resources::types::id::{AgentId, CheckpointId};
 use resources::types::role::Role;
@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 pub use self::error::JobError;
 use super::level;
 use super::service::definition::Definition;
+use super::service::secret::SecretCommand;
 
 /// The id of a job, and of the backup that it stores. Jobs and moves share one sequence, because
 /// both lock resources under their ids.
@@ -77,10 +78,12 @@ pub struct JobRequest {
 /// The reason that an agent cannot work on a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Unusable {
-    /// It has no session with the leader.
+    /// It has no session with the leader, or sends no heartbeats.
     Disconnected,
     /// It runs a release without backups.
     Outdated,
+    /// It responds, but is blocked or has a disk that hangs.
+    Stalled,
 }
 
 /// The job that a request starts.
@@ -105,7 +108,7 @@ pub enum JobAction {
     Clone {
         /// The new service's definition.
         definition: Box<Definition>,
-        /// Use this backup, and for other instances the newest that is not later.
+        /// Use this backup, and for other instances those of its round.
         backup: Option<JobId>,
     },
     /// Add the service's backups in a target to the catalogue, with its definition.
@@ -127,7 +130,7 @@ pub enum JobAction {
     },
     /// Fill new volumes for all instances, then stop them all, and switch them in one step.
     RestoreService {
-        /// Use this backup, and for other instances the newest that is not later.
+        /// Use this backup, and for other instances those of its round.
         backup: Option<JobId>,
         /// Whether lost instances are recovered. The caller vouches that their machines are off.
         recovers: bool,
@@ -143,6 +146,8 @@ pub enum JobAction {
     },
     /// Give the password in this secret to all repositories that the service's password opens.
     Rekey(String),
+    /// The same, and then give it to the service's secret with this command.
+    ChangePassword(String, Box<SecretCommand>),
 }
 
 /// The parameters of a restore or recovery.
@@ -162,7 +167,7 @@ pub struct RestoreRequest {
 /// The origin of the data in new volumes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DataSource {
-    /// The instance's newest backup.
+    /// The instance's newest usable backup.
     Newest,
     /// A backup of any instance in the same role.
     Backup(JobId),
@@ -198,6 +203,18 @@ pub struct Listing {
     pub is_truncated: bool,
 }
 
+impl PassOutcome {
+    /// Returns whether this is the success of that kind of work.
+    pub(crate) const fn answers(&self, work: &WorkKind) -> bool {
+        match self {
+            Self::Stored(_) => matches!(work, WorkKind::Backup(_)),
+            Self::Scanned(..) => matches!(work, WorkKind::Scan),
+            Self::Done => !matches!(work, WorkKind::Backup(_) | WorkKind::Scan),
+            Self::Failed(_) => false,
+        }
+    }
+}
+
 impl BackupCommand {
     /// Returns the feature level that has introduced the command.
     #[must_use]
@@ -209,6 +226,9 @@ impl BackupCommand {
         };
         if let JobAction::Clone { definition, .. } = &request.action {
             return definition.required_level().max(level::BACKUP_JOBS);
+        }
+        if let JobAction::ChangePassword(..) = request.action {
+            return level::ONE_VIEW;
         }
         let is_new = matches!(request.action, RestoreService { .. } | Delete { .. } | Rekey(_));
         if is_new { level::BACKUP_PROOFS } else { level::BACKUP_JOBS }
@@ -266,7 +286,9 @@ impl fmt::Display for JobRequest {
                 let ids = Vec::from_iter(backups.iter().map(ToString::to_string));
                 write!(f, "delete-backups {} of {name}", ids.join(","))
             }
-            JobAction::Rekey(_) => write!(f, "rekey-backups {name}"),
+            JobAction::Rekey(_) | JobAction::ChangePassword(..) => {
+                write!(f, "rekey-backups {name}")
+            }
         }
     }
 }

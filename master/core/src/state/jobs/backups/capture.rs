@@ -4,13 +4,15 @@ use std::cell::LazyCell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent_protocol::backup::{BackupWork, Capture, NamedVolumes, Snapshot, WorkKind};
+use agent_protocol::backup::{
+    BackupWork, Capture, NamedVolumes, Origin, Round, Snapshot, WorkKind,
+};
 use resources::types::id::CheckpointId;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::target::named;
-use super::{Backup, Catalog, Job, JobKind, JobPhase, RUNNING_JOBS_MAX, Schedule};
+use super::{Backup, Catalog, Job, JobKind, JobPhase, Purpose, RUNNING_JOBS_MAX, Schedule};
 use crate::state::command::backup::JobError;
 use crate::state::command::{Code, Effect, level};
 use crate::state::jobs::conflicts::Activity;
@@ -123,8 +125,13 @@ impl State {
         let catalog = self.open_catalog(&service.definition, index);
         if is_new {
             let (framework_id, succeeded_at) = (service.framework_id.clone(), now.clock);
-            catalog.schedule =
-                Some(Schedule { framework_id, succeeded_at, failed_at: None, verified_at: None });
+            catalog.schedule = Some(Schedule {
+                framework_id,
+                succeeded_at,
+                failed_at: None,
+                verified_at: None,
+                round: None,
+            });
             (catalog.failure, catalog.prune_error) = (None, None);
         }
         catalog
@@ -135,21 +142,27 @@ impl State {
     pub(super) fn follow_schedule(&mut self, now: Moment, instance: &str) -> Vec<Effect> {
         let before = self.snapshot();
         let found = before.service_of_instance(instance);
-        let found = found
-            .filter(|(it, index)| before.due_backups(it, now.clock).any(|due| due.1 == *index));
-        let Some((service, index)) = found else { return Vec::new() };
-        let catalog = self.open_schedule(now, service, index);
-        if before.schedule_of(service, index).is_none() {
-            return Vec::new();
-        }
-        match before.plan_backup(now, service, index, None) {
+        let found = found.and_then(|(it, index)| {
+            Some((it, before.due_backups(it, now.clock).find(|due| due.1 == index)?))
+        });
+        let Some((service, (due_at, index))) = found else { return Vec::new() };
+        self.open_schedule(now, service, index);
+        let Some(schedule) = before.schedule_of(service, index) else { return Vec::new() };
+        // One that had to wait for its turn still belongs to the run that made it due.
+        let round = before.next_round(now, service, index, Some(due_at));
+        match before.plan_backup(now, service, index, round, None) {
             Ok(job) => {
                 let id = job.id;
+                self.enter_round(now, service, index, round);
+                // The retries of one instance must not back up all others each time.
+                if round.is_some_and(|it| it.id == id.0) && schedule.failed_at.is_none() {
+                    self.align_schedules(now, service);
+                }
                 self.moves.backups.insert(job);
                 self.advance_job::<Job>(now, id)
             }
             Err(error) => {
-                catalog.record_failure(now, Some(error.clone()));
+                self.open_schedule(now, service, index).record_failure(now, Some(error.clone()));
                 self.log_missed_backup(now, instance, error);
                 Vec::new()
             }
@@ -181,6 +194,7 @@ impl State {
         now: Moment,
         service: &Service,
         index: u32,
+        round: Option<Round>,
         earlier: Option<Job>,
     ) -> Result<Job, JobError> {
         let Definition { name, role, backup, .. } = &*service.definition;
@@ -226,7 +240,7 @@ impl State {
             command: policy.command.clone(),
             has_backups: listed.any(|it| it.is_in(&repository) && !it.is_unreadable()),
             origin: (self.level >= level::BACKUP_PROOFS)
-                .then(|| self.next_origin(now, service, index)),
+                .then(|| Origin { round, ..self.next_origin(now, service, index) }),
             manifest: serde_json::to_string(&manifest).expect("all keys of its maps are strings"),
         };
         job.assign(repository, WorkKind::Backup(capture));
@@ -241,14 +255,14 @@ impl State {
         (work, snapshot): (&BackupWork, &Snapshot),
         readers: &[CheckpointId],
     ) {
-        let origin = if let WorkKind::Backup(it) = &work.kind { it.origin.clone() } else { None };
+        let origin = job.origin().cloned();
         let (has_proofs, repository) = (self.level >= level::BACKUP_PROOFS, &work.repository);
         let service = self.service_of_job(&job).expect("due_step() found it").clone();
         let keeps_own_time = self.level >= level::BACKUP_TIMES;
         let catalog = self.open_schedule(now, &service, job.index);
         // A wrong clock on an agent or an earlier leader must not change the order of backups.
         let [start, end] = [job.started_at, now.wall].map(|it| it.as_nanos() / 1_000_000);
-        let newest = catalog.newest().map_or(0, |it| it.recency().0);
+        let newest = catalog.choose(Purpose::Latest).map_or(0, |it| it.recency().0);
         let captured_at_ms = if keeps_own_time {
             // The leader's clock may have been set back during the job.
             snapshot.captured_at_ms.clamp(start.min(end), start.max(end))
@@ -273,6 +287,7 @@ impl State {
             sorts_at_ms: (generation != captured_at_ms).then_some(generation),
             stored_by: has_proofs.then(|| job.agent.clone()),
             proof: None,
+            is_spared: false,
         });
         catalog.entries.insert_mut(job.id, Arc::clone(&backup));
         // No backup that the catalog lacks can be newer than this one.

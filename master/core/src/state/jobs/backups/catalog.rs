@@ -4,14 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use agent_protocol::backup::{Repository, Snapshot};
+use agent_protocol::backup::{Repository, Round, Snapshot};
 use resources::containers::persistent::PersistentMap;
 use resources::types::id::{CheckpointId, FrameworkId};
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{Job, ProbeResult, Proof};
+use super::{Job, ProbeResult, Proof, Purpose};
 use crate::state::State;
 use crate::state::command::backup::{JobError, JobId, Listing};
 use crate::state::command::level;
@@ -39,8 +39,8 @@ pub struct Backup {
     /// The index of its instance.
     pub index: u32,
     /// The framework of its service, which tells services of the same name apart. Only that
-    /// service's `keep` applies to it. `None` if a scan found it, or if it is the last one
-    /// before a replacement.
+    /// service's `keep` applies to it. `None` if a scan found it, or if it was spared below
+    /// `level::ONE_VIEW`.
     pub framework_id: Option<FrameworkId>,
     /// Its repository.
     pub repository: Repository,
@@ -67,6 +67,9 @@ pub struct Backup {
     /// The result of the last attempt to read it on another agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proof: Option<Proof>,
+    /// Whether `keep` leaves it, as one of the last good ones before a replacement.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_spared: bool,
 }
 
 /// The backups and the schedule of one instance.
@@ -127,6 +130,9 @@ pub struct Schedule {
     /// The start of the last verification.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verified_at: Option<Timestamp>,
+    /// The round and the start of the last backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub round: Option<(Round, Timestamp)>,
 }
 
 impl BackupPolicy {
@@ -167,7 +173,8 @@ impl Backup {
     }
 
     /// Returns its capture time and id, which order the backups of different instances.
-    pub(super) const fn date(&self) -> (u64, JobId) {
+    #[must_use]
+    pub const fn date(&self) -> (u64, JobId) {
         (self.snapshot.captured_at_ms, self.id)
     }
 
@@ -185,18 +192,6 @@ impl Catalog {
     /// Returns the backups that can be restored, by id.
     pub fn backups(&self) -> impl Iterator<Item = &Arc<Backup>> {
         self.entries.values().filter(|backup| !backup.is_expired)
-    }
-
-    /// Returns the backup with the latest capture.
-    #[must_use]
-    pub fn newest(&self) -> Option<&Arc<Backup>> {
-        self.backups().max_by_key(|backup| backup.recency())
-    }
-
-    /// Returns the newest backup that the instance's current data descends from.
-    #[must_use]
-    pub fn newest_current(&self) -> Option<&Arc<Backup>> {
-        self.backups().filter(|it| it.abandoned_by.is_none()).max_by_key(|it| it.recency())
     }
 
     /// Returns the backups that failed their verification, unless a later one has passed since.
@@ -347,8 +342,9 @@ impl State {
                 sorts_at_ms: snapshot.origin.as_ref().map(|it| it.generation),
                 stored_by: None,
                 proof: None,
+                is_spared: false,
             };
-            if catalog.newest().is_none_or(|it| it.recency() < backup.recency()) {
+            if catalog.choose(Purpose::Latest).is_none_or(|it| it.recency() < backup.recency()) {
                 catalog.definition = Arc::clone(definition);
             }
             catalog.entries.insert_mut(id, Arc::new(backup));

@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::JobKind;
 use super::start::Draft;
 use super::target::Filling;
+use super::{JobKind, Purpose};
 use crate::state::command::backup::{JobError, JobId, JobRequest};
 use crate::state::command::level;
 use crate::state::command::service::{ServiceAction, ServiceCommand};
@@ -74,14 +74,14 @@ impl Draft<'_> {
         id: Option<JobId>,
     ) -> Result<JobId, JobError> {
         let JobRequest { role, service: original, .. } = self.request;
-        let (before, limit) = (self.before, self.backup_of_service(id)?);
+        let (before, named) = (self.before, self.backup_of_service(id)?);
         let (service, mut first) = (&self.create_unfilled(new)?, None);
         for index in 0..new.instances {
             let catalog = before.catalog(role, original, index);
-            let backup = match (limit, before.default_backup(catalog, self.instance(index))) {
-                (Some(limit), _) => before.backup_as_of(limit, index),
-                (None, Err(error @ JobError::SeveralLines(..))) => return Err(error),
-                (None, current) => current.ok().or_else(|| catalog?.newest()),
+            let backup = match before.requested_backup(catalog, named, self.instance(index)) {
+                Err(error @ JobError::SeveralLines(..)) => return Err(error),
+                Err(_) if named.is_none() => catalog.and_then(|it| it.choose(Purpose::Latest)),
+                found => found.ok(),
             };
             match backup {
                 // After the loss of the original, one missing backup must not block the others.

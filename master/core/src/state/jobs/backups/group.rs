@@ -4,9 +4,8 @@
 
 use super::start::Draft;
 use super::{Job, JobPhase};
-use crate::state::command::Effect;
 use crate::state::command::backup::{DataSource, JobError, JobId, RestoreRequest};
-use crate::state::services::Service;
+use crate::state::command::{Effect, level};
 use crate::state::{Moment, State};
 
 impl State {
@@ -17,13 +16,6 @@ impl State {
             .into_iter()
             .flat_map(|group| self.running_jobs().filter(move |other| other.group == Some(group)));
         all.chain(job.group.is_none().then_some(job))
-    }
-
-    /// Returns whether another instance of the service is available.
-    #[must_use]
-    pub fn has_healthy_peer(&self, service: &Service, index: u32) -> bool {
-        let budget = self.budget(service);
-        (0..service.desired()).any(|other| other != index && budget.is_available(other))
     }
 
     pub(super) fn check_group(&self, job: &Job) -> Result<(), JobError> {
@@ -56,13 +48,21 @@ impl Draft<'_> {
         id: Option<JobId>,
         recovers: bool,
     ) -> Result<JobId, JobError> {
-        let (service, limit) = (self.service(0)?, self.backup_of_service(id)?);
-        let mut jobs = Vec::new();
+        let (before, service, named) = (self.before, self.service(0)?, self.backup_of_service(id)?);
+        let (mut jobs, mut size) = (Vec::new(), None);
         for index in 0..service.desired() {
-            let source = match limit.map(|limit| self.before.backup_as_of(limit, index)) {
-                None => DataSource::Newest,
-                Some(Some(backup)) => DataSource::Backup(backup.id),
-                Some(None) => return Err(JobError::NoBackup(self.instance(index))),
+            let catalog = before.catalog(&self.request.role, service.name(), index);
+            let source = match before.requested_backup(catalog, named, self.instance(index)) {
+                Ok(backup) => {
+                    size = size.max(catalog.and_then(|it| it.instances_at(backup)));
+                    DataSource::Backup(backup.id)
+                }
+                Err(_) if size == Some(index) && before.level >= level::ONE_VIEW => {
+                    return Err(JobError::Grown(service.name().to_owned(), index));
+                }
+                Err(error) if named.is_some() => return Err(error),
+                // The job gives the same error, unless the instance has a more urgent one.
+                Err(_) => DataSource::Newest,
             };
             let restore = RestoreRequest { index, source, target: None, overrides_budget: false };
             let site = self.before.site_of(service, index)?;

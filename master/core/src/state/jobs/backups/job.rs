@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use agent_protocol::backup::{BackupWork, Method, NamedVolumes, Repository, WorkKind};
+use agent_protocol::backup::{BackupWork, Method, NamedVolumes, Origin, Repository, WorkKind};
 use resources::types::id::{CheckpointId, OperationId, Principal, VolumeId};
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Backup;
 use crate::state::command::backup::{JobError, JobId};
+use crate::state::services::secrets::SecretCommand;
 
 /// A running or recently ended job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +60,9 @@ pub struct Job {
     /// The first job and the number of those that switch all instances of a service together.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<(JobId, u32)>,
+    /// The change of the password's secret, with which a rekey ends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_change: Option<Box<SecretCommand>>,
 }
 
 /// The purpose of a job, after the `JobAction` that starts it.
@@ -195,6 +199,12 @@ impl Job {
         self.volumes
             .iter()
             .filter(move |(name, _)| files.is_none_or(|it| it.volumes.contains(*name)))
+    }
+
+    /// Returns the origin of the backup that it has yet to store.
+    pub(super) fn origin(&self) -> Option<&Origin> {
+        let WorkKind::Backup(capture) = &self.work.as_ref()?.kind else { return None };
+        capture.origin.as_ref()
     }
 
     pub(super) fn is_of(&self, service: &str, index: u32) -> bool {

@@ -17,24 +17,30 @@
 //! - `capture.rs`: the schedule, the start and the result of a backup
 //! - `rescan.rs`: brings the catalogs of restored masters up to date
 //! - `retention.rs`: selects and removes expired backups
-//! - `origin.rs`: the descent of backups, and the choice among them
+//! - `origin.rs`: the descent of backups
+//! - `choice.rs`: chooses a backup for a purpose
+//! - `round.rs`: groups the backups that are taken together
 //! - `proof.rs`: has another agent read a backup
 //! - `probe.rs`: tests a target before a backup needs it
+//! - `keep.rs`: chooses a copy after a recovery or replacement
 //! - `clone.rs`: creates a service from backups
 //! - `group.rs`: takes all instances of a service back together
 //! - `upkeep.rs`: deletes backups, and changes their password
 
 mod capture;
 mod catalog;
+mod choice;
 mod clone;
 mod group;
 mod job;
+mod keep;
 mod origin;
 mod probe;
 mod progress;
 mod proof;
 mod rescan;
 mod retention;
+mod round;
 mod start;
 mod switch;
 mod target;
@@ -51,6 +57,7 @@ use serde::{Deserialize, Serialize};
 pub use self::capture::Manifest;
 use self::catalog::CatalogKey;
 pub use self::catalog::{Backup, Catalog, Rescan, Schedule};
+pub use self::choice::{Needs, Purpose};
 pub use self::job::{Job, JobKind, JobPhase};
 pub use self::probe::ProbeResult;
 pub use self::proof::Proof;

@@ -5,12 +5,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use agent_protocol::backup::{Health, Origin, WorkKind};
+use agent_protocol::backup::{Health, Origin};
 use resources::task::restart_policy::UNCHECKED_READY_AFTER;
 use resources::types::role::Role;
 
-use super::{Backup, Catalog, Job, JobKind};
-use crate::state::command::backup::JobError;
+use super::{Backup, Catalog, Job, JobKind, Purpose};
 use crate::state::services::Service;
 use crate::state::services::definition::{BackupPolicy, Definition};
 use crate::state::values::digest;
@@ -52,7 +51,7 @@ impl Backup {
     }
 
     /// Returns whether the backup of another instance is on the same line of descent.
-    fn shares_line(&self, other: &Self) -> bool {
+    pub(super) fn shares_line(&self, other: &Self) -> bool {
         self.origin().zip(other.origin()).is_none_or(|(own, other)| {
             own.cluster == other.cluster || own.parents.contains_key(&other.cluster)
         })
@@ -115,11 +114,9 @@ impl State {
     pub(super) fn next_origin(&self, now: Moment, service: &Service, index: u32) -> Origin {
         let catalog = self.catalog(&service.definition.role, service.name(), index);
         let jobs = self.running_jobs().filter(|job| job.is_of(service.name(), index));
-        let planned = jobs.filter_map(|job| {
-            let WorkKind::Backup(capture) = &job.work.as_ref()?.kind else { return None };
-            Some(capture.origin.as_ref()?.generation)
-        });
-        let last = planned.chain(catalog.and_then(Catalog::newest).map(|it| it.recency().0)).max();
+        let planned = jobs.filter_map(|job| Some(job.origin()?.generation));
+        let latest = catalog.and_then(|it| it.choose(Purpose::Latest));
+        let last = planned.chain(latest.map(|it| it.recency().0)).max();
         let health = match self.live_tasks(service).get(&index) {
             _ if service.is_stopped(index) => Health::Unknown,
             Some(task) if service.is_passing(task) => {
@@ -136,6 +133,7 @@ impl State {
             parents: catalog.map(|it| it.descent.clone()).unwrap_or_default(),
             health,
             definition: service.definition_of_data(index).data_digest(),
+            round: None,
         }
     }
 
@@ -159,36 +157,6 @@ impl State {
         if lines.len() > 1 { lines } else { Vec::new() }
     }
 
-    /// Returns the backup for a request that names none.
-    pub(super) fn default_backup<'a>(
-        &self,
-        catalog: Option<&'a Catalog>,
-        instance: String,
-    ) -> Result<&'a Arc<Backup>, JobError> {
-        let Some(catalog) = catalog.filter(|it| it.newest().is_some()) else {
-            return Err(JobError::NoBackup(instance));
-        };
-        match Vec::from_iter(self.rival_backups(catalog).iter().map(|it| it.id)) {
-            ids if ids.is_empty() => {
-                catalog.newest_current().ok_or(JobError::OnlyAbandoned(instance))
-            }
-            ids => Err(JobError::SeveralLines(instance, ids)),
-        }
-    }
-
-    /// Returns the newest backup of an instance that is not later than that of any instance.
-    pub(super) fn backup_as_of(&self, limit: &Backup, index: u32) -> Option<&Arc<Backup>> {
-        let all = self.catalog(&limit.role, &limit.service, index)?.backups();
-        let early = all.filter(|it| {
-            if limit.index == index {
-                it.recency() <= limit.recency()
-            } else {
-                it.date() <= limit.date() && limit.shares_line(it)
-            }
-        });
-        early.max_by_key(|it| it.recency())
-    }
-
     /// Returns the definition that a service had at a backup, if its history still has that, and
     /// else the one at its newest backup. The target, the placement and the size are the newest.
     #[must_use]
@@ -199,7 +167,8 @@ impl State {
         backup: Option<&Backup>,
     ) -> Option<Definition> {
         let is_own = |it: &&Catalog| it.definition.name == service && it.definition.role == *role;
-        let dated = self.catalogs().filter(is_own).filter_map(|it| Some((it.newest()?, it)));
+        let dated =
+            self.catalogs().filter(is_own).filter_map(|it| Some((it.choose(Purpose::Latest)?, it)));
         let newest =
             Definition::clone(&dated.max_by_key(|(newest, _)| newest.date())?.1.definition);
         let versions = self.service(service).into_iter().flat_map(|it| &it.history);

@@ -141,38 +141,49 @@ impl State {
             job.pass == pass && agent.is_some_and(|it| it.boot_counter == boot_counter)
         };
         let Some(mut job) = Job::running(self, id).filter(is_current) else { return effects };
-        let is_running = job.phase == JobPhase::Running;
-        match (outcome, job.current_work().cloned()) {
-            (PassOutcome::Failed(error), _) => effects.extend(self.fail_pass(now, job, error)),
-            (PassOutcome::Stored(it), Some(work)) if job.kind == JobKind::Backup && is_running => {
-                self.record_backup(now, job, (&work, it), readers);
+        if let PassOutcome::Failed(error) = outcome {
+            effects.extend(self.fail_pass(now, job, error));
+            return effects;
+        }
+        let work = job.current_work().filter(|it| outcome.answers(&it.kind));
+        let Some(work) = work.cloned() else { return effects };
+        match job.kind {
+            JobKind::Backup => {
+                if let PassOutcome::Stored(snapshot) = outcome {
+                    self.record_backup(now, job, (&work, snapshot), readers);
+                } else if job.phase == JobPhase::Checking {
+                    self.record_reading(now, &mut job, None);
+                    self.prune_after_check(now, job);
+                } else {
+                    self.record_removal(&job, &work);
+                    self.prune_next(now, job);
+                }
             }
-            (PassOutcome::Scanned(definition, found), Some(work)) if job.kind == JobKind::Scan => {
+            JobKind::Scan => {
+                let PassOutcome::Scanned(definition, found) = outcome else { return effects };
                 self.import_backups(&work.repository, definition, found);
                 self.end_job(now, job, JobPhase::Finished);
             }
-            (PassOutcome::Done, Some(_)) if job.phase == JobPhase::Checking => {
-                self.record_reading(now, &mut job, None);
-                self.prune_after_check(now, job);
-            }
-            (PassOutcome::Done, Some(work)) if !is_running => {
-                self.record_removal(&job, &work);
-                self.prune_next(now, job);
-            }
-            (PassOutcome::Done, Some(_)) if job.kind == JobKind::Verify => {
+            JobKind::Verify => {
                 self.record_reading(now, &mut job, None);
                 self.end_job(now, job, JobPhase::Finished);
             }
-            (PassOutcome::Done, Some(work))
-                if matches!(job.kind, JobKind::Delete | JobKind::Rekey) =>
-            {
+            JobKind::Delete => {
                 self.record_removal(&job, &work);
                 self.end_job(now, job, JobPhase::Finished);
             }
-            (PassOutcome::Done, Some(_)) if job.kind.switches() => {
+            // The jobs that wait for this one must find the new password.
+            JobKind::Rekey => {
+                let error =
+                    job.secret_change.as_ref().and_then(|it| self.change_secret(now, it).err());
+                let phase = error.map_or(JobPhase::Finished, |it| JobPhase::Failed(it.into()));
+                self.end_job(now, job, phase);
+            }
+            JobKind::Restore | JobKind::Recover | JobKind::Clone => {
                 effects.extend(self.record_filled(now, job));
             }
-            (PassOutcome::Done | PassOutcome::Stored(_) | PassOutcome::Scanned(..), _) => {}
+            // These give no work to an agent.
+            JobKind::KeepRecovered | JobKind::KeepReturned(_) => {}
         }
         effects
     }
@@ -231,7 +242,8 @@ impl State {
         self.note_scan(now, &job, &phase);
         self.repeat_probes(&job, phase == JobPhase::Finished);
         let (readers, ended_at) = (Vec::new(), Some(now.wall));
-        self.moves.backups.insert(Job { phase, work: None, readers, ended_at, ..job });
+        let job = Job { phase, work: None, readers, ended_at, secret_change: None, ..job };
+        self.moves.backups.insert(job);
     }
 
     /// Fails the jobs that a request on their service rules out, before another can undo it.
@@ -243,7 +255,7 @@ impl State {
     ) -> Vec<Effect> {
         let (before, mut effects) = (self.snapshot(), Vec::new());
         let replaced = if let ServiceAction::Replace { instance, .. } = action {
-            self.spare_newest_backup(instance);
+            self.spare_backups(instance);
             Some(instance)
         } else {
             None
@@ -297,7 +309,9 @@ impl Sequence for Job {
             // A backup starts again, on the volumes that its instance has now.
             JobPhase::Preparing => {
                 let service = state.service_of_job(&self).map_err(JobPhase::Failed)?;
-                state.plan_backup(now, service, self.index, Some(self)).map_err(JobPhase::Failed)?
+                let round = self.origin().and_then(|it| it.round);
+                let job = state.plan_backup(now, service, self.index, round, Some(self));
+                job.map_err(JobPhase::Failed)?
             }
             JobPhase::Running
             | JobPhase::Uploading

@@ -9,7 +9,7 @@ use resources::types::id::CheckpointId;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{Backup, Catalog, Job, JobKind, JobPhase};
+use super::{Backup, Catalog, Job, JobKind, JobPhase, Needs, Purpose};
 use crate::state::command::backup::{JobError, JobId};
 use crate::state::command::level;
 use crate::state::services::Service;
@@ -53,16 +53,6 @@ impl Backup {
 }
 
 impl Catalog {
-    /// Returns the newest proven backup of the instance's current data. While the target fails its
-    /// probe, an earlier proof says nothing.
-    #[must_use]
-    pub fn newest_proven(&self) -> Option<&Arc<Backup>> {
-        let proven =
-            self.backups().filter(|it| it.proven_at().is_some() && it.abandoned_by.is_none());
-        let proven = proven.filter(|it| it.origin().is_none_or(|it| self.descends_from(it)));
-        proven.max_by_key(|it| it.recency()).filter(|_| self.target_error().is_none())
-    }
-
     /// Withdraws the proofs in a repository, whose backups share data, and leaves it if it is the
     /// current one. restic would not store the missing data again.
     pub(super) fn record_damage(&mut self, job: JobId, path: &str) {
@@ -164,13 +154,16 @@ impl State {
         } else if error.is_none() {
             catalog.note_reader(&job.agent, false);
         }
+        let proven = Purpose::Preserve(Needs { proof: true, health: false });
+        let has_better = self.level >= level::ONE_VIEW && catalog.choose(proven).is_some();
         let Some(backup) = catalog.entries.get_mut(&read.id).map(Arc::make_mut) else { return };
-        // The absence of an agent says nothing about the backup.
-        let is_verdict = error.is_none_or(|it| matches!(it, JobError::Other(_)));
+        let is_verdict = error.is_none_or(JobError::is_verdict);
         if is_damaged || job.kind == JobKind::Verify && is_verdict {
             (backup.verified_at, backup.verify_error) = (Some(now.wall), error.cloned());
         }
-        if !has_proofs || is_damaged || job.kind.switches() {
+        // A restore has other causes to fail, so it only sends the next one to a proven backup.
+        let discredits = has_better && is_verdict && backup.proven_at().is_none();
+        if !has_proofs || is_damaged || job.kind.switches() && !discredits {
             return;
         }
         job.read_error.take_if(|_| is_other && error.is_none());
@@ -206,7 +199,7 @@ impl State {
             let last = self.schedule_of(service, index)?.verified_at;
             let is_due = last.is_none_or(|at| now.since(at).as_millis() >= u128::from(every));
             let catalog = self.catalog(&service.definition.role, service.name(), index);
-            let newest = catalog.filter(|_| is_due)?.newest_current()?;
+            let newest = catalog.filter(|_| is_due)?.choose(Purpose::Current)?;
             (!self.has_work_for(service, index)).then_some(newest.id)
         })
     }

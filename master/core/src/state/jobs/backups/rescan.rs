@@ -47,6 +47,7 @@ impl State {
             | JobAction::Verify(_)
             | JobAction::Delete { .. }
             | JobAction::Rekey(_)
+            | JobAction::ChangePassword(..)
             | JobAction::Scan { .. }
             | JobAction::KeepRecovered(_)
             | JobAction::KeepReturned { .. } => None,
@@ -67,8 +68,8 @@ impl State {
         for key in Vec::from_iter(outdated.filter(|it| it.0 == job.role && it.1 == job.service)) {
             let catalog = self.moves.backups.catalogs.get_mut(&key).expect("listed above");
             // A target that lacks even the listed backups may not be mounted.
-            let is_empty =
-                matches!(error, Some(JobError::NothingFound(_))) && catalog.newest().is_none();
+            let is_empty = matches!(error, Some(JobError::NothingFound(_)))
+                && catalog.backups().next().is_none();
             let has_failed = *phase != JobPhase::Finished && !is_empty;
             catalog.rescan = has_failed.then(|| Rescan::Failed(now.clock, error.cloned()));
         }

@@ -5,16 +5,25 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use agent_protocol::backup::{BackupWork, Health, WorkKind};
+use agent_protocol::backup::{BackupWork, WorkKind};
 use jiff::tz::Offset;
 
-use super::{Backup, Job, JobPhase};
+use super::{Backup, Job, JobPhase, Needs, Purpose};
 use crate::state::command::backup::JobId;
+use crate::state::command::level;
 use crate::state::services::Service;
 use crate::state::services::definition::Keep;
 use crate::state::{Moment, State};
 
 const HOUR_MS: i64 = 3_600_000;
+/// The purposes whose choice outlasts `keep` and a replacement.
+const PRESERVED: [Purpose<'static>; 5] = [
+    Purpose::Current,
+    Purpose::Restore,
+    Purpose::Preserve(Needs { proof: false, health: true }),
+    Purpose::Preserve(Needs { proof: true, health: false }),
+    Purpose::Preserve(Needs { proof: true, health: true }),
+];
 
 /// Returns the numbers of the hour, day, week, month and year of a Unix time, in UTC.
 fn periods(unix_ms: u64) -> [i64; 5] {
@@ -50,6 +59,7 @@ impl State {
         let own = catalog.flat_map(|catalog| catalog.entries.values()).filter(|it| {
             it.framework_id.as_ref() == Some(&service.framework_id)
                 && Some(&it.repository.target) == target
+                && !it.is_spared
         });
         let mut own: Vec<_> = own.cloned().collect();
         own.sort_by_key(|backup| Reverse(backup.recency()));
@@ -59,22 +69,29 @@ impl State {
     /// Marks the backups that `keep` does not select and no job uses.
     pub(super) fn expire_backups(&mut self, service: &Service, job: &Job) {
         let Some(keep) = service.definition.backup.as_ref().and_then(|it| it.keep) else { return };
+        let Some(catalog) = self.catalog(&job.role, &job.service, job.index) else { return };
         // Later backups may share the damaged data, so any earlier one may be the last good one.
-        if self.catalog_of_job(job).is_some_and(|it| it.damaged().next().is_some()) {
+        if catalog.damaged().next().is_some() {
             return;
         }
         let mut all = self.prunable(job);
         all.retain(|backup| !backup.is_expired);
-        let mut kept = select(keep, &Vec::from_iter(all.iter().map(|it| it.date())));
-        // One that failed its verification takes no good one's place. It is not removed early
-        // either, because the cause may have been a target that was down.
-        let good = all.iter().filter(|it| it.verify_error.is_none());
-        // Nor does one that no other agent could read displace a proven one.
-        let proven = good.clone().filter(|it| it.proven_at().is_some());
-        for some in [Vec::from_iter(good), Vec::from_iter(proven)] {
-            kept.extend(select(keep, &Vec::from_iter(some.iter().map(|it| it.date()))));
-            // An instance that has lost its data goes on being backed up.
-            kept.extend(some.iter().find(|it| it.health() == Health::Healthy).map(|it| it.id));
+        // All backups of a round fall into the same period.
+        let date = |it: &Backup| it.round().map_or(it.date(), |round| (round.started_at_ms, it.id));
+        let dates = |purpose| {
+            Vec::from_iter(all.iter().filter(|it| catalog.admits(purpose, it)).map(|it| date(it)))
+        };
+        // Each quality is counted separately, so a worse backup takes no better one's place. It is
+        // not removed early either, because the cause may have been a target that was down.
+        let mut kept = select(keep, &dates(Purpose::Latest));
+        for proof in [false, true] {
+            let [any, healthy] =
+                [false, true].map(|health| dates(Purpose::Retain(Needs { proof, health })));
+            kept.extend(select(keep, &any).into_iter().chain(healthy.first().map(|it| it.1)));
+        }
+        for purpose in PRESERVED.into_iter().filter(|_| self.level >= level::ONE_VIEW) {
+            kept.extend(catalog.choose(purpose).map(|it| it.id));
+            kept.extend(self.last_whole_round(catalog, purpose).map(|it| it.id));
         }
         kept.extend(self.running_jobs().filter_map(|job| Some(job.backup.as_ref()?.id)));
         let Some(catalog) = self.catalog_of_job(job) else { return };
@@ -84,16 +101,19 @@ impl State {
         }
     }
 
-    /// Exempts an instance's newest backup from `keep`, so that backups of its next, empty volumes
-    /// do not remove the last copy of its data.
-    pub(super) fn spare_newest_backup(&mut self, instance: &str) {
-        let newest = self.service_of_instance(instance).and_then(|(service, index)| {
-            self.catalog(&service.definition.role, service.name(), index)?.newest_current()
-        });
-        let Some(backup) = newest.map(|it| Backup::clone(it)) else { return };
-        let spared =
-            Backup { framework_id: None, repository: self.repository_of(&backup), ..backup };
-        if let Some(catalog) = self.moves.backups.catalogs.get_mut(&spared.key()) {
+    /// Exempts an instance's last good backups from `keep`, so that backups of its next, empty
+    /// volumes do not remove the last copy of its data.
+    pub(super) fn spare_backups(&mut self, instance: &str) {
+        let (before, is_spared) = (self.snapshot(), self.level >= level::ONE_VIEW);
+        let Some((service, index)) = before.service_of_instance(instance) else { return };
+        let catalog = before.catalog(&service.definition.role, service.name(), index);
+        let purposes = if is_spared { &PRESERVED[..] } else { &[Purpose::Current] };
+        for backup in purposes.iter().filter_map(|it| catalog?.choose(*it)) {
+            // Earlier levels record this by removing the owner.
+            let framework_id = backup.framework_id.clone().filter(|_| is_spared);
+            let repository = before.repository_of(backup);
+            let spared = Backup { framework_id, repository, is_spared, ..Backup::clone(backup) };
+            let catalog = self.open_catalog(&service.definition, index);
             catalog.entries.insert_mut(spared.id, Arc::new(spared));
         }
     }

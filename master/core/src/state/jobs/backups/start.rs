@@ -97,6 +97,7 @@ impl State {
             readers: Vec::new(),
             read_error: None,
             group: None,
+            secret_change: None,
         })
     }
 
@@ -133,11 +134,11 @@ impl<'a> Draft<'a> {
             JobAction::Delete { backups, keeps_data, is_forced } => {
                 self.delete(backups, *keeps_data, *is_forced)
             }
-            JobAction::Rekey(new_password) => self.rekey(new_password),
+            JobAction::Rekey(new_password) => self.rekey(new_password, None),
+            JobAction::ChangePassword(new, change) => self.rekey(new, Some(change.clone())),
             JobAction::Clone { definition, backup } => self.clone_service(definition, *backup),
             JobAction::KeepRecovered(index) => self.keep_recovered(*index),
             JobAction::KeepReturned { index, overrides_budget } => {
-                self.check_unreplicated(*index, *overrides_budget)?;
                 self.keep_returned(*index, *overrides_budget)
             }
         }
@@ -167,6 +168,7 @@ impl<'a> Draft<'a> {
     pub(super) fn check_usable(&self, agent: &Agent) -> Result<(), JobError> {
         match self.request.unusable.get(&agent.id) {
             Some(Unusable::Outdated) => Err(JobError::AgentOutdated(agent.id.clone())),
+            Some(Unusable::Stalled) => Err(JobError::AgentStalled(agent.id.clone())),
             None if agent.check_ready_to_move().is_ok() => Ok(()),
             Some(Unusable::Disconnected) | None => Err(JobError::AgentAway(agent.id.clone())),
         }
@@ -184,7 +186,7 @@ impl<'a> Draft<'a> {
 
     /// Refuses to take back one member of several. It may have confirmed writes that it would then
     /// lack, and a primary would even lead without them.
-    fn check_unreplicated(&self, index: u32, is_forced: bool) -> Result<(), JobError> {
+    pub(super) fn check_unreplicated(&self, index: u32, is_forced: bool) -> Result<(), JobError> {
         let service = self.service(index)?;
         if service.definition.replicated && service.desired() > 1 && !is_forced {
             return Err(JobError::Replicated(service.name().to_owned(), index));
@@ -229,7 +231,11 @@ impl<'a> Draft<'a> {
         if let Some(job) = queued {
             return Ok(job.id);
         }
-        let job = self.before.plan_backup(self.now, service, index, None)?;
+        // `backup create` of a service begins with instance 0.
+        let wanted_at = (index > 0).then_some(self.now.clock);
+        let round = self.before.next_round(self.now, service, index, wanted_at);
+        let job = self.before.plan_backup(self.now, service, index, round, None)?;
+        self.state.enter_round(self.now, service, index, round);
         self.state.open_schedule(self.now, service, index).paused_target = None;
         Ok(self.store(job))
     }
@@ -290,7 +296,7 @@ impl<'a> Draft<'a> {
         let (backup, only) = match &restore.source {
             DataSource::Newest => {
                 let catalog = self.before.catalog(&self.request.role, service.name(), index);
-                (Some(self.before.default_backup(catalog, self.instance(index))?), None)
+                (Some(self.before.requested_backup(catalog, None, self.instance(index))?), None)
             }
             DataSource::Backup(id) => (Some(self.backup(*id)?), None),
             DataSource::Upload(names) => (None, Some(names)),

@@ -8,6 +8,7 @@ use agent_protocol::backup::{Repository, WorkKind};
 use super::start::Draft;
 use super::{Catalog, Job, JobKind, JobPhase};
 use crate::state::command::backup::{JobError, JobId};
+use crate::state::services::secrets::SecretCommand;
 
 /// Repositories whose password one job changes. They are all in its record.
 const REPOSITORIES_MAX: usize = 256;
@@ -55,9 +56,19 @@ impl Draft<'_> {
         Ok(self.store(job))
     }
 
-    pub(super) fn rekey(&mut self, new_password: &str) -> Result<JobId, JobError> {
+    pub(super) fn rekey(
+        &mut self,
+        new_password: &str,
+        secret_change: Option<Box<SecretCommand>>,
+    ) -> Result<JobId, JobError> {
         let (state, definition) = (self.before, &self.service(0)?.definition);
         let policy = definition.backup.as_ref().ok_or(JobError::NoPolicy)?;
+        // An update since the leader's read may have given the service another secret.
+        if let Some(SecretCommand::Set { id, .. }) = secret_change.as_deref()
+            && id.name != policy.password
+        {
+            return Err(JobError::InstanceChanged);
+        }
         let catalogs = state.catalogs().filter(|it| it.definition.role == definition.role);
         let mut all = BTreeSet::new();
         for catalog in catalogs {
@@ -85,6 +96,6 @@ impl Draft<'_> {
         let mut job = self.job(JobKind::Rekey, 0, self.reader(0)?)?;
         let kind = WorkKind::Rekey { repositories, new_password };
         job.assign(policy.repository(definition.name.clone()), kind);
-        Ok(self.store(job))
+        Ok(self.store(Job { secret_change, ..job }))
     }
 }

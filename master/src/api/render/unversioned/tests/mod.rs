@@ -21,7 +21,7 @@ use crate::leader::{Leadership, MasterIdentity, View};
 use crate::state::command::{Command, CommandKind, Response, SourceAddr};
 use crate::state::{Moment, State};
 
-fn apply(state: &mut State, index: u64, kind: CommandKind) -> Response {
+pub(crate) fn apply(state: &mut State, index: u64, kind: CommandKind) -> Response {
     let clock = Timestamp::from_nanos(index);
     let wall = Timestamp::from_nanos(1_500_000_000 + index * 1_000_000_000);
     let principal = Some(Principal::new("ops"));
