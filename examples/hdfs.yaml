@@ -1,5 +1,5 @@
 # HDFS 3.5 with automatic failover, without authentication. Each agent needs Hadoop's `hdfs` on its
-# PATH, Java, curl and the user hdfs.
+# PATH, Java, curl and the user hdfs. If `hdfs` is a link, add HADOOP_HOME to each `env`.
 #
 #   holdfast service apply -f examples/zookeeper.yaml
 #   holdfast service apply -f examples/hdfs.yaml --wait --timeout 10m
@@ -31,7 +31,7 @@ files:
   # After a start, a node takes no edits until the active name node begins a new segment.
   - path: in-sync
     content: |
-      metrics=$(curl -fs "$HOLDFAST_HOST:8480/jmx?qry=Hadoop:service=JournalNode,name=Journal-*") || exit
+      metrics=$(curl -fs "$HOLDFAST_IP:8480/jmx?qry=Hadoop:service=JournalNode,name=Journal-*") || exit
       echo "$metrics" | grep -q '"BatchesWritten" : [1-9]' || ! curl -fsm 2 primary.namenode.holdfast:9870/isActive
 init: [{command: '[ $HOLDFAST_DATA != cloned ] || { echo A clone would join the original >&2; exit 1; }'}]
 command: exec hdfs journalnode
@@ -103,7 +103,7 @@ files:
       </configuration>
   - {path: log4j.properties, content: "log4j.rootLogger=INFO,e\nlog4j.logger.http.requests=WARN\nlog4j.appender.e=org.apache.log4j.ConsoleAppender\nlog4j.appender.e.target=System.err\nlog4j.appender.e.layout=org.apache.log4j.TTCCLayout"}
   - {path: exclude, content: ""}
-  - {path: safe-mode, content: 'curl -fs "$HOLDFAST_HOST:9870/jmx?get=Hadoop:service=NameNode,name=NameNodeInfo::Safemode"'}
+  - {path: safe-mode, content: 'curl -fs "$HOLDFAST_IP:9870/jmx?get=Hadoop:service=NameNode,name=NameNodeInfo::Safemode"'}
 init:
   # The format is refused if the journal nodes have data.
   - command: |
@@ -122,7 +122,7 @@ sidecars:
       while sleep 3; do
         # Restored data nodes have newer blocks than the metadata, which HDFS deletes only on request.
         if [ $HOLDFAST_DATA = restored ] && sh safe-mode | grep -q 'has reached the threshold.*stamps in future'; then
-          hdfs dfsadmin -fs hdfs://$HOLDFAST_HOST -safemode forceExit
+          hdfs dfsadmin -fs hdfs://$HOLDFAST_IP -safemode forceExit
         fi
         list=$(curl -sm 5 "primary.namenode.holdfast:9870/webhdfs/v1/leaving?op=LISTSTATUS&user.name=hdfs") || continue
         for it in $(echo "$list" | grep -o 'datanode-[0-9]*\.datanode\.holdfast'); do
@@ -130,11 +130,11 @@ sidecars:
         done
         find excluded -type f -mmin +2 -delete
         ls excluded > exclude
-        [ "$(cat exclude)" = "$applied" ] || { hdfs dfsadmin -fs hdfs://$HOLDFAST_HOST -refreshNodes && applied=$(cat exclude); }
+        [ "$(cat exclude)" = "$applied" ] || { hdfs dfsadmin -fs hdfs://$HOLDFAST_IP -refreshNodes && applied=$(cat exclude); }
       done
 stop:
   command: |
-    curl -fs $HOLDFAST_HOST:9870/isActive || exit 0
+    curl -fs $HOLDFAST_IP:9870/isActive || exit 0
     timeout 20 hdfs haadmin -failover namenode-$HOLDFAST_INDEX namenode-$((1 - HOLDFAST_INDEX))
 stop_grace: 1m
 ready:
@@ -183,6 +183,8 @@ files:
       active=primary.namenode.holdfast:9870
       mark() { curl -fsS -X $1 "$active/webhdfs/v1/leaving/$HOLDFAST_MEMBER_ADDRESS?op=$2&user.name=hdfs"; }
       jmx() { curl -fsS "$active/jmx?get=Hadoop:service=NameNode,name=$1::$2" | grep "\"$2\" :"; }
+      nodes() { curl -fsS $active/topology | grep -c :9866; }
+      has_copies() { curl -fsS "$active/fsck?ugi=hdfs&path=/" | grep -q 'Under-replicated blocks:[[:space:]]*0 '; }
       count() { jmx FSNamesystemState $1 | tr -dc 0-9; }
 init:
   - command: |
@@ -191,13 +193,14 @@ init:
 command: exec hdfs datanode
 members:
   timeout: 24h
-  # A node has joined when the one that it replaces counts as dead, and every block has its copies.
+  # A node has joined when the one that it replaces is forgotten, and every block has its copies.
+  # The name node's counters cannot tell: they lag, and take a scheduled copy for a finished one.
   join: |
     . ./member
     mark DELETE DELETE
     until sh reported $HOLDFAST_MEMBER_ADDRESS &&
-      [ "$(count NumInServiceLiveDataNodes)" -le $(getent ahosts all.datanode.holdfast | grep -c STREAM) ] &&
-      [ "$(count UnderReplicatedBlocks)" = 0 ]; do sleep 2; done
+      known=$(nodes) && [ $known -le $(getent ahosts all.datanode.holdfast | grep -c STREAM) ] &&
+      [ "$(count UnderReplicatedBlocks)" = 0 ] && has_copies; do sleep 2; done
   # A replacement needs no decommission, which could not finish among three nodes.
   leave: |
     . ./member
@@ -207,7 +210,7 @@ members:
       echo "$live" | tr '}' '\n' | grep -F "\"$HOLDFAST_MEMBER_ADDRESS:" | grep -qv '"Decommissioned' || break
       sleep 2
     done
-ready: {command: sh reported $HOLDFAST_HOST, interval: 2s, failures: 3}
+ready: {command: sh reported $HOLDFAST_IP, interval: 2s, failures: 3}
 min_ready: 10s
 resources: {cpus: 0.25, mem: 512MiB}
 ports: {data: 9866, ipc: 9867, http: 9864}
