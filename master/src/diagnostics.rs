@@ -17,7 +17,7 @@ use schema::{
 use crate::auth::{Action, Authorizer, Viewer};
 use crate::leader::View;
 use crate::state::command::level;
-use crate::state::jobs::backups::{Backup, Proof};
+use crate::state::jobs::backups::{Backup, Proof, Purpose};
 use crate::state::operations::OperationState;
 use crate::state::reservations::copies::CopyState;
 use crate::state::reservations::safeguards::volume_name;
@@ -139,12 +139,14 @@ fn backup_status(view: &View, service: &Service, index: u32) -> BackupStatus {
     let catalog = state.catalog(&service.definition.role, service.name(), index);
     let Some(catalog) = catalog.filter(|_| status.expects_proof) else { return status };
     let seconds = |it: &Backup| Duration::from_millis(it.snapshot.captured_at_ms).as_secs_f64();
-    status.proven_captured_at = catalog.newest_proven().map(|it| seconds(it));
+    status.proven_captured_at = catalog.choose(Purpose::Proven).map(|it| seconds(it));
     status.target_error = catalog.target_error().map(ToString::to_string);
     status.rivals = state.rival_backups(catalog).iter().map(|it| it.id.0).collect();
     let is_being_read = |it: &Backup| state.running_jobs().any(|job| job.id == it.id);
-    status.unproven = match catalog.newest_current().map(|it| (it, &it.proof)) {
-        None => catalog.newest().map(|_| "all hold data that it has given up".to_owned()),
+    status.unproven = match catalog.choose(Purpose::Current).map(|it| (it, &it.proof)) {
+        None => {
+            catalog.choose(Purpose::Latest).map(|_| "all hold data that it has given up".to_owned())
+        }
         Some((_, Some(Proof::Read(_)))) => None,
         // The newest one may be another cluster's, which has a finding of its own.
         Some((it, _)) if !status.rivals.is_empty() && !state.has_stored(it) => None,
@@ -165,7 +167,8 @@ fn backup_health(view: &View, service: &Service, index: u32) -> BackupHealth {
     let catalog = view.state.catalog(&definition.role, name, index);
     let every = definition.backup.as_ref().and_then(|it| it.every_ms).unwrap_or_default();
     let delay = Duration::from_millis(every).clamp(BACKUP_DELAY_MIN, BACKUP_DELAY_MAX);
-    let newest = catalog.and_then(|it| it.newest()).map(|it| it.snapshot.captured_at_ms);
+    let newest =
+        catalog.and_then(|it| it.choose(Purpose::Latest)).map(|it| it.snapshot.captured_at_ms);
     let damaged = catalog.into_iter().flat_map(|it| it.damaged());
     BackupHealth {
         service: name.to_owned(),

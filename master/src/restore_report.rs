@@ -2,13 +2,13 @@
 //! on each copy, and the next steps. A decision is advised only if the state would accept it now.
 
 use agent_protocol::copy::{Flaw, Parent};
-use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
 use schema::{
     Action, CandidateCopy, CopyCondition, CopyConflict, CopyDoubt, CopyEvidence, HeldAgent,
     HeldAgentState, HeldDeletion, RestoreReport, RestoreStatus, Step, Steps, VolumeCopies,
 };
 
+use crate::services::advice::manual::mount_disk;
 use crate::state::command::Rejection;
 use crate::state::command::restore::RestoreCommand;
 use crate::state::reservations::copies::Doubt;
@@ -95,11 +95,6 @@ fn evidence(state: &State, copy: &VolumeCopy) -> CopyEvidence {
         evidence.last_used = stamp.used_at.map(|it| it.since(Timestamp::default()).as_secs());
     }
     evidence
-}
-
-pub(crate) fn mount_disk(id: &AgentId) -> Step {
-    let text = format!("mount the missing disk of agent {id} or repair it; its log has the cause");
-    Action::MountDisk { agent: id.to_string() }.step(text)
 }
 
 /// Returns the steps that make a copy available again, and one for each that is worth keeping.

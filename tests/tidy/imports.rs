@@ -19,8 +19,8 @@ const LAYERS: [(&str, &str); 15] = [
     ),
     (
         "master/src/api",
-        "dns request render app write join drills scheduler unversioned extension moves services \
-         diagnostics operator search grpc zk server",
+        "dns request render app write join drills scheduler unversioned extension moves advice \
+         services diagnostics operator search grpc zk server",
     ),
     ("master/src/leader", "runtime handle"),
     (

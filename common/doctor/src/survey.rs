@@ -183,7 +183,11 @@ impl Survey {
         let (agents, volumes, diagnostics, services, moves, drains) = futures::join!(
             agents(source),
             search(source, &[("sort", "-used_percent"), ("limit", "100")]),
-            get(source, None, routes::get_diagnostics().returning::<DiagnosticsReport>()),
+            get(
+                source,
+                None,
+                routes::get_diagnostics().flag("guarded", true).returning::<DiagnosticsReport>()
+            ),
             get(source, None, routes::list_services().returning::<ServiceReportList>()),
             get(source, None, routes::list_moves()),
             get(source, None, routes::list_drains()),

@@ -241,11 +241,15 @@ impl Action {
     #[must_use]
     pub fn step(self, text: impl Into<String>) -> Step {
         let ((kind, argv), gives_up_data) = (self.form(), self.gives_up_data());
-        // A person who pastes the line should still get the confirmation prompt.
-        let words: Vec<_> = argv.iter().filter(|it| *it != "--yes").map(|it| quoted(it)).collect();
-        let command = (!words.is_empty()).then(|| format!("holdfast {}", words.join(" ")));
-        Step { kind, action: self, text: text.into(), command, argv, gives_up_data }
+        let (text, command) = (text.into(), command_line(&argv));
+        Step { kind, action: self, text, command, argv, gives_up_data, agent: None, backup: None }
     }
+}
+
+fn command_line(argv: &[String]) -> Option<String> {
+    // A person who pastes the line should still get the confirmation prompt.
+    let words: Vec<_> = argv.iter().filter(|it| *it != "--yes").map(|it| quoted(it)).collect();
+    (!words.is_empty()).then(|| format!("holdfast {}", words.join(" ")))
 }
 
 /// Quotes a word for a POSIX shell. Roles and volume ids may contain its special characters.
@@ -271,9 +275,26 @@ pub struct Step {
     pub argv: Vec<String>,
     /// Whether it may give up writes that no other copy has.
     pub gives_up_data: bool,
+    /// The lost agent that the command names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub agent: Option<String>,
+    /// The backup that the command names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<u64>,
 }
 
 impl Step {
+    /// Names the agent and backup that the command means. `--lost` takes the place of `--force`,
+    /// and makes the leader refuse the command once it is no longer advised.
+    #[must_use]
+    pub fn guarded(mut self, agent: Option<&str>, backup: Option<u64>) -> Self {
+        let agent = agent.map(str::to_owned);
+        self.argv.retain(|it| it != "--force");
+        self.argv.extend(backup.into_iter().flat_map(|id| ["--backup".to_owned(), id.to_string()]));
+        self.argv.extend(["--lost".to_owned()].into_iter().chain(agent.clone()));
+        Self { command: command_line(&self.argv), agent, backup, ..self }
+    }
+
     /// Replaces the action's default with what is known, such as that a copy is outdated.
     #[must_use]
     pub fn giving_up_data(self, gives_up_data: bool) -> Self {

@@ -7,6 +7,7 @@ use agent_protocol::message::AgentInfo;
 use master_core::leader::types::confirmation::Lapse;
 use master_core::state::restore::StartHold;
 use master_core::state::services::holdings::{Holdings, Part, Site};
+use master_core::state::services::roster::Roster;
 use master_core::state::services::{Home, InstanceRecord, Intent, Service};
 use master_core::state::{Activation, Agent, AgentStatus, Framework, State, Task};
 use resources::cluster::capability::Features;
@@ -106,6 +107,13 @@ impl Facts<'_> {
         SidecarFault::of(self.task?.status()?.wire)
     }
 
+    /// Returns the fault of a sidecar, unless that was failing before the update began.
+    pub(super) fn new_sidecar_fault(&self) -> Option<SidecarFault> {
+        let Service { rollout, definition, .. } = self.tenant.service;
+        let is_old = rollout.as_ref().is_some_and(|it| it.failing_sidecars.contains(&self.index()));
+        self.sidecar_fault().filter(|_| !is_old || definition.min_ready_ms.is_some())
+    }
+
     /// Returns whether an operator has stopped it, and its task has ended.
     pub(super) fn is_stopped(&self) -> bool {
         self.task.is_none() && self.record.intent == Intent::Stop
@@ -174,6 +182,11 @@ impl<'a> Context<'a> {
         (self.is_connected)(&task.agent_id) && (self.lapse)(task).is_none()
     }
 
+    /// Returns the members as this leader knows them.
+    pub(super) fn roster(&self) -> Roster<'a> {
+        Roster::new(self.state, self.service, self.holdings, self.now, &|it| self.is_confirmed(it))
+    }
+
     /// Returns whether a drain lets an instance start on an agent that is not offered.
     pub(super) fn restarts_in_place(&self, it: &Facts<'_>, agent: &Agent) -> bool {
         self.state.restarts_in_place(agent, &self.service.framework_id, &it.record.id.to_string())
@@ -203,7 +216,7 @@ impl<'a> Context<'a> {
         instances
     }
 
-    fn facts(&self, index: u32, tasks: &[&'a Task], history: History) -> Facts<'a> {
+    pub(super) fn facts(&self, index: u32, tasks: &[&'a Task], history: History) -> Facts<'a> {
         let Self { state, holdings, service, now, .. } = *self;
         let record = service.instance(index);
         let definition = record.definition;

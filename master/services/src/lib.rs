@@ -9,7 +9,7 @@
 //! 1. A task runs on reservations that carry its instance's labels, and the state counts them as
 //!    used until the agent confirms the task's end. Silence confirms nothing.
 //! 2. An instance starts only while none of its reservations, on any agent, is used. The exceptions
-//!    are an operator's word: `agent gone`, and `service replace --force`.
+//!    are an operator's word: `agent gone`, and `service replace` with `--force` or `--lost`.
 //! 3. The driver starts a pass only when the outcome of all earlier ACCEPTs is in the state. After
 //!    an unknown outcome it subscribes again, which is a later entry in the same log.
 //!
@@ -20,6 +20,7 @@
 //! - `instance.rs`: the facts about each instance
 //! - `decision.rs`: whether an instance runs, starts, stops or waits
 //! - `reason.rs`, `diagnosis.rs`: why it waits, as data and as a sentence
+//! - `advice/`: what an operator can do about it
 //! - `agenda.rs`: the services that need a pass
 //! - `room.rs`: whether updates and resizes fit their agents
 //! - `order.rs`: the order of starts and stops
@@ -39,6 +40,7 @@
     clippy::match_wildcard_for_single_variants
 )]
 
+pub mod advice;
 pub mod agenda;
 mod decision;
 mod diagnosis;

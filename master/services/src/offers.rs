@@ -9,6 +9,7 @@ use master_core::leader::types::scheduler::Offer;
 use master_core::state::Agent;
 use master_core::state::codec::encoded_bytes;
 use master_core::state::command::limits::COMMAND_BYTES_MAX;
+use master_core::state::services::cycle::DataState;
 use master_core::state::services::definition::{Definition, PEERS_MAX, port_variable};
 use resources::operation::Operation;
 use resources::resource::Resource;
@@ -339,6 +340,9 @@ fn launch(
     environment.entry("HOLDFAST_START".to_owned()).or_insert_with(|| start.to_owned());
     let data = service.data_state(index).as_str();
     environment.entry("HOLDFAST_DATA".to_owned()).or_insert_with(|| data.to_owned());
+    if service.data_state(index) == DataState::Returned {
+        environment.entry("HOLDFAST_RETURNED".to_owned()).or_insert_with(|| "true".to_owned());
+    }
     if service.has_hostnames {
         let hostname = environment.entry("HOLDFAST_HOSTNAME".to_owned());
         hostname.or_insert_with(|| super::names::instance_name(service.name(), index));

@@ -91,6 +91,12 @@ pub fn plan(context: &Context<'_>, memory: &mut Memory, offers: &[Offer], number
         plan.actions.push(ServiceAction::CleanUp);
     }
     for instance in &instances {
+        // No report says that an instance without a check has become ready.
+        if service.has_untried_copy(instance.index()) && instance.is_healthy && state.has_one_view()
+        {
+            plan.actions
+                .extend(instance.task.map(|it| ServiceAction::ConfirmStart(it.task_id.clone())));
+        }
         let killed = match instance.decision {
             Decision::Stop(StopCause::Disruption(cause)) if state.has_budget() => {
                 let task_id = instance.task.map(|it| it.task_id.clone());

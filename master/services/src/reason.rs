@@ -1,4 +1,5 @@
 //! Why an instance waits or is not healthy, as data. Only this file turns a reason into a sentence.
+//! The steps against it come from `advice/`.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,7 +10,6 @@ use master_core::state::command::service::{Blocked, Disruption, MemberStep};
 use master_core::state::reservations::copies::CopyState;
 use master_core::state::restore::StartHold;
 use master_core::state::services::InstanceId;
-use master_core::state::services::cycle::StartReason;
 use resources::types::id::{AgentId, CheckpointId, VolumeId};
 
 use super::instance::{Context, Facts};
@@ -197,25 +197,11 @@ impl Reason {
         let peer = |index: &u32| InstanceId { index: *index, ..name };
         let detail =
             |it: &Option<String>| it.as_ref().map(|it| format!(": {it}")).unwrap_or_default();
-        let recover = recovery(context, name);
-        let or_recover = recover.as_ref().map(|it| format!("{it}, or ")).unwrap_or_default();
-        let give_up = format!(
-            "{or_recover}`holdfast service replace {name}` gives up its data and starts it \
-             elsewhere"
-        );
-        let reactivate = format!("reactivate the agent, or use `holdfast service move {name}`");
         Some(match self {
-            Self::Agent(id, fault @ AgentFault::Disconnected) => {
-                format!("its agent {id} {fault}; bring the agent back, or else {give_up}")
-            }
-            Self::Agent(id, fault @ (AgentFault::Drained | AgentFault::Deactivated)) => {
-                format!("its agent {id} {fault}; {reactivate}")
-            }
             Self::Agent(id, fault) => format!("its agent {id} {fault}"),
-            Self::MayStillRun(id) => format!(
-                "its agent {id} is disconnected, and it may still run there; bring the agent back, \
-                 or {or_recover}give up its data with `holdfast service replace {name} --force`"
-            ),
+            Self::MayStillRun(id) => {
+                format!("its agent {id} is disconnected, and it may still run there")
+            }
             Self::Unconfirmed(id, Lapse::HungDisk(path)) => {
                 format!("the disk of {path} on its agent {id} does not complete writes")
             }
@@ -234,12 +220,11 @@ impl Reason {
                 "its agent {own} is disconnected, and that host started with an empty work \
                  directory as agent {new}; check that its data disk is mounted"
             ),
-            Self::AgentGone(id) => format!("its agent {id} is gone, with its volumes; {give_up}"),
+            Self::AgentGone(id) => format!("its agent {id} is gone, with its volumes"),
             Self::Outdated(id, lack) => format!("its agent {id} {lack}"),
             Self::Copy(id, volume, CopyState::Lost | CopyState::Filling) => format!(
                 "the directory of its volume {volume} on {id} is missing or was replaced or \
-                 damaged, or a job left it incomplete{}",
-                recover.map(|it| format!("; {it}")).unwrap_or_default()
+                 damaged, or a job left it incomplete"
             ),
             Self::Copy(id, volume, _) => {
                 format!("its volume {volume} on {id} may be outdated; see `holdfast doctor`")
@@ -253,10 +238,9 @@ impl Reason {
                 JobKind::Restore(kind) => format!("{kind} job {id} replaces its volumes"),
             },
             Self::InUse(id) => format!("a task may still use its resources on {id}"),
-            Self::Spread(id) => format!(
-                "its volumes are on agent {id}, where `spread` allows no further instance; use \
-                 `holdfast service move {name}`"
-            ),
+            Self::Spread(id) => {
+                format!("its volumes are on agent {id}, where `spread` allows no further instance")
+            }
             Self::Stopped => context
                 .service
                 .clone_warning()
@@ -273,14 +257,7 @@ impl Reason {
                 };
                 format!("it starts after the service {service}, {clause}")
             }
-            // A member that stopped earlier than the others may be unable to start without them.
-            Self::StartsAfter(other) if it.record.start == StartReason::Restart => format!(
-                "it starts when {} is ready; if that needs this instance, run `holdfast service \
-                 start {} --force`",
-                peer(other),
-                name.service
-            ),
-            Self::Member(step, progress) => member(context, name, *step, progress),
+            Self::Member(step, progress) => member(name, *step, progress),
             Self::MinReady(left) => {
                 format!("it must stay healthy for another {} s (min_ready)", left.as_secs() + 1)
             }
@@ -294,9 +271,9 @@ impl Reason {
             Self::WouldStayDown(cause, id, fault) => {
                 format!("its {cause} waits: agent {id} {fault}, so it would not start again")
             }
-            Self::CannotRestart(id) => format!(
-                "its agent {id} is deactivated, so it would stay down after a crash; {reactivate}"
-            ),
+            Self::CannotRestart(id) => {
+                format!("its agent {id} is deactivated, so it would stay down after a crash")
+            }
             Self::NoRoom(id, lack) => format!("its update waits: agent {id} {lack}"),
             Self::OldSize(volume, cause) => format!(
                 "its volume {volume} could not be resized and keeps its old size{}; restart the \
@@ -314,17 +291,16 @@ impl Reason {
     }
 }
 
-fn member(
-    context: &Context<'_>,
-    id: InstanceId<'_>,
-    step: MemberStep,
-    progress: &StepProgress,
-) -> String {
+fn member(id: InstanceId<'_>, step: MemberStep, progress: &StepProgress) -> String {
     let detail = match progress {
         StepProgress::Underway => return format!("it waits for {step}"),
         StepProgress::Behind(index) => {
             let other = InstanceId { index: *index, ..id };
             return format!("its {step} waits until {other} has joined and is ready");
+        }
+        StepProgress::NoMajority(index) => {
+            let other = InstanceId { index: *index, ..id };
+            format!("the rest would have no majority while {other} is not healthy")
         }
         StepProgress::NoMember => "no healthy member that has joined can run it".to_owned(),
         StepProgress::Failing(count, error) => {
@@ -332,24 +308,7 @@ fn member(
             format!("attempt {count} failed: {error}")
         }
     };
-    let advice = match context.service.desired() {
-        count if id.index >= count => format!(
-            "scale up again to keep the member, or remove it from the database yourself and then \
-             run `holdfast service scale {} {count} --force`",
-            id.service
-        ),
-        _ => {
-            format!("if you change the members yourself, run `holdfast service start {id} --force`")
-        }
-    };
-    format!("it waits for {step}; {detail}; {advice}")
-}
-
-/// Returns the advice for a lost instance that has a backup.
-fn recovery(context: &Context<'_>, id: InstanceId<'_>) -> Option<String> {
-    let catalog = context.state.catalog(&context.service.definition.role, id.service, id.index)?;
-    let backup = catalog.newest_current().filter(|_| !context.service.definition.replicated)?.id;
-    Some(format!("`holdfast service recover {id}` starts it on backup {backup}"))
+    format!("it waits for {step}; {detail}")
 }
 
 fn backoff(context: &Context<'_>, Facts { history, .. }: &Facts<'_>) -> String {

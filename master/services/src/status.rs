@@ -92,7 +92,7 @@ fn condition(context: &Context<'_>, instances: &[Instance<'_>]) -> (Condition, O
             let fails = history.failures > 1 || history.failures == 1 && was_unhealthy;
             let has_failed = !is_ready(it) && (fails || history.is_stuck() || it.has_old_size());
             let lacks_sidecar =
-                it.is_up_to_date() && it.sidecar_fault() == Some(SidecarFault::Failing);
+                it.is_up_to_date() && it.new_sidecar_fault() == Some(SidecarFault::Failing);
             it.record.revision == service.revision && (has_failed || lacks_sidecar)
         });
         let cause = unready.or_else(|| find(&|it| context.lack_of_room(it).is_some()));
@@ -233,7 +233,7 @@ pub fn status(
         .definition
         .primary
         .as_ref()
-        .map(|_| context.primaries().into_iter().map(name).collect());
+        .map(|_| context.roster().primaries().into_iter().map(name).collect());
     (ServiceReport::new(status, primaries), agents_to_explain(context, &instances))
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use master_core::state::Task;
 use master_core::state::command::service::Disruption;
 use master_core::state::services::budget::Budget;
+use master_core::state::services::roster::Roster;
 use resources::task::TaskState;
 
 use super::decision::{Decision, Instance, Want};
@@ -24,8 +25,8 @@ impl<'a> Context<'a> {
             healthy.contains(&task.task_id)
                 && self.state.agent(&task.agent_id).is_some_and(|it| !it.is_unreconciled())
         };
-        let mut budget =
-            Budget::new(self.state, self.service, self.holdings, self.now, &is_confirmed);
+        let roster = Roster::new(self.state, self.service, self.holdings, self.now, &is_confirmed);
+        let mut budget = Budget::new(self.state, self.service, &roster);
         for it in instances.iter().filter(|it| self.is_overdue(it)) {
             budget.mark_overdue(it.index());
         }
@@ -46,7 +47,7 @@ impl<'a> Context<'a> {
     fn is_updated(&self, it: &Facts<'_>, is_forced: bool) -> bool {
         // A check may pass before a sidecar has read its options.
         let has_sidecars_up = || {
-            it.sidecar_fault().is_none()
+            it.new_sidecar_fault().is_none()
                 && it.task.is_some_and(|task| it.history.has_settled(task, self.now))
         };
         it.is_ready()
@@ -153,7 +154,7 @@ impl<'a> Context<'a> {
         // Until the budget has room, an instance that crashes restarts on the revision that works.
         // One that is not ready goes first, because it would keep the others waiting.
         // The primary waits until all others are done, so that the role changes hands once.
-        let primaries = self.primaries();
+        let primaries = self.roster().primaries();
         let is_last =
             switching.is_empty() && behind.iter().all(|it| primaries.contains(&it.index()));
         let candidates = behind.iter().filter(|it| {

@@ -11,6 +11,7 @@
 //! - `search/`: search, sorting and paging
 //! - `services/`: the endpoints of services and drains
 //! - `moves.rs`: moves of volumes and of the instances of services
+//! - `advice/`: the steps against faults of instances and their copies
 //! - `diagnostics/`: faults and their remedies, for `holdfast doctor`
 //! - `join/`: join tokens, and the certificates of joined agents
 //! - `drills.rs`: the lease and the faults of a live drill
@@ -27,6 +28,7 @@
 //!
 //! Above them, `server/` has the listener, connections and the choice of runtime.
 
+mod advice;
 mod app;
 mod diagnostics;
 pub(crate) mod dns;

@@ -70,7 +70,7 @@ async fn expect_finding(dev: &DevCluster, flags: &str, kind: &str, text: &str) {
 }
 
 /// Waits until doctor advises exactly these changes, and runs the first as it is given.
-async fn follow(dev: &DevCluster, expected: &[&str]) {
+async fn follow(dev: &DevCluster, expected: &[&str]) -> Option<String> {
     let probe = async || {
         let report: Value = serde_json::from_slice(&run(dev, "-o json doctor").stdout).unwrap();
         let mut findings = report["findings"].as_array().unwrap().clone();
@@ -83,9 +83,10 @@ async fn follow(dev: &DevCluster, expected: &[&str]) {
         let argv = changes.first().map(|it| it["argv"].clone());
         is_expected.then_some(argv).ok_or_else(|| json!(findings).to_string())
     };
-    if let Some(argv) = wait::until("the advice", DEADLINE, probe).await.unwrap() {
-        assert_success(&run(dev, &serde_json::from_value::<Vec<String>>(argv).unwrap().join(" ")));
-    }
+    let argv = wait::until("the advice", DEADLINE, probe).await.unwrap()?;
+    let line = serde_json::from_value::<Vec<String>>(argv).unwrap().join(" ");
+    assert_success(&run(dev, &line));
+    Some(line)
 }
 
 #[tokio::test]
@@ -114,14 +115,28 @@ async fn the_advised_commands_end_the_findings() {
     assert_success(&run(&dev, &format!("volume destroy {agent}/ads/{first} --yes --wait")));
 
     // The agent is removed only once its instance no longer needs it.
-    let [_, second] = instance().await;
+    let [home, second] = instance().await;
+    let is_refused = |line: &str| {
+        let text = String::from_utf8(run(&dev, line).stderr).unwrap();
+        assert!(text.contains("not advised"), "{line}: {text}");
+    };
+    let replace = format!("service replace db-0 --lost {home}");
+    is_refused(&replace);
+    is_refused(&format!("agent gone {home} --lost --yes"));
     let has_volume =
         |it: &usize| dev.work_dir(*it).join("volumes/roles/ads").join(&second).exists();
     let lost = (0..2).find(has_volume).unwrap();
     dev.cluster.signal(Member::Agent(lost), Signal::KILL).unwrap();
     kill_all_in(&dev.work_dir(lost).canonicalize().unwrap(), DEADLINE).await.unwrap();
-    follow(&dev, &["replace"]).await;
+    expect_finding(&dev, "", "service_down", "is disconnected").await;
+    is_refused("service replace db-0 --lost S9");
+    let leader = dev.leader_address().await;
+    let released = dev.client.text(&leader, "/api/v1/diagnostics").await.unwrap();
+    assert!(released.contains("holdfast service replace db-0 --force"), "{released}");
+    assert_eq!(follow(&dev, &["replace"]).await.unwrap(), replace);
+    is_refused(&replace);
     follow(&dev, &["mark_gone"]).await;
+    is_refused(&replace);
     follow(&dev, &[]).await;
 }
 

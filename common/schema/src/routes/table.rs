@@ -17,6 +17,8 @@ use super::{Declaration, Endpoint, Raw, Realm, ServedBy};
 use crate::openapi::operation::Builder;
 use crate::*;
 
+const LOST: &str = "Proceeds only while `doctor` advises this step, for the loss of this agent if \
+                    one is given. Confirms that its machine is off.";
 const FORCE_STOP: &str = "Overrides the disruption budget.";
 const FORCE_DESTROY: &str = "Also destroys or trashes a volume whose directory is missing.";
 const TOO_LATE: &str = "The state is `FINISHED` if it was too late.";
@@ -61,7 +63,8 @@ routes! {
             list_certificates() -> Vec<Certificate>;
         /// Read the leader's knowledge of faults
         GetDiagnostics: GET "/api/v1/diagnostics", ReadOnly, LeaderOrStale,
-            get_diagnostics() -> Diagnostics;
+            get_diagnostics() -> Diagnostics
+            .query::<bool>("guarded", "Gives commands that are safe to run late or twice.");
         /// List the last 100 elections that this master saw, newest first
         ListElections: GET "/api/v1/elections", ReadOnly, AnyMaster,
             list_elections() -> Vec<Election>;
@@ -180,6 +183,7 @@ routes! {
             .describe("This route also takes Mesos' operator calls, which are not listed here.")
             .versioned()
             .query::<bool>("force", FORCE_DESTROY)
+            .query::<String>("lost", LOST)
             .errors(&[404, 406, 501])
             .returns(Builder::register::<ExplainResponse>, "For EXPLAIN, the findings.");
     }
@@ -226,7 +230,8 @@ routes! {
             start_backup_job(body: StartBackupJob) -> StartedBackupJobs | StartedBackupJobs
             .accepted()
             .errors(&[404])
-            .query::<bool>("force", "Overrides the budget, `replicated` and foreign origins.");
+            .query::<bool>("force", "Overrides the budget, `replicated` and foreign origins.")
+            .query::<String>("lost", LOST);
         /// Read a job
         GetBackupJob: GET "/api/v1/backup-jobs/{job_id}", ReadWrite, LeaderOrStale,
             get_backup_job(id: u64) -> BackupJob;
@@ -323,7 +328,8 @@ routes! {
         /// Replace an instance
         ReplaceInstance: POST "/api/v1/services/{name}/replace", ReadWrite, Leader,
             replace_instance(id: &str, body: ReplaceInstance) -> ServiceResponse | ServiceResponse
-            .query::<bool>("force", "Proceeds despite a disconnected agent or the budget.");
+            .query::<bool>("force", "Proceeds despite a disconnected agent or the budget.")
+            .query::<String>("lost", LOST);
     }
     "security" {
         /// Read the ACLs

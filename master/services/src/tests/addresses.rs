@@ -10,7 +10,6 @@ use crate::names::endpoints;
 /// Starts a cluster with one agent for each list of ports.
 fn cluster(ports: &[&str]) -> World {
     let mut world = World::new(&[]);
-    world.apply(CommandKind::RaiseLevel { level: level::STABLE_ADDRESSES });
     for ports in ports {
         world.add_agent("", plain(&format!("cpus:4;mem:1024;disk:1024;ports:[{ports}]")));
     }
@@ -187,7 +186,7 @@ fn a_host_with_an_empty_work_directory_is_no_reason_to_give_up_data() {
     world.deploy(&json!({"instances": 1}));
     world.disconnected.insert(agent(0));
     world.add_agent("", plain(AGENT));
-    assert!(world.reason(0).contains("bring the agent back"), "another port is another agent");
+    assert!(world.reason(0).contains("bring back agent"), "another port is another agent");
     world.apply(CommandKind::RegisterAgent(Box::new(rig::registration("empty", plain(AGENT)))));
     let expected = "its agent c-S0 is disconnected, and that host started with an empty work \
                     directory as agent c-S2; check that its data disk is mounted";

@@ -6,7 +6,6 @@ use super::*;
 
 fn three_members(changes: &Value) -> World {
     let mut world = World::new(&["rack:a", "rack:b", "rack:c"]);
-    world.apply(CommandKind::RaiseLevel { level: level::DISRUPTION_BUDGET });
     let mut changes = changes.clone();
     changes["instances"] = 3.into();
     world.deploy(&changes);

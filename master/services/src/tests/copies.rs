@@ -17,7 +17,6 @@ type Steps = fn(&mut World);
 /// Also returns the lost state.
 fn restored(before_backup: Steps, after_backup: Steps) -> (World, State) {
     let mut world = backed_up(&policy(&json!({})));
-    world.apply(CommandKind::RaiseLevel { level: level::COPY_STATES });
     // Failovers in every pass are slow, so `states` checks the snapshot instead.
     world.fails_over = false;
     before_backup(&mut world);
@@ -207,7 +206,7 @@ fn start_on_the_old_copy_voids_the_proof_of_a_late_agent() {
         [0, 2].into_iter().for_each(|number| world.rejoin(&lost, number));
         world.finish(true).unwrap();
         assert_eq!(world.runs_on(), []);
-        assert!(world.reason(0).contains("restore keep data/db-0-data --agent c-S0"));
+        assert!(world.reason(0).starts_with("it had left c-S0"), "{}", world.reason(0));
         if starts {
             world.keep(0).unwrap();
             assert_eq!(world.runs_on(), [agent(0)]);
@@ -269,7 +268,9 @@ fn instance_with_backups_does_not_start_empty_without_its_agent() {
     [0, 2].into_iter().for_each(|number| world.rejoin(&lost, number));
     world.finish(true).unwrap();
     assert_eq!((world.runs_on(), states(&world)), (vec![], vec![]));
-    assert!(world.reason(0).contains("service restore db-0"));
+    // The restored masters have yet to scan the backups.
+    let step = "you cannot yet start db-0 on its newest usable backup";
+    assert!(world.reason(0).contains(step), "{}", world.reason(0));
     world.rejoin(&lost, 1);
     assert_eq!(world.runs_on(), [agent(1)]);
 }

@@ -11,9 +11,7 @@ use resources::task::labels::StatusLabels;
 use super::*;
 
 fn cluster() -> World {
-    let mut world = World::new(&["rack:a", "rack:b", "rack:c"]);
-    world.apply(CommandKind::RaiseLevel { level: level::LIFE_CYCLE });
-    world
+    World::new(&["rack:a", "rack:b", "rack:c"])
 }
 
 fn serial() -> Value {
@@ -205,7 +203,7 @@ fn a_service_created_during_a_restore_bootstraps_only_if_no_agent_can_have_its_d
 
 #[test]
 fn instances_from_before_the_upgrade_restart() {
-    let mut world = World::new(&["rack:a"]);
+    let mut world = World::at_level(level::SERVICES, &["rack:a"]);
     world.events_of(&json!({}));
     assert_eq!(world.state.service("db").unwrap().cycle, Default::default());
     world.apply(CommandKind::RaiseLevel { level: level::LIFE_CYCLE });

@@ -2,12 +2,6 @@
 
 use super::*;
 
-fn current(agents: &[&str]) -> World {
-    let mut world = World::new(agents);
-    world.apply(CommandKind::RaiseLevel { level: level::DATABASE_KEYS });
-    world
-}
-
 /// Runs some passes, and returns the variable `A` of each launch.
 fn launched(world: &mut World) -> Vec<String> {
     let mut values = Vec::new();
@@ -25,7 +19,7 @@ fn launched(world: &mut World) -> Vec<String> {
 
 #[test]
 fn a_new_cluster_starts_with_all_its_peers() {
-    let mut world = current(&[""]);
+    let mut world = World::new(&[""]);
     let template = "{{ instance.index }} {{ start }} {{ peers|map(attribute='name')|join(',') }}";
     let keys = json!({"env": {"A": {"template": template}}, "placement": {"spread": "agent"}});
     world.define(&keys, false).unwrap();
@@ -36,7 +30,7 @@ fn a_new_cluster_starts_with_all_its_peers() {
 
 #[test]
 fn a_failed_template_holds_back_only_its_instance() {
-    let mut world = current(&[""]);
+    let mut world = World::new(&[""]);
     world.define(&json!({"env": {"A": {"template": "{{ 6 // instance.index }}"}}}), false).unwrap();
     assert_eq!(launched(&mut world), ["6"]);
     let reason = world.status()["instances"][0]["reason"].to_string();
@@ -45,7 +39,7 @@ fn a_failed_template_holds_back_only_its_instance() {
 
 #[test]
 fn history_starts_with_the_definition_of_an_earlier_level_and_is_bounded() {
-    let mut world = World::new(&[]);
+    let mut world = World::at_level(level::SERVICES, &[]);
     let numbers = |world: &World| {
         Vec::from_iter(world.state.service("db").unwrap().history.iter().map(|it| it.number))
     };
@@ -77,7 +71,7 @@ fn an_edit_applies_only_to_the_definition_that_it_is_based_on() {
         allows_data_loss: false,
         based_on: Some(digest.to_owned()),
     };
-    let mut world = current(&["", ""]);
+    let mut world = World::new(&["", ""]);
     world.deploy(&json!({"instances": 2}));
     let before_scaling = digest(&world);
     world.request(ServiceAction::Scale { instances: 1 }).unwrap();
@@ -95,7 +89,7 @@ fn an_edit_applies_only_to_the_definition_that_it_is_based_on() {
 
 #[test]
 fn templates_read_attributes_resources_and_volumes() {
-    let mut world = current(&["rack:a", "rack:b"]);
+    let mut world = World::new(&["rack:a", "rack:b"]);
     let template = "{{ instance.attributes.rack }}/\
                     {{ peers|join('', attribute='attributes.rack') }} \
                     {{ instance.zone|default('-') }} {{ resources.cpus }} {{ resources.mem // 2 }} \
@@ -109,7 +103,7 @@ fn templates_read_attributes_resources_and_volumes() {
 
 #[test]
 fn an_update_that_adds_ports_starts_instances_with_those_of_all_peers() {
-    let mut world = current(&["", ""]);
+    let mut world = World::new(&["", ""]);
     world.deploy(&json!({"wait_for_peers": true}));
     let ports = json!({"main": "any", "new": "any", "fixed": 150});
     world.define(&json!({"wait_for_peers": true, "ports": ports}), false).unwrap();

@@ -165,7 +165,7 @@ fn a_flapping_check_stays_bounded_and_displaces_no_rare_event() {
 
 #[test]
 fn events_need_their_feature_level_and_end_with_the_service_or_its_role() {
-    let mut world = World::new(&[""]);
+    let mut world = World::at_level(level::SERVICES, &[""]);
     world.deploy(&json!({"instances": 1}));
     assert_eq!(world.event_lines(), [""; 0]);
     world.apply(CommandKind::RaiseLevel { level: level::SERVICE_EVENTS });

@@ -97,7 +97,6 @@ impl World {
 
 fn running(changes: &Value) -> World {
     let mut world = World::new(&["rack:a", "rack:b"]);
-    world.apply(CommandKind::RaiseLevel { level: level::COPY_STATES });
     world.deploy(changes);
     world
 }
@@ -178,8 +177,7 @@ fn a_restart_is_reported_as_one_until_it_is_overdue() {
 #[test]
 fn a_changed_volume_path_gives_a_warning_from_its_level_on() {
     for (level, warns) in [(level::COPY_STATES - 1, false), (level::COPY_STATES, true)] {
-        let mut world = World::new(&["rack:a"]);
-        world.apply(CommandKind::RaiseLevel { level });
+        let mut world = World::at_level(level, &["rack:a"]);
         world.deploy(&json!({}));
         let moved = json!({"volumes": [{"name": "data", "size": "64MiB", "path": "new"}]});
         assert_eq!(apply(&mut world, &moved).contains("warning: volume 'data'"), warns);

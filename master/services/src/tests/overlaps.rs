@@ -7,7 +7,6 @@ use super::*;
 
 fn deployed(agents: usize, changes: &Value) -> World {
     let mut world = World::new(&vec![""; agents]);
-    world.apply(CommandKind::RaiseLevel { level: level::DISRUPTION_BUDGET });
     world.deploy(changes);
     assert_eq!(world.status()["state"], "ready");
     world
@@ -77,14 +76,14 @@ fn peers_are_awaited_at_a_later_start_too() {
 
 #[test]
 fn agents_that_have_yet_to_find_a_new_leader_degrade_nothing() {
-    let mut world = deployed(1, &json!({"instances": 1}));
+    let mut world = deployed(2, &json!({"instances": 1}));
     (world.memory, world.is_new_leader) = (Memory::default(), true);
     world.disconnected.insert(agent(0));
     assert_eq!(world.status()["state"], "deploying");
     assert_eq!(world.reason(0), "its agent c-S0 is reconnecting after a change of leader");
     world.is_new_leader = false;
     assert_eq!(world.status()["state"], "degraded");
-    world.assert_reason(0, "give up its data with `holdfast service replace db-0 --force`");
+    world.assert_reason(0, "(gives up data): `holdfast service replace db-0 --lost c-S0`");
 }
 
 #[test]
@@ -119,7 +118,8 @@ fn a_failed_drain_is_dismissed_by_a_cancel_or_a_reactivation() {
     let request = DrainRequest { copy, max_grace: None, mark_gone: false, overrides_budget: false };
     let phase = |world: &World| world.state.drains().next().unwrap().1.phase.clone();
     for command in [drain(DrainAction::Cancel), CommandKind::Reactivate { agent_id: agent(0) }] {
-        let mut world = deployed(2, &json!({"instances": 1}));
+        let mut world = World::at_level(level::DISRUPTION_BUDGET, &[""; 2]);
+        world.deploy(&json!({"instances": 1}));
         world.apply(drain(DrainAction::Start(request)));
         world.restore(world.state.clone());
         drop(world.try_apply(command.clone()));

@@ -19,7 +19,6 @@ fn delete(new_owner: Option<&str>) -> PrincipalAction {
 /// Returns a cluster in which `ann` owns the service. Each digest is its principal's name.
 fn deployed() -> World {
     let mut world = World::new(&["rack:a"]);
-    world.apply(CommandKind::RaiseLevel { level: level::PRINCIPALS });
     let team = |role| Rights::Team(Role::parse(role).unwrap());
     for (name, rights) in [
         ("ann", team("data")),

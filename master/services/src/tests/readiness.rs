@@ -18,7 +18,6 @@ fn version(command: &str) -> Value {
 
 fn members() -> World {
     let mut world = World::new(&["rack:a", "rack:b", "rack:c"]);
-    world.apply(CommandKind::RaiseLevel { level: level::LOST_READINESS });
     world.deploy(&version("v1"));
     world.events.clear();
     world
@@ -84,7 +83,6 @@ fn an_unready_instance_goes_first_unless_another_is_unready_beside_a_ready_one()
 #[test]
 fn instances_that_were_never_ready_switch_together() {
     let mut world = World::new(&["rack:a", "rack:b", "rack:c"]);
-    world.apply(CommandKind::RaiseLevel { level: level::LOST_READINESS });
     world.unready = vec!["db-0", "db-1", "db-2"];
     world.events_of(&version("v1"));
     assert_eq!(world.status()["state"], "deploying");
@@ -139,7 +137,6 @@ fn an_update_waits_for_a_sidecar_and_halts_if_it_keeps_failing() {
 #[test]
 fn an_instance_that_halts_an_update_is_not_reported_as_restarting() {
     let mut world = World::new(&["rack:a"]);
-    world.apply(CommandKind::RaiseLevel { level: level::LOST_READINESS });
     world.deploy(&json!({}));
     world.failing_sidecar = Some((2, SidecarFault::Failing));
     world.define(&json!({"sidecars": [{"command": "export"}]}), false).unwrap();
@@ -150,4 +147,31 @@ fn an_instance_that_halts_an_update_is_not_reported_as_restarting() {
     assert!(has_halted && world.each("healthy")[0] == false, "{}", world.status());
     let reasons = world.read(crate::status::reasons);
     assert!(!reasons.iter().any(|(_, it)| matches!(it, Reason::Restarting)), "{reasons:?}");
+}
+
+#[test]
+fn unready_instances_restart_one_at_a_time_beside_a_ready_one() {
+    let mut world = members();
+    world.lose_readiness(&[1, 2]);
+    (1..3).for_each(|index| world.restart(index));
+    assert_eq!(world.settled_events(), "-1 restart/3, +1 restart, -2 restart/3, +2 restart");
+}
+
+#[test]
+fn a_sidecar_that_failed_before_halts_an_update_only_if_it_changed_or_with_min_ready() {
+    for (key, value, state) in [
+        ("command", json!("v3"), "ready"),
+        ("sidecars", json!([{"command": "export more"}]), "halted"),
+        ("min_ready", json!("1s"), "halted"),
+    ] {
+        let (mut world, mut keys) = (World::new(&[""; 3]), version("v1"));
+        keys["sidecars"] = json!([{"command": "export"}]);
+        world.failing_sidecar = Some((1, SidecarFault::Failing));
+        world.deploy(&keys);
+        keys["command"] = json!("v2");
+        keys[key] = value;
+        world.failing_sidecar = Some((2, SidecarFault::Failing));
+        world.deploy(&keys);
+        assert_eq!(world.status()["state"], state, "{key}");
+    }
 }

@@ -20,7 +20,6 @@ fn uses(name: &str) -> Value {
 
 fn deployed() -> World {
     let mut world = World::new(&["rack:a", "rack:b", "rack:c"]);
-    world.apply(CommandKind::RaiseLevel { level: level::SECRETS });
     world.set_secret("data", "pw", "one").unwrap();
     world.deploy(&uses("pw"));
     world
@@ -184,7 +183,6 @@ fn the_password_of_a_deleted_services_backups_is_deleted_only_by_force() {
 #[test]
 fn each_instance_gets_only_its_own_secret_and_restarts_for_that_alone() {
     let mut world = World::new(&[""; 4]);
-    world.apply(CommandKind::RaiseLevel { level: level::MEMBER_KEYS });
     for name in ["key-0", "key-1"] {
         world.set_secret("data", name, "one").unwrap();
     }

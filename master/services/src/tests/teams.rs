@@ -22,7 +22,6 @@ fn role(name: &str) -> Role {
 /// Returns three agents, with `ann` of the team `data` as the caller. `eve` is the team `shop`.
 fn shared() -> World {
     let mut world = cluster();
-    world.apply(CommandKind::RaiseLevel { level: level::TEAMS });
     for (name, own) in [("ann", "data"), ("eve", "shop")] {
         let action = PrincipalAction::Create(Rights::Team(role(own)), name.to_owned());
         let update = PrincipalUpdate::new(Principal::new(name), action);

@@ -4,15 +4,16 @@ use agent_protocol::transfer::MoveId;
 use resources::types::id::AgentId;
 use schema::{Action, Remedy, RemedyTopic, Step};
 
-use super::adviser::{Adviser, REMEDIES_MAX, start_agent};
-use super::copies::superseded;
-use super::instances::follow_restore;
+use crate::api::advice::copies::superseded;
+use crate::api::advice::{Adviser, REMEDIES_MAX};
 use crate::api::moves::WaitCause;
 use crate::api::services::waits::{JobRef, JobWait, waits};
 use crate::diagnostics;
+use crate::services::advice::manual::{follow_restore, start_agent};
 use crate::state::command::CommandKind;
 use crate::state::command::backup::{BackupCommand, JobAction, JobError};
 use crate::state::command::moves::{DrainAction, MoveCommand};
+use crate::state::jobs::backups::Purpose;
 use crate::state::services::Service;
 
 pub(super) fn all(adviser: &Adviser<'_>) -> Vec<Remedy> {
@@ -48,7 +49,7 @@ pub(super) fn all(adviser: &Adviser<'_>) -> Vec<Remedy> {
         let mut steps = vec![see.step("see the error, and remove its cause")];
         // After damage, the next backup starts a new repository.
         let catalog = view.state.catalog(&service.definition.role, service.name(), index);
-        let newest = catalog.and_then(|it| it.newest()?.verify_error.as_ref());
+        let newest = catalog.and_then(|it| it.choose(Purpose::Latest)?.verify_error.as_ref());
         if matches!(newest, Some(JobError::Damaged(_))) {
             let create = Action::CreateBackup { instance: it.instance.clone() };
             let create = create.step("back it up to a new repository");
@@ -56,7 +57,9 @@ pub(super) fn all(adviser: &Adviser<'_>) -> Vec<Remedy> {
         }
         // An earlier backup may be beyond repair. Verifying the newest clears the finding for all.
         steps.extend(
-            catalog.and_then(|it| it.newest()).map(|it| verify(adviser, service, index, it.id)),
+            catalog
+                .and_then(|it| it.choose(Purpose::Latest))
+                .map(|it| verify(adviser, service, index, it.id)),
         );
         all.push(Remedy::new(RemedyTopic::DamagedBackup, &it.instance, steps));
     }
@@ -79,7 +82,7 @@ fn prove(adviser: &Adviser<'_>, service: &Service, index: u32, is_unreadable: bo
     let view = adviser.view;
     let catalog = view.state.catalog(&service.definition.role, service.name(), index);
     // Reading back an abandoned backup proves nothing about that data.
-    let Some(current) = catalog.and_then(|it| it.newest_current()) else {
+    let Some(current) = catalog.and_then(|it| it.choose(Purpose::Current)) else {
         return vec![back_up(adviser, service, index)];
     };
     if view.state.agents().filter(|it| view.is_connected(&it.id)).nth(1).is_none() {

@@ -1,30 +1,22 @@
 //! `GET /api/v1/diagnostics`: the faults that only the leader sees, and the steps against those
-//! that concern data. Each command is first applied to a copy of the state, so that the advice
-//! follows the state machine's rules without repeating them.
+//! that concern data. Those for instances and copies come from `advice/`.
 //!
-//! - `adviser.rs`: tries a command
-//! - `instances.rs`: instances that cannot start, and their agents
-//! - `copies.rs`: lost, superseded, duplicate and doubtful copies of volumes
 //! - `jobs.rs`: late backups, and jobs that wait
 //! - `teams.rs`: teams that are not confined, and roles above their quota
 
-mod adviser;
-mod copies;
-mod instances;
 mod jobs;
 mod teams;
 
 use axum::response::Response;
-use schema::{Diagnostics, DiagnosticsReport};
+use schema::{Diagnostics, DiagnosticsReport, Step};
 
-use self::adviser::Adviser;
+use crate::api::advice::{Adviser, copies, instances, is_leader};
 use crate::api::app::App;
 use crate::api::render::read_context::ReadContext;
 use crate::api::render::respond;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::diagnostics;
-use crate::leader::Leadership;
 use crate::services::strays::stray_reservations;
 
 /// Maximum number of instances whose causes are listed.
@@ -52,14 +44,20 @@ pub(crate) fn read(
         (report.basic.services_down, report.basic.services_hidden) = (0, 0);
     }
     // A follower has no sessions, and would take every agent for lost.
-    if matches!(view.leadership, Leadership::Leading { .. }) {
-        let adviser = Adviser::new(app, context, request);
+    if is_leader(view) {
+        let adviser = Adviser::new(app, view, viewer, view.state.services());
         let causes = adviser.visible().filter_map(|it| Some((it.name(), it.cause()?)));
         report.causes = causes.take(CAUSES_MAX).collect();
         let mut remedies = instances::all(&adviser);
         remedies.extend(copies::all(&adviser, &report.basic.ambiguous_instances));
         remedies.extend(jobs::all(&adviser));
         remedies.extend(teams::all(&adviser));
+        // The command lines of releases up to 0.4.0 lack `--lost`.
+        if !request.flag("guarded")? {
+            let plain =
+                |it: &Step| it.action.clone().step(&it.text).giving_up_data(it.gives_up_data);
+            remedies.iter_mut().for_each(|it| it.steps = it.steps.iter().map(plain).collect());
+        }
         report.remedies = Some(remedies);
         report.failed_disks = instances::failed_disks(&adviser);
     }

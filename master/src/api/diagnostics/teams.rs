@@ -4,7 +4,7 @@ use agent_protocol::team::without_group;
 use resources::types::role::Role;
 use schema::{Action, Remedy, RemedyTopic};
 
-use super::adviser::{Adviser, REMEDIES_MAX};
+use crate::api::advice::{Adviser, REMEDIES_MAX};
 use crate::diagnostics::is_visible;
 use crate::state::services::Lifecycle;
 

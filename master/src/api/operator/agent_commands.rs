@@ -10,6 +10,7 @@ use proto::mesos::v1::master::call::{Type, drain_agent};
 use resources::types::id::{AgentId, Principal};
 use schema::AgentPrincipal;
 
+use crate::api::advice::guard::check_advised;
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::request::error::ApiError;
@@ -40,6 +41,7 @@ pub(crate) async fn call(
     let command = AgentCommand::of(call)?;
     request.set_command(&command.kind);
     authorize(app, request, &command)?;
+    check_advised(app, request, &options, &command.kind).await?;
     admin::execute(app, request, options, command.agent_id, command.kind).await
 }
 

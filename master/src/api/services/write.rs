@@ -12,6 +12,8 @@ use serde::de::DeserializeOwned;
 
 use super::definitions::try_templates;
 use super::warnings;
+use crate::api::advice::Adviser;
+use crate::api::advice::guard::check_advised;
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::request::error::{ApiError, RejectionError};
@@ -61,7 +63,16 @@ pub(crate) async fn call(
         try_templates(app, request, &view.state, &scaled.into())?;
     }
     check_decryptable(app, request, &view.state, &command).await?;
-    let result = execute(app, request, &view, options, command).await?;
+    let mut risks = Vec::new();
+    if let ServiceAction::Replace { instance, .. } = &command.action
+        && let Some(service) = view.state.service(&command.name)
+        && let Some(index) = service.index_of(instance)
+    {
+        let adviser = Adviser::new(app, &view, app.viewer(request), []);
+        risks = adviser.on(service, |it| it.replacement_risks(index));
+    }
+    let mut result = execute(app, request, &view, options, command).await?;
+    result.differences.extend(risks.iter().map(|text| format!("warning: {text}")));
     respond::json(request, &result)
 }
 
@@ -125,6 +136,7 @@ pub(super) async fn execute(
 ) -> Result<ServiceResponse, ApiError> {
     let kind = CommandKind::Service(Box::new(command.clone()));
     request.set_command(&kind);
+    check_advised(app, request, &options, &kind).await?;
     let response = match check_stopped(view, &command) {
         Err(refusal) => {
             state::Response::Rejected(Rejection::Service { name: command.name.clone(), refusal })
@@ -226,7 +238,9 @@ fn parse(
         }
         Change::Replace(name) => {
             let instance = check_instance(json::<ReplaceInstance>(body)?.instance)?;
-            (name, ServiceAction::Replace { instance, is_forced: request.flag("force")? })
+            // An instance that is lost needs no budget, and `execute` checks that it is.
+            let is_forced = request.flag("force")? || request.query()?.contains_key("lost");
+            (name, ServiceAction::Replace { instance, is_forced })
         }
     };
     check_name(name).map_err(|rule| ApiError::NotFound(format!("No such service: {rule}")))?;
@@ -340,7 +354,7 @@ pub(super) fn authorize_definition(
 
 /// Refuses to replace an instance that may still run on a disconnected agent, and to replace or
 /// stop one whose peers are on such agents, unless forced.
-pub(crate) fn check_stopped(view: &View, command: &ServiceCommand) -> Result<(), ServiceRefusal> {
+fn check_stopped(view: &View, command: &ServiceCommand) -> Result<(), ServiceRefusal> {
     let (ServiceAction::Replace { instance, is_forced: false }
     | ServiceAction::Suspend { instance: Some(instance), is_forced: false }) = &command.action
     else {

@@ -31,6 +31,9 @@ pub(crate) struct Gone {
     /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
+    /// Proceed only while `holdfast doctor` advises this
+    #[arg(long)]
+    lost: bool,
 }
 
 /// Flags of `agent set-principal`.
@@ -74,7 +77,15 @@ impl Gone {
         let question = format!("Permanently remove agent {}, {}?", agent.id, describe_loss(&agent));
         self.change.mutation.confirm(self.yes, &question)?;
         let call = mesos_call!(mark_agent_gone, MarkAgentGone { agent_id: agent_id(&agent.id) });
-        self.change.execute(client, output, call, &agent.id, "gone").await
+        self.change
+            .execute(
+                client,
+                output,
+                call.query(self.lost.then_some(("lost", ""))),
+                &agent.id,
+                "gone",
+            )
+            .await
     }
 }
 

@@ -50,7 +50,7 @@ impl JobFlags {
         output: Output,
         body: &StartBackupJob,
     ) -> Result<(), Failure> {
-        let jobs = self.start(client, body, false).await?;
+        let jobs = self.start(client, body, None).await?;
         self.finish(client, output, jobs, matches!(body, StartBackupJob::Clone { .. })).await
     }
 
@@ -59,14 +59,13 @@ impl JobFlags {
         &self,
         client: &mut Client,
         body: &StartBackupJob,
-        force: bool,
+        query: Option<(&str, &str)>,
     ) -> Result<Vec<Job>, Failure> {
         #[derive(Deserialize)]
         struct Started {
             jobs: Vec<Job>,
         }
-        let call =
-            routes::start_backup_job(body).flag("force", force).flag("dry_run", self.dry_run);
+        let call = routes::start_backup_job(body).query(query).flag("dry_run", self.dry_run);
         let request = mutation::with_key(Request::from(call), self.key.as_deref(), self.dry_run);
         let response = client.execute(request.may_take(Duration::ZERO)).await?;
         let jobs = Some(decode::<Started>(response)?.value.jobs).filter(|it| !it.is_empty());

@@ -87,7 +87,7 @@ impl Repository {
         }
         let (service, role) = (name.to_owned(), Some(role.to_owned()));
         let body = StartBackupJob::Clone { name: service.clone(), service, role, backup_id };
-        let jobs = flags.start(client, &body, false).await.inspect_err(|_| {
+        let jobs = flags.start(client, &body, None).await.inspect_err(|_| {
             let next = format!("holdfast service clone {name} {name}");
             anstream::eprintln!("found the backups; after this error, go on with: {next}");
         })?;
@@ -132,7 +132,7 @@ impl Repository {
         });
         let body =
             StartBackupJob::Scan { service: service.into(), role: role.into(), backup, agent_id };
-        let mut scan = flags.start(client, &body, false).await?.remove(0);
+        let mut scan = flags.start(client, &body, None).await?.remove(0);
         jobs::follow(client, &mut scan, BackupJobState::Finished, Instant::now() + flags.timeout)
             .await?;
         // The secrets are deleted after a failure, so advice must name the flag instead.

@@ -26,7 +26,7 @@ use schema::{
 use self::change::Change;
 pub(super) use self::wait::CRASH_LOOP_FAILURES;
 use self::wait::Goal;
-use super::backup::restore::{CloneService, Recover, Restore};
+use super::backup::restore::{CloneService, Lost, Recover, Restore};
 use crate::cli::client::Client;
 use crate::cli::listing::ListFlags;
 use crate::cli::output::Output;
@@ -170,6 +170,8 @@ pub(crate) enum Command {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
+        lost: Lost,
+        #[command(flatten)]
         change: Change,
     },
     /// Move an instance with its volumes to another agent; it runs during most of the copy
@@ -258,14 +260,17 @@ pub(crate) async fn run(
             let request = routes::restart_service(service, &RestartService { instance });
             (change, request.flag("force", force).flag("cancel", cancel))
         }
-        Command::Replace { instance, force, change } => {
+        Command::Replace { instance, force, lost, change } => {
             let service = service_of(&instance).ok_or_else(|| {
                 Failure::Usage(format!(
                     "'{instance}' is not an instance; did you mean {instance}-0?"
                 ))
             })?;
             let body = ReplaceInstance { instance: instance.clone() };
-            (change, routes::replace_instance(service, &body).flag("force", force))
+            (
+                change,
+                routes::replace_instance(service, &body).flag("force", force).query(lost.query()),
+            )
         }
         Command::Delete { service, delete_volumes, change } => {
             (change, routes::delete_service(&service).flag("delete_volumes", delete_volumes))

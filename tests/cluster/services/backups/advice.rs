@@ -3,6 +3,7 @@
 use std::fs;
 
 use chaos::cluster::Member;
+use rustix::process::Signal;
 use serde_json::Value;
 
 use super::Operator;
@@ -90,4 +91,15 @@ async fn superseded_volumes_on_a_missing_disk_are_not_to_be_exported() {
     let expected = ["mount_disk", "keep_recovered"];
     it.until("doctor -o json", |text| actions(&finding(text, "volume_superseded")) == expected)
         .await;
+}
+
+#[tokio::test]
+#[ignore = "system: needs restic"]
+async fn a_silent_agent_counts_as_lost_and_an_idle_one_as_a_target() {
+    let it = Operator::with_backup(2);
+    let home = Member::Agent(it.agent().await);
+    it.dev.cluster.signal(home, Signal::STOP).unwrap();
+    it.until("service inspect db", |text| text.contains("degraded")).await;
+    it.run("service recover db-0 --dry-run");
+    it.dev.cluster.signal(home, Signal::CONT).unwrap();
 }

@@ -1,8 +1,8 @@
 //! The backups of a service, their jobs, and the steps that bring back a lost instance.
 
 use schema::{
-    BackupJob, BackupJobState, BackupRecord, BackupStatus, DiagnosticsReport, InstanceState,
-    Remedy, RemedyTopic, ServiceStatus, routes,
+    BackupJob, BackupJobState, BackupRecord, BackupStatus, DiagnosticsReport, Remedy, RemedyTopic,
+    ServiceStatus, routes,
 };
 use serde_json::json;
 
@@ -93,7 +93,7 @@ async fn rows(
 pub(in crate::pages) async fn list(cx: &Context, name: &str) -> Result<Page, Error> {
     let service = cx.api.get(routes::get_service(name)).await?;
     let all = rows(cx, &service).await?;
-    let about = "If an instance's agent or disk is lost, run “holdfast service recover INSTANCE”.";
+    let about = "If an instance's agent or disk is lost, the service's page shows the steps.";
     let page = super::subpage(name, "Backups").subtitle(about);
     Ok(page.section("", BACKUPS.local(cx, all, |it| json!(it.0))?))
 }
@@ -103,13 +103,16 @@ async fn remedies(cx: &Context, has_fault: bool) -> Vec<Remedy> {
     if !has_fault {
         return Vec::new();
     }
-    let report = cx.api.optional::<DiagnosticsReport>(routes::get_diagnostics().into()).await;
+    let report = cx
+        .api
+        .optional::<DiagnosticsReport>(routes::get_diagnostics().flag("guarded", true).into())
+        .await;
     report.ok().and_then(|it| it.remedies).unwrap_or_default()
 }
 
-/// Shows the leader's steps for each instance that waits.
+/// Shows the leader's steps for each instance that is not healthy.
 pub(super) async fn recovery(cx: &Context, service: &ServiceStatus) -> Option<Section> {
-    let waiting = service.instances.iter().filter(|it| it.state == InstanceState::Waiting);
+    let waiting = service.instances.iter().filter(|it| !it.healthy && it.reason.is_some());
     let names: Vec<&String> = waiting.filter(|it| !it.stopped).map(|it| &it.name).collect();
     let all = remedies(cx, !names.is_empty()).await.into_iter();
     let own = all.filter(|it| it.topic == RemedyTopic::Instance && names.contains(&&it.subject));

@@ -94,6 +94,7 @@ impl Planner<'_> {
             Probe::Tcp(_) | Probe::Http { .. } => None,
         });
         for environment in processes.map(|it| &mut it.environment).chain(of_checks) {
+            environment.remove("HOLDFAST_RETURNED");
             // Any other value was set by a service file of an earlier release.
             if let Some(start) = environment.get_mut("HOLDFAST_START")
                 && matches!(start.as_str(), "bootstrap" | "join" | "replace")

@@ -57,7 +57,7 @@ impl Reclaimer {
             if is_overdue(agent, sessions, now) {
                 actions.extend(sessions.force_reregistration(&agent.id));
             }
-            proposals.extend(expired_trash(agent, sessions, now).take(STEPS_MAX));
+            proposals.extend(expired_trash(state, agent, sessions, now).take(STEPS_MAX));
             if agent.has_moved_to_release() {
                 let kind = Box::new(CommandKind::Move(MoveCommand::Release(agent.id.clone())));
                 proposals.push(Proposal::Command { principal: None, source: None, kind });
@@ -89,8 +89,9 @@ fn is_overdue(agent: &Agent, sessions: &Sessions, now: Timestamp) -> bool {
 
 /// Proposes to destroy an agent's expired trash. A disconnected agent keeps its trash until it
 /// returns. An unavailable volume stays: its data may be elsewhere, and only an operator may
-/// discard it.
+/// discard it. An instance's old copy stays until it has been ready on its new one.
 fn expired_trash(
+    state: &State,
     agent: &Agent,
     sessions: &Sessions,
     now: Timestamp,
@@ -101,9 +102,13 @@ fn expired_trash(
             && agent.status.sync_status() == SyncStatus::InSync
             && sessions.is_live(&agent.id)
     };
-    let due = agent
-        .trash()
-        .filter(move |(volume, until)| *until <= now && is_ready() && agent.is_destroyable(volume));
+    let due = agent.trash().filter(move |(name, until)| {
+        let volume = || agent.total.find_volume(&name.0, &name.1);
+        *until <= now
+            && is_ready()
+            && agent.is_destroyable(name)
+            && !volume().is_some_and(|it| state.is_fallback_copy(it))
+    });
     due.map(|(volume, until)| Proposal::EmptyTrash {
         agent_id: agent.id.clone(),
         volume: volume.clone(),

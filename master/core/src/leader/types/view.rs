@@ -13,6 +13,7 @@ use resources::cluster::capability::Features;
 use resources::containers::trie::Trie;
 use resources::resource::Resource;
 use resources::resource::stable_id::VolumeKey;
+use resources::task::TaskState;
 use resources::types::id::{AgentId, LogIndex, MasterId, Term};
 use resources::types::time::Timestamp;
 use thiserror::Error;
@@ -182,11 +183,21 @@ impl View {
     pub fn unusable_agents(&self) -> BTreeMap<AgentId, Unusable> {
         let present = self.state.agents().filter(|agent| agent.presence.is_present());
         let unusable = present.filter_map(|agent| {
+            // An agent without running instances sends no heartbeats.
+            let owes_heartbeats = || {
+                let own = agent
+                    .tasks
+                    .keys()
+                    .filter(|it| self.state.service_of(&it.framework_id).is_some());
+                let mut tasks = own.filter_map(|it| self.state.task(&it.framework_id, &it.task_id));
+                tasks.any(|it| it.state == TaskState::Running)
+            };
             let reason = match (self.features(&agent.id), self.registered.get(&agent.id)) {
+                (None, _) => Unusable::Disconnected,
                 // The session of a host without power stays open for a while.
-                (None, _) | (_, Some(Confirmation::Lapsed(_))) => Unusable::Disconnected,
+                (_, Some(Confirmation::Lapsed(_))) if owes_heartbeats() => Unusable::Disconnected,
                 (Some(it), _) if !it.has(Features::BACKUPS) => Unusable::Outdated,
-                (_, Some(Confirmation::Current(it)))
+                (_, Some(Confirmation::Current(it) | Confirmation::Lapsed(it)))
                     if it.is_stalled || !it.hung_disks.is_empty() =>
                 {
                     (self.state.level() >= level::ONE_VIEW).then_some(Unusable::Stalled)?

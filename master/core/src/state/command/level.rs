@@ -89,3 +89,6 @@ pub const BACKUP_PROOFS: u32 = BACKUP_TIMES;
 pub const TEAMS: u32 = BACKUP_TIMES;
 /// The failed disks of agents, on which nothing is offered or placed.
 pub const FAILED_DISKS: u32 = 16;
+/// Members that count until they have left, rounds of backups, and replaced volumes that are kept
+/// until their successor has been ready.
+pub const ONE_VIEW: u32 = FAILED_DISKS;

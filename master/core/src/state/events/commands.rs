@@ -59,7 +59,7 @@ impl State {
         let has_changed = outcome.change != ServiceChange::Unchanged;
         let Some(service) = self.service(&command.name).filter(|_| has_changed) else { return };
         let (request, instance) = match &command.action {
-            ServiceAction::RunMemberCommand { .. } => return,
+            ServiceAction::RunMemberCommand { .. } | ServiceAction::ConfirmStart(_) => return,
             ServiceAction::Apply { .. } => {
                 let added = service.history.last().filter(|it| it.applied_at == Some(now.wall));
                 (RequestKind::Apply(added.map(|it| it.number)), None)

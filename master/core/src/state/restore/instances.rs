@@ -56,22 +56,15 @@ impl fmt::Display for StartHold {
                  `holdfast restore finish`"
                     .to_owned()
             }
-            Self::LeftCopy(name, agent, (role, id)) => {
+            Self::LeftCopy(_, agent, _) => {
                 return write!(
                     f,
-                    "it had left {agent}, and the restored masters found no newer copy; bring back \
-                     any missing agent, use `holdfast service restore {name}`, or start it on the \
-                     old copy with `holdfast restore keep {role}/{id} --agent {agent}`"
+                    "it had left {agent}, and the restored masters found no newer copy"
                 );
             }
             Self::Unlabeled(message) => return write!(f, "{message}"),
-            Self::Unfilled(name) => {
-                return write!(
-                    f,
-                    "its data was not restored (see `holdfast backup jobs`); use `holdfast service \
-                     restore {name} --backup ID`, or start it empty with `holdfast service replace \
-                     {name}`"
-                );
+            Self::Unfilled(_) => {
+                return f.write_str("its data was not restored (see `holdfast backup jobs`)");
             }
         };
         write!(f, "the masters were restored, and {reason}; see `holdfast restore status`")

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use resources::task::framework::FrameworkInfo;
+use resources::task::sidecars::SidecarFault;
 use resources::types::id::{FrameworkId, Principal};
 use resources::types::raw_message::RawMessage;
 
@@ -35,7 +36,14 @@ impl Service {
 
     /// Starts a new revision. Every instance stays on its own until its turn.
     pub(super) fn start_rollout(&mut self, state: &State) -> Result<(), ServiceRefusal> {
-        let mut rollout = self.rollout.take().unwrap_or_default();
+        let mut rollout = self.rollout.take().unwrap_or_else(|| {
+            let mut tasks = state.live_tasks(self);
+            tasks.retain(|_, task| {
+                let fault = task.status().and_then(|it| SidecarFault::of(it.wire));
+                fault == Some(SidecarFault::Failing) && state.has_one_view()
+            });
+            Rollout { failing_sidecars: tasks.into_keys().collect(), ..Rollout::default() }
+        });
         for index in 0..self.desired() {
             rollout.behind.entry(index).or_insert(self.revision);
         }
@@ -150,6 +158,8 @@ impl State {
             aliases: BTreeMap::new(),
             unready: BTreeMap::new(),
             member_changes: Default::default(),
+            last_primary: None,
+            replaced: BTreeMap::new(),
         };
         // Volumes on gone agents belong to an earlier service of this name.
         let holdings = Holdings::of(self, &definition.name);
@@ -182,6 +192,9 @@ impl State {
         let mut service = old.clone();
         if old.definition.needs_restart(new) || !is_active {
             service.start_rollout(self)?;
+        }
+        if old.definition.sidecars != new.sidecars {
+            service.rollout.iter_mut().for_each(|it| it.failing_sidecars.clear());
         }
         service.roles.insert(new.role.clone());
         if service.roles.len() > ROLES_MAX {

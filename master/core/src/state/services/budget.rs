@@ -15,8 +15,8 @@ use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::Service;
-use super::holdings::Holdings;
 use super::readiness::Unready;
+use super::roster::{Roster, Standing};
 use crate::state::command::service::{Blocked, Disruption, FreezeStep, Outage, ServiceRefusal};
 use crate::state::command::{Code, Effect, level};
 use crate::state::{Moment, State, Task};
@@ -49,6 +49,10 @@ pub struct Budget<'a> {
     overdue: BTreeSet<u32>,
     /// Whether any instance was available before the stops that are about to be proposed.
     has_available: bool,
+    /// The instance that runs a `members` command.
+    runner: Option<u32>,
+    /// Whether the feature level lets unready instances restart beside a ready one.
+    restarts_unready: bool,
 }
 
 impl Service {
@@ -92,61 +96,40 @@ impl Service {
 }
 
 impl<'a> Budget<'a> {
-    /// Finds the unavailable instances. `is_confirmed` can doubt a task that looks healthy.
+    /// Finds the unavailable members.
     #[must_use]
-    pub fn new(
-        state: &State,
-        service: &'a Service,
-        holdings: &Holdings,
-        now: Timestamp,
-        is_confirmed: &dyn Fn(&Task) -> bool,
-    ) -> Self {
-        let tasks = state.live_tasks(service);
-        let framework = state.framework(&service.framework_id).into_iter();
-        let ended = framework.flat_map(|it| it.completed_tasks.values());
-        let have_run: BTreeSet<u32> =
-            ended.filter_map(|it| Some(service.parse_task_id(&it.task_id)?.0)).collect();
-        let outage = |index: u32| {
-            if service.is_stopped(index) {
-                return Some(Outage::Stopped);
-            }
-            let Some(task) = tasks.get(&index) else {
-                // An instance that never found room is no member yet, unless the others need its
-                // address in order to start again.
-                let is_new =
-                    !have_run.contains(&index) && service.sites(holdings, index).is_empty();
-                return (!is_new || service.definition.wait_for_peers).then_some(Outage::Down);
+    pub fn new(state: &State, service: &'a Service, roster: &Roster<'_>) -> Self {
+        let (members, counts_leaving) = (&roster.members, state.has_one_view());
+        let attempt = service.member_changes.running().filter(|_| counts_leaving);
+        let outages = members.iter().filter_map(|(index, member)| {
+            let outage = match member.standing {
+                Standing::Serving => None,
+                // The others may need its address in order to start again.
+                Standing::Unplaced => service.definition.wait_for_peers.then_some(Outage::Down),
+                Standing::Joining => Some(Outage::Unjoined),
+                Standing::Unconfirmed => Some(Outage::Unconfirmed),
+                Standing::Down(outage) => Some(outage),
+                Standing::Leaving(Some(outage)) => counts_leaving.then_some(outage),
+                // Between two attempts of a scale-down, an update may repair their cause.
+                Standing::Leaving(None) => (*index < service.desired()
+                    || attempt.is_some_and(|it| it.index == *index))
+                .then_some(Outage::Leaving),
             };
-            let agent = state.agent(&task.agent_id).filter(|it| it.presence.is_present());
-            if task.kill.is_some() || task.state == TaskState::Killing {
-                Some(Outage::Stopping)
-            } else if service.is_frozen(&task.task_id, now) {
-                Some(Outage::Frozen)
-            } else if agent.is_none() {
-                Some(Outage::Unconfirmed)
-            } else if !service.is_passing(task) {
-                Some(Outage::Unhealthy)
-            } else if service.member_step(index).is_some() {
-                Some(Outage::Unjoined)
-            } else {
-                (!is_confirmed(task)).then_some(Outage::Unconfirmed)
-            }
-        };
-        let outages = (0..service.desired()).filter_map(|index| Some((index, outage(index)?)));
-        let outages: BTreeMap<u32, Outage> = outages.collect();
-        let unready = service.unready.keys().filter_map(|index| {
-            let task =
-                tasks.get(index).filter(|_| outages.get(index) == Some(&Outage::Unhealthy))?;
-            Some((*index, service.unready_record(*index, task)?))
+            Some((*index, outage?))
         });
-        let has_available =
-            tasks.keys().any(|it| *it < service.desired() && !outages.contains_key(it));
+        let unready = service.unready.keys().filter_map(|index| {
+            let member =
+                members.get(index).filter(|it| it.standing == Standing::Down(Outage::Unhealthy))?;
+            Some((*index, service.unready_record(*index, member.task?)?))
+        });
         Self {
             service,
             unready: unready.collect(),
-            outages,
+            outages: outages.collect(),
             overdue: BTreeSet::new(),
-            has_available,
+            has_available: members.values().any(|it| it.standing == Standing::Serving),
+            runner: attempt.and_then(|it| Some(service.parse_task_id(&it.task_id)?.0)),
+            restarts_unready: state.has_one_view(),
         }
     }
 
@@ -164,13 +147,13 @@ impl<'a> Budget<'a> {
         !self.outages.contains_key(&index)
     }
 
-    /// Returns whether an instance is known to serve nobody.
+    /// Returns whether an instance is known to serve nobody, or is being removed anyway.
     #[must_use]
     pub fn is_down(&self, index: u32) -> bool {
         let outage = self.outages.get(&index);
         index >= self.service.desired()
             || self.service.is_stopped(index)
-            || matches!(outage, Some(Outage::Down | Outage::Stopping))
+            || matches!(outage, Some(Outage::Down | Outage::Stopping | Outage::Leaving))
             || outage == Some(&Outage::Unhealthy) && !self.unready.contains_key(&index)
     }
 
@@ -200,9 +183,11 @@ impl<'a> Budget<'a> {
             Disruption::Drain => service.is_stopped(index),
         };
         // If all instances have lost their readiness, none could ever stop. They then count only
-        // while they restart, so that they go one after the other.
+        // while they restart, so that they go one after the other. So do requested restarts.
+        let takes_turns =
+            !self.has_available || cause == Disruption::Restart && self.restarts_unready;
         let is_repair = cause != Disruption::Drain
-            && self.unready.get(&index).is_some_and(|it| it.awaits_repair || !self.has_available);
+            && self.unready.get(&index).is_some_and(|it| it.awaits_repair || takes_turns);
         let skips_overdue = cause == Disruption::Update && !self.has_available;
         let counts = |other: &u32| {
             let is_excused =
@@ -210,7 +195,8 @@ impl<'a> Budget<'a> {
             *other != index && !(is_repair && is_excused)
         };
         let others = self.outages.keys().filter(|it| counts(it)).take(max_unavailable as usize);
-        if is_exempt || !is_frozen && others.count() < max_unavailable as usize {
+        let is_busy = is_frozen || self.runner == Some(index);
+        if is_exempt || !is_busy && others.count() < max_unavailable as usize {
             return Ok(());
         }
         let named = self.outages.iter().filter(|(other, _)| is_frozen || counts(other));
@@ -230,21 +216,7 @@ impl State {
     /// Returns a service's budget according to the log alone.
     #[must_use]
     pub fn budget<'a>(&self, service: &'a Service) -> Budget<'a> {
-        Budget::new(self, service, &Holdings::of(self, service.name()), self.clock, &|_| true)
-    }
-
-    /// Returns the task of each instance that has one, without those that were replaced.
-    #[must_use]
-    pub fn live_tasks(&self, service: &Service) -> BTreeMap<u32, &Task> {
-        let framework = self.framework(&service.framework_id).into_iter();
-        let tasks = framework.flat_map(|it| it.tasks.values()).filter(|it| !it.is_ended());
-        let own = tasks.filter_map(|task| {
-            let task: &Task = task;
-            let (index, _) = service.parse_task_id(&task.task_id)?;
-            let place = &self.agent(&task.agent_id)?.checkpoint_id;
-            service.instance(index).abandonment(place).is_none().then_some((index, task))
-        });
-        own.collect()
+        Budget::new(self, service, &self.roster(service, &|_| true))
     }
 
     /// Returns whether an operation waits for the stop of an instance, whose live task is given.

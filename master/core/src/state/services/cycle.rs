@@ -8,14 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use agent_protocol::message::{Instruction, StopNotice, StopReason};
+use resources::resource::Resource;
 use resources::task::TaskState;
 use resources::task::restart_policy::UNCHECKED_READY_AFTER;
-use resources::types::id::LogIndex;
+use resources::types::id::{LogIndex, TaskId};
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::definition::Definition;
-use super::holdings::Holdings;
+use super::holdings::{Holdings, owner};
 use super::{Lifecycle, Service};
 use crate::state::command::service::{Disruption, ServiceAction, ServiceRefusal};
 use crate::state::command::{Code, Message, level};
@@ -58,6 +59,8 @@ pub enum DataState {
     Restored,
     /// They were filled from a backup of another service.
     Cloned,
+    /// They are as the instance left them, but it has run on another copy since.
+    Returned,
 }
 
 impl DataState {
@@ -66,7 +69,7 @@ impl DataState {
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Empty => "empty",
-            Self::Kept => "kept",
+            Self::Kept | Self::Returned => "kept",
             Self::Restored => "restored",
             Self::Cloned => "cloned",
         }
@@ -108,7 +111,8 @@ pub struct Cycle {
 }
 
 /// Returns the end of a task's id, which is the log index of the state that it was planned on.
-pub(super) fn task_number(task: &Task) -> Option<u64> {
+#[must_use]
+pub fn task_number(task: &Task) -> Option<u64> {
     task.task_id.as_str().rsplit('.').next()?.parse().ok()
 }
 
@@ -172,6 +176,18 @@ impl Service {
         let is_new = self.cycle.first_starts.contains_key(&index);
         let otherwise = if is_new { DataState::Empty } else { DataState::Kept };
         self.cycle.data.get(&index).copied().unwrap_or(otherwise)
+    }
+
+    /// Returns whether an instance has changed to other volumes, and has not been ready on them.
+    /// Its earlier copy may then be the only good one.
+    #[must_use]
+    pub fn has_untried_copy(&self, index: u32) -> bool {
+        index < self.desired()
+            && match self.data_state(index) {
+                DataState::Empty => self.start_reason(index) == StartReason::Replace,
+                DataState::Restored | DataState::Cloned | DataState::Returned => true,
+                DataState::Kept => false,
+            }
     }
 
     /// Says why a clone was created stopped, until an operator starts it.
@@ -252,7 +268,8 @@ impl Service {
             Some(index) if self.is_stopped(index) => false,
             Some(index) => {
                 if !is_forced {
-                    let checked = state.budget(self).check(index, Disruption::Restart);
+                    // Unlike a restart, the stop lasts.
+                    let checked = state.budget(self).check(index, Disruption::Replace);
                     checked.map_err(ServiceRefusal::Budget)?;
                 }
                 self.cycle.stopped.insert(index)
@@ -400,6 +417,24 @@ impl State {
         if was_ready {
             service.cycle.forget_start(index);
         }
+    }
+
+    /// Applies `ServiceAction::ConfirmStart`. The proposal may be stale.
+    pub(super) fn confirm_start(&mut self, name: &str, task_id: &TaskId) -> Option<()> {
+        let tasks = self.live_tasks(self.service(name)?);
+        let index =
+            tasks.into_iter().find(|(_, it)| it.task_id == *task_id && it.kill.is_none())?.0;
+        Arc::make_mut(self.services.get_mut(name)?).cycle.forget_start(index);
+        Some(())
+    }
+
+    /// Returns whether a volume is of an instance that has not been ready on its newest copy.
+    #[must_use]
+    pub fn is_fallback_copy(&self, volume: &Resource) -> bool {
+        owner(volume).zip(volume.reservation_role()).is_some_and(|(own, role)| {
+            let service = self.service(own.service).filter(|it| it.definition.role == *role);
+            service.is_some_and(|it| it.has_untried_copy(own.index))
+        })
     }
 
     /// Adds the reason to an instruction that kills an instance. It is derived from the state, so

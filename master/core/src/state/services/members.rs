@@ -1,10 +1,12 @@
 //! The `members` commands that a service owes its database, and the attempt that is under way.
 //!
 //! Scaling and replacing record a step. The scheduler proposes one attempt at a time, in a
-//! healthy task. Only that task's report of a success, or an operator, removes the step.
+//! healthy task. Only that task's report of a success, or an operator, removes the step. A
+//! request that withdraws, corrects or overtakes a step kills its running attempt.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use agent_protocol::message::{Instruction, MemberCommand};
 use resources::task::membership::Membership;
@@ -14,12 +16,15 @@ use serde::{Deserialize, Serialize};
 
 use super::Service;
 use super::cycle::StartReason;
+use super::definition::Definition;
 use crate::state::command::service::{MemberStep, ServiceAction, ServiceCommand};
 use crate::state::command::{Code, Effect, Message};
 use crate::state::{Moment, State, Task};
 
 /// Maximum number of characters of an error that the record keeps.
 const ERROR_CHARS_MAX: usize = 400;
+/// The time after an attempt's deadline for which its result is awaited.
+pub const RESULT_WAIT: Duration = Duration::from_secs(15);
 
 /// The part of a service's record for `members`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +46,9 @@ pub struct DueStep {
     pub failures: u32,
     /// The last failure with its cluster time. The text is empty if the task ended meanwhile.
     pub error: Option<(String, Timestamp)>,
+    /// Whether `files` has changed since an attempt began.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_new_files: bool,
 }
 
 /// What it takes to withdraw a step, if scaling in the other direction asks for that.
@@ -67,6 +75,9 @@ pub struct Attempt {
     environment: BTreeMap<String, String>,
     /// Cluster time at which its timeout ends.
     pub deadline: Timestamp,
+    /// Whether it runs an empty script. A task kills its last command before it starts another.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_cancellation: bool,
 }
 
 /// The end of an attempt.
@@ -79,6 +90,11 @@ pub(crate) struct StepResult {
 impl MemberChanges {
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// Returns the attempt that may still change the members.
+    pub(super) fn running(&self) -> Option<&Attempt> {
+        self.attempt.as_ref().filter(|it| !it.is_cancellation)
     }
 }
 
@@ -98,7 +114,7 @@ impl Service {
     }
 
     fn require_step(&mut self, index: u32, step: MemberStep, undo: Undo) {
-        let due = DueStep { step, undo, failures: 0, error: None };
+        let due = DueStep { step, undo, failures: 0, error: None, has_new_files: false };
         self.member_changes.due.insert(index, due);
     }
 
@@ -110,6 +126,14 @@ impl Service {
             && self.member_script(MemberStep::Join).is_some()
         {
             self.require_step(index, MemberStep::Join, Undo::Nothing);
+        }
+    }
+
+    /// Withdraws the leave of a replaced instance that has gone back to its data. It joins instead,
+    /// because an attempt may have had its effect.
+    pub(crate) fn keep_member(&mut self, index: u32) {
+        if self.due_step(index).is_some_and(|(step, _)| step == MemberStep::Leave) {
+            self.finish_step(index);
         }
     }
 
@@ -175,10 +199,19 @@ impl Service {
 
     /// Returns the instruction for the attempt that is under way.
     fn member_instruction(&self) -> Option<Instruction> {
-        let Attempt { number, step, task_id, environment, .. } =
+        let Attempt { number, index, step, task_id, environment, is_cancellation, .. } =
             self.member_changes.attempt.clone()?;
-        let script = self.member_script(step)?.clone();
-        let timeout = self.definition.members.as_ref()?.timeout();
+        let (script, timeout) = if is_cancellation {
+            (":", RESULT_WAIT)
+        } else {
+            (self.member_script(step)?.as_str(), self.definition.members.as_ref()?.timeout())
+        };
+        let script = match self.member_changes.due.get(&index).zip(self.parse_task_id(&task_id)) {
+            Some((due, (runner, _))) if due.has_new_files && !is_cancellation => {
+                with_new_files(script, self.target(runner).1, &self.definition)
+            }
+            Some(_) | None => script.to_owned(),
+        };
         let command = Box::new(MemberCommand { number, script, environment, timeout });
         Some(Instruction::RunMemberCommand {
             framework_id: self.framework_id.clone(),
@@ -186,6 +219,25 @@ impl Service {
             command,
         })
     }
+}
+
+/// Makes a script see the corrected `files`, which its task cannot get while the step holds the
+/// budget. It runs in a directory of links to the sandbox, so the task's own files stay.
+fn with_new_files(script: &str, own: &Definition, new: &Definition) -> String {
+    let quoted = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
+    let changed = new.files.iter().filter(|it| !own.files.contains(it) && !it.path.contains('/'));
+    let writes = changed.filter_map(|file| {
+        let (path, text) = (quoted(&file.path), quoted(file.content.plain()?));
+        let mode = file.mode.unwrap_or(0o644);
+        Some(format!(" && rm -f ./{path} && printf %s {text} > {path} && chmod {mode:o} ./{path}"))
+    });
+    let writes: String = writes.collect();
+    if writes.is_empty() || script.starts_with("#!") {
+        return script.to_owned();
+    }
+    format!(
+        "rm -rf .members && mkdir .members && cd .members && ln -s ../* .{writes} || exit\n{script}"
+    )
 }
 
 impl State {
@@ -222,7 +274,43 @@ impl State {
                 service.finish_step(index);
             }
         }
+        if self.has_one_view() {
+            let is_corrected = service.definition.files != old.definition.files;
+            for due in service.member_changes.due.values_mut() {
+                due.has_new_files |= is_corrected && due.undo != Undo::Nothing;
+            }
+            // For a whole service, that flag is meant for the order of starts.
+            if matches!(command.action, ServiceAction::Resume { instance: None, .. }) {
+                return Vec::new();
+            }
+        }
         service.skip_steps(old, command)
+    }
+
+    /// Kills the running attempt if the record that is about to be stored has another intent.
+    pub(crate) fn withdraw_member_attempt(
+        &self,
+        now: Moment,
+        service: &mut Service,
+    ) -> Option<Effect> {
+        let old = self.service(service.name()).filter(|_| self.has_one_view())?;
+        let attempt = old.member_changes.running()?;
+        let (before, after) = (&old.definition, &service.definition);
+        let step = |it: &Service, index: u32| it.due_step(index).map(|(step, _)| step);
+        // The new leave may be that of a dead member, which the running command waits for.
+        let is_overtaken = service.member_changes.due.iter().any(|(index, due)| {
+            due.step == MemberStep::Leave && step(old, *index) != Some(MemberStep::Leave)
+        });
+        let is_wanted = step(service, attempt.index) == Some(attempt.step)
+            && (&before.members, &before.files) == (&after.members, &after.files);
+        if is_wanted && !is_overtaken {
+            return None;
+        }
+        let task = self.task(&old.framework_id, &attempt.task_id)?;
+        let (number, deadline) = (now.index.0, now.clock);
+        service.member_changes.attempt =
+            Some(Attempt { number, deadline, is_cancellation: true, ..attempt.clone() });
+        Some(Effect::Instruct(task.agent_id.clone(), Box::new(service.member_instruction()?)))
     }
 
     /// Applies `ServiceAction::RunMemberCommand`. The proposal may be stale.
@@ -239,8 +327,15 @@ impl State {
         let due = service.member_changes.due.get_mut(&index).filter(|it| it.step == step)?;
         due.undo = due.undo.max(Undo::Opposite);
         let (number, task_id, environment) = (now.index.0, task_id.clone(), environment.clone());
-        service.member_changes.attempt =
-            Some(Attempt { number, index, step, task_id, environment, deadline });
+        service.member_changes.attempt = Some(Attempt {
+            number,
+            index,
+            step,
+            task_id,
+            environment,
+            deadline,
+            is_cancellation: false,
+        });
         let effect =
             Effect::Instruct(task.agent_id.clone(), Box::new(service.member_instruction()?));
         self.services.insert_mut(name.to_owned(), Arc::new(service));
@@ -273,8 +368,10 @@ impl State {
         let error = error.map(|it| it.chars().take(ERROR_CHARS_MAX).collect::<String>());
         let mut service = old.clone();
         service.member_changes.attempt = None;
+        let has_run = !attempt.is_cancellation;
         // A later request may have made the opposite step due.
-        let due = service.member_changes.due.get_mut(&index).filter(|it| it.step == step);
+        let due = service.member_changes.due.get_mut(&index);
+        let due = due.filter(|it| it.step == step && has_run);
         let is_repeated = due.as_ref().is_some_and(|it| it.failures > 0);
         match (due, &error) {
             (None, _) => {}
@@ -292,6 +389,6 @@ impl State {
             }
         }
         self.services.insert_mut(service.name().to_owned(), Arc::new(service));
-        (error.is_none() || !is_repeated).then_some(StepResult { index, step, error })
+        (has_run && (error.is_none() || !is_repeated)).then_some(StepResult { index, step, error })
     }
 }

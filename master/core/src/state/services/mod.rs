@@ -8,6 +8,7 @@
 //! - `affected.rs`: the services that differ between two states
 //! - `apply.rs`, `changes.rs`: applies and compares definitions
 //! - `history.rs`: the last definitions of a service
+//! - `roster.rs`: the members of a service, each with its standing
 //! - `budget.rs`: the disruption budget, which every voluntary stop passes
 //! - `readiness.rs`: the tasks that have been ready and no longer are
 //! - `cycle.rs`: the reasons for starts and stops, and stopped instances
@@ -35,6 +36,7 @@ mod placement;
 pub mod ports;
 mod readiness;
 mod record;
+pub mod roster;
 pub mod secrets;
 pub mod teams;
 mod unlabeled;
@@ -51,7 +53,7 @@ pub use self::history::ServiceVersion;
 use self::holdings::Holdings;
 pub use self::instance::{InstanceId, InstanceRecord, Intent};
 pub use self::placement::attribute_text;
-pub use self::record::{Abandoned, Discarded, Home, Lifecycle, Rollout, Service};
+pub use self::record::{Abandoned, Discarded, Home, Lifecycle, Replaced, Rollout, Service};
 use super::command::rejection::Rejection;
 pub use super::command::service::definition;
 use super::command::service::{
@@ -129,6 +131,10 @@ impl State {
         if command.action == ServiceAction::CleanUp {
             return Ok((Response::Done, self.clean_up_service(now, name)));
         }
+        if let ServiceAction::ConfirmStart(task_id) = &command.action {
+            self.confirm_start(name, task_id);
+            return Ok((Response::Done, Vec::new()));
+        }
         let refuse = |refusal| Rejection::Service { name: name.clone(), refusal };
         if let ServiceAction::Stop { index, task_id, cause } = &command.action {
             let effects = self.stop_instance(now, name, (*index, task_id.as_ref()), *cause);
@@ -155,6 +161,10 @@ impl State {
         }
         differences.extend(skipped);
         let mut effects = self.sync_framework(now, &mut service).map_err(refuse)?;
+        effects.extend(self.withdraw_member_attempt(now, &mut service));
+        if let ServiceAction::Replace { instance, .. } = &command.action {
+            self.note_replacement(&mut service, instance);
+        }
         if let ServiceAction::Restart { instance: Some(instance) } = &command.action {
             effects.extend(self.restart(&mut service, instance, command.overrides_budget));
         } else if let Some(rollout) = &mut service.rollout {
@@ -353,6 +363,7 @@ impl State {
             | ServiceAction::Stop { .. }
             | ServiceAction::Freeze { .. }
             | ServiceAction::RunMemberCommand { .. }
+            | ServiceAction::ConfirmStart(_)
             | ServiceAction::Advance { .. }
             | ServiceAction::CleanUp => Vec::new(),
         };

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use resources::task::TaskState;
+use resources::task::membership::Membership;
 use serde::{Deserialize, Serialize};
 
 use super::Service;
@@ -37,6 +38,18 @@ impl Service {
 }
 
 impl State {
+    /// Records the instance of a changed task if that reports itself as the primary.
+    pub(crate) fn note_primary(&mut self, task: &Task) -> Option<()> {
+        let service = self.service_of(&task.framework_id).filter(|_| self.has_one_view())?;
+        let is_staying = task.state == TaskState::Running && task.kill.is_none();
+        if is_staying && Membership::of(task.status()?.wire).is_primary {
+            let (name, index) =
+                (service.name().to_owned(), service.parse_task_id(&task.task_id)?.0);
+            Arc::make_mut(self.services.get_mut(&name)?).last_primary = Some(index);
+        }
+        Some(())
+    }
+
     /// Records the difference between two versions of an instance's task.
     pub(crate) fn note_readiness(&mut self, old: &Task, new: &Task) {
         let service =

@@ -17,6 +17,7 @@ use super::instance::InstanceId;
 use super::members::MemberChanges;
 use super::readiness::Unready;
 use crate::state::State;
+use crate::state::command::backup::JobId;
 
 /// A service. The record says what should run, and never where it runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,6 +71,21 @@ pub struct Service {
     /// The `members` commands that have yet to succeed.
     #[serde(default, skip_serializing_if = "MemberChanges::is_empty")]
     pub member_changes: MemberChanges,
+    /// The instance that last reported itself as the primary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_primary: Option<u32>,
+    /// For each replaced instance, the copy that `--keep returned` goes back to.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub replaced: BTreeMap<u32, Replaced>,
+}
+
+/// The volumes that a replacement has sent to the trash.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replaced {
+    /// Orders the replacement among the instance's jobs and backups.
+    pub id: JobId,
+    /// The volumes, which are all on one agent.
+    pub volumes: Vec<Discarded>,
 }
 
 /// Whether a service is wanted.
@@ -105,6 +121,9 @@ pub struct Rollout {
     /// The earlier revisions that have a check. Their tasks outlast `definitions`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub checked: BTreeSet<u64>,
+    /// The instances whose sidecar kept failing before the update, which leaves sidecars alone.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub failing_sidecars: BTreeSet<u32>,
 }
 
 /// The sites of an instance on one agent, which `replace` has given up.
@@ -130,7 +149,7 @@ pub struct Discarded {
 }
 
 impl Discarded {
-    pub(super) fn of(site: &Site, volume: &Resource) -> Option<Self> {
+    pub(crate) fn of(site: &Site, volume: &Resource) -> Option<Self> {
         let (checkpoint_id, role) = (site.checkpoint_id.clone(), site.role.clone());
         Some(Self { checkpoint_id, role, volume_id: volume.volume_id()?.clone() })
     }

@@ -50,6 +50,8 @@ pub(crate) enum ApiError {
     NotFound(String),
     /// The requested data is no longer retained.
     Gone(String),
+    /// The request has the parameter `lost`, and is not among the leader's current steps.
+    NotAdvised,
     MethodNotAllowed {
         allowed: &'static [Method],
         received: Method,
@@ -192,7 +194,7 @@ impl ApiError {
             | Self::Overloaded { .. } => StatusCode::SERVICE_UNAVAILABLE,
             Self::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
             Self::OutcomeUnknown { .. } | Self::NotSettled { .. } => StatusCode::GATEWAY_TIMEOUT,
-            Self::AgentFailed { .. } => StatusCode::CONFLICT,
+            Self::AgentFailed { .. } | Self::NotAdvised => StatusCode::CONFLICT,
             Self::Rejected(rejected) => rejected.status(),
             Self::InTransaction { failure, .. } => failure.status(),
             Self::Membership(error) => membership_status(error),
@@ -214,6 +216,7 @@ impl ApiError {
             | Self::Forbidden(_)
             | Self::NotFound(_)
             | Self::Gone(_)
+            | Self::NotAdvised
             | Self::MethodNotAllowed { .. }
             | Self::NotAcceptable
             | Self::UnsupportedMediaType
@@ -279,6 +282,7 @@ impl ApiError {
             | Self::Forbidden(_)
             | Self::NotFound(_)
             | Self::Gone(_)
+            | Self::NotAdvised
             | Self::NotAcceptable
             | Self::UnsupportedMediaType
             | Self::TooLarge { .. }

@@ -46,6 +46,9 @@ impl ApiError {
             Self::NotForwarded(cause) => {
                 format!("Cannot forward the request to the leader {cause}")
             }
+            Self::NotAdvised => {
+                "Nothing was changed: this step is not advised, or no longer is".to_owned()
+            }
             Self::DiskFull => {
                 "The masters' disks are full: only calls that free resources are accepted"
                     .to_owned()
@@ -100,6 +103,7 @@ impl ApiError {
             Self::TooLarge { .. } | Self::OverLimit(_) => "Split the request",
             Self::NotImplemented(_) => "Use a version that serves it; nothing was done",
             Self::Redirect { .. } => "Send the request to the URL in the Location header",
+            Self::NotAdvised => "Run `holdfast doctor` for the current steps",
             Self::NoLeader => "Try again; the masters are electing a leader",
             Self::NotForwarded(_) => "Try again, or at another master; nothing was done",
             Self::Quarantined => "Send the request to another master",

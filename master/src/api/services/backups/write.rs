@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connected_agent_is_unusable_while_it_is_silent_or_hangs() {
+    fn an_idle_agent_needs_no_heartbeats_but_is_unusable_while_it_hangs() {
         let mut view = view();
         let mut state = State::clone(&view.state);
         let id = state.agents().next().unwrap().id.clone();
@@ -278,7 +278,7 @@ mod tests {
         for (level, confirmation, expected) in [
             (level::BACKUP_PROOFS, hung.clone(), None),
             (level::ONE_VIEW, hung, Some(Unusable::Stalled)),
-            (level::ONE_VIEW, Confirmation::Lapsed(Arc::default()), Some(Unusable::Disconnected)),
+            (level::ONE_VIEW, Confirmation::Lapsed(Arc::default()), None),
             (level::ONE_VIEW, Confirmation::Current(Arc::default()), None),
             (level::ONE_VIEW, Confirmation::Awaited, None),
         ] {

@@ -130,6 +130,8 @@ pub enum ServiceAction {
         /// The variables that describe the instance.
         environment: BTreeMap<String, String>,
     },
+    /// From the scheduler: this task has no check, and has run long enough to count as ready.
+    ConfirmStart(TaskId),
 }
 
 /// A change to the membership of a service's database.
@@ -205,6 +207,7 @@ impl ServiceCommand {
                 | ServiceAction::Stop { .. }
                 | ServiceAction::Freeze { .. }
                 | ServiceAction::RunMemberCommand { .. }
+                | ServiceAction::ConfirmStart(_)
         )
     }
 
@@ -220,6 +223,7 @@ impl ServiceCommand {
             | ServiceAction::Stop { .. }
             | ServiceAction::Freeze { .. } => level::DISRUPTION_BUDGET,
             ServiceAction::RunMemberCommand { .. } => level::MEMBER_KEYS,
+            ServiceAction::ConfirmStart(_) => level::ONE_VIEW,
             ServiceAction::Scale { .. }
             | ServiceAction::Restart { .. }
             | ServiceAction::Replace { .. }
@@ -252,6 +256,7 @@ impl fmt::Display for ServiceCommand {
             ServiceAction::Advance { revision, indexes } => {
                 write!(f, "advance-service {name} {indexes:?} to revision {revision}")
             }
+            ServiceAction::ConfirmStart(task_id) => write!(f, "confirm-start {task_id}"),
             ServiceAction::CleanUp => write!(f, "clean-up-service {name}"),
             ServiceAction::CancelRestart { instance } => {
                 write!(f, "cancel-restart {}", instance.as_ref().unwrap_or(name))

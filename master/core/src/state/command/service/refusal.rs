@@ -89,6 +89,8 @@ pub enum Outage {
     Stopped,
     /// Its `members.join` has yet to succeed.
     Unjoined,
+    /// It serves, but its `members.leave` may take effect at any moment.
+    Leaving,
 }
 
 impl fmt::Display for Blocked {
@@ -98,6 +100,7 @@ impl fmt::Display for Blocked {
             let outage = match outage {
                 Outage::Stopped => "stopped",
                 Outage::Unjoined => "not a member yet",
+                Outage::Leaving => "leaving",
                 Outage::Down => "down",
                 Outage::Stopping => "stopping",
                 Outage::Unhealthy => "not healthy",
@@ -138,7 +141,7 @@ impl ServiceRefusal {
             Self::DataLoss(_) => "Export the volumes first if you need their data",
             Self::Protected(_) => "Lift the protection with `holdfast volume unprotect`",
             Self::OtherReserver { .. } => "Apply it as the principal who created the service",
-            Self::MayStillRun { .. } => "Bring the agent back, or make sure that it stays off",
+            Self::MayStillRun { .. } => "Bring the agent back, or follow `holdfast doctor`",
             Self::OwnsFramework => "Use `holdfast service delete`, which keeps the volumes",
             Self::OutdatedEdit => "Merge your changes with the current definition",
             Self::Job(_) => "See `holdfast backup list` and `holdfast backup jobs`",

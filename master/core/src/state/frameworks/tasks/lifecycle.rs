@@ -78,6 +78,7 @@ impl State {
         if let Some(old) = instance {
             self.log_task_change(&old, &task);
             self.note_readiness(&old, &task);
+            self.note_primary(&task);
             if let Some(result) = self.note_member_result(&task) {
                 self.log_member_result(&task, result);
             }

@@ -50,7 +50,14 @@ impl Draft<'_> {
     ) -> Result<JobId, JobError> {
         let (before, service, named) = (self.before, self.service(0)?, self.backup_of_service(id)?);
         let (mut jobs, mut size) = (Vec::new(), None);
-        for index in 0..service.desired() {
+        let mut indexes = Vec::from_iter(0..service.desired());
+        // A member that has lost only its disk can stay on its agent, so the others choose first.
+        indexes.sort_by_cached_key(|index| {
+            let site = before.site_of(service, *index).ok().flatten();
+            site.is_some_and(|it| self.is_lost(service, &it) && self.responding(&it).is_some())
+                && before.has_one_view()
+        });
+        for index in indexes {
             let catalog = before.catalog(&self.request.role, service.name(), index);
             let source = match before.requested_backup(catalog, named, self.instance(index)) {
                 Ok(backup) => {

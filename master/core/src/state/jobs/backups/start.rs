@@ -175,7 +175,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns the agent of a site, unless it is gone, silent or out of sync.
-    fn responding(&self, site: &Site) -> Option<&'a Agent> {
+    pub(super) fn responding(&self, site: &Site) -> Option<&'a Agent> {
         let agent = self.before.agent(&site.agent_id);
         agent.filter(|it| !matches!(self.check_usable(it), Err(JobError::AgentAway(_))))
     }

@@ -1,22 +1,20 @@
 //! The conditions under which a restore, recovery or clone switches, and what that changes in its
-//! service and catalog. Also the choice between the two copies that a recovery leaves.
+//! service and catalog.
 
 use std::sync::Arc;
 
 use resources::resource::Resource;
 
-use super::start::Draft;
-use super::target::{Filling, named};
+use super::target::named;
 use super::{Job, JobKind, JobPhase};
 use crate::state::command::backup::{JobError, JobId};
 use crate::state::command::{Code, Effect, level};
-use crate::state::jobs::room::Room;
 use crate::state::jobs::switch::{Fate, Switch};
 use crate::state::reservations::ownership::locks::LockKind;
 use crate::state::reservations::safeguards::{Safeguard, SafeguardKind};
+use crate::state::services::Service;
 use crate::state::services::cycle::{DataState, StartReason};
-use crate::state::services::holdings::{Holdings, Site, owner};
-use crate::state::services::{Service, TRASH_GRACE};
+use crate::state::services::holdings::{Holdings, Site};
 use crate::state::{Agent, Moment, State};
 
 impl Agent {
@@ -30,7 +28,7 @@ impl Agent {
         )
     }
 
-    fn check_trashable(&self, volume: &Resource) -> Result<(), JobError> {
+    pub(super) fn check_trashable(&self, volume: &Resource) -> Result<(), JobError> {
         let is_protected = self.safeguard(volume) == Some(&Safeguard::Protected);
         match volume.volume_id().filter(|_| is_protected) {
             Some(id) => Err(JobError::Protected(id.clone())),
@@ -134,8 +132,7 @@ impl State {
         effects.extend(self.switch(now, Switch { lock, target, old, successor, fate, principal }));
 
         self.catalog_of_job(&job).into_iter().for_each(|catalog| catalog.follow_switch(&job));
-        let has_proofs = self.level >= level::BACKUP_PROOFS;
-        let pauses = has_proofs && self.pauses_backups(&job);
+        let pauses = self.level >= level::BACKUP_PROOFS && self.pauses_backups(&job);
         let catalog = self.catalog_of_job(&job);
         if let Some(catalog) = catalog.filter(|_| is_recovery || job.kind == JobKind::Clone) {
             catalog.generation = Some(job.id);
@@ -145,11 +142,31 @@ impl State {
             // The cause of the last failure is gone, so an overdue backup starts at once.
             catalog.schedule.iter_mut().for_each(|schedule| schedule.failed_at = None);
         }
+        self.record_new_data(now, &job, &mut service);
+        effects.extend(self.withdraw_member_attempt(now, &mut service));
+        self.services.insert_mut(job.service.clone(), Arc::new(service));
+        self.end_job(now, job, JobPhase::Finished);
+        Ok(effects)
+    }
+
+    /// Records how an instance starts on the volumes that a job has switched to.
+    fn record_new_data(&self, now: Moment, job: &Job, service: &mut Service) {
         // The backups of a clone that has never been ready still hold the data of its original.
         let was_cloned = service.data_state(job.index) == DataState::Cloned;
         let was_unfilled = service.unfilled.remove(&job.index);
         service.cycle.forget_start(job.index);
-        if has_proofs && !matches!(job.kind, JobKind::KeepReturned(_)) {
+        service.replaced.remove(&job.index);
+        // The restored data has its own list of members.
+        if job.group.is_some() && self.has_one_view() {
+            service.member_changes.due.clear();
+        }
+        if matches!(job.kind, JobKind::KeepReturned(_)) {
+            if self.has_one_view() {
+                let start = (StartReason::Restart, DataState::Returned);
+                service.cycle.start_on(job.index, start, now, false);
+                service.keep_member(job.index);
+            }
+        } else if self.level >= level::BACKUP_PROOFS {
             let is_cloned = job.backup.as_ref().is_some_and(|it| it.service != job.service);
             let data =
                 if is_cloned || was_cloned { DataState::Cloned } else { DataState::Restored };
@@ -160,65 +177,5 @@ impl State {
             let reason = if founds { StartReason::Bootstrap } else { StartReason::Restart };
             service.cycle.start_on(job.index, (reason, data), now, job.group.is_some());
         }
-        self.services.insert_mut(job.service.clone(), Arc::new(service));
-        self.end_job(now, job, JobPhase::Finished);
-        Ok(effects)
-    }
-}
-
-impl<'a> Draft<'a> {
-    /// Returns the superseded volumes of an instance, those of the last recovery last.
-    fn superseded(&self, index: u32) -> Vec<(JobId, &'a Agent, &'a Resource)> {
-        let is_own = |volume: &Resource| {
-            volume.reservation_role() == Some(&self.request.role)
-                && owner(volume)
-                    .is_some_and(|it| it.service == self.request.service && it.index == index)
-        };
-        let agents = self.before.agents();
-        let all = agents.flat_map(|agent| agent.superseded().map(move |(id, it)| (id, agent, it)));
-        let mut own: Vec<_> = all.filter(|(_, _, volume)| is_own(volume)).collect();
-        own.sort_by_key(|(id, ..)| *id);
-        own
-    }
-
-    pub(super) fn keep_recovered(&mut self, index: u32) -> Result<JobId, JobError> {
-        let all = self.superseded(index);
-        let (_, last, _) =
-            all.last().ok_or_else(|| JobError::NothingSuperseded(self.instance(index)))?;
-        let job = self.job(JobKind::KeepRecovered, index, last)?;
-        for (_, agent, volume) in all {
-            agent.check_trashable(volume)?;
-            let agent = self.state.agent_mut(&agent.id).expect("found above");
-            let volumes = std::slice::from_ref(volume);
-            agent.put_in_trash(volumes, self.now.clock + TRASH_GRACE, self.principal);
-            agent.unclaim(volumes);
-            agent.bump_version(self.now.index);
-            self.effects.push(Effect::CapacityChanged(agent.id.clone()));
-        }
-        Ok(self.store(Job { phase: JobPhase::Finished, ended_at: Some(self.now.wall), ..job }))
-    }
-
-    pub(super) fn keep_returned(&mut self, index: u32, is_forced: bool) -> Result<JobId, JobError> {
-        let (service, all) = (self.service(index)?, self.superseded(index));
-        let &(recovery, agent, _) =
-            all.last().ok_or_else(|| JobError::NothingSuperseded(self.instance(index)))?;
-        let kind = JobKind::KeepReturned(recovery);
-        if let Some(job) = self.before.restore_of(service, index).filter(|it| it.kind == kind) {
-            return Ok(self.store(Job { is_forced: is_forced || job.is_forced, ..job.clone() }));
-        }
-        self.check_idle(service, index)?;
-        self.check_usable(agent)?;
-        let volumes = named(all.iter().filter(|(id, ..)| *id == recovery).map(|(_, _, it)| *it));
-        if service.target(index).1.volumes.iter().any(|it| !volumes.contains_key(&it.name)) {
-            return Err(JobError::VolumesChanged(agent.id.clone()));
-        }
-        // The instance must be able to start there again.
-        Filling { kind, service, index, backup: None, only: None, home: None }
-            .place_plain(&mut Room::unreserved(agent), agent)?;
-        let phase = JobPhase::Stopping;
-        let job = Job { phase, volumes, is_forced, ..self.job(kind, index, agent)? };
-        self.state.check_new_volumes(&job, agent)?;
-        self.state.check_replaceable(&job, service)?;
-        Ok(self.store(job))
     }
 }

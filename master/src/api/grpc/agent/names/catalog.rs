@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::leader::types::confirmation::Lapse;
 use crate::leader::{Consistency, Handle, Leadership, View};
-use crate::services::names::{Endpoint, endpoints, primaries};
+use crate::services::names::{Endpoint, endpoints};
 use crate::state::Task;
 use crate::state::services::Lifecycle;
 
@@ -159,7 +159,7 @@ impl Builder {
                     state,
                     it,
                     &is_unconfirmed,
-                    &primaries(state, it, &is_confirmed),
+                    &state.roster(it, &is_confirmed).primaries(),
                 ))
             });
             let versions = [earlier.as_ref().and_then(|it| it.service(&name)), service];

@@ -9,10 +9,10 @@ use resources::types::id::OperationId;
 use resources::types::time::Timestamp;
 use schema::{Action, Remedy, RemedyTopic, Step};
 
-use super::adviser::{Adviser, REMEDIES_MAX};
-use super::instances::{follow_restore, rescue};
+use super::{Adviser, REMEDIES_MAX};
 use crate::auth::Action::ManageServers;
-use crate::restore_report::mount_disk;
+use crate::services::advice::manual::{follow_restore, mount_disk};
+use crate::services::reason::Reason;
 use crate::state::command::CommandKind;
 use crate::state::command::backup::JobAction;
 use crate::state::reservations::copies::CopyState;
@@ -27,13 +27,17 @@ const GRACE: Duration = Duration::from_secs(24 * 3_600);
 /// A volume with its agent.
 type Located<'a> = (&'a Agent, &'a Resource);
 
-pub(super) fn all(adviser: &Adviser<'_>, ambiguous: &[String]) -> Vec<Remedy> {
+pub(super) fn lost(adviser: &Adviser<'_>) -> Vec<Remedy> {
     let (state, viewer) = (&*adviser.view.state, adviser.viewer);
     let lost = state.agents().flat_map(|agent| {
         crate::diagnostics::lost_volumes(state, agent).map(move |volume| (agent, volume))
     });
     let lost = lost.filter(|(_, volume)| viewer.can_view(volume)).take(REMEDIES_MAX);
-    let mut all: Vec<_> = lost.map(|copy| lost_volume(adviser, copy)).collect();
+    lost.map(|copy| lost_volume(adviser, copy)).collect()
+}
+
+pub(crate) fn all(adviser: &Adviser<'_>, ambiguous: &[String]) -> Vec<Remedy> {
+    let (state, viewer, mut all) = (&*adviser.view.state, adviser.viewer, lost(adviser));
     if !state.is_restore_open() {
         all.extend(ambiguous.iter().take(REMEDIES_MAX).filter_map(|it| duplicate(adviser, it)));
     } else if viewer.may(ManageServers, None) {
@@ -105,7 +109,7 @@ fn lost_volume(adviser: &Adviser<'_>, copy: Located<'_>) -> Remedy {
         steps.push(follow_restore());
     } else if let Some((service, index)) = user {
         if crate::diagnostics::is_visible(&adviser.viewer, service) {
-            steps.extend(rescue(adviser, service, index));
+            steps.extend(adviser.on(service, |it| it.rescue(index)));
         }
     } else {
         let rejection = adviser.rejection(CommandKind::Operate {
@@ -131,16 +135,26 @@ fn duplicate(adviser: &Adviser<'_>, instance: &str) -> Option<Remedy> {
         copies.iter().map(|it| names(*it).join("/")).collect::<Vec<_>>().join(" and ")
     };
     let mut steps = Vec::new();
-    let detail = if let Some(at) = copies.iter().position(|(agent, it)| agent.used.contains_one(it))
-    {
+    let used = copies.iter().position(|(agent, it)| agent.used.contains_one(it));
+    if let Some(at) = used.filter(|at| state.is_fallback_copy(copies[*at].1)) {
+        let used = list(&[copies.remove(at)]);
+        let detail = format!("{instance} has never been ready on {used}");
+        let text = format!("keep {}, which may have the only good data", list(&copies));
+        steps.push(Action::Manual.step(text));
+        return Some(Remedy::new(RemedyTopic::Duplicate, instance, steps).because(detail));
+    }
+    let detail = if let Some(at) = used {
         let used = list(&[copies.remove(at)]);
         format!("{instance} runs on {used}, so {} is outdated", list(&copies))
     } else {
         steps.push(Action::Manual.step("compare the copies, which `holdfast volume export` reads"));
         format!("{instance} runs on neither of {}", list(&copies))
     };
-    // An unavailable copy has its own remedy, and must not become the only one.
-    if copies.iter().all(|(agent, it)| state.copy_state(agent, it) == CopyState::Current) {
+    // An unavailable or untried copy must not become the only one.
+    let is_good = |(agent, it): &Located<'_>| {
+        state.copy_state(agent, it) == CopyState::Current && !state.is_fallback_copy(it)
+    };
+    if copies.iter().all(is_good) {
         steps.extend(copies.into_iter().map(|copy| trash(adviser, copy)));
     }
     Some(Remedy::new(RemedyTopic::Duplicate, instance, steps).because(detail))
@@ -156,7 +170,7 @@ fn trash(adviser: &Adviser<'_>, copy: Located<'_>) -> Step {
 }
 
 /// Returns the choices between an instance's recovered volumes and those from before.
-pub(super) fn superseded(adviser: &Adviser<'_>, service: &Service, index: u32) -> Vec<Step> {
+pub(crate) fn superseded(adviser: &Adviser<'_>, service: &Service, index: u32) -> Vec<Step> {
     let (view, instance) = (adviser.view, service.definition.instance_name(index));
     if view.state.is_restore_open() {
         return vec![follow_restore()];
@@ -171,24 +185,38 @@ pub(super) fn superseded(adviser: &Adviser<'_>, service: &Service, index: u32) -
         |(agent, it): &Located<'_>| view.state.copy_state(agent, it) == CopyState::Current;
     let is_intact = !recovered.is_empty() && recovered.iter().all(is_current);
     let is_busy = view.state.restore_of(service, index).is_some();
-    let lacks_disk = |agent: &&Agent| {
-        let volumes = agent.superseded().map(|(_, volume)| volume);
-        let own = volumes.filter(|volume| {
+    let old = view.state.agents_of_instance(service.name(), index).flat_map(|agent| {
+        let own = agent.superseded().filter(|(_, volume)| {
             owner(volume).is_some_and(|it| it.service == service.name() && it.index == index)
         });
-        own.filter_map(volume_name).any(|name| !agent.is_available(&name))
+        own.filter_map(move |(id, volume)| Some((id, agent, volume_name(volume)?)))
+    });
+    let old = Vec::from_iter(old);
+    let Some(last) = old.iter().max_by_key(|(id, ..)| *id).map(|it| it.1.id.as_str()) else {
+        return Vec::new();
     };
-    let unmounted = view.state.agents_of_instance(service.name(), index).find(lacks_disk);
+    let unmounted = old.iter().find(|(_, agent, name)| !agent.is_available(name)).map(|it| it.1);
     let export = || Action::Manual.step("save what you need with `holdfast volume export`");
     let mut steps = vec![unmounted.map_or_else(export, |agent| mount_disk(&agent.id))];
-    if !is_busy && (is_intact || index >= service.desired()) {
+    if service.has_untried_copy(index) {
+        // Waiting is the best step only while the new copy may still work.
+        let mut own = adviser.affected.iter().filter(|it| it.name() == instance);
+        let fails = own.any(|it| matches!(it.reason, Reason::Backoff)) || !is_intact;
+        let action = if fails { Action::Manual } else { Action::Wait };
+        steps.push(action.step(format!("keep them until {instance} has been ready")));
+    } else if !is_busy && (is_intact || index >= service.desired()) {
         let rejection = adviser.rejection(adviser.job(service, JobAction::KeepRecovered(index)));
         let action = Action::KeepRecovered { instance: instance.clone() };
-        steps.push(adviser.explained(rejection, action.step("put them in the trash")));
+        steps.push(
+            adviser.explained(
+                rejection,
+                action.step("put them in the trash").guarded(Some(last), None),
+            ),
+        );
     }
     let job = adviser.job(service, JobAction::KeepReturned { index, overrides_budget: false });
     let text = "go back to them, without the writes since the recovery";
-    let step = Action::KeepReturned { instance }.step(text);
+    let step = Action::KeepReturned { instance }.step(text).guarded(Some(last), None);
     steps.extend(adviser.checked(job, step).filter(|_| !is_busy));
     steps
 }

@@ -1,0 +1,50 @@
+//! The steps that several kinds of findings share, and that need no trial.
+
+use resources::types::id::AgentId;
+use schema::{Action, Step};
+
+/// Returns the step for an absent agent.
+pub fn start_agent(id: &impl ToString) -> Step {
+    let agent = id.to_string();
+    let text = format!("bring back agent {agent}");
+    Action::StartAgent { agent }.step(text)
+}
+
+/// Returns the step that precedes all others after a restore of the masters.
+#[must_use]
+pub fn follow_restore() -> Step {
+    Action::RestoreStatus.step("finish the restore of the masters")
+}
+
+/// Returns the step for a volume whose directory is missing.
+#[must_use]
+pub fn mount_disk(id: &AgentId) -> Step {
+    let text = format!("mount the missing disk of agent {id} or repair it; its log has the cause");
+    Action::MountDisk { agent: id.to_string() }.step(text)
+}
+
+/// No command helps while the host runs, because its tasks can be neither stopped nor copied.
+#[must_use]
+pub fn repair_disk(id: &AgentId, path: &str) -> Step {
+    Action::Manual.step(format!(
+        "on the host of {id}, repair or thaw the file system of {path}; if that fails, switch the \
+         host off, and run `holdfast doctor` again"
+    ))
+}
+
+/// A task keeps the failed file system open, so that it can be neither checked nor mounted anew.
+#[must_use]
+pub fn remount_disk(id: &AgentId, path: &str) -> Step {
+    Action::MountDisk { agent: id.to_string() }.step(format!(
+        "stop the tasks that use {path} on agent {id}, and the agent too if that disk has image \
+         volumes; then unmount, repair and mount it, and start them again"
+    ))
+}
+
+/// Returns the step for a host that has started with an empty work directory.
+#[must_use]
+pub fn mount_work_dir(id: &AgentId) -> Step {
+    let text =
+        format!("on the host of {id}, stop the agent, mount its --work-dir and start it again");
+    Action::MountDisk { agent: id.to_string() }.step(text)
+}

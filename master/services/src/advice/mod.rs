@@ -1,0 +1,200 @@
+//! The adviser: the steps against the reason of an instance. `doctor`, the web UI, the reasons in
+//! `service inspect` and the warnings of `service replace` all come from here.
+//!
+//! Each command is first applied to a copy of the state, so the advice follows the state machine's
+//! rules without repeating them. A step that gives up a copy also needs a source for the data and
+//! room for it. It names its agent and backup, and the leader runs it only while it is advised.
+//!
+//! - `rescue.rs`: the ways to start an instance without its volumes
+//! - `manual.rs`: the steps that need no trial
+
+pub mod manual;
+mod rescue;
+
+use std::collections::BTreeMap;
+
+use master_core::leader::types::confirmation::Lapse;
+use master_core::state::command::backup::{BackupCommand, JobAction, JobRequest, Unusable};
+use master_core::state::command::service::MemberStep;
+use master_core::state::command::{Command, CommandKind, Rejection, SourceAddr};
+use master_core::state::reservations::copies::CopyState;
+use master_core::state::restore::StartHold;
+use master_core::state::services::cycle::StartReason;
+use master_core::state::{Moment, Response, State};
+use resources::types::id::{AgentId, LogIndex};
+use schema::{Action, ServiceReport, Step, Steps};
+
+use self::manual::{
+    follow_restore, mount_disk, mount_work_dir, remount_disk, repair_disk, start_agent,
+};
+use super::instance::Context;
+use super::reason::{AgentFault, Reason, StepProgress};
+
+/// Maximum number of instances of one service whose reasons get steps. The trial of a recovery
+/// visits every agent.
+const ADVISED_MAX: usize = 8;
+
+/// Advises on the instances of one service.
+#[derive(Clone, Copy)]
+pub struct Adviser<'a> {
+    /// The service, as the leader knows it.
+    pub context: &'a Context<'a>,
+    /// The agents that cannot work on a job.
+    pub unusable: &'a BTreeMap<AgentId, Unusable>,
+    /// The last log entry of the state.
+    pub applied: LogIndex,
+}
+
+/// Applies a command to a copy of the state, and returns that copy.
+///
+/// # Errors
+/// Returns the rejection that the command would get.
+pub fn trial(state: &State, now: Moment, kind: CommandKind) -> Result<State, Rejection> {
+    let (source, if_versions) = (SourceAddr("adviser".into()), BTreeMap::new());
+    let (mut state, command) =
+        (state.clone(), Command { principal: None, source, key: None, if_versions, kind });
+    if let Response::Rejected(rejection) = state.apply(now, &command).0 {
+        return Err(rejection);
+    }
+    Ok(state)
+}
+
+/// Returns a step without a command, which says what prevents another.
+#[must_use]
+pub fn prevented(step: &Step, reason: &str) -> Step {
+    Action::Manual.step(format!("you cannot yet {}: {reason}", step.text))
+}
+
+/// Returns the step, or else one with its rejection.
+fn explained(rejection: Option<Rejection>, step: Step) -> Step {
+    match rejection {
+        None => step,
+        // The reader may view the service, but perhaps nothing else.
+        Some(it) if it.resources().is_empty() && it.tasks().is_empty() => {
+            prevented(&step, &it.to_string())
+        }
+        Some(_) => prevented(&step, "it is refused"),
+    }
+}
+
+impl Adviser<'_> {
+    fn name(&self, index: u32) -> String {
+        self.context.service.definition.instance_name(index)
+    }
+
+    fn trial(&self, kind: CommandKind) -> Result<State, Rejection> {
+        let Context { state, now, .. } = *self.context;
+        trial(state, Moment { index: self.applied, clock: now, wall: now }, kind)
+    }
+
+    fn try_job(&self, action: JobAction) -> Result<State, Rejection> {
+        let (definition, unusable) = (&self.context.service.definition, self.unusable.clone());
+        let (service, role) = (definition.name.clone(), definition.role.clone());
+        let request = JobRequest { service, role, action, unusable };
+        self.trial(CommandKind::Backup(BackupCommand::Start(Box::new(request))))
+    }
+
+    /// Appends their steps to the reasons in a report.
+    pub fn annotate(&self, report: &mut ServiceReport, reasons: &[(u32, Reason)]) {
+        // A disk that is merely not mounted is no reason to give up data.
+        let all = reasons.iter().filter(|(_, it)| !matches!(it, Reason::Displaced(..)));
+        let all = all.map(|(index, it)| (*index, Steps::from(self.steps(*index, it))));
+        for (index, steps) in all.filter(|(_, steps)| !steps.is_empty()).take(ADVISED_MAX) {
+            let lines = steps.iter().map(|step| match &step.command {
+                Some(command) => format!("{}: `{command}`", step.label()),
+                None => step.label(),
+            });
+            let (text, status) = (Vec::from_iter(lines).join("; or "), &mut report.status);
+            let own = status.instances.iter_mut().find(|it| it.index == index);
+            let Some(own) = own.and_then(|it| it.reason.as_mut()) else { continue };
+            let repeated = format!("{}: {own}", self.name(index));
+            for reason in status.reason.iter_mut().filter(|it| **it == repeated).chain([own]) {
+                *reason = format!("{reason}; {text}");
+            }
+        }
+    }
+
+    /// Returns the alternatives for an instance.
+    #[must_use]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "most reasons need no operator")]
+    pub fn steps(&self, index: u32, reason: &Reason) -> Vec<Step> {
+        use AgentFault::{Deactivated, Disconnected, Drained};
+
+        let Context { state, service, .. } = *self.context;
+        let or_rescue = |first: Option<Step>| -> Vec<Step> {
+            first.into_iter().chain(self.rescue(index)).collect()
+        };
+        let move_away = || {
+            if state.is_restore_open() {
+                return follow_restore();
+            }
+            let action = Action::Move { instance: self.name(index) };
+            action.step("move it to another agent, if one has room")
+        };
+        let mut steps = match reason {
+            Reason::Member(step, progress) => self.member_steps(index, *step, progress),
+            _ if index >= service.desired() => Vec::new(),
+            Reason::Agent(id, Disconnected) | Reason::MayStillRun(id) => {
+                or_rescue(Some(start_agent(id)))
+            }
+            Reason::InUse(id) if !(self.context.is_connected)(id) => {
+                [start_agent(id)].into_iter().chain(self.confirm_stop(index, id)).collect()
+            }
+            Reason::Displaced(id, _) => or_rescue(Some(mount_work_dir(id))),
+            Reason::Copy(id, _, CopyState::Lost) => or_rescue(Some(mount_disk(id))),
+            Reason::AgentGone(_) | Reason::Held(StartHold::Unfilled(_)) => or_rescue(None),
+            Reason::Agent(id, Drained | Deactivated)
+            | Reason::WouldStayDown(_, id, Drained | Deactivated)
+            | Reason::CannotRestart(id) => {
+                let action = Action::ReactivateAgent { agent: id.to_string() };
+                let tried = self.trial(CommandKind::Reactivate { agent_id: id.clone() });
+                let reactivate = tried.map(|_| action.step("put the agent back in service"));
+                reactivate.into_iter().chain([move_away()]).collect()
+            }
+            Reason::Unconfirmed(id, Lapse::HungDisk(path)) => vec![repair_disk(id, path)],
+            Reason::Unconfirmed(id, Lapse::FailedDisk(path)) => {
+                or_rescue(Some(remount_disk(id, path)))
+            }
+            Reason::Unconfirmed(id, Lapse::Silent | Lapse::Stalled) => {
+                vec![Action::Manual.step(format!("check the host of agent {id}, and its network"))]
+            }
+            Reason::Spread(_) => vec![move_away()],
+            Reason::Held(_) if state.is_restore_open() => vec![follow_restore()],
+            Reason::Held(StartHold::LeftCopy(_, id, volume)) => self.left_copy(index, id, volume),
+            // A member that stopped earlier than the others may be unable to start without them.
+            Reason::StartsAfter(_) if service.start_reason(index) == StartReason::Restart => {
+                let command = format!("holdfast service start {} --force", service.name());
+                vec![Action::Manual.step(format!("if they need each other, run `{command}`"))]
+            }
+            // The others end by themselves, have a remedy of another topic, or concern no data.
+            _ => Vec::new(),
+        };
+        steps.extend(self.undo_replacement(index));
+        steps
+    }
+
+    /// Skipping a command is left to an operator, who must then change the members by hand.
+    fn member_steps(&self, index: u32, step: MemberStep, progress: &StepProgress) -> Vec<Step> {
+        let (name, count) = (self.context.service.name(), self.context.service.desired());
+        let repair = match progress {
+            StepProgress::Underway | StepProgress::Behind(_) => return Vec::new(),
+            StepProgress::NoMember | StepProgress::NoMajority(_) => {
+                "bring back the members that are down".to_owned()
+            }
+            StepProgress::Failing(..) => format!(
+                "remove the cause, or apply a file with a corrected {step}; the command is repeated"
+            ),
+        };
+        let skip = if index >= count {
+            format!(
+                "scale up again to keep the member, or remove it from the database yourself and \
+                 then run `holdfast service scale {name} {count} --force`"
+            )
+        } else {
+            format!(
+                "change the members yourself, and run `holdfast service start {name}-{index} --force`"
+            )
+        };
+        vec![Action::Manual.step(repair), Action::Manual.step(skip)]
+    }
+}

@@ -1,0 +1,119 @@
+//! Tests the steps after the loss of a member, and the way back from a replacement.
+
+use master_core::state::command::backup::JobAction;
+use master_core::state::services::cycle::DataState;
+
+use super::choices::{back_up_all, deployed, three_members};
+use super::*;
+
+const KEEP_RETURNED: JobAction = JobAction::KeepReturned { index: 0, overrides_budget: false };
+
+impl World {
+    /// Returns the distinct commands that are advised.
+    fn advised(&self) -> Vec<String> {
+        let all = self.read(reasons).into_iter();
+        let steps = all.flat_map(|(index, reason)| self.advise(|it| it.steps(index, &reason)));
+        Vec::from_iter(steps.filter_map(|it| it.command).collect::<BTreeSet<_>>())
+    }
+
+    fn has_fallback_on(&self, number: u32) -> bool {
+        let agent = self.state.agent(&agent(number)).unwrap();
+        agent.total.volumes().any(|it| self.state.is_fallback_copy(it))
+    }
+}
+
+fn database(agents: usize, keys: &Value) -> World {
+    let (mut world, mut all) = (World::new(&vec![""; agents]), keys.clone());
+    let common = json!({
+        "instances": 3, "replicated": true, "ready": {"tcp": "main"},
+        "placement": {"spread": "agent"},
+    });
+    all.as_object_mut().unwrap().extend(common.as_object().unwrap().clone());
+    world.database.primaries = vec!["db-0"];
+    world.deploy(&all);
+    world
+}
+
+#[test]
+fn a_replacement_is_advised_only_with_a_source_and_room() {
+    let primary = json!({"primary": {"command": "leads"}});
+    let voters = json!({"primary": {"command": "leads"}, "members": {"leave": "leave"}});
+    for (agents, keys, lost, risk) in [
+        (5, &json!({}), &[1][..], None),
+        (5, &json!({}), &[1, 2], Some("1 of 3 members are known to be healthy")),
+        (3, &json!({}), &[1], Some("no agent has room for db-1")),
+        (5, &primary, &[1, 2], None),
+        (5, &primary, &[0], Some("none of them is the primary")),
+        (5, &voters, &[1], None),
+        (5, &voters, &[1, 2], Some("a vote that the others need")),
+    ] {
+        let mut world = database(agents, keys);
+        world.disconnected.extend(lost.iter().copied().map(agent));
+        let commands =
+            lost.iter().map(|it| format!("holdfast service replace db-{it} --lost c-S{it}"));
+        assert_eq!(world.advised(), Vec::from_iter(commands.filter(|_| risk.is_none())), "{keys}");
+        let warnings = world.advise(|it| it.replacement_risks(lost[0]));
+        assert_eq!(warnings.len(), usize::from(risk.is_some()), "{warnings:?}");
+        if let Some(risk) = risk {
+            assert!(warnings[0].contains(risk) && world.reason(lost[0] as usize).contains(risk));
+        }
+    }
+}
+
+#[test]
+fn backups_are_advised_only_when_no_member_has_data() {
+    let mut world = three_members();
+    let round = back_up_all(&mut world, [0, 1, 2]) + 2;
+    (0..3).for_each(|_| world.add_agent("", plain(AGENT)));
+    world.disconnected.extend([agent(0), agent(1)]);
+    assert_eq!(world.advised(), [""; 0]);
+    world.disconnected.insert(agent(2));
+    assert_eq!(
+        world.advised(),
+        [format!("holdfast service recover db --backup {round} --lost c-S0")]
+    );
+}
+
+#[test]
+fn the_old_copy_is_kept_until_its_successor_has_been_ready() {
+    let mut world = deployed(&json!({}), &json!({}));
+    world.replace("db-0", false).unwrap();
+    world.unready = vec!["db-0"];
+    world.settle();
+    assert!(world.has_fallback_on(0));
+    world.unready.clear();
+    world.settle();
+    assert!(!world.has_fallback_on(0));
+
+    let mut unchecked = World::new(&[""; 2]);
+    unchecked.deploy(&json!({"instances": 1}));
+    unchecked.replace("db-0", false).unwrap();
+    assert!(unchecked.has_fallback_on(0));
+    unchecked.settle();
+    assert!(!unchecked.has_fallback_on(0));
+}
+
+#[test]
+fn replacements_without_a_source_are_undone_when_the_machine_returns() {
+    for members in [json!({}), json!({"members": {"join": "join", "leave": "leave"}})] {
+        let mut world = database(5, &members);
+        world.disconnected.extend([agent(0), agent(1)]);
+        (world.unready, world.database.error) = (vec!["db-0"], Some("no quorum"));
+        // The second replacement must not take the place of the copy with the data.
+        for _ in 0..2 {
+            world.replace("db-0", true).unwrap();
+            world.settle();
+        }
+        assert_eq!(world.advised(), [""; 0]);
+        world.disconnected.remove(&agent(0));
+        world.settle();
+        assert_eq!(world.advised(), ["holdfast service recover db-0 --keep returned --lost c-S0"]);
+        world.start_job(KEEP_RETURNED).unwrap();
+        (0..2).for_each(|_| world.complete_jobs());
+        world.settle();
+        assert_eq!(world.reserved(0), "data/cpus:1 data/db-0-data:64 data/ports:1");
+        assert_eq!(world.each("state")[0], "running");
+        assert_eq!(world.state.service("db").unwrap().data_state(0), DataState::Returned);
+        assert!(world.start_job(KEEP_RETURNED).is_err());
+    }
+}
