@@ -16,11 +16,11 @@ files:
   - path: my.cnf
     template: |
       [client]
-      host = {{ instance.host }}
+      host = @IP@
       port = {{ instance.ports.sql }}
       user = app
       [mysqld]
-      bind_address = {{ instance.host }}
+      bind_address = @IP@
       port = {{ instance.ports.sql }}
       datadir = {{ volumes.data.path }}/db
       socket = mariadb.sock
@@ -31,10 +31,11 @@ files:
       wsrep_provider = /usr/lib/galera/libgalera_smm.so
       wsrep_cluster_address = gcomm://{% for p in peers %}{{ '' if loop.first else ',' }}{{ p.address }}:{{ p.ports.group }}{% endfor %}
       wsrep_node_name = {{ instance.name }}
-      wsrep_node_address = {{ instance.host }}:{{ instance.ports.group }}
-      wsrep_sst_receive_address = {{ instance.host }}:{{ instance.ports.sst }}
-      wsrep_provider_options = "gmcast.listen_addr=tcp://{{ instance.host }}:{{ instance.ports.group }};ist.recv_addr={{ instance.host }}:{{ instance.ports.ist }}"
+      wsrep_node_address = @IP@:{{ instance.ports.group }}
+      wsrep_sst_receive_address = @IP@:{{ instance.ports.sst }}
+      wsrep_provider_options = "gmcast.listen_addr=tcp://@IP@:{{ instance.ports.group }};ist.recv_addr=@IP@:{{ instance.ports.ist }}"
 init:
+  - command: sed -i "s/@IP@/${HOLDFAST_IP:?}/g" my.cnf
   # After a restore or clone, the first member founds the cluster on its data, and the others copy it.
   - command: |
       case $HOLDFAST_START-$HOLDFAST_DATA in bootstrap-restored | bootstrap-cloned) ;; *) exit; esac

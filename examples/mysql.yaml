@@ -1,4 +1,6 @@
 # MySQL 9 Group Replication on three agents, which need `mysqld` and `mysql` on their PATH, and the user mysql.
+# Disable the server that a package starts, which holds port 3306. If AppArmor confines `mysqld` to
+# /var/lib/mysql, allow it /run/holdfast-volumes, /tmp and the agent's work directory.
 #
 #   openssl rand -hex 16 | holdfast secret set mysql-password --role db --from-file -
 #   openssl rand -hex 16 | holdfast secret set mysql-peer-password --role db --from-file -
@@ -18,7 +20,6 @@ files:
   - path: my.cnf
     template: |
       [mysqld]
-      bind_address = {{ instance.host }}
       report_host = {{ instance.address }}
       server_id = {{ instance.index + 1 }}
       socket = mysql.sock
@@ -93,7 +94,7 @@ init:
       SQL
       mysqld --no-defaults --datadir=$HOLDFAST_VOLUME_DATA/new --skip-log-bin --initialize-insecure --init-file=$users
       mv data/new data/db
-command: exec mysqld --defaults-file=$PWD/my.cnf --datadir=$HOLDFAST_VOLUME_DATA/db --super-read-only
+command: exec mysqld --defaults-file=$PWD/my.cnf --datadir=$HOLDFAST_VOLUME_DATA/db --bind-address=${HOLDFAST_IP:?} --super-read-only
 sidecars: [{name: group, command: while sleep 1; do sh group; done}]
 ready: {command: sh sql < role.sql | grep -qx '.*ARY', failures: 3}
 primary: {command: sh sql < role.sql | grep -qx PRIMARY}

@@ -28,13 +28,11 @@ files:
       etcd3:
         hosts: [{% for p in services.etcd %}"{{ p.address }}:{{ p.ports.client }}", {% endfor %}]
       restapi:
-        listen: {{ instance.host }}:{{ instance.ports.api }}
         connect_address: {{ instance.address }}:{{ instance.ports.api }}
       bootstrap:
         initdb: [data-checksums, encoding: UTF8]
         dcs: {loop_wait: 2, synchronous_mode: true, synchronous_mode_strict: true}
       postgresql:
-        listen: {{ instance.host }}:{{ instance.ports.sql }}
         connect_address: {{ instance.address }}:{{ instance.ports.sql }}
         data_dir: {{ volumes.data.path }}/db
         use_pg_rewind: true
@@ -54,11 +52,14 @@ init:
         until for it in $(cat members); do curl -fsm 2 $it:$PORT_API/primary && break; done; do sleep 1; done
         rm -rf data/db
       fi
-command: PATH=$PATH:$(pg_config --bindir) PATRONI_POSTGRESQL_PGPASS=$(mktemp) exec patroni patroni.yml
+command: |
+  export PATRONI_RESTAPI_LISTEN=${HOLDFAST_IP:?}:$PORT_API PATRONI_POSTGRESQL_LISTEN=$HOLDFAST_IP:$PORT_SQL
+  PATH=$PATH:$(pg_config --bindir) PATRONI_POSTGRESQL_PGPASS=$(mktemp) exec patroni patroni.yml
 stop:
   # A primary that leaves for good waits until a standby has all its commits and has taken over.
   command: |
-    while [ $HOLDFAST_STOP = remove ] && [ $HOLDFAST_INSTANCES != 0 ] && curl -fs $HOLDFAST_HOST:$PORT_API/primary; do
+    case $HOLDFAST_IP in *:*) ip="[$HOLDFAST_IP]" ;; *) ip=$HOLDFAST_IP; esac
+    while [ $HOLDFAST_STOP = remove ] && [ $HOLDFAST_INSTANCES != 0 ] && curl -fs $ip:$PORT_API/primary; do
       patronictl -c patroni.yml switchover --force
     done
 stop_grace: 2m

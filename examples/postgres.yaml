@@ -23,7 +23,10 @@ init:
       rm -rf $PGDATA.new
       printenv PGPASSWORD | $(pg_config --bindir)/initdb $PGDATA.new -U postgres -E UTF8 --pwfile /dev/stdin &&
         mv $PGDATA.new $PGDATA
-command: exec $(pg_config --bindir)/postgres -h $PGHOST -k '' --hba-file="$PWD/pg_hba.conf"
+command: |
+  # The host's own name may resolve to loopback.
+  [ $PGHOST = ${HOLDFAST_IP:?} ] && listen=$PGHOST || listen=$HOLDFAST_IP,$PGHOST
+  exec $(pg_config --bindir)/postgres -h $listen -k '' --hba-file="$PWD/pg_hba.conf"
 ready: {command: pg_isready -q}
 stop: {signal: SIGINT}  # on SIGTERM, PostgreSQL would wait for its clients to leave
 resources: {cpus: 1, mem: 512MiB}

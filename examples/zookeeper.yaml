@@ -34,7 +34,7 @@ files:
   - {path: conf, content: 'echo conf | socat -t 4 - TCP:$ADDRESS,shut-none'}
   - path: member
     content: |
-      all=$(sh conf) server=server.$((HOLDFAST_MEMBER_INDEX + 1)) at=$HOLDFAST_MEMBER_ADDRESS
+      all=$(sh conf) server=server.$((HOLDFAST_MEMBER_INDEX + 1))
       version=$(echo "$all" | sed -n s/^version=//p | grep .) || { echo "$all"; exit 1; }
       others=$(echo "$all" | grep '^server\.' | grep -v ^$server= | paste -sd ,)
 init: [{command: echo $ID > data/myid && cat servers >> zoo.cfg}]
@@ -47,6 +47,7 @@ members:
   # one on the former host of a moved member.
   join: |
     . ./member
+    at=$HOLDFAST_MEMBER_ADDRESS
     sh zk reconfig -v $version -members $others,$server=$at:2888:3888:participant\;$at:2181
   leave: . ./member; sh zk reconfig -v $version -members $others
 ready: {command: 'sh conf | grep -q ^server.$ID=', failures: 3}
