@@ -2,7 +2,7 @@
 
 import re
 
-from hosts import AGENTS, holdfast, require, until
+from hosts import AGENTS, holdfast, name, require, until
 from steps import WAIT, Trial, instances
 
 
@@ -19,12 +19,12 @@ def shows(service: str, cause: str) -> None:
 def too_few_agents(trial: Trial) -> None:
     spare = set(AGENTS) - {it["host"] for it in instances(trial.service)}
     for host in spare:
-        holdfast(f"agent deactivate {host}")
+        holdfast(f"agent deactivate {name(host)}")
     holdfast(f"service scale {trial.service} 4")
     shows(trial.service, f"{trial.service}-3: .*agent")
     holdfast(f"service scale {trial.service} 3 {WAIT}")
     for host in spare:
-        holdfast(f"agent reactivate {host}")
+        holdfast(f"agent reactivate {name(host)}")
     trial.check()
 
 

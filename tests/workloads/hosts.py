@@ -18,7 +18,7 @@ FLAGS = {}
 # The number of power cuts of each host, which gives it its boot id.
 POWER_CUTS = Counter()
 # The servers that `run` installs outside the system's directories, and the users of their packages.
-PROGRAMS = "restic mysqld mysql cassandra nodetool cqlsh hdfs"
+PROGRAMS = "restic etcd etcdctl etcdutl mysqld mysql cassandra nodetool cqlsh hdfs"
 USERS = "mysql cassandra hdfs"
 # Ends a run that hangs. No step should come near it.
 DEADLINE = int(os.environ.get("DEADLINE", "300"))
@@ -68,6 +68,25 @@ def name(host):
     return NAMES.get(host, host)
 
 
+def address(known_as: str | None) -> str | None:
+    return next((host for host, it in NAMES.items() if it == known_as), known_as)
+
+
+def name_agents() -> None:
+    """Gives each agent a name that it resolves to loopback itself, as the installers of Debian and Ubuntu arrange."""
+    NAMES.update({host: f"agent{number}" for number, host in enumerate(AGENTS)})
+    # With --in-place, an agent would listen on its name instead of all addresses.
+    FLAGS.update({host: f"{FLAGS.get(host, '')} --listen {host}:5051" for host in AGENTS})
+    for reader in ["other", *AGENTS]:
+        lines = [f"{'127.0.1.1' if host == reader else host} {it}\n" for host, it in NAMES.items()]
+        Path(f"{reader}.hosts").write_text("127.0.0.1 localhost\n" + "".join(lines))
+    shell("mount --bind other.hosts /etc/hosts")
+
+
+def resolve_through(agents: list[str]) -> None:
+    Path("client.conf").write_text("".join(f"nameserver {it}\n" for it in agents[:3]) + "options timeout:1\n")
+
+
 def create(prepare=lambda host: None):
     """Writes the configuration, and starts all hosts. `prepare` runs before each one boots."""
     masters, agents = (",".join(map(name, group)) for group in (MASTERS, AGENTS))
@@ -78,7 +97,7 @@ def create(prepare=lambda host: None):
         HOLDFAST_TLS_CA="cluster/clients/ca.pem",
     )
     # The client asks three agents for names, of which a step may lose two. The hosts have no working resolver.
-    Path("client.conf").write_text("".join(f"nameserver {it}\n" for it in AGENTS[:3]) + "options timeout:1\n")
+    resolve_through(AGENTS)
     shell(f"""
         echo nameserver 127.0.0.1 > host.conf
         mount --bind client.conf /etc/resolv.conf
@@ -147,6 +166,8 @@ def boot(host):
         line += f" --dns-listen {host}:53 --cgroups-root {cgroups_root(host)} --boot-id boot-{POWER_CUTS[host]}"
     # A copy of another host's mount would keep that file system in memory through its power cut.
     script = "".join(f"umount cluster/data/{name(it)}; " for it in AGENTS if it != host)
+    if Path(f"{host}.hosts").exists():
+        script += f"mount --bind {host}.hosts /etc/hosts; "
     script += f"mount --bind host.conf /etc/resolv.conf; hostname localhost; {line} >> {host}.log 2>&1 &"
     enter = ["nsenter", f"--net=/run/netns/{host}", "unshare", "--mount", "--uts"]
     output(*enter, "sh", "-ec", script, env={"PATH": "/usr/local/sbin:/usr/sbin:/usr/bin"})
@@ -257,7 +278,7 @@ def restore_masters(snapshot=None, current=None):
     `current` maps the volumes that may have moved since the snapshot to their hosts.
     """
     if not snapshot:
-        snapshot = "masters.snap"
+        snapshot = f"masters-{time.monotonic_ns()}.snap"
         holdfast(f"snapshot save {snapshot}")
     replace_masters(snapshot)
 

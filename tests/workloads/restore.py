@@ -54,7 +54,7 @@ def restore(trial: Trial, captured: float) -> None:
             if instance["host"] in needed:
                 taken = needed | {it["host"] for it in instances(name)}
                 free = [it for it in hosts.AGENTS if it not in taken]
-                holdfast(f"service move {instance['name']} --to {free[0]} {WAIT}")
+                holdfast(f"service move {instance['name']} --to {hosts.name(free[0])} {WAIT}")
     lost = [it["host"] for it in instances(name)[:2]]
     for host in lost:
         hosts.power_off(host)

@@ -11,6 +11,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import blocks
 import hosts
 from databases import DATABASES, PASSWORD
 from hosts import Failed, holdfast, query, require, until
@@ -20,7 +21,8 @@ WAIT = f"--wait --timeout {2 * hosts.DEADLINE}s"
 
 
 def instances(service):
-    return until(lambda: query(f"service inspect {service}"))["instances"]
+    found = until(lambda: query(f"service inspect {service}"))["instances"]
+    return [it | {"host": hosts.address(it.get("host"))} for it in found]
 
 
 def is_down(service, name):
@@ -31,7 +33,7 @@ def move_each(service):
     for instance in instances(service):
         taken = {it["host"] for it in instances(service)}
         target = next(host for host in hosts.AGENTS if host not in taken)
-        holdfast(f"service move {instance['name']} --to {target} {WAIT}")
+        holdfast(f"service move {instance['name']} --to {hosts.name(target)} {WAIT}")
 
 
 class Trial:
@@ -115,7 +117,7 @@ class Trial:
 
     def update(self):
         before = {it["task_id"] for it in instances(self.service)}
-        self.edit(self.service, lambda it: it.replace("\nenv:\n", "\nenv:\n  VERSION: '2'\n"))
+        self.edit(self.service, lambda it: it.replace("\nenv:\n", f"\nenv:\n  UPDATE_{len(self.written)}: x\n"))
         self.through_failover(f"service apply -f {self.file}")
         require(before.isdisjoint(it["task_id"] for it in instances(self.service)), "an old task runs")
 
@@ -123,8 +125,11 @@ class Trial:
         move_each(self.service)
 
     def replace(self):
+        keys = [key for key, _ in self.written[:]]
         # The first member is the one that might start a second cluster.
         holdfast(f"service replace {self.service}-0 {WAIT}")
+        if self.service == "datanode":
+            blocks.require_copies(keys, {it["host"] for it in instances(self.service)})
 
     def loss(self):
         """A host stays dead, so its member is removed by the others."""
@@ -147,16 +152,30 @@ class Trial:
         self.count = 3
         holdfast(f"service scale {self.service} 3 {WAIT}")
 
+    def resize(self, *counts: int) -> None:
+        for count in counts:
+            self.count = count
+            holdfast(f"service scale {self.service} {self.count} {WAIT}")
+            self.check()
+
+    def regrow(self) -> None:
+        """The second time, the new member finds the volumes of one that has left."""
+        self.resize(4, 3, 4, 3)
+
+    def single(self) -> None:
+        """The quorum of two members includes the one that has yet to start."""
+        self.resize(1, 3)
+
     def delete(self):
         holdfast(f"service delete {self.service} {WAIT}")
         holdfast(f"service apply -f {self.file} {WAIT}")
 
     def drain(self):
         drained = {it["host"] for it in instances(self.service)[:2]}
-        self.through_failover(*(f"agent drain {host} --move-volumes --yes" for host in drained))
+        self.through_failover(*(f"agent drain {hosts.name(host)} --move-volumes --yes" for host in drained))
         require(drained.isdisjoint(it["host"] for it in instances(self.service)), "a member has stayed")
         for host in drained:
-            holdfast(f"agent reactivate {host}")
+            holdfast(f"agent reactivate {hosts.name(host)}")
 
     def crash(self):
         hosts.crash(hosts.MASTERS + hosts.AGENTS)
@@ -204,7 +223,11 @@ def main(folder, name, *steps):
     usual += ["dependency"] if trial.database.dependency else []
     each = ["update", "move", "replace", "loss", "delete", "drain", "stop"]
     usual += [f"{service}:{step}" for service in trial.services[:-1] for step in each]
-    steps = [it for step in steps or ["usual"] for it in (usual if step == "usual" else [step])]
+    if "--host-names" in steps:
+        hosts.name_agents()
+    groups = {"usual": usual, "twice": [it for it in usual for _ in range(2)]}
+    steps = [it for it in steps if it not in ("--host-names", "--current-etcd")]
+    steps = [it for step in steps or ["usual"] for it in groups.get(step, [step])]
     try:
         hosts.create()
         for step in ["deploy", *steps]:
@@ -213,6 +236,8 @@ def main(folder, name, *steps):
         show(f"tail -n 8 ./*.log; ./holdfast service inspect {trial.service}")
         for index in range(trial.count):
             show(f"./holdfast task logs {trial.service}-{index} --stderr | tail -n 30")
+        if name == "hdfs":
+            blocks.explain([key for key, _ in trial.written[:]], {it["host"] for it in instances("datanode")})
         raise
     finally:
         show("./holdfast doctor")
