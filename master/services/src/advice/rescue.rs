@@ -69,7 +69,7 @@ impl Adviser<'_> {
     fn rescue_member(&self, index: u32) -> Vec<Step> {
         let Some(risk) = self.missing_source(index) else { return vec![self.replace(index)] };
         let (service, name) = (self.context.service, self.context.service.name().to_owned());
-        if (0..service.desired()).any(|other| other != index && self.has_data(other)) {
+        if self.context.roster().members.keys().any(|it| *it != index && self.has_data(*it)) {
             return vec![Action::Manual.step(format!(
                 "wait for the missing members, and switch none off: {risk}; if they are lost for \
                  good, see \"Most members are lost\" in docs/members.md"

@@ -104,7 +104,8 @@ pub(super) fn absent(adviser: &Adviser<'_>, agent: &Agent) -> Vec<Step> {
         Reason::Held(StartHold::LeftCopy(..) | StartHold::Unfilled(_)) => {
             agent.restore_stage() == Stage::Awaited
         }
-        Reason::Job(_) => {
+        // A member that was scaled away may have the newest data until it has left.
+        Reason::Job(_) | Reason::Member(..) => {
             view.state.agents_of_instance(it.service.name(), it.index).any(|own| own.id == *id)
         }
         _ => false,

@@ -267,10 +267,8 @@ pub(crate) async fn run(
                 ))
             })?;
             let body = ReplaceInstance { instance: instance.clone() };
-            (
-                change,
-                routes::replace_instance(service, &body).flag("force", force).query(lost.query()),
-            )
+            let request = routes::replace_instance(service, &body).flag("force", force);
+            (change, request.query(lost.query()))
         }
         Command::Delete { service, delete_volumes, change } => {
             (change, routes::delete_service(&service).flag("delete_volumes", delete_volumes))

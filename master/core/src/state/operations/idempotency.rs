@@ -9,7 +9,7 @@ use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::state::Moment;
-use crate::state::command::backup::{BackupCommand, JobAction};
+use crate::state::command::backup::{BackupCommand, JobAction, JobRequest};
 use crate::state::command::moves::{MoveCommand, MoveRequest};
 use crate::state::command::rejection::Rejection;
 use crate::state::command::service::secret::SecretCommand;
@@ -252,15 +252,7 @@ fn body_digest(command: &Command) -> [u8; 32] {
             let MoveRequest { subject, target, bytes_per_second, grace, .. } = &**request;
             digest(&("move", subject, target, bytes_per_second, grace))
         }
-        CommandKind::Backup(BackupCommand::Start(it)) => {
-            // A retry encrypts the new password with another nonce.
-            let action = if let JobAction::ChangePassword(secret, _) = &it.action {
-                &JobAction::Rekey(secret.clone())
-            } else {
-                &it.action
-            };
-            digest(&("job", &it.service, &it.role, action))
-        }
+        CommandKind::Backup(BackupCommand::Start(it)) => job_digest(it),
         kind @ (CommandKind::FormCluster { .. }
         | CommandKind::AnnounceLeader { .. }
         | CommandKind::Move(_)
@@ -307,6 +299,16 @@ fn body_digest(command: &Command) -> [u8; 32] {
         | CommandKind::Reclaim { .. }
         | CommandKind::RaiseAlarm { .. }) => digest(&("other", versions, kind)),
     }
+}
+
+fn job_digest(it: &JobRequest) -> [u8; 32] {
+    // A retry encrypts the new password with another nonce.
+    let action = if let JobAction::ChangePassword(secret, _) = &it.action {
+        &JobAction::Rekey(secret.clone())
+    } else {
+        &it.action
+    };
+    digest(&("job", &it.service, &it.role, action))
 }
 
 #[cfg(test)]
