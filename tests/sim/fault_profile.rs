@@ -155,6 +155,9 @@ impl FaultProfile {
     /// Derives the profile from `seed`.
     pub(crate) fn from_seed(seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed ^ 0x000c_11ba_7e00);
+        if seed >= routine::FIRST_DATABASE_SEED {
+            return Self::for_database(&mut random, seed);
+        }
         if seed >= routine::FIRST_SEED {
             return Self::for_routine(&mut random, seed);
         }
@@ -266,8 +269,19 @@ impl FaultProfile {
                 has_backups,
                 has_stops: seed >= routine::FIRST_STOP_SEED && !has_losses,
                 has_losses,
+                database: None,
             }),
         }
+    }
+
+    fn for_database(random: &mut StdRng, seed: u64) -> Self {
+        let mut profile = Self::for_routine(random, seed);
+        let parameters = profile.routine.as_mut().unwrap();
+        (parameters.members, parameters.max_unavailable) = (parameters.members + 1, 1);
+        (parameters.has_restore, parameters.database) = (false, Some(random.random()));
+        // A partition hides a member's state for seconds, in which no decision could be judged.
+        profile.faults.retain(|it| *it != Fault::AgentIsolated);
+        Self { is_low_on_disk: false, fault_interval_ms: 1_500..9_000, ..profile }
     }
 
     /// Gives three seeds in eight a network fault that needs a setup of its own.

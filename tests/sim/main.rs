@@ -7,7 +7,8 @@
 //! prints the command that replays it; add that seed to `corpus.txt`. `SIM_SERVICES=1` adds
 //! services to every seed instead of one in three, and `SIM_MOVES=1` adds moves too. Seeds from
 //! 1,000,000 on run the scenario of routine operations instead, with backups from 2,000,000 on,
-//! and with lost machines and disks from 4,000,000 on.
+//! with lost machines and disks from 4,000,000 on, and with a replicated database
+//! from 5,000,000 on.
 //!
 //! - `fault_profile.rs`: the cluster size and the faults that a seed selects
 //! - `world/`: the simulation loop and fault injection
@@ -90,10 +91,15 @@ fn corpus() {
     let seeds = lines.map(|line| line.split_whitespace().next().unwrap().parse().unwrap());
     let runs = seeds::run(seeds, 2);
     seeds::assert_passed(&runs);
-    for name in routine::coverage::REQUIRED {
-        let mut counts = runs.iter().flat_map(seeds::SeedRun::coverage);
-        assert!(counts.any(|(it, _)| it == name), "the corpus has no {name}; add a seed that has");
-    }
+    seeds::assert_covered(&runs, &routine::coverage::REQUIRED);
+}
+
+/// Runs a few seeds that together replace, recover and back up the replicated database.
+#[test]
+fn database() {
+    let runs = seeds::run([10, 36, 38].map(|it| routine::FIRST_DATABASE_SEED + it), 1);
+    seeds::assert_passed(&runs);
+    seeds::assert_covered(&runs, &routine::coverage::REQUIRED_OF_DATABASE);
 }
 
 /// Checks that a seed produces the same trace in two processes, so that no real clock, hash order,
@@ -101,7 +107,7 @@ fn corpus() {
 #[test]
 fn same_seed_same_trace() {
     let first = env_number("SIM_FIRST", 1);
-    let scenarios = [routine::FIRST_SEED, routine::FIRST_LOSS_SEED];
+    let scenarios = [routine::FIRST_SEED, routine::FIRST_LOSS_SEED, routine::FIRST_DATABASE_SEED];
     for seed in (first..first + env_number("SIM_SEEDS", 1)).chain(scenarios) {
         let result = seeds::run([seed, seed], 2);
         let (one, two) = (result[0].trace(), result[1].trace());

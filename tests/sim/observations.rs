@@ -12,6 +12,7 @@ use crate::checks::moves::MoveObservations;
 use crate::checks::services::ServiceObservations;
 use crate::clients::leadership_probe::DualLeaders;
 use crate::routine::Routine;
+use crate::routine::database::Database;
 
 /// A volume directory that an agent removed.
 #[derive(Debug, Clone)]
@@ -71,6 +72,11 @@ impl Observations {
         if let Err(violation) = check(routine) {
             self.violation.get_or_insert(violation);
         }
+    }
+
+    /// Returns the replicated database, if this is its scenario.
+    pub(crate) fn database(&mut self) -> Option<&mut Database> {
+        self.routine.as_mut()?.database.as_mut()
     }
 
     /// Records whether an agent is running on an old copy of its disk.

@@ -108,6 +108,14 @@ pub(crate) fn run(seeds: impl IntoIterator<Item = u64>, jobs: usize) -> Vec<Seed
     }
 }
 
+/// Panics unless the runs together have reached each of these counters.
+pub(crate) fn assert_covered(runs: &[SeedRun], names: &[&str]) {
+    for name in names {
+        let mut counts = runs.iter().flat_map(SeedRun::coverage);
+        assert!(counts.any(|(it, _)| it == *name), "these seeds have no {name}; add one that has");
+    }
+}
+
 /// Prints the simulation speed and coverage, and panics with a report for each seed that failed.
 pub(crate) fn assert_passed(runs: &[SeedRun]) {
     let times: BTreeMap<u64, (u64, u64)> =

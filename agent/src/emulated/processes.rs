@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use agent_protocol::message::MemberCommand;
 use resources::resource::Resource;
 use resources::task::{ExecutorName, TaskInfo, TaskState, TaskStatus};
 use resources::types::id::TaskId;
+use resources::types::raw_message::RawMessage;
 use resources::types::time::Timestamp;
 
 use super::status;
@@ -26,6 +28,8 @@ pub trait Processes: Send + Sync + 'static {
     fn terminate(&self, executor: &ExecutorName, task: Option<&TaskId>);
     /// Restarts or ends the executor's task, if it still waits after the crash with this number.
     fn resolve_crash(&self, executor: &ExecutorName, number: u32, restarts: bool);
+    /// Starts a `members` command in the executor's task.
+    fn run_member_command(&self, executor: &ExecutorName, command: &MemberCommand);
     /// Ends the executor and its tasks at once.
     fn destroy(&self, executor: &ExecutorName);
     /// Returns the executor's events so far, or `None` if it was lost in a reboot.
@@ -43,6 +47,8 @@ pub enum ProcessEvent {
     Task(TaskId, TaskState),
     /// A running task passed its health check.
     Healthy(TaskId),
+    /// A running task has new results of its other checks, as an encoded `TaskStatus`.
+    Checked(TaskId, RawMessage),
     /// An instance had the crash with this number, and waits for the agent's decision.
     Crashed(TaskId, u32),
     /// The executor exited. Always the last entry.
@@ -88,10 +94,11 @@ impl Runner {
             }
             RunnerAction::ShutDown(name) => self.processes.terminate(&name, None),
             RunnerAction::Destroy(name) => self.processes.destroy(&name),
-            // There are no custom executors, and no commands run.
-            RunnerAction::ExecutorCommand(..)
-            | RunnerAction::RunMemberCommand(..)
-            | RunnerAction::Retired => {}
+            RunnerAction::RunMemberCommand(name, command) => {
+                self.processes.run_member_command(&name, &command);
+            }
+            // There are no custom executors.
+            RunnerAction::ExecutorCommand(..) | RunnerAction::Retired => {}
         }
         self.poll_events().into_iter().chain(recovered).collect()
     }
@@ -125,6 +132,10 @@ fn event_kind(event: ProcessEvent, now: Timestamp) -> SupervisorEventKind {
         ProcessEvent::Healthy(task_id) => {
             let running = status(task_id, TaskState::Running, now);
             SupervisorEventKind::Status(Box::new(TaskStatus { healthy: Some(true), ..running }))
+        }
+        ProcessEvent::Checked(task_id, wire) => {
+            let running = status(task_id, TaskState::Running, now);
+            SupervisorEventKind::Status(Box::new(TaskStatus { wire, ..running }))
         }
         ProcessEvent::Crashed(task_id, number) => {
             let killing = Box::new(status(task_id, TaskState::Killing, now));

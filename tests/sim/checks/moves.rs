@@ -62,6 +62,9 @@ impl ServiceObservations {
 impl Observations {
     /// Records that a process starts to write to a volume.
     pub(crate) fn record_launch_on(&mut self, machine: u64, volume: String) {
+        if self.database().is_some() {
+            return;
+        }
         let event = format!("a{machine} writes to {volume}");
         self.record_routine(event, |it| it.copies.write((machine, volume.clone())));
         if self.moves.left_behind.contains(&(machine, volume.clone())) {
@@ -74,7 +77,13 @@ impl Observations {
     /// Copies the volumes of a transfer to a machine. A copy of a volume in use is inconsistent.
     pub(crate) fn copy(&mut self, machine: u64, transfer: &Transfer) -> TransferStatus {
         if let Some(routine) = &mut self.routine {
-            return routine.copies.copy(machine, transfer, |it| self.services.is_in_use(it));
+            return routine.copies.copy(machine, transfer, |from, to| {
+                if let Some(Err(violation)) = routine.database.as_mut().map(|it| it.copy(from, to))
+                {
+                    self.violation.get_or_insert(violation);
+                }
+                self.services.is_in_use(from)
+            });
         }
         let id = transfer.move_id;
         match self.moves.ended.get(&id) {

@@ -270,8 +270,9 @@ impl Directories for VolumeDirs {
             self.processes.expect_unused(&name, "its removal");
             let mut observations = self.observations.lock();
             observations.record_routine(format!("a{} removes {name}", self.id), |it| {
-                it.copies.remove(&(self.id, name.clone()));
-                Ok(())
+                let directory = (self.id, name.clone());
+                it.copies.remove(&directory);
+                it.database.as_mut().map_or(Ok(()), |it| it.remove(&directory))
             });
             let last_completed = observations.last_completed(self.id);
             observations.removals.push(Removal { agent: self.id, volume: name, last_completed });
@@ -320,7 +321,10 @@ impl Directories for VolumeDirs {
             1..7 => {}
             _ => {
                 self.observations.lock().record_routine(format!("a{} does {work}", self.id), |it| {
-                    status = it.work(self.id, work);
+                    status = match &mut it.database {
+                        Some(database) => database.work(self.id, work)?,
+                        None => it.work(self.id, work),
+                    };
                     Ok(())
                 })
             }

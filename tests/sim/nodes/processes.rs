@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use agent::{ProcessEvent, Processes};
+use agent_protocol::message::MemberCommand;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -17,6 +18,7 @@ use resources::types::time::Timestamp;
 use crate::nodes::agent::volume_name;
 use crate::nodes::master::wall_time;
 use crate::observations::Observations;
+use crate::routine::database;
 
 /// The processes of one machine. They survive an agent restart, but not a reboot.
 pub(crate) struct ProcessTable {
@@ -119,6 +121,9 @@ impl ProcessTable {
     /// Removes all processes without reporting their exit.
     pub(crate) fn reboot(&self) {
         self.executors.lock().clear();
+        if let Some(database) = self.observations.lock().database() {
+            database.cut_power(self.machine);
+        }
     }
 
     /// Returns the executors whose exit has not been observed.
@@ -174,6 +179,31 @@ impl ProcessTable {
 
     fn is_routine(&self) -> bool {
         self.observations.lock().routine.is_some()
+    }
+
+    fn has_database(&self) -> bool {
+        self.observations.lock().database().is_some()
+    }
+
+    /// Starts a member of the replicated database, which reports its own checks.
+    fn run_member(&self, executor: &mut Executor, info: &TaskInfo) {
+        let (id, volumes) = (&info.task_id, volumes(&info.resources));
+        let directory = (self.machine, volumes[0].clone());
+        self.observations.lock().record_routine(format!("{id} starts on {directory:?}"), |it| {
+            it.coverage.record_start(self.machine, id);
+            it.database.as_mut().unwrap().start(info, directory)
+        });
+        executor.tasks.insert(id.clone(), Task { volumes, end: None, healthy_at: None });
+    }
+
+    fn record_stop(&self, id: &TaskId) {
+        self.observations.lock().record_routine(format!("a{} stops {id}", self.machine), |it| {
+            if let Some(database) = &mut it.database {
+                return database.stop(id);
+            }
+            it.coverage.record_stop(id, it.budget.check_stop(id, self.now())?);
+            Ok(())
+        });
     }
 
     /// Starts an instance in the scenario of routine operations, whose service has a health check
@@ -256,7 +286,11 @@ impl Processes for ProcessTable {
         executor.history.push(ProcessEvent::Accepted(ids.collect()));
         for info in tasks {
             executor.may_restart = self.has_restarts && info.task_id.as_str().contains('.');
-            self.run_task(&mut executor, &info.task_id, volumes(&info.resources));
+            if self.has_database() {
+                self.run_member(&mut executor, info);
+            } else {
+                self.run_task(&mut executor, &info.task_id, volumes(&info.resources));
+            }
         }
         self.executors.lock().insert(name.clone(), executor);
     }
@@ -268,11 +302,7 @@ impl Processes for ProcessTable {
         let delay_max_ms = if self.is_routine() { 300 } else { 1_000 };
         for (id, task) in tasks.filter(|(id, _)| target.is_none_or(|target| target == *id)) {
             if task.end.is_none() {
-                let event = format!("a{} stops {id}", self.machine);
-                self.observations.lock().record_routine(event, |it| {
-                    it.coverage.record_stop(id, it.budget.check_stop(id, self.now())?);
-                    Ok(())
-                });
+                self.record_stop(id);
             }
             task.end
                 .get_or_insert((self.now() + self.random_delay(delay_max_ms), TaskState::Killed));
@@ -291,8 +321,23 @@ impl Processes for ProcessTable {
         self.executors.lock().insert(name.clone(), executor);
     }
 
+    fn run_member_command(&self, name: &ExecutorName, command: &MemberCommand) {
+        let executors = self.executors.lock();
+        for id in executors.get(name).into_iter().flat_map(|it| it.tasks.keys()) {
+            let subject = command.environment.get("HOLDFAST_MEMBER");
+            let mut observations = self.observations.lock();
+            observations.events.push(format!("{id} runs {} for {subject:?}", command.script));
+            observations.database().unwrap().run_command(id, command);
+        }
+    }
+
     fn destroy(&self, name: &ExecutorName) {
         if let Some(executor) = self.executors.lock().get_mut(name) {
+            executor
+                .tasks
+                .keys()
+                .filter(|_| self.has_database())
+                .for_each(|it| self.record_stop(it));
             executor.tasks.clear();
             executor.ends_at = Some(self.now());
         }
@@ -302,11 +347,21 @@ impl Processes for ProcessTable {
         let mut executors = self.executors.lock();
         let executor = executors.get_mut(name)?;
         executor.advance(self.now());
+        if let Some(database) = self.observations.lock().database() {
+            let report =
+                |id: &TaskId| Some(ProcessEvent::Checked(id.clone(), database.report(id)?));
+            executor.history.extend(executor.tasks.keys().filter_map(report));
+        }
         Some(executor.history.clone())
     }
 
     fn next_event(&self) -> Option<Duration> {
         let executors = self.executors.lock();
+        if self.has_database() && executors.values().any(Executor::is_alive) {
+            // Other machines change the results of a member's checks.
+            let interval = u64::try_from(database::INTERVAL.as_nanos()).unwrap();
+            return Some(Duration::from_nanos(interval - self.now().as_nanos() % interval));
+        }
         let ends = executors.values().filter(|it| it.is_alive()).flat_map(|executor| {
             let from_tasks = executor.tasks.values().filter_map(|task| Some(task.end?.0));
             let checks = executor.tasks.values().filter_map(|task| task.healthy_at);

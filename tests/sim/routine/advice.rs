@@ -1,8 +1,11 @@
 //! Chooses among the steps of `doctor` and `restore status`, and takes them. Apart from the steps,
 //! the operator knows only which machines are off, and which of those will be repaired.
 
+use std::time::Duration;
+
 use agent_protocol::transfer::MoveId;
 use client::schema::{Action, Step, StepKind};
+use doctor::Finding;
 use hyper::Method;
 use master::state::CommandKind;
 use master::state::command::backup::{BackupCommand, DataSource, JobAction, RestoreRequest};
@@ -10,23 +13,81 @@ use serde_json::{Value, json};
 
 use super::losses::Repair;
 use super::operator::RoutineOperator;
-use super::{SERVICE, index_of};
+use super::{SERVICE, index_of, survey};
 use crate::checks::Violation;
+use crate::clients::http::{self, HttpRequest, SendResult};
+use crate::nodes::master::public_address;
+
+const TIMEOUT: Duration = Duration::from_millis(700);
 
 fn index(instance: &str) -> u32 {
     u32::try_from(index_of(instance)).unwrap()
 }
 
-fn from_newest(instance: &str) -> RestoreRequest {
-    let (index, source) = (index(instance), DataSource::Newest);
+fn from_backup(instance: &str, backup: Option<MoveId>) -> RestoreRequest {
+    let (index, source) = (index(instance), backup.map_or(DataSource::Newest, DataSource::Backup));
     RestoreRequest { index, source, target: None, overrides_budget: false }
 }
 
-pub(super) fn recovery(instance: &str) -> JobAction {
-    JobAction::Recover { restore: from_newest(instance), is_confirmed: true }
+pub(super) fn recovery(instance: &str, backup: Option<MoveId>) -> JobAction {
+    JobAction::Recover { restore: from_backup(instance, backup), is_confirmed: true }
+}
+
+/// Returns the query for the flag `--lost` or `--force` of a step's command.
+fn query(step: &Step) -> String {
+    let has = |flag: &str| step.argv.iter().any(|it| it == flag);
+    if has("--lost") {
+        format!("lost={}", step.agent.as_deref().unwrap_or_default())
+    } else {
+        format!("force={}", has("--force"))
+    }
+}
+
+/// Returns the request for the job of a step that decides about data.
+fn job_body(step: &Step) -> Option<Value> {
+    let backup = step.backup;
+    Some(match &step.action {
+        Action::Recover { instance } | Action::Restore { instance } if instance == SERVICE => {
+            let is_off = matches!(step.action, Action::Recover { .. });
+            let job = json!({"service": SERVICE, "backup_id": backup, "machine_is_off": is_off});
+            json!({"restore_service": job})
+        }
+        Action::Recover { instance } => {
+            json!({"recover": {"instance": instance, "backup_id": backup, "machine_is_off": true}})
+        }
+        Action::Restore { instance } => {
+            json!({"restore": {"instance": instance, "backup_id": backup}})
+        }
+        Action::KeepRecovered { instance } => {
+            json!({"keep": {"instance": instance, "copy": "recovered"}})
+        }
+        Action::KeepReturned { instance } => {
+            json!({"keep": {"instance": instance, "copy": "returned"}})
+        }
+        _ => return None,
+    })
 }
 
 impl RoutineOperator {
+    pub(super) async fn run_doctor(&mut self) -> Vec<Finding> {
+        let leader = self.leader_view().await.0.master;
+        let findings = Box::pin(survey::examine(leader)).await;
+        let lines = findings.iter().map(|it| format!("doctor: {} => {}", it.message, it.steps));
+        let last = std::mem::replace(&mut self.report, lines.collect());
+        self.report.iter().filter(|it| !last.contains(it)).for_each(|it| self.trace(it));
+        findings
+    }
+
+    /// Returns the machine that a step gives up, or whose copy it names.
+    pub(super) fn machine_in(&self, step: &Step) -> Option<u64> {
+        match &step.action {
+            Action::KeepCopy { agent, .. }
+            | Action::MarkGone { agent }
+            | Action::TrashVolume { agent, .. } => Some(self.machine_with(agent)),
+            _ => step.agent.as_deref().map(|it| self.machine_with(it)),
+        }
+    }
+
     fn machine_with(&self, agent: &str) -> u64 {
         *self.agents.iter().find(|(_, id)| *id == agent).unwrap().0
     }
@@ -41,20 +102,18 @@ impl RoutineOperator {
         })
     }
 
-    /// Takes a step, and returns whether it was accepted.
+    /// Checks and takes a step, and returns whether it was accepted.
     pub(super) async fn take(&mut self, step: &Step) -> Result<bool, Violation> {
         if step.kind != StepKind::Change {
             return Ok(false);
         }
+        self.observe(|it| it.check_step(step, self.machine_in(step).unwrap_or(0)))?;
+        self.follow(step).await
+    }
+
+    pub(super) async fn follow(&mut self, step: &Step) -> Result<bool, Violation> {
         self.trace(&format!("the operator follows: {step}"));
-        let machine = match &step.action {
-            Action::KeepCopy { agent, .. }
-            | Action::MarkGone { agent }
-            | Action::TrashVolume { agent, .. } => self.machine_with(agent),
-            _ => 0,
-        };
-        self.observe(|it| it.check_step(step, machine))?;
-        let is_accepted = Box::pin(self.execute(&step.action)).await?;
+        let is_accepted = Box::pin(self.execute(step)).await?;
         if is_accepted {
             let action = json!(step.action);
             let force = if action["force"] == true { " by force" } else { "" };
@@ -64,9 +123,9 @@ impl RoutineOperator {
         Ok(is_accepted)
     }
 
-    /// Sends the request of an action's command.
-    async fn execute(&mut self, action: &Action) -> Result<bool, Violation> {
-        let (path, body) = match action {
+    /// Sends the request of a step's command.
+    async fn execute(&mut self, step: &Step) -> Result<bool, Violation> {
+        let (path, body) = match &step.action {
             Action::Reconcile { agent, accept } => {
                 (format!("/agents/{agent}/reconcile"), json!({"accept": accept, "keep": !accept}))
             }
@@ -79,7 +138,12 @@ impl RoutineOperator {
             }
             Action::MarkGone { agent } => {
                 let agent = json!({"agent_id": {"value": agent}});
-                (String::new(), json!({"type": "MARK_AGENT_GONE", "mark_agent_gone": agent}))
+                let call = json!({"type": "MARK_AGENT_GONE", "mark_agent_gone": agent});
+                (format!("?{}", query(step)), call)
+            }
+            Action::ReactivateAgent { agent } => {
+                let agent = json!({"agent_id": {"value": agent}});
+                (String::new(), json!({"type": "REACTIVATE_AGENT", "reactivate_agent": agent}))
             }
             Action::Move { instance } => ("/moves".to_owned(), json!({"instance": instance})),
             Action::CancelMove { id } => (format!("/moves/{id}/cancel"), json!({})),
@@ -99,17 +163,39 @@ impl RoutineOperator {
                     json!({"type": "DESTROY_VOLUMES", "destroy_volumes": call}),
                 )
             }
-            Action::Replace { instance, force } => return self.replace(instance, *force).await,
-            _ => return self.execute_job(action).await,
+            Action::Replace { instance, .. } => return self.replace(instance, &query(step)).await,
+            _ => return self.execute_job(step).await,
         };
         self.post(&path, body).await
     }
 
-    async fn execute_job(&mut self, action: &Action) -> Result<bool, Violation> {
-        let leader = self.leader_view().await;
+    /// The route for jobs waits for agents that a new leader has not seen, by the real clock.
+    pub(super) async fn have_all_registered(&mut self) -> bool {
+        let view = self.leader_view().await.1;
+        view.state.agents().all(|it| view.has_registered(&it.id))
+    }
+
+    async fn execute_job(&mut self, step: &Step) -> Result<bool, Violation> {
+        let (leader, action) = (self.leader_view().await, &step.action);
+        if let Some(body) = job_body(step)
+            && self.have_all_registered().await
+        {
+            let request = HttpRequest::post(&format!("/api/v1/backup-jobs?{}", query(step)), &body);
+            let address = public_address(leader.0.master.node().status().id.0);
+            let SendResult::Response(it) = http::send(&address, &request, TIMEOUT).await else {
+                return Ok(false);
+            };
+            self.trace(&if it.status.is_success() { it.status.to_string() } else { it.text() });
+            return Ok(it.status.is_success());
+        }
+        let backup = step.backup.map(MoveId);
         let job = match action {
-            Action::Recover { instance } => recovery(instance),
-            Action::Restore { instance } => JobAction::Restore(from_newest(instance)),
+            Action::Recover { instance } | Action::Restore { instance } if instance == SERVICE => {
+                let recovers = matches!(action, Action::Recover { .. });
+                JobAction::RestoreService { backup, recovers }
+            }
+            Action::Recover { instance } => recovery(instance, backup),
+            Action::Restore { instance } => JobAction::Restore(from_backup(instance, backup)),
             Action::KeepRecovered { instance } => JobAction::KeepRecovered(index(instance)),
             Action::KeepReturned { instance } => {
                 JobAction::KeepReturned { index: index(instance), overrides_budget: false }
@@ -137,11 +223,11 @@ impl RoutineOperator {
         Ok(json!({"agent_id": {"value": agent}, "volumes": volumes}))
     }
 
-    pub(super) async fn replace(&mut self, instance: &str, force: bool) -> Result<bool, Violation> {
+    pub(super) async fn replace(&mut self, instance: &str, query: &str) -> Result<bool, Violation> {
         let versions = self.observe(|it| it.replaceable(index_of(instance)));
         // The instance may start before the response arrives.
         self.observe(|it| it.copies.history(index_of(instance)).replacements += 1);
-        let path = format!("/services/{SERVICE}/replace?force={force}");
+        let path = format!("/services/{SERVICE}/replace?{query}");
         let is_accepted = self.post(&path, json!({"instance": instance})).await?;
         if is_accepted {
             self.observe(|it| it.copies.history(index_of(instance)).give_up(versions));

@@ -196,11 +196,12 @@ impl Copies {
     }
 
     /// Runs one pass of a move on its target. The two agents may have different ids for a volume.
+    /// `on_copy` gets each source and target, and returns whether the source is in use.
     pub(crate) fn copy(
         &mut self,
         target: u64,
         transfer: &Transfer,
-        is_in_use: impl Fn(&Directory) -> bool,
+        mut on_copy: impl FnMut(&Directory, &Directory) -> bool,
     ) -> TransferStatus {
         let source = source_machine(transfer);
         let mut served = self.transfers.get(&source).into_iter().flatten();
@@ -213,7 +214,7 @@ impl Copies {
             let Some((version, copy)) = found else {
                 return TransferStatus::Retrying("a directory is missing".to_owned());
             };
-            *copy = if is_in_use(&from) { TORN } else { version };
+            *copy = if on_copy(&from, &to) { TORN } else { version };
             self.has_changed = true;
         }
         TransferStatus::Done

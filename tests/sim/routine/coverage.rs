@@ -43,6 +43,19 @@ pub(crate) const REQUIRED: [&str; 29] = [
     "steps mark_gone",
 ];
 
+/// The same for the seeds of the replicated database that run by default.
+pub(crate) const REQUIRED_OF_DATABASE: [&str; 9] = [
+    "joins",
+    "leaves",
+    "stops of a voter",
+    "advice without a quorum",
+    "steps replace by force",
+    "late steps refused",
+    "clusters founded on backups",
+    "backups after a replacement",
+    "removals of backups",
+];
+
 #[derive(Debug)]
 pub(crate) struct Coverage {
     members: u64,

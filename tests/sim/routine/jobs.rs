@@ -1,4 +1,4 @@
-//! The operator's backups, restores, recoveries and deletions. Jobs go to the leader without HTTP,
+//! The operator's backups, restores, recoveries and deletions. They go to the leader without HTTP,
 //! because the routes for secrets read the key file on a real thread.
 
 use std::time::Duration;

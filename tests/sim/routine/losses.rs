@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::advice::recovery;
 use super::operator::RoutineOperator;
-use super::{Hardware, SERVICE, survey};
+use super::{Hardware, SERVICE};
 use crate::checks::Violation;
 
 /// The number of losses in a run, and of spare machines.
@@ -34,13 +34,11 @@ pub(super) struct Losses<'a> {
     count: u64,
     /// The first advised step that gives up data, and since when it has been that.
     considered: Option<(Action, Instant)>,
-    /// The last findings, so that the trace has only changes.
-    report: Vec<String>,
 }
 
 impl<'a> Losses<'a> {
     pub(super) const fn new(operator: &'a mut RoutineOperator) -> Self {
-        Self { operator, count: 0, considered: None, report: Vec::new() }
+        Self { operator, count: 0, considered: None }
     }
 
     pub(super) async fn run(mut self) -> Result<(), Violation> {
@@ -85,7 +83,7 @@ impl<'a> Losses<'a> {
             let instance = format!("{SERVICE}-{index}");
             match operator.random.random_range(0..10) {
                 0..3 => _ = operator.start_move(index).await?,
-                3..5 => _ = operator.replace(&instance, false).await?,
+                3..5 => _ = operator.replace(&instance, "force=false").await?,
                 5 => {
                     let path = format!("/services/{SERVICE}/restart");
                     operator.post(&path, json!({"instance": instance})).await?;
@@ -130,8 +128,8 @@ impl<'a> Losses<'a> {
         let Some((_, home)) = leader.1.state.locate_instance(&instance) else { return Ok(()) };
         if operator.broken.keys().any(|it| operator.agents[it] == home.as_str()) {
             match operator.random.random_range(0..6) {
-                0..2 => _ = operator.start_job(&leader, recovery(&instance)).await,
-                2 => _ = operator.replace(&instance, true).await?,
+                0..2 => _ = operator.start_job(&leader, recovery(&instance, None)).await,
+                2 => _ = operator.replace(&instance, "force=true").await?,
                 _ => {}
             }
         }
@@ -148,12 +146,7 @@ impl<'a> Losses<'a> {
     async fn consult(&mut self) -> Result<bool, Violation> {
         self.repair(|it| matches!(it, Repair::At(at) if at <= Instant::now()));
         self.operator.pause(200..500).await;
-        let leader = self.operator.leader_view().await.0.master;
-        let findings = Box::pin(survey::examine(leader)).await;
-        let lines = findings.iter().map(|it| format!("doctor: {} => {}", it.message, it.steps));
-        let last = std::mem::replace(&mut self.report, lines.collect());
-        self.report.iter().filter(|it| !last.contains(it)).for_each(|it| self.operator.trace(it));
-
+        let findings = self.operator.run_doctor().await;
         let chosen = findings.iter().filter_map(|it| self.operator.choose(&it.steps));
         let (lossy, safe): (Vec<&Step>, Vec<&Step>) = chosen.partition(|it| it.gives_up_data);
         if lossy.is_empty() && self.operator.have_faults_ended() && self.do_all_run() {

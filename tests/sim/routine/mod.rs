@@ -6,6 +6,7 @@
 //! - `runbook.rs`: the operator's backup and restore
 //! - `jobs.rs`: the operator's backups, restores and recoveries of instances
 //! - `losses.rs`: the variant in which machines and disks are lost
+//! - `database/`: the variant with a replicated database, which has checks of its own
 //! - `survey.rs`, `advice.rs`: the operator runs `doctor`, and takes advised steps
 //! - `consent.rs`: checks those steps
 //! - `repositories.rs`: checks the snapshots and switches of jobs
@@ -20,6 +21,7 @@ mod budget;
 mod consent;
 mod copies;
 pub(crate) mod coverage;
+pub(crate) mod database;
 mod jobs;
 pub(crate) mod losses;
 pub(crate) mod operator;
@@ -27,11 +29,14 @@ mod repositories;
 mod runbook;
 mod survey;
 
+use std::time::Duration;
+
 use resources::types::id::{LogIndex, TaskId};
 
 use self::budget::Budget;
 use self::copies::Copies;
 use self::coverage::Coverage;
+use self::database::Database;
 use self::repositories::Repositories;
 use crate::checks::Violation;
 use crate::checks::moves::Directory;
@@ -48,6 +53,8 @@ pub(crate) const FIRST_BACKUP_SEED: u64 = 2_000_000;
 pub(crate) const FIRST_CRASH_SEED: u64 = 3_000_000;
 /// From this seed on, machines and disks are lost instead, and the operator follows `doctor`.
 pub(crate) const FIRST_LOSS_SEED: u64 = 4_000_000;
+/// From this seed on, the service is a replicated database.
+pub(crate) const FIRST_DATABASE_SEED: u64 = 5_000_000;
 const SERVICE: &str = "db";
 
 /// The parameters that a seed selects.
@@ -60,15 +67,20 @@ pub(crate) struct Parameters {
     pub(crate) has_backups: bool,
     pub(crate) has_stops: bool,
     pub(crate) has_losses: bool,
+    /// The seed of the replicated database, if there is one.
+    pub(crate) database: Option<u64>,
 }
 
 /// A lasting change to an agent's machine.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Hardware {
     Breaks,
     Returns,
     /// It restarts with its checkpoint, but without its volumes.
     LosesDisk,
+    /// Its agent stays down, and its tasks run on.
+    LosesAgent,
+    RegainsAgent,
 }
 
 /// The observations of the scenario.
@@ -77,6 +89,7 @@ pub(crate) struct Routine {
     pub(crate) budget: Budget,
     pub(crate) copies: Copies,
     pub(crate) coverage: Coverage,
+    pub(crate) database: Option<Database>,
     /// Set by the operator, and taken by the simulation loop.
     pub(crate) backup_to_restore: Option<Vec<u8>>,
     pub(crate) hardware: Vec<(u64, Hardware)>,
@@ -94,6 +107,7 @@ impl Routine {
             budget: Budget::new(parameters),
             copies: Copies::default(),
             coverage: Coverage::new(parameters),
+            database: parameters.database.map(Database::new),
             backup_to_restore: None,
             hardware: Vec::new(),
             machine_to_lose: None,
@@ -105,11 +119,19 @@ impl Routine {
     }
 
     /// Runs after each step of the simulation.
-    pub(crate) fn check(&mut self, masters: &Masters) -> Result<(), Violation> {
+    pub(crate) fn check(&mut self, masters: &Masters, now: Duration) -> Result<(), Violation> {
+        if let Some(database) = &mut self.database {
+            database.advance(now)?;
+            database.events.drain(..).for_each(|it| self.coverage.count(it));
+        }
         for running in masters.values() {
             running.master.node().read_at(|applied, replica| {
                 if applied > self.checked {
                     self.checked = applied;
+                    if let Some(database) = &mut self.database {
+                        database.record_state(replica.state());
+                        return Ok(());
+                    }
                     self.budget.record_reports(applied, replica.state());
                     self.coverage.record_jobs(replica.state());
                     self.record_listed(replica.state());

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hyper::Method;
+use master::state::State;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
@@ -15,6 +16,7 @@ use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use super::database::operator::Administrator;
 use super::losses::{Losses, Repair};
 use super::{Parameters, Routine, SERVICE};
 use crate::checks::Violation;
@@ -41,6 +43,8 @@ pub(crate) struct RoutineOperator {
     origins: BTreeMap<u64, u64>,
     /// The machines that were drained and not reactivated, oldest first.
     drained: Vec<u64>,
+    /// The last findings of `doctor`, so that the trace has only changes.
+    pub(super) report: Vec<String>,
 }
 
 impl RoutineOperator {
@@ -77,6 +81,7 @@ impl RoutineOperator {
             volume_mb,
             origins: BTreeMap::new(),
             drained: Vec::new(),
+            report: Vec::new(),
         }
     }
 
@@ -88,6 +93,9 @@ impl RoutineOperator {
         }
         if self.parameters.has_backups {
             self.enable_backups().await;
+        }
+        if self.parameters.database.is_some() {
+            return Ok(Box::pin(Administrator::new(&mut self).run()).await?);
         }
         self.apply().await?;
         if self.parameters.has_losses {
@@ -194,7 +202,7 @@ impl RoutineOperator {
         self.post("/moves", body).await
     }
 
-    async fn drain(&mut self, index: u64) -> Result<bool, Violation> {
+    pub(super) async fn drain(&mut self, index: u64) -> Result<bool, Violation> {
         let machine = self.machine_of(index).unwrap_or(1);
         let mut body = json!({"agent_id": self.agents[&machine]});
         if self.random.random_ratio(3, 4) {
@@ -233,7 +241,7 @@ impl RoutineOperator {
         self.post("/services", self.definition.clone()).await
     }
 
-    async fn scale(&mut self, instances: u64) -> Result<bool, Violation> {
+    pub(super) async fn scale(&mut self, instances: u64) -> Result<bool, Violation> {
         self.definition["instances"] = json!(instances);
         self.post(&format!("/services/{SERVICE}/scale"), json!({"instances": instances})).await
     }
@@ -248,6 +256,13 @@ impl RoutineOperator {
         Ok(())
     }
 
+    pub(super) async fn reactivate_all(&mut self, state: &State) -> Result<(), Violation> {
+        for agent in state.agents().filter(|it| !it.activation.is_active()) {
+            self.reactivate(machine_number(&agent.info.hostname)).await?;
+        }
+        Ok(())
+    }
+
     /// Reactivates the agents, and waits until all moves have ended and all members are healthy. A
     /// failed resize may halt the update, but must leave no instance stopped.
     async fn await_recovery(&mut self) -> Result<(), Violation> {
@@ -257,9 +272,7 @@ impl RoutineOperator {
             self.pause(300..400).await;
             let Some(running) = self.any_master() else { continue };
             let state = running.master.node().state_snapshot().1;
-            for agent in state.agents().filter(|it| !it.activation.is_active()) {
-                self.reactivate(machine_number(&agent.info.hostname)).await?;
-            }
+            self.reactivate_all(&state).await?;
             let service = self.get(&format!("/services/{SERVICE}")).await?;
             let instances = service["instances"].as_array().unwrap();
             // The service stays degraded while a volume has its old size.

@@ -7,7 +7,7 @@ use agent_protocol::backup::{
     BackupWork, Capture, FoundRepository, Method, NamedVolumes, Snapshot, WorkKind, WorkStatus,
 };
 use master::state::State;
-use master::state::jobs::backups::{Job, JobKind, JobPhase};
+use master::state::jobs::backups::{Job, JobKind, JobPhase, Purpose};
 use resources::types::time::Timestamp;
 
 use super::Routine;
@@ -95,7 +95,20 @@ impl Repositories {
     }
 }
 
-fn directory(machine: u64, volumes: &NamedVolumes) -> Directory {
+pub(super) fn new_snapshot(id: u64, capture: &Capture) -> Snapshot {
+    let now = wall_time(0).since(Timestamp::default());
+    Snapshot {
+        id: id.to_string(),
+        captured_at_ms: u64::try_from(now.as_millis()).unwrap(),
+        method: Method::Copy,
+        pause_ms: 0,
+        bytes: 0,
+        added_bytes: 0,
+        origin: capture.origin.clone(),
+    }
+}
+
+pub(super) fn directory(machine: u64, volumes: &NamedVolumes) -> Directory {
     (machine, format!("services/{}", volumes["data"]))
 }
 
@@ -113,16 +126,7 @@ impl Routine {
                 repositories.stored_count += 1;
                 let (id, source) =
                     (repositories.stored_count, directory(machine, &capture.volumes));
-                let now = wall_time(0).since(Timestamp::default());
-                let snapshot = Snapshot {
-                    id: id.to_string(),
-                    captured_at_ms: u64::try_from(now.as_millis()).unwrap(),
-                    method: Method::Copy,
-                    pause_ms: 0,
-                    bytes: 0,
-                    added_bytes: 0,
-                    origin: capture.origin.clone(),
-                };
+                let snapshot = new_snapshot(id, capture);
                 let stored = Stored {
                     path: path.clone(),
                     snapshot: snapshot.clone(),
@@ -191,7 +195,8 @@ impl Routine {
             }
             self.repositories.backed_up.insert(backup.index);
         }
-        let mut emptied = state.catalogs().filter(|it| is_current && it.newest().is_none());
+        let mut emptied =
+            state.catalogs().filter(|it| is_current && it.choose(Purpose::Latest).is_none());
         let emptied = emptied.find(|it| self.repositories.backed_up.contains(&it.index));
         emptied.map_or(Ok(()), |it| Err(format!("instance {} lost its last backup", it.index)))
     }

@@ -48,7 +48,7 @@ impl Source for Leader {
         };
         let body = response.json().filter(|_| response.status.is_success());
         let mut body = body.ok_or_else(|| ReadError::Failed(response.text()))?;
-        if path == "/api/v1/diagnostics" {
+        if path.starts_with("/api/v1/diagnostics") {
             // Emulated agents do not measure their hosts, and exits age by the real clock.
             body["unreported_agents"] = json!([]);
             body["crashing_instances"] = json!([]);

@@ -230,7 +230,7 @@ impl World {
         let (running, mut observations) = (self.running.lock(), self.observations.lock());
         self.checker.check(&running, &observations, self.sim.elapsed())?;
         if let Some(routine) = &mut observations.routine {
-            routine.check(&running)?;
+            routine.check(&running, self.sim.elapsed())?;
         } else {
             checks::moves::check(&running, &mut observations)?;
             checks::services::check(&running, &mut observations.services)?;

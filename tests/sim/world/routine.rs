@@ -64,7 +64,11 @@ impl World {
             // This takes the place of any other outage, in which tasks may still run.
             self.down.remove(&name);
             self.retired.remove(&name);
-            self.power_off(&name, self.elapsed());
+            if matches!(event, Hardware::LosesAgent | Hardware::RegainsAgent) {
+                self.kill(&name, self.elapsed());
+            } else {
+                self.power_off(&name, self.elapsed());
+            }
             let mut observations = self.observations.lock();
             let routine = observations.routine.as_mut().unwrap();
             match event {
@@ -75,13 +79,19 @@ impl World {
                     routine.copies.transfers.remove(&id);
                     routine.coverage.count("broken machines");
                 }
-                Hardware::Returns => {
+                Hardware::LosesAgent => {
+                    self.down.remove(&name);
+                    self.retired.insert(name);
+                    routine.coverage.count("silent agents");
+                }
+                Hardware::Returns | Hardware::RegainsAgent => {
                     routine.copies.broken.remove(&id);
                     routine.coverage.count("repaired machines");
                 }
                 Hardware::LosesDisk => {
                     self.agents[&id].volume_dirs.erase();
                     routine.copies.erase(id);
+                    routine.database.iter_mut().for_each(|it| it.erase(id));
                     routine.coverage.count("lost disks");
                 }
             }
