@@ -174,7 +174,9 @@ class Database:
         self.back_up(name)
         until(lambda: holdfast(f"service replace {name}"))
         until(self.heal)
-        self.back_up(name)
+        # Retention keeps the last complete round, so the old one is at risk only after a new one.
+        for it in [*sorted(names, key=name.__ne__), name]:
+            self.back_up(it)
         if not any(Path(good["repository"], "snapshots").glob(good["snapshot"] + "*")):
             raise Violation(f"{name} lost its last healthy, proven backup, {good['backup_id']}")
 

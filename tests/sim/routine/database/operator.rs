@@ -104,7 +104,7 @@ impl<'a> Administrator<'a> {
         self.operator.pause(150..250).await;
     }
 
-    async fn back_up(&mut self, indexes: Range<u64>) {
+    async fn back_up(&mut self, indexes: impl Iterator<Item = u64>) {
         for index in indexes {
             self.operator.back_up(index).await;
         }
@@ -228,7 +228,7 @@ impl<'a> Administrator<'a> {
         });
         self.operator.pause(200..300).await;
         for _ in 0..self.operator.random.random_range(1..3) {
-            self.back_up(index..index + 1).await;
+            self.back_up(index..=index).await;
         }
         while !self.replace_working(index).await? {
             self.operator.pause(200..400).await;
@@ -238,7 +238,10 @@ impl<'a> Administrator<'a> {
         }
         self.database(|it| it.snapshots.mount());
         self.await_members().await;
-        self.back_up(index..index + 1).await;
+        // Retention keeps the last complete round, so the old one is at risk only after a new one.
+        self.operator.back_up(index).await;
+        self.back_up((0..size).filter(|it| *it != index)).await;
+        self.back_up(index..=index).await;
         self.count("backups after a replacement");
         Ok(())
     }
