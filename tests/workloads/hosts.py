@@ -76,7 +76,8 @@ def name_agents() -> None:
     """Gives each agent a name that it resolves to loopback itself, as the installers of Debian and Ubuntu arrange."""
     NAMES.update({host: f"agent{number}" for number, host in enumerate(AGENTS)})
     # With --in-place, an agent would listen on its name instead of all addresses.
-    FLAGS.update({host: f"{FLAGS.get(host, '')} --listen {host}:5051" for host in AGENTS})
+    for host in AGENTS:
+        FLAGS[host] = f"{FLAGS.get(host, '')} --listen 0.0.0.0:5051 --advertise {name(host)}:5051"
     for reader in ["other", *AGENTS]:
         lines = [f"{'127.0.1.1' if host == reader else host} {it}\n" for host, it in NAMES.items()]
         Path(f"{reader}.hosts").write_text("127.0.0.1 localhost\n" + "".join(lines))
