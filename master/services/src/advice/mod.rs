@@ -158,6 +158,10 @@ impl Adviser<'_> {
             Reason::Unconfirmed(id, Lapse::Silent | Lapse::Stalled) => {
                 vec![Action::Manual.step(format!("check the host of agent {id}, and its network"))]
             }
+            Reason::Job(_) => self.unblock_switch(index).into_iter().flatten().collect(),
+            Reason::Backoff | Reason::Unready(_) if service.has_untried_copy(index) => {
+                Vec::from_iter(self.replaced_copy(index))
+            }
             Reason::Spread(_) => vec![move_away()],
             Reason::Held(_) if state.is_restore_open() => vec![follow_restore()],
             Reason::Held(StartHold::LeftCopy(_, id, volume)) => self.left_copy(index, id, volume),

@@ -11,7 +11,7 @@ use master_core::state::command::service::{
     MemberStep, ServiceAction, ServiceCommand, ServiceRefusal,
 };
 use master_core::state::command::{CommandKind, Rejection};
-use master_core::state::jobs::backups::Backup;
+use master_core::state::jobs::backups::{Backup, JobKind};
 use master_core::state::reservations::copies::CopyState;
 use master_core::state::reservations::safeguards::VolumeName;
 use master_core::state::services::cycle::{DataState, StartReason};
@@ -21,7 +21,7 @@ use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
 use schema::{Action, Step};
 
-use super::manual::follow_restore;
+use super::manual::{follow_restore, start_agent};
 use super::{Adviser, explained, prevented};
 use crate::instance::Context;
 use crate::memory::History;
@@ -62,7 +62,8 @@ impl Adviser<'_> {
         }
         let backup = self.start_on_backup(index).map(|(step, _)| step);
         let empty = (!is_delayed(backup.as_ref())).then(|| self.replace(index));
-        [self.trashed_copy(index), backup, empty].into_iter().flatten().collect()
+        let earlier = self.replaced_copy(index).or_else(|| self.trashed_copy(index));
+        [earlier, backup, empty].into_iter().flatten().collect()
     }
 
     /// Returns the steps for a lost member. The others have newer data than any backup.
@@ -115,6 +116,20 @@ impl Adviser<'_> {
         ))
     }
 
+    /// Names a copy besides its home that a replacement would give up too.
+    fn second_copy(&self, index: u32) -> Option<String> {
+        let (Context { state, service, holdings, .. }, home) = (*self.context, self.home(index)?);
+        let other = service.sites(holdings, index).into_iter().find(|it| {
+            it.agent_id != home.agent_id
+                && state.agent(&it.agent_id).is_some()
+                && !service.volumes(state, it).is_empty()
+        })?;
+        Some(format!(
+            "its volumes on agent {} go to the trash too; it starts on them if {} is marked gone",
+            other.agent_id, home.agent_id
+        ))
+    }
+
     /// Says why a replacement would find no agent.
     fn missing_room(&self, index: u32) -> Option<String> {
         let (context, Context { state, service, holdings, .. }) = (self.context, *self.context);
@@ -149,7 +164,9 @@ impl Adviser<'_> {
     #[must_use]
     pub fn replacement_risks(&self, index: u32) -> Vec<String> {
         let is_placed = index < self.context.service.desired() && self.home(index).is_some();
-        let all = is_placed.then(|| [self.missing_source(index), self.missing_room(index)]);
+        let all = is_placed.then(|| {
+            [self.missing_source(index), self.second_copy(index), self.missing_room(index)]
+        });
         all.into_iter().flatten().flatten().collect()
     }
 
@@ -172,7 +189,7 @@ impl Adviser<'_> {
         let place = if has_volumes { "on empty volumes" } else { "elsewhere" };
         let mut step =
             Action::Replace { instance, force }.step(format!("start {} {place}", self.name(index)));
-        if let Some(reason) = self.missing_room(index) {
+        if let Some(reason) = self.second_copy(index).or_else(|| self.missing_room(index)) {
             return prevented(&step, &reason);
         }
         step.text += if force { ", once you are sure that it no longer runs" } else { "" };
@@ -281,6 +298,31 @@ impl Adviser<'_> {
             steps.reverse();
         }
         steps.into_iter().flatten().collect()
+    }
+
+    /// Names the copy from before a replacement. Only an operator knows why it was given up.
+    pub(super) fn replaced_copy(&self, index: u32) -> Option<Step> {
+        let (agent, _) = self.context.state.replaced_copy(self.context.service, index)?;
+        let text = format!(
+            "if its earlier volumes on agent {} are good, go back to them with `holdfast service \
+             recover {} --keep returned`",
+            agent.id,
+            self.name(index)
+        );
+        ((self.context.is_connected)(&agent.id) && !self.is_member(index))
+            .then(|| Action::Manual.step(text))
+    }
+
+    /// Returns the steps for a job that cannot stop its instance, whose agent is lost.
+    pub(super) fn unblock_switch(&self, index: u32) -> Option<[Step; 2]> {
+        let job = self.context.state.restore_of(self.context.service, index)?;
+        let id = &self.home(index).filter(|_| job.kind != JobKind::Recover)?.agent_id;
+        let text = format!(
+            "the job waits for that agent: cancel it with `holdfast backup cancel {}`, or if the \
+             machine is lost for good, run `holdfast agent gone {id}`",
+            job.id
+        );
+        self.context.is_lost(id).then(|| [start_agent(id), Action::Manual.step(text)])
     }
 
     /// Names a copy that a move or restore has left. Only an operator can tell what it is worth.

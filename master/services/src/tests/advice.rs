@@ -4,6 +4,7 @@ use master_core::state::command::backup::JobAction;
 use master_core::state::services::cycle::DataState;
 
 use super::choices::{back_up_all, deployed, three_members};
+use super::recoveries::RECOVER;
 use super::*;
 
 const KEEP_RETURNED: JobAction = JobAction::KeepReturned { index: 0, overrides_budget: false };
@@ -116,4 +117,56 @@ fn replacements_without_a_source_are_undone_when_the_machine_returns() {
         assert_eq!(world.state.service("db").unwrap().data_state(0), DataState::Returned);
         assert!(world.start_job(KEEP_RETURNED).is_err());
     }
+}
+
+impl World {
+    /// Loses the instance's agent for as long as it takes to start the instance on another.
+    fn leave_home(&mut self, recovers: bool) -> Value {
+        let home = self.each("agent_id")[0].clone();
+        self.disconnected.insert(home.as_str().unwrap().parse().unwrap());
+        if recovers {
+            self.start_job(RECOVER).unwrap();
+            self.complete_jobs();
+        } else {
+            self.replace("db-0", true).unwrap();
+        }
+        self.settle();
+        home
+    }
+}
+
+#[test]
+fn each_return_goes_back_by_one_recovery_or_replacement() {
+    for steps in [[false, false], [true, false], [false, true]] {
+        let mut world = deployed(&json!({}), &json!({}));
+        world.back_up();
+        let homes = steps.map(|recovers| world.leave_home(recovers));
+        world.disconnected.clear();
+        world.settle();
+        for home in homes.iter().rev() {
+            world.start_job(KEEP_RETURNED).unwrap();
+            assert!(world.start_job(JobAction::KeepRecovered(0)).is_err());
+            (0..2).for_each(|_| world.complete_jobs());
+            assert_eq!(world.each("agent_id")[0], *home, "{steps:?}");
+        }
+        assert!(world.start_job(KEEP_RETURNED).is_err());
+    }
+}
+
+#[test]
+fn a_copy_that_is_back_from_the_trash_outlasts_the_loss_of_its_successor() {
+    let mut world = World::new(&[""; 3]);
+    world.deploy(&json!({"instances": 1}));
+    world.leave_home(false);
+    world.disconnected = [agent(1)].into();
+    world.settle();
+    world.safeguard(0, SafeguardAction::Restore);
+    assert_eq!(world.advised(), [""; 0]);
+    assert!(world.reason(0).contains("recover db-0 --keep returned"), "{}", world.reason(0));
+    world.start_job(KEEP_RETURNED).unwrap();
+    assert!(world.reason(0).contains("agent gone c-S1"), "{}", world.reason(0));
+    world.apply(CommandKind::MarkGone { agent_id: agent(1) });
+    (0..2).for_each(|_| world.complete_jobs());
+    assert_eq!(world.reserved(0), "data/cpus:1 data/db-0-data:64 data/ports:1");
+    assert_eq!(world.status()["state"], "ready");
 }

@@ -136,9 +136,12 @@ fn duplicate(adviser: &Adviser<'_>, instance: &str) -> Option<Remedy> {
     };
     let mut steps = Vec::new();
     let used = copies.iter().position(|(agent, it)| agent.used.contains_one(it));
-    if let Some(at) = used.filter(|at| state.is_fallback_copy(copies[*at].1)) {
+    let is_doubtful = |(agent, it): Located<'_>| {
+        state.is_fallback_copy(it) || !adviser.view.is_connected(&agent.id)
+    };
+    if let Some(at) = used.filter(|at| is_doubtful(copies[*at])) {
         let used = list(&[copies.remove(at)]);
-        let detail = format!("{instance} has never been ready on {used}");
+        let detail = format!("{instance} is not known to work on {used}");
         let text = format!("keep {}, which may have the only good data", list(&copies));
         steps.push(Action::Manual.step(text));
         return Some(Remedy::new(RemedyTopic::Duplicate, instance, steps).because(detail));
@@ -192,7 +195,7 @@ pub(crate) fn superseded(adviser: &Adviser<'_>, service: &Service, index: u32) -
         own.filter_map(move |(id, volume)| Some((id, agent, volume_name(volume)?)))
     });
     let old = Vec::from_iter(old);
-    let Some(last) = old.iter().max_by_key(|(id, ..)| *id).map(|it| it.1.id.as_str()) else {
+    let Some((id, last)) = old.iter().map(|it| (it.0, it.1.id.as_str())).max() else {
         return Vec::new();
     };
     let unmounted = old.iter().find(|(_, agent, name)| !agent.is_available(name)).map(|it| it.1);
@@ -217,6 +220,8 @@ pub(crate) fn superseded(adviser: &Adviser<'_>, service: &Service, index: u32) -
     let job = adviser.job(service, JobAction::KeepReturned { index, overrides_budget: false });
     let text = "go back to them, without the writes since the recovery";
     let step = Action::KeepReturned { instance }.step(text).guarded(Some(last), None);
-    steps.extend(adviser.checked(job, step).filter(|_| !is_busy));
+    // After a later replacement, that command would go back to another copy.
+    let is_newest = view.state.replaced_copy(service, index).is_none_or(|(_, it)| it.id < id);
+    steps.extend(adviser.checked(job, step).filter(|_| !is_busy && is_newest));
     steps
 }

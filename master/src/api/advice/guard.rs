@@ -37,7 +37,10 @@ pub(crate) async fn check_advised(
     let steps = matching_steps(&adviser, kind).ok_or_else(unsupported)?;
     let is_meant = |step: &Step| {
         let agent = step.agent.as_deref().unwrap_or_default();
-        lost.is_empty() || agent == lost || agent.ends_with(&format!("-{lost}"))
+        // `agent gone` names its agent anyway.
+        lost.is_empty() && matches!(step.action, Action::MarkGone { .. })
+            || agent == lost
+            || agent.ends_with(&format!("-{lost}"))
     };
     if steps.iter().any(is_meant) { Ok(()) } else { Err(ApiError::NotAdvised) }
 }

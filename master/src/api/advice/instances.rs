@@ -67,7 +67,11 @@ pub(crate) fn failed_disks(adviser: &Adviser<'_>) -> Vec<FailedDisk> {
 pub(super) fn steps(adviser: &Adviser<'_>, instance: &Affected<'_>) -> Vec<Step> {
     let Affected { service, index, reason } = instance;
     match reason {
-        Reason::Job(job) if *index < service.desired() => final_pass(adviser, job.id),
+        Reason::Job(job)
+            if *index < service.desired() && adviser.view.state.find_move(job.id).is_some() =>
+        {
+            final_pass(adviser, job.id)
+        }
         _ => adviser.on(service, |it| it.steps(*index, reason)),
     }
 }

@@ -159,7 +159,7 @@ impl State {
             unready: BTreeMap::new(),
             member_changes: Default::default(),
             last_primary: None,
-            replaced: BTreeMap::new(),
+            replaced: Vec::new(),
         };
         // Volumes on gone agents belong to an earlier service of this name.
         let holdings = Holdings::of(self, &definition.name);

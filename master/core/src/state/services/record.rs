@@ -74,14 +74,17 @@ pub struct Service {
     /// The instance that last reported itself as the primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_primary: Option<u32>,
-    /// For each replaced instance, the copy that `--keep returned` goes back to.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub replaced: BTreeMap<u32, Replaced>,
+    /// The copies that `--keep returned` can go back to, oldest first. Each replacement or switch
+    /// drops those that no longer exist.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replaced: Vec<Replaced>,
 }
 
 /// The volumes that a replacement has sent to the trash.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replaced {
+    /// The instance's index.
+    pub index: u32,
     /// Orders the replacement among the instance's jobs and backups.
     pub id: JobId,
     /// The volumes, which are all on one agent.

@@ -16,6 +16,9 @@ use crate::state::{Moment, State};
 pub(crate) struct ProcessDiff {
     lost_tasks: Vec<TaskName>,
     lost_executors: Vec<ExecutorName>,
+    /// Instances that have ended, as in a reboot. Until their final status arrives, the disruption
+    /// budget would take them for healthy.
+    ended_instances: Vec<(TaskName, TaskState)>,
     /// Stopping processes that have ended.
     stopped: Vec<Process>,
     /// Whether the agent runs a process that the log does not know.
@@ -26,6 +29,7 @@ impl ProcessDiff {
     pub(super) fn is_empty(&self) -> bool {
         self.lost_tasks.is_empty()
             && self.lost_executors.is_empty()
+            && self.ended_instances.is_empty()
             && self.stopped.is_empty()
             && !self.has_unknown
     }
@@ -51,7 +55,16 @@ impl ProcessDiff {
             };
             entry.launch <= executed && !is_running
         });
+        let ended = registration.tasks.iter().filter_map(|it| {
+            state.service_of(&it.framework_id).filter(|_| state.has_one_view())?;
+            let task = state.task(&it.framework_id, &it.task_id)?;
+            (it.state.is_terminal()
+                && task.state == TaskState::Running
+                && task.agent_id == known.id)
+                .then(|| (task.full_name(), it.state))
+        });
         Self {
+            ended_instances: ended.collect(),
             stopped: stopped.map(|(process, _)| process.clone()).collect(),
             has_unknown: state.defers_release()
                 && !unknown_processes(known, registration).is_empty(),
@@ -139,6 +152,9 @@ impl State {
             let message = Code::TaskUnreported.into();
             let reason = StatusReason::Reconciliation;
             effects.extend(self.end_task(name, state, reason, message, now.wall));
+        }
+        for (name, state) in &diff.ended_instances {
+            effects.extend(self.apply_task_report(name, |task| task.state = *state));
         }
         for name in &diff.lost_executors {
             self.remove_executor(agent_id, name);

@@ -23,9 +23,9 @@ impl State {
     pub(crate) fn note_replacement(&mut self, service: &mut Service, instance: &str) -> Option<()> {
         let old = self.service(service.name()).filter(|_| self.has_one_view())?;
         let index = old.index_of(instance)?;
-        service.replaced.retain(|index, _| self.replaced_copy(old, *index).is_some());
+        service.replaced = self.remaining_replaced(old);
         // A replacement that was never ready has less data than the copy before it.
-        if old.data_state(index) == DataState::Empty && service.replaced.contains_key(&index) {
+        if old.data_state(index) == DataState::Empty && self.replaced_copy(old, index).is_some() {
             return None;
         }
         let site = self.site_of(old, index).ok()??;
@@ -35,29 +35,49 @@ impl State {
         volumes.first()?;
         let id = self.moves.next_id();
         self.moves.backups.last_id = Some(id);
-        service.replaced.insert(index, Replaced { id, volumes });
+        service.replaced.push(Replaced { index, id, volumes });
         Some(())
     }
 
-    /// Returns the volumes that an instance had before its replacement, while the trash has them.
-    #[must_use]
-    pub fn replaced_copy(&self, service: &Service, index: u32) -> Option<(&Agent, Vec<Resource>)> {
-        let names = &service.replaced.get(&index)?.volumes;
-        let agent = self.agent_by_checkpoint(&names.first()?.checkpoint_id)?;
-        let volumes = names.iter().map(|it| {
+    /// Finds a replaced copy, unless it was destroyed, is locked or is in use again.
+    fn locate_replaced(
+        &self,
+        service: &Service,
+        copy: &Replaced,
+    ) -> Option<(&Agent, Vec<Resource>)> {
+        let agent = self.agent_by_checkpoint(&copy.volumes.first()?.checkpoint_id)?;
+        let home = self.site_of(service, copy.index).ok().flatten();
+        let volumes = copy.volumes.iter().map(|it| {
             let volume = agent.total.find_volume(&it.role, &it.volume_id)?;
-            let is_trashed = self.recorded_state(agent, volume) == CopyState::Trashed;
-            (is_trashed && agent.move_of(volume).is_none()).then(|| volume.clone())
+            // An operator may have taken it out of the trash.
+            let is_spare = self.recorded_state(agent, volume) == CopyState::Trashed
+                || home.as_ref().is_none_or(|it| it.agent_id != agent.id);
+            (is_spare && agent.move_of(volume).is_none()).then(|| volume.clone())
         });
         Some((agent, volumes.collect::<Option<_>>()?))
     }
 
+    pub(super) fn remaining_replaced(&self, service: &Service) -> Vec<Replaced> {
+        let all = service.replaced.iter();
+        all.filter(|it| self.locate_replaced(service, it).is_some()).cloned().collect()
+    }
+
+    /// Returns the newest copy that is left of those that an instance's replacements gave up.
+    #[must_use]
+    pub fn replaced_copy<'a>(
+        &'a self,
+        service: &'a Service,
+        index: u32,
+    ) -> Option<(&'a Agent, &'a Replaced)> {
+        let mut own = service.replaced.iter().rev().filter(|it| it.index == index);
+        own.find_map(|it| Some((self.locate_replaced(service, it)?.0, it)))
+    }
+
     /// Takes a replaced copy out of the trash, and locks it as a recovery would have. It thus stays
     /// safe if the job that goes back to it fails.
-    fn supersede_replaced(&mut self, service: &Service, index: u32) -> Option<()> {
-        let (agent, volumes) = self.replaced_copy(service, index)?;
-        let (agent_id, Replaced { id, volumes: names }) =
-            (agent.id.clone(), service.replaced.get(&index)?);
+    fn supersede_replaced(&mut self, service: &Service, copy: &Replaced) -> Option<()> {
+        let (agent, volumes) = self.locate_replaced(service, copy)?;
+        let (agent_id, Replaced { id, volumes: names, .. }) = (agent.id.clone(), copy);
         let agent = self.agent_mut(&agent_id)?;
         agent.remove_safeguard(SafeguardKind::Trashed, &volumes);
         let parts = volumes.into_iter().map(|resource| Part { resource, depth: 0 }).collect();
@@ -88,6 +108,16 @@ impl Draft<'_> {
     }
 
     pub(super) fn keep_recovered(&mut self, index: u32) -> Result<JobId, JobError> {
+        // A running job may be going back to these volumes.
+        if let Ok(service) = self.service(index)
+            && self
+                .before
+                .restore_of(service, index)
+                .is_some_and(|it| matches!(it.kind, JobKind::KeepReturned(_)))
+            && self.before.has_one_view()
+        {
+            self.check_idle(service, index)?;
+        }
         let all = self.superseded(self.before, index);
         let (_, last, _) =
             all.last().ok_or_else(|| JobError::NothingSuperseded(self.instance(index)))?;
@@ -109,8 +139,10 @@ impl Draft<'_> {
         // A replacement that was never ready has confirmed no write that the old copy lacks.
         let is_unused = service.data_state(index) == DataState::Empty && self.before.has_one_view();
         self.check_unreplicated(index, is_forced || is_unused)?;
-        if self.superseded(self.before, index).is_empty() {
-            self.state.supersede_replaced(service, index);
+        if let Some((_, copy)) = self.before.replaced_copy(service, index)
+            && self.superseded(self.before, index).iter().all(|(id, ..)| *id < copy.id)
+        {
+            self.state.supersede_replaced(service, copy);
         }
         let state = self.state.clone();
         let all = self.superseded(&state, index);

@@ -112,6 +112,7 @@ impl State {
     ) -> Result<Vec<Effect>, JobError> {
         let mut service = self.service_of_job(&job)?.clone();
         self.check_replaceable(&job, &service)?;
+        service.replaced = self.remaining_replaced(&service);
         let (sites, is_recovery) = (self.old_volumes(&job, &service), job.kind == JobKind::Recover);
         // An ACCEPT that was in flight at the start of a recovery may have launched another task.
         let mut effects = self.kill_instance(&service, job.index);
@@ -155,7 +156,6 @@ impl State {
         let was_cloned = service.data_state(job.index) == DataState::Cloned;
         let was_unfilled = service.unfilled.remove(&job.index);
         service.cycle.forget_start(job.index);
-        service.replaced.remove(&job.index);
         // The restored data has its own list of members.
         if job.group.is_some() && self.has_one_view() {
             service.member_changes.due.clear();
