@@ -14,6 +14,7 @@ use master_core::state::services::roster::{Roster, Standing};
 
 use super::decision::{Decision, Instance, StopCause};
 use super::instance::{Context, Facts, host};
+use super::memory::History;
 use super::names::{instance_name, named_ports};
 use super::reason::Reason;
 
@@ -71,9 +72,16 @@ impl<'a> Context<'a> {
                         StartReason::Join | StartReason::Replace
                     )
         };
+        // One that has no room may need this member's agent. A member that stays has the data.
+        let can_start = |index: &u32| {
+            !(0..service.desired()).any(|other| roster.serves(other))
+                || self.has_room(&self.facts(*index, &[], History::default()))
+        };
         // A replacement has passed the budget, and two of them must not wait for each other.
-        let newcomer =
-            (0..service.desired()).find(is_new).filter(|_| it.index() >= service.desired());
+        let newcomer = (0..service.desired())
+            .filter(is_new)
+            .find(can_start)
+            .filter(|_| it.index() >= service.desired());
         let (serving, all) = roster.votes();
         let mut absent = roster.members.iter().filter(|_| 2 * serving == all + 1);
         let absent =

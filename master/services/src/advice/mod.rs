@@ -196,7 +196,8 @@ impl Adviser<'_> {
             )
         } else {
             format!(
-                "change the members yourself, and run `holdfast service start {name}-{index} --force`"
+                "change the members yourself, and run `holdfast service start {name}-{index} \
+                 --force`"
             )
         };
         vec![Action::Manual.step(repair), Action::Manual.step(skip)]
