@@ -41,6 +41,7 @@ pub(crate) async fn check_advised(
         lost.is_empty() && matches!(step.action, Action::MarkGone { .. })
             || agent == lost
             || agent.ends_with(&format!("-{lost}"))
+            || view.state.agents().any(|it| it.id.as_str() == agent && it.info.hostname == *lost)
     };
     if steps.iter().any(is_meant) { Ok(()) } else { Err(ApiError::NotAdvised) }
 }

@@ -84,8 +84,8 @@ struct Switch {
 /// The flag of the commands that `doctor` advises after a loss.
 #[derive(Debug, Args)]
 pub(crate) struct Lost {
-    /// Proceed only while `holdfast doctor` advises this, for the loss of this agent (id or id
-    /// suffix); confirms that a disconnected machine is off
+    /// Proceed only while `holdfast doctor` advises this, for the loss of this agent (id, id
+    /// suffix or hostname); confirms that a disconnected machine is off
     #[arg(long, value_name = "AGENT", num_args = 0..=1, default_missing_value = "")]
     #[arg(conflicts_with = "force")]
     lost: Option<String>,
