@@ -10,7 +10,7 @@ use master_core::state::services::cycle::{StartReason, task_number};
 use master_core::state::services::definition::port_variable;
 use master_core::state::services::members::{DueStep, RESULT_WAIT};
 use master_core::state::services::ports::labeled_ports;
-use master_core::state::services::roster::{Roster, Standing};
+use master_core::state::services::roster::{MemberStatus, Roster};
 
 use super::decision::{Decision, Instance, StopCause};
 use super::instance::{Context, Facts, host};
@@ -85,7 +85,7 @@ impl<'a> Context<'a> {
         let (serving, all) = roster.votes();
         let mut absent = roster.members.iter().filter(|_| 2 * serving == all + 1);
         let absent =
-            absent.find(|(_, it)| !it.standing.serves() && it.standing != Standing::Unplaced);
+            absent.find(|(_, it)| !it.status.serves() && it.status != MemberStatus::Unplaced);
         newcomer.map(StepProgress::Behind).or(absent.map(|it| StepProgress::NoMajority(*it.0)))
     }
 

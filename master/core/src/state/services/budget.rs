@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Service;
 use super::readiness::Unready;
-use super::roster::{Roster, Standing};
+use super::roster::{MemberStatus, Roster};
 use crate::state::command::service::{Blocked, Disruption, FreezeStep, Outage, ServiceRefusal};
 use crate::state::command::{Code, Effect, level};
 use crate::state::{Moment, State, Task};
@@ -102,24 +102,25 @@ impl<'a> Budget<'a> {
         let (members, counts_leaving) = (&roster.members, state.has_one_view());
         let attempt = service.member_changes.running().filter(|_| counts_leaving);
         let outages = members.iter().filter_map(|(index, member)| {
-            let outage = match member.standing {
-                Standing::Serving => None,
+            let outage = match member.status {
+                MemberStatus::Serving => None,
                 // The others may need its address in order to start again.
-                Standing::Unplaced => service.definition.wait_for_peers.then_some(Outage::Down),
-                Standing::Joining => Some(Outage::Unjoined),
-                Standing::Unconfirmed => Some(Outage::Unconfirmed),
-                Standing::Down(outage) => Some(outage),
-                Standing::Leaving(Some(outage)) => counts_leaving.then_some(outage),
+                MemberStatus::Unplaced => service.definition.wait_for_peers.then_some(Outage::Down),
+                MemberStatus::Joining => Some(Outage::Unjoined),
+                MemberStatus::Unconfirmed => Some(Outage::Unconfirmed),
+                MemberStatus::Down(outage) => Some(outage),
+                MemberStatus::Leaving(Some(outage)) => counts_leaving.then_some(outage),
                 // Between two attempts of a scale-down, an update may repair their cause.
-                Standing::Leaving(None) => (*index < service.desired()
+                MemberStatus::Leaving(None) => (*index < service.desired()
                     || attempt.is_some_and(|it| it.index == *index))
                 .then_some(Outage::Leaving),
             };
             Some((*index, outage?))
         });
         let unready = service.unready.keys().filter_map(|index| {
-            let member =
-                members.get(index).filter(|it| it.standing == Standing::Down(Outage::Unhealthy))?;
+            let member = members
+                .get(index)
+                .filter(|it| it.status == MemberStatus::Down(Outage::Unhealthy))?;
             Some((*index, service.unready_record(*index, member.task?)?))
         });
         Self {
@@ -127,7 +128,7 @@ impl<'a> Budget<'a> {
             unready: unready.collect(),
             outages: outages.collect(),
             overdue: BTreeSet::new(),
-            has_available: members.values().any(|it| it.standing == Standing::Serving),
+            has_available: members.values().any(|it| it.status == MemberStatus::Serving),
             runner: attempt.and_then(|it| Some(service.parse_task_id(&it.task_id)?.0)),
             restarts_unready: state.has_one_view(),
         }

@@ -8,7 +8,7 @@
 //! - `affected.rs`: the services that differ between two states
 //! - `apply.rs`, `changes.rs`: applies and compares definitions
 //! - `history.rs`: the last definitions of a service
-//! - `roster.rs`: the members of a service, each with its standing
+//! - `roster.rs`: the members of a service, each with its status
 //! - `budget.rs`: the disruption budget, which every voluntary stop passes
 //! - `readiness.rs`: the tasks that have been ready and no longer are
 //! - `cycle.rs`: the reasons for starts and stops, and stopped instances

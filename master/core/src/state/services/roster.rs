@@ -1,4 +1,4 @@
-//! The members of a service, each with its standing. The disruption budget, names, `members`
+//! The members of a service, each with its status. The disruption budget, names, `members`
 //! commands and advice all read this one list.
 
 use std::cell::LazyCell;
@@ -14,9 +14,9 @@ use crate::state::command::level;
 use crate::state::command::service::{MemberStep, Outage};
 use crate::state::{State, Task};
 
-/// What an instance is to its database.
+/// The membership and health of an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum MemberStatus {
     /// It never found room, so it is no member yet.
     Unplaced,
     /// It is healthy, but its `members.join` has yet to succeed.
@@ -31,7 +31,7 @@ pub enum Standing {
     Leaving(Option<Outage>),
 }
 
-impl Standing {
+impl MemberStatus {
     /// Returns whether the instance is known to be a healthy member.
     #[must_use]
     pub const fn serves(self) -> bool {
@@ -49,8 +49,8 @@ impl Standing {
 /// An instance that is desired, or has yet to leave.
 #[derive(Debug, Clone, Copy)]
 pub struct Member<'a> {
-    /// What it is to its database.
-    pub standing: Standing,
+    /// Its membership and health.
+    pub status: MemberStatus,
     /// Its live task. A replaced one counts until it has left, unless an operator has vouched that
     /// it no longer runs.
     pub task: Option<&'a Task>,
@@ -100,15 +100,15 @@ impl<'a> Roster<'a> {
                 Some(_) => (!is_confirmed).then_some(Outage::Unconfirmed),
             };
             let is_new = || service.sites(holdings, index).is_empty() && !have_run.contains(&index);
-            let standing = match outage {
-                _ if leaves || index >= service.desired() => Standing::Leaving(outage),
-                Some(Outage::Down) if is_new() => Standing::Unplaced,
-                Some(Outage::Unconfirmed) => Standing::Unconfirmed,
-                Some(outage) => Standing::Down(outage),
-                None if step.is_some() => Standing::Joining,
-                None => Standing::Serving,
+            let status = match outage {
+                _ if leaves || index >= service.desired() => MemberStatus::Leaving(outage),
+                Some(Outage::Down) if is_new() => MemberStatus::Unplaced,
+                Some(Outage::Unconfirmed) => MemberStatus::Unconfirmed,
+                Some(outage) => MemberStatus::Down(outage),
+                None if step.is_some() => MemberStatus::Joining,
+                None => MemberStatus::Serving,
             };
-            (index, Member { standing, task, is_confirmed })
+            (index, Member { status, task, is_confirmed })
         };
         let removed = service.member_changes.due.range(service.desired()..).map(|it| *it.0);
         let removed = removed.filter(|index| service.member_step(*index).is_some());
@@ -118,14 +118,14 @@ impl<'a> Roster<'a> {
     /// Returns whether an instance is known to be a healthy member.
     #[must_use]
     pub fn serves(&self, index: u32) -> bool {
-        self.members.get(&index).is_some_and(|it| it.standing.serves())
+        self.members.get(&index).is_some_and(|it| it.status.serves())
     }
 
     /// Returns the number of members that serve, and of all that the database may count.
     #[must_use]
     pub fn votes(&self) -> (usize, usize) {
-        let all = self.members.values().filter(|it| it.standing != Standing::Unplaced);
-        (all.clone().filter(|it| it.standing.serves()).count(), all.count())
+        let all = self.members.values().filter(|it| it.status != MemberStatus::Unplaced);
+        (all.clone().filter(|it| it.status.serves()).count(), all.count())
     }
 
     /// Returns whether another instance is known to be a healthy member.

@@ -80,7 +80,7 @@ impl State {
         }
     }
 
-    /// Returns the capture time before which a backup can stand in for one that a round lacks.
+    /// Returns the capture time before which a backup can replace one that a round lacks.
     /// From then on, it is too late or closer to the next round.
     pub(super) fn end_of_round(&self, named: &Backup) -> u64 {
         let catalog = self.catalog(&named.role, &named.service, named.index);
