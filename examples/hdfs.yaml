@@ -86,9 +86,9 @@ files:
         <property name="dfs.ha.fencing.methods" value="shell(true)"/>
         <!-- A standby learns the new address of a journal node only when it calls the old one. -->
         <property name="dfs.ha.tail-edits.period" value="2s"/>
-        <!-- By default, a write succeeds with one replica, and busy nodes get none. -->
+        <!-- By default, a write succeeds with one replica, and busy nodes get none. Do not give safe mode a
+             lower minimum: a standby then miscounts the blocks of late edits, and never leaves it. -->
         <property name="dfs.namenode.replication.min" value="2"/>
-        <property name="dfs.namenode.safemode.replication.min" value="1"/>
         <property name="dfs.namenode.redundancy.considerLoad" value="false"/>
         <property name="dfs.namenode.replication.work.multiplier.per.iteration" value="10"/>
         <property name="dfs.namenode.replication.max-streams" value="20"/>
