@@ -115,9 +115,10 @@ fn directory_scenario(kind: DiskKind) -> Scenario {
     Scenario { fixture, setup, batches }
 }
 
-const DIRECTORY_FAILPOINTS: [&str; 12] = [
+const DIRECTORY_FAILPOINTS: [&str; 13] = [
     "a directory is made",
     "a volume is moved to the trash",
+    "a volume's directory is stamped",
     "a volume's directory is synced",
     "an earlier move is synced",
     "an entry is removed",

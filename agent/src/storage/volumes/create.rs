@@ -4,11 +4,12 @@
 //! disk they cannot be moved, so the CREATE fails. Files that an operator put into an unstamped
 //! directory become part of the volume, as in Mesos.
 
-use std::ffi::{OsStr, OsString};
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use rustix::fs::{AtFlags, Mode};
@@ -20,8 +21,8 @@ use resources::resource::Resource;
 use resources::types::id::Seq;
 
 use super::directory::{
-    IfMissing, list_entries, make_child, make_private, marker_of, open_child, open_parent,
-    open_root, reclaim, restrict_to_owner, unused_name,
+    IfMissing, list_entries, make_private, marker_of, open_child, open_parent, open_root, reclaim,
+    restrict_to_owner, unused_name,
 };
 use super::stamp::{self, Stamp, StampedDirectory};
 use super::{LEFTOVERS, Root, VolumeLocation, Volumes, name_of};
@@ -43,8 +44,8 @@ struct NewVolume {
 /// What a CREATE has made so far, and removes again if it fails.
 #[derive(Default)]
 struct Made {
-    /// New directories, each with its parent.
-    directories: Vec<(OwnedFd, OsString)>,
+    /// New directories, each as a root and a path below it.
+    directories: Vec<(PathBuf, PathBuf)>,
     limits: Vec<(VolumeLocation, Limit)>,
     stamped: Vec<VolumeLocation>,
 }
@@ -76,10 +77,13 @@ impl Volumes {
             for (location, limit) in &made.limits {
                 self.remove_new_limit(location, *limit);
             }
-            for (parent, name) in made.directories.iter().rev() {
+            for (root, relative) in made.directories.iter().rev() {
                 // Roll back only the directories that this call created, and only if they are
                 // empty.
-                if let Err(errno) = rustix::fs::unlinkat(parent, name, AtFlags::REMOVEDIR) {
+                let name = relative.file_name().unwrap_or_default();
+                let removed = open_parent(root, relative, IfMissing::Fail)
+                    .and_then(|parent| rustix::fs::unlinkat(parent, name, AtFlags::REMOVEDIR));
+                if let Err(errno) = removed {
                     warn!(?name, %errno, "cannot remove a directory of a failed CREATE");
                 }
             }
@@ -127,11 +131,17 @@ impl Volumes {
             let limit = self.choose_limit(&new_volume, existing, made)?;
             prepared.push((new_volume, existing, limit));
         }
+        sync_parents(prepared.iter().map(|(new_volume, ..)| new_volume))?;
         // Stamp last: a failed CREATE must not turn an operator's files into leftovers.
         let mut markers = Vec::new();
         for (new_volume, existing, limit) in &prepared {
             markers.push(self.finish(new_volume, *existing, *limit).map_err(new_volume.failure())?);
             made.stamped.push(new_volume.location.clone());
+        }
+        // After all stamps, so that the file system commits them together.
+        for (new_volume, ..) in &prepared {
+            new_volume.location.open().and_then(rustix::fs::fsync).map_err(new_volume.failure())?;
+            failpoint::pass("a volume's directory is synced");
         }
         // Images follow their stamps, so that a replay does not take one for an operator's file.
         for (new_volume, ..) in prepared.iter().filter(|(.., limit)| *limit == Some(Limit::Image)) {
@@ -192,13 +202,15 @@ impl Volumes {
         new_volume: &NewVolume,
         root: &Path,
         relative: &Path,
-        created: &mut Vec<(OwnedFd, OsString)>,
+        created: &mut Vec<(PathBuf, PathBuf)>,
     ) -> rustix::io::Result<Existing> {
         let name = relative.file_name().ok_or(Errno::INVAL)?;
         let parent = open_parent(root, relative, IfMissing::Make)?;
         let make = || {
             let is_subvolume = self.make_subvolume(&parent, name, &root.join(relative));
-            make_child(&parent, name, Mode::RWXU).map(|is_new| is_new || is_subvolume)
+            let made = rustix::fs::mkdirat(&parent, name, Mode::RWXU);
+            failpoint::pass("a directory is made");
+            if made == Err(Errno::EXIST) { Ok(is_subvolume) } else { made.map(|()| true) }
         };
         if !make()? {
             let existing = self.examine(new_volume, &open_child(&parent, name)?)?;
@@ -208,7 +220,7 @@ impl Volumes {
             self.move_aside(new_volume, root, relative, &parent)?;
             make()?;
         }
-        created.push((parent, name.to_owned()));
+        created.push((root.to_owned(), relative.to_owned()));
         Ok(Existing::Adopted)
     }
 
@@ -288,7 +300,7 @@ impl Volumes {
         Ok(())
     }
 
-    /// Restricts the directory's permissions, stamps it, and syncs it.
+    /// Restricts the directory's permissions and stamps it.
     fn finish(
         &self,
         new_volume: &NewVolume,
@@ -306,10 +318,24 @@ impl Volumes {
             Stamp { limit, ..self.stamp(&new_volume.name, new_volume.seq, marker) }
                 .write_to(&new_volume.location, &directory);
         }
-        rustix::fs::fsync(&directory)?;
-        failpoint::pass("a volume's directory is synced");
+        failpoint::pass("a volume's directory is stamped");
         Ok(marker)
     }
+}
+
+/// Makes the names of the volumes durable, with one sync for each parent directory.
+fn sync_parents<'a>(all: impl Iterator<Item = &'a NewVolume>) -> Result<(), String> {
+    let mut synced = BTreeSet::new();
+    for new_volume in all {
+        if let VolumeLocation::Directory { root, relative } = &new_volume.location
+            && synced.insert((root, relative.parent()))
+        {
+            let parent = open_parent(root, relative, IfMissing::Fail);
+            parent.and_then(rustix::fs::fsync).map_err(new_volume.failure())?;
+            failpoint::pass("its parent is synced");
+        }
+    }
+    Ok(())
 }
 
 impl NewVolume {
