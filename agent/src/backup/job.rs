@@ -85,9 +85,7 @@ impl Job {
         let (inventory, volumes) = (self.inventory(), &self.host().context.volumes);
         let keys = self.keys.lock().clone();
         let open = |(name, key): (String, VolumeKey)| {
-            let mut all = inventory.volumes.iter();
-            let found = all.find(|(volume, _)| VolumeKey::of(volume).as_ref() == Some(&key));
-            let Some((resource, record)) = found.cloned() else {
+            let Some((resource, record)) = inventory.volumes.get(&key).cloned() else {
                 return fail(format!("volume {key} does not exist on this agent"));
             };
             let path = volumes.verify(&resource, &record).and_then(|()| volumes.path_of(&resource));
@@ -101,7 +99,7 @@ impl Job {
     /// Returns the volume of this agent that contains a path without links.
     pub(super) fn volume_around(&self, path: &Path) -> Option<VolumeKey> {
         let (inventory, volumes) = (self.inventory(), &self.host().context.volumes);
-        inventory.volumes.iter().find_map(|(volume, _)| {
+        inventory.volumes.values().find_map(|(volume, _)| {
             let root = volumes.path_of(volume).ok()?.canonicalize().ok()?;
             VolumeKey::of(volume).filter(|_| path.starts_with(root))
         })

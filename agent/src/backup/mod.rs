@@ -53,7 +53,7 @@ use self::restic::Restic;
 use self::slots::Slots;
 use crate::config::backups::BackupConfig;
 use crate::core::Core;
-use crate::core::event::{VolumeKey, VolumeRecord};
+use crate::core::event::{RecordedVolumes, VolumeKey, VolumeRecord};
 use crate::exec::program::SupervisorCommand;
 use crate::exec::runner::context::LaunchContext;
 use crate::jobs::Runner;
@@ -78,7 +78,7 @@ pub(crate) struct Host {
 /// The agent's volumes, and the containers of the tasks that use them.
 #[derive(Debug, Default)]
 pub(crate) struct Inventory {
-    volumes: Vec<(Resource, VolumeRecord)>,
+    volumes: RecordedVolumes,
     users: Vec<(VolumeKey, String)>,
 }
 

@@ -99,7 +99,7 @@ impl<'a> Space<'a> {
     fn survey(&self, root: &Path, device: u64) -> Disk {
         let (inventory, mut root, mut volumes) =
             (self.job.inventory(), root.to_owned(), Vec::new());
-        for (volume, _) in &inventory.volumes {
+        for (volume, _) in inventory.volumes.values() {
             if let Some((own_root, directory)) = self.job.host().context.volumes.disk_of(volume)
                 && fs::metadata(&own_root).is_ok_and(|it| it.dev() == device)
             {

@@ -243,6 +243,7 @@ impl Core {
             {
                 let entry = UnavailableVolume { volume, reason: incomplete(key) };
                 self.unavailable.insert(key.clone(), entry);
+                self.recorded.remove_mut(key);
             }
         }
     }

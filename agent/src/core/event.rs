@@ -17,6 +17,7 @@ use agent_protocol::message::{
     AgentInfo, AgentMessage, Fence, MasterMessage, Order, OrderResult, Outcome, Retry,
 };
 use agent_protocol::transfer::{Transfer, TransferReport};
+use resources::containers::persistent::PersistentMap;
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::types::id::{AgentId, OperationId, Seq, VolumeId};
@@ -266,6 +267,9 @@ pub(crate) struct VolumeRecord {
     /// The identity of its directory.
     pub(crate) marker: Marker,
 }
+
+/// Volumes with their records. A clone takes constant time.
+pub(crate) type RecordedVolumes = PersistentMap<VolumeKey, (Resource, VolumeRecord)>;
 
 /// The directory changes of one order.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -50,8 +50,8 @@ use resources::types::id::{AgentId, ClusterId, Seq};
 use self::copies::Copies;
 use self::disks::Disks;
 use self::event::{
-    Action, CompletedOrder, DurableState, Event, Identity, Pause, UnavailableVolume, VolumeKey,
-    VolumeRecord, Write, pause,
+    Action, CompletedOrder, DurableState, Event, Identity, Pause, RecordedVolumes,
+    UnavailableVolume, VolumeKey, VolumeRecord, Write, pause,
 };
 use self::orders::{ActiveBatch, Origin};
 use self::shutdown::ShutdownState;
@@ -85,6 +85,8 @@ pub(crate) struct Core {
     completed: BTreeMap<Seq, CompletedOrder>,
     forget_upto: Option<Seq>,
     volumes: BTreeMap<VolumeKey, VolumeRecord>,
+    /// Derived from `total`, `volumes` and `copies`, for other threads.
+    recorded: RecordedVolumes,
     unavailable: BTreeMap<VolumeKey, UnavailableVolume>,
     disks: Disks,
     copies: Copies,
@@ -132,7 +134,8 @@ impl Core {
         let names = if settings.resolves_names { Features::RESOLVES_NAMES } else { Features::NONE };
         let (nonce, scheme) = (settings.nonce, settings.scheme);
         let tasks = Tasks::new(settings, durable.agent_id.clone(), durable.tasks);
-        Self {
+        let keys: Vec<VolumeKey> = durable.volumes.keys().cloned().collect();
+        let mut core = Self {
             identity,
             agent_id: durable.agent_id,
             fence: durable.fence,
@@ -147,6 +150,7 @@ impl Core {
             completed: durable.completed,
             forget_upto: None,
             volumes: durable.volumes,
+            recorded: RecordedVolumes::default(),
             unavailable,
             disks: Disks::new(durable.removals),
             copies: Copies::new(durable.stamps),
@@ -162,7 +166,9 @@ impl Core {
             cancelled: BTreeSet::new(),
             ended: false,
             shutdown: ShutdownState::default(),
-        }
+        };
+        keys.into_iter().for_each(|key| core.index_volume(key));
+        core
     }
 
     /// Handles one event and returns the actions to execute, in order.
@@ -506,6 +512,7 @@ impl Core {
             resources_digest: self.total.reported_digest(),
             settled: self.completed.values().map(|completed| completed.result.clone()).collect(),
             unavailable: self.unavailable.values().map(|entry| entry.volume.clone()).collect(),
+            unavailable_bits: Vec::new(),
             failed_disks: self.disks.failed.clone(),
             copies: self.copies.report(&self.tasks.used_volumes()),
             tasks: self.tasks.report(),

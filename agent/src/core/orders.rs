@@ -350,12 +350,17 @@ impl Core {
 
     fn finish_order(&mut self, order: Order) {
         self.total.apply(&order.operation).expect("checked before, and nothing changed since");
-        if let Some(batch) = &mut self.batch {
-            for conversion in order.operation.conversions() {
-                batch.touched.extend(conversion.consumed.into_iter().chain(conversion.converted));
+        self.copies.apply(&order, self.tasks.wall_time());
+        for conversion in order.operation.conversions() {
+            for resource in conversion.consumed.into_iter().chain(conversion.converted) {
+                if let Some(key) = VolumeKey::of(&resource) {
+                    self.index_volume(key);
+                }
+                if let Some(batch) = &mut self.batch {
+                    batch.touched.insert(resource);
+                }
             }
         }
-        self.copies.apply(&order, self.tasks.wall_time());
         self.complete_order(order, Outcome::Finished);
     }
 

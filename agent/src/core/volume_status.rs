@@ -4,17 +4,27 @@
 use agent_protocol::copy::Contents;
 use resources::resource::Resource;
 
-use super::event::{Action, Pause, UnavailableVolume, VolumeCheck, VolumeKey, VolumeRecord};
+use super::event::{
+    Action, Pause, RecordedVolumes, UnavailableVolume, VolumeCheck, VolumeKey, VolumeRecord,
+};
 use super::{Core, Session};
 
 impl Core {
     /// Returns the volumes with their checkpoint records, except abandoned ones.
-    pub(crate) fn recorded_volumes(&self) -> Vec<(Resource, VolumeRecord)> {
-        let recorded = self.volumes.iter().filter_map(|(key, record)| {
-            let volume = self.total.find_volume(&key.role, &key.id)?;
-            (self.copies.contents(key) != Contents::Abandoned).then(|| (volume.clone(), *record))
-        });
-        recorded.collect()
+    pub(crate) fn recorded_volumes(&self) -> RecordedVolumes {
+        self.recorded.clone()
+    }
+
+    /// Brings a volume's entry in `recorded` up to date.
+    pub(super) fn index_volume(&mut self, key: VolumeKey) {
+        let found = self.total.find_volume(&key.role, &key.id).zip(self.volumes.get(&key));
+        if let Some((volume, record)) = found
+            && self.copies.contents(&key) != Contents::Abandoned
+        {
+            self.recorded.insert_mut(key, (volume.clone(), *record));
+        } else {
+            self.recorded.remove_mut(&key);
+        }
     }
 
     /// Returns the checkpoint record of a volume.
@@ -24,9 +34,9 @@ impl Core {
 
     /// Returns the volumes that no task or executor holds.
     pub(crate) fn unused_volumes(&self) -> Vec<Resource> {
-        let is_unused = |volume: &&Resource| {
-            VolumeKey::of(volume).is_some_and(|key| self.tasks.user_of(&key).is_none())
-        };
+        let used = self.tasks.used_volumes();
+        let is_unused =
+            |volume: &&Resource| VolumeKey::of(volume).is_some_and(|key| !used.contains(&key));
         self.total.volumes().filter(is_unused).cloned().collect()
     }
 

@@ -17,8 +17,9 @@ use resources::types::time::Timestamp;
 
 use super::counters::Counters;
 use super::handle::{ExecutorCallError, Input, Signal, State, Stream, StreamId, Subscription};
-use super::reporting::{affects_monitors, ends_executor};
+use super::reporting::{changes_executors, changes_volumes, ends_executor};
 use super::task_monitor::TaskMonitor;
+use super::usage_monitor::UsageMonitor;
 use super::view::{ExecutorView, TaskView, View};
 use super::volume_monitor::{UnavailableVolumes, VolumeMonitor};
 use super::{abort, agent_info, volume_monitor};
@@ -31,7 +32,7 @@ use crate::exec::runner::gc::SandboxGc;
 use crate::exec::runner::{Runner, executor_stream, is_custom, plan};
 use crate::storage::checkpoint::Checkpoint;
 use crate::storage::checkpoint::free_space::Headroom;
-use crate::storage::usage::{self, Usage, UsageMonitor};
+use crate::storage::usage;
 use crate::storage::volumes::Volumes;
 use crate::transfer::Transfers;
 use crate::watchdog::{Subject, Watchdog};
@@ -65,7 +66,6 @@ pub(super) struct EventLoop {
     /// The deadline last sent to the timer thread.
     pub(super) alarm_at: Option<Instant>,
     pub(super) usage_monitor: UsageMonitor,
-    pub(super) usage: watch::Receiver<Usage>,
     pub(super) host: Option<HostCondition>,
     pub(super) task_monitor: TaskMonitor,
     pub(super) sandbox_gc: SandboxGc,
@@ -84,7 +84,8 @@ impl EventLoop {
             let _watch = self.watchdog.watch(Subject::EventLoop);
             match input {
                 Input::Event(event @ (Event::VolumesChecked(_) | Event::DiskChanged(..))) => {
-                    self.note_volumes(event)
+                    self.check_disk();
+                    self.note_volumes(event);
                 }
                 Input::Event(event) => self.step(event),
                 Input::Tasks(event) => {
@@ -138,16 +139,18 @@ impl EventLoop {
     }
 
     fn receive(&mut self, fence: Fence, message: MasterMessage) {
-        let before = self.unavailable_volumes();
         self.decode_for_core(&message);
-        self.step(Event::Received(fence, message));
-        volume_monitor::log_changes(&before, &self.unavailable_volumes());
+        // Only a new fence can make volumes unavailable, by abandoning restores.
+        if self.core.fence() == Some(&fence) {
+            self.step(Event::Received(fence, message));
+        } else {
+            self.note_volumes(Event::Received(fence, message));
+        }
     }
 
-    fn note_volumes(&mut self, checked: Event) {
-        self.check_disk();
+    fn note_volumes(&mut self, event: Event) {
         let before = self.unavailable_volumes();
-        self.step(checked);
+        self.step(event);
         volume_monitor::log_changes(&before, &self.unavailable_volumes());
     }
 
@@ -240,14 +243,19 @@ impl EventLoop {
         unavailable.filter_map(|it| Some((VolumeKey::of(&it.volume)?, it.reason.clone()))).collect()
     }
 
-    /// Sends the current volumes and containers to the background threads.
-    pub(super) fn update_monitors(&mut self) {
-        self.usage_monitor.set(self.core.total().volumes().cloned().collect());
-        let live = self.core.executors().map(|(_, row)| row.container.clone());
-        self.sandbox_gc.set(live.collect::<BTreeSet<String>>());
+    /// Sends the current volumes to the background threads.
+    pub(super) fn publish_volumes(&self) {
+        self.backups.observe(|| Inventory::of(&self.core));
+        self.volume_monitor.set(self.core.recorded_volumes());
+    }
+
+    /// Sends the current executors to the background threads.
+    pub(super) fn publish_executors(&self) {
+        let rows = || self.core.executors().map(|(_, row)| row);
+        self.usage_monitor.set_runs(rows().map(|row| self.runner.run_directory(row)).collect());
+        self.sandbox_gc.set(rows().map(|row| row.container.clone()).collect());
         self.backups.observe(|| Inventory::of(&self.core));
         self.update_task_monitor();
-        self.volume_monitor.set(self.core.recorded_volumes());
     }
 
     fn commit(&mut self, writes: &[Write]) {
@@ -260,8 +268,12 @@ impl EventLoop {
         self.counters.checkpoints += 1;
         self.counters.checkpoint_time += started_at.elapsed();
         self.report_writes(writes);
-        if writes.iter().any(affects_monitors) {
-            self.update_monitors();
+        writes.iter().for_each(|write| self.usage_monitor.observe(write, &self.core));
+        if writes.iter().any(changes_volumes) {
+            self.publish_volumes();
+        }
+        if writes.iter().any(changes_executors) {
+            self.publish_executors();
         }
         if writes.iter().any(ends_executor) {
             let core = &self.core;
@@ -359,7 +371,7 @@ impl EventLoop {
                 *percent = Some(100);
             }
             let tasks = self.task_monitor.usage.borrow().clone();
-            let report = usage::report(&self.usage.borrow(), host, tasks);
+            let report = usage::report(&self.usage_monitor.usage.borrow(), host, tasks);
             drop(stream.outbox.try_send(AgentMessage::Usage(report)));
         }
     }
@@ -399,7 +411,7 @@ impl EventLoop {
                 })
                 .collect(),
             completed_tasks: self.core.completed_tasks().map(TaskView::from).collect(),
-            disk_usage: self.usage.borrow().clone(),
+            disk_usage: self.usage_monitor.usage.borrow().clone(),
             is_disk_full: self.headroom.is_full(),
             leftovers: self.volumes.leftovers(),
             gc: *self.sandbox_gc.counts.borrow(),

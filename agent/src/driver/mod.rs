@@ -16,6 +16,7 @@
 //! - `host_monitor.rs`: measures the disks and checks the certificate
 //! - `disk_probe.rs`: finds disks that hang or have failed
 //! - `task_monitor.rs`: measures the CPU and memory use of instances
+//! - `usage_monitor.rs`: measures how full the volumes are
 //! - `volume_monitor.rs`: checks the volumes periodically
 //!
 //! At most 1,024 inputs are queued. A failure to write the checkpoint aborts the process.
@@ -30,6 +31,7 @@ mod host_monitor;
 pub(crate) mod principals;
 mod reporting;
 mod task_monitor;
+mod usage_monitor;
 mod view;
 mod volume_locks;
 pub(crate) mod volume_monitor;
@@ -55,14 +57,13 @@ pub(crate) use self::handle::{
 pub(crate) use self::view::{ExecutorView, TaskView, View};
 pub(crate) use self::volume_locks::VolumeLock;
 use crate::backup::{self, Backups};
-use crate::core::event::{Event, VolumeStep};
+use crate::core::event::{Event, RecordedVolumes, VolumeStep};
 use crate::exec::program::SupervisorCommand;
 use crate::exec::runner::events::EventSender;
 use crate::exec::runner::{Runner, gc};
 use crate::secrets::Secrets;
 use crate::startup::recovery::Recovered;
 use crate::storage::checkpoint::free_space::Headroom;
-use crate::storage::usage::{self, Usage, UsageMonitor};
 use crate::storage::volumes::Volumes;
 use crate::transfer::Transfers;
 use crate::watchdog::Watchdog;
@@ -105,7 +106,7 @@ impl Driver {
         let (timer, deadlines) = thread_channel::channel();
         let ticks = inputs.clone();
         let timer_thread = spawn("agent-timer", move || run_timer(&deadlines, &ticks))?;
-        let (usage_monitor, usage) = measure_usage(volumes.clone(), inputs.clone())?;
+        let usage_monitor = usage_monitor::start(&core, volumes.clone(), inputs.clone())?;
         let sandbox_gc = gc::start(&launch_context.work_dir, recovered.gc_policy)?;
         let monitor = volume_monitor::start(volumes.clone(), inputs.clone())?;
         let (steps, worker) =
@@ -132,7 +133,6 @@ impl Driver {
             timer,
             alarm_at: None,
             usage_monitor,
-            usage,
             host: None,
             task_monitor: task_monitor::start(handle.inputs.clone())?,
             sandbox_gc,
@@ -142,7 +142,8 @@ impl Driver {
         if let Some(agent_id) = event_loop.core.agent_id() {
             event_loop.runner.set_agent_id(agent_id.as_str());
         }
-        event_loop.update_monitors();
+        event_loop.publish_volumes();
+        event_loop.publish_executors();
         let helpers = [worker, trash_thread, timer_thread];
         let thread = spawn("agent-core", move || run(event_loop, inbox, helpers))?;
         Ok(Self { thread, handle })
@@ -167,7 +168,7 @@ impl Driver {
 /// Runs the event loop, and then ends the threads that serve it.
 fn run(mut event_loop: EventLoop, inbox: mpsc::Receiver<Input>, helpers: [JoinHandle<()>; 3]) {
     event_loop.run(inbox);
-    event_loop.transfers.assign(Vec::new(), &[]);
+    event_loop.transfers.assign(Vec::new(), &RecordedVolumes::default());
     event_loop.backups.stop();
     let (volumes, unused) = (event_loop.volumes.clone(), event_loop.core.unused_volumes());
     drop(event_loop);
@@ -192,14 +193,6 @@ fn spawn_trash_thread(
     let (sender, receiver) = thread_channel::channel();
     let run = move || receiver.iter().for_each(|upto| volumes.empty_trash(upto));
     Ok((sender, spawn("agent-trash", run)?))
-}
-
-fn measure_usage(
-    volumes: Volumes,
-    inputs: mpsc::Sender<Input>,
-) -> std::io::Result<(UsageMonitor, watch::Receiver<Usage>)> {
-    // An error means that the loop has ended, which also ends the measuring thread.
-    usage::start(volumes, move || drop(inputs.blocking_send(Input::UsageChanged)))
 }
 
 fn start_backups(

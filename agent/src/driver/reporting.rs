@@ -2,6 +2,7 @@
 
 use tracing::{debug, info, info_span};
 
+use agent_protocol::copy::Contents;
 use agent_protocol::message::{OrderResult, Outcome};
 use resources::types::id::AgentId;
 
@@ -42,13 +43,18 @@ impl EventLoop {
     }
 }
 
-/// Returns whether the write changes the volumes, their sizes or the set of executors.
-pub(super) fn affects_monitors(write: &Write) -> bool {
+/// Returns whether the write changes the recorded volumes.
+pub(super) fn changes_volumes(write: &Write) -> bool {
     match write {
         Write::Entries { put, .. } => put.iter().any(|(entry, _)| entry.volume_id().is_some()),
-        Write::Volume(..) | Write::RemoveVolume(_) | Write::Tasks(TaskWrite::Executor(..)) => true,
+        Write::Volume(..) | Write::RemoveVolume(_) => true,
+        Write::Stamp(_, stamp) => stamp.contents == Contents::Abandoned,
         _ => false,
     }
+}
+
+pub(super) fn changes_executors(write: &Write) -> bool {
+    matches!(write, Write::Tasks(TaskWrite::Executor(..)))
 }
 
 pub(super) fn ends_executor(write: &Write) -> bool {

@@ -83,18 +83,17 @@ impl EventLoop {
     /// Empties the volumes with unfinished imports. Must run before any order is executed.
     pub(super) fn roll_back_imports(&mut self) {
         let mut failed = Vec::new();
-        for (volume, record) in self.core.recorded_volumes() {
-            let Some(key) = VolumeKey::of(&volume) else { continue };
-            let marker = ImportMarker::of(&self.guards.work_dir, &key, record.create_seq);
+        for (key, (volume, record)) in &self.core.recorded_volumes() {
+            let marker = ImportMarker::of(&self.guards.work_dir, key, record.create_seq);
             if !marker.exists() {
                 continue;
             }
-            let root = open_verified(&self.volumes, &volume, &record);
+            let root = open_verified(&self.volumes, volume, record);
             match root.and_then(|root| marker.roll_back(&root)) {
                 Ok(()) => info!(volume = %key, "rolled back an interrupted import"),
                 Err(error) => {
                     error!(volume = %key, %error, "cannot roll back an interrupted import");
-                    self.core.set_volume_lock(&key, Some(Activity::FailedImport));
+                    self.core.set_volume_lock(key, Some(Activity::FailedImport));
                     failed.push(marker);
                 }
             }

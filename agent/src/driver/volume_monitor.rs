@@ -11,22 +11,20 @@ use tracing::{debug, error, info};
 use resources::resource::Resource;
 
 use super::handle::Input;
-use crate::core::event::{Event, VolumeCheck, VolumeKey, VolumeRecord};
+use crate::core::event::{Event, RecordedVolumes, VolumeCheck, VolumeKey, VolumeRecord};
+use crate::storage::usage::schedule::cooldown;
 use crate::storage::volumes::Volumes;
 
-/// Time between checks.
+/// Minimum time between checks.
 const INTERVAL: Duration = Duration::from_secs(10);
-
-/// A volume with its checkpoint record.
-pub(crate) type RecordedVolume = (Resource, VolumeRecord);
 
 /// A handle to the monitor thread.
 #[derive(Debug)]
-pub(crate) struct VolumeMonitor(thread_channel::Sender<Vec<RecordedVolume>>);
+pub(crate) struct VolumeMonitor(thread_channel::Sender<RecordedVolumes>);
 
 impl VolumeMonitor {
     /// Replaces the list of volumes to check.
-    pub(crate) fn set(&self, recorded: Vec<RecordedVolume>) {
+    pub(crate) fn set(&self, recorded: RecordedVolumes) {
         if self.0.send(recorded).is_err() {
             debug!("the volume monitor has stopped");
         }
@@ -40,15 +38,21 @@ pub(super) fn start(
 ) -> std::io::Result<VolumeMonitor> {
     let (updates_tx, updates) = thread_channel::channel();
     super::spawn("agent-lookout", move || {
-        let mut recorded: Vec<RecordedVolume> = Vec::new();
+        let mut recorded = RecordedVolumes::default();
+        let mut check_at = Instant::now();
         let mut next_at = Instant::now() + INTERVAL;
         loop {
             match updates.recv_timeout(next_at.saturating_duration_since(Instant::now())) {
                 Ok(next) => recorded = next,
                 Err(RecvTimeoutError::Timeout) => {
                     volumes.count_leftovers();
-                    let checks: Vec<VolumeCheck> =
-                        recorded.iter().filter_map(|m| check_volume(&volumes, m)).collect();
+                    let (now, mut checks) = (Instant::now(), Vec::new());
+                    if check_at <= now {
+                        checks
+                            .extend(recorded.values().filter_map(|it| check_volume(&volumes, it)));
+                        check_at = Instant::now() + cooldown(now.elapsed(), checks.len());
+                    }
+                    // Even without checks, the event renews stamps and repeats removals.
                     if inputs.blocking_send(Input::Event(Event::VolumesChecked(checks))).is_err() {
                         return;
                     }
@@ -62,7 +66,10 @@ pub(super) fn start(
 }
 
 /// Checks one volume.
-pub(crate) fn check_volume(volumes: &Volumes, recorded: &RecordedVolume) -> Option<VolumeCheck> {
+pub(crate) fn check_volume(
+    volumes: &Volumes,
+    recorded: &(Resource, VolumeRecord),
+) -> Option<VolumeCheck> {
     let (volume, record) = recorded;
     let problem = volumes.verify(volume, record).err();
     let flaw = volumes.find_flaw(volume, record);

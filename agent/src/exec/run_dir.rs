@@ -6,7 +6,7 @@
 //!   `void`, written by a recovering agent.
 //! - `words`: the event log; see `records.rs`.
 //! - `s`: a socket. The agent sends orders; the supervisor sends one byte after new events.
-//! - `isolation`, `allocation`, `disk`, `entries/`, `bundles/`: see `exec/isolation/`.
+//! - `isolation`, `allocation`, `disk`, `walks`, `entries/`, `bundles/`: see `exec/isolation/`.
 //!
 //! The claim is created once, by linking a synced file into place, so exactly one of supervisor and
 //! agent wins. A task is therefore never both started and reported as never started.

@@ -1,6 +1,7 @@
 //! Authenticates HTTP clients and filters the agent's state by their ACLs. See `docs/security.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use axum::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, StatusCode};
@@ -123,7 +124,7 @@ pub(super) fn filter_view(mut view: View, viewer: &Viewer<'_>) -> View {
     let declared = &mut view.identity.info.resources;
     *declared = declared.iter().filter(|resource| viewer.can_view(resource)).cloned().collect();
     view.unavailable.retain(|entry| viewer.can_view(&entry.volume));
-    view.disk_usage.retain(|key, _| viewer.can_view_role(key.role.as_str()));
+    Arc::make_mut(&mut view.disk_usage).retain(|key, _| viewer.can_view_role(key.role.as_str()));
     view.pending.retain(|order| viewer.can_view_operation(&order.operation));
     view.completed.retain(|completed| {
         completed.operation.as_ref().is_some_and(|operation| viewer.can_view_operation(operation))

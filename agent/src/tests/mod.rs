@@ -9,6 +9,7 @@
 //! - `rebuild.rs`, `survivors.rs`: a lost checkpoint, and the tasks that outlive their records
 //! - `failed_disks.rs`: disks that return errors
 //! - `copies.rs`: the stamps of volumes
+//! - `volume_usage.rs`: the cost of measuring and listing volumes
 //! - `clean_stops.rs`: signals and grace periods
 //! - `field_reports.rs`, `volume_reports.rs`: failures known from other clusters
 //!
@@ -34,3 +35,4 @@ mod survivors;
 mod task_termination;
 mod task_users;
 mod volume_reports;
+mod volume_usage;

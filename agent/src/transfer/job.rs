@@ -16,7 +16,7 @@ use agent_protocol::transfer::{Transfer, TransferReport, TransferStatus};
 use resources::resource::Resource;
 
 use super::{Shared, target};
-use crate::core::event::{VolumeKey, VolumeRecord};
+use crate::core::event::{RecordedVolumes, VolumeKey, VolumeRecord};
 use crate::jobs::{Control, Pass};
 use crate::storage::volumes::directory::open_root;
 
@@ -40,14 +40,11 @@ pub(super) struct Job {
 impl Job {
     pub(super) fn new(
         transfer: Transfer,
-        recorded: &[(Resource, VolumeRecord)],
+        recorded: &RecordedVolumes,
         scratch: Arc<Scratch>,
         shared: Arc<Shared>,
     ) -> Self {
-        let record = |volume: &Resource| {
-            let key = VolumeKey::of(volume);
-            recorded.iter().find(|(own, _)| VolumeKey::of(own) == key).map(|(_, record)| *record)
-        };
+        let record = |volume: &Resource| Some(recorded.get(&VolumeKey::of(volume)?)?.1);
         Self {
             keys: transfer.volumes.iter().filter_map(VolumeKey::of).collect(),
             records: transfer.volumes.iter().map(record).collect(),

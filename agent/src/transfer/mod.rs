@@ -26,7 +26,7 @@ use agent_protocol::transfer::{Transfer, TransferReport};
 use resources::resource::Resource;
 
 use self::job::{Job, Scratch};
-use crate::core::event::VolumeRecord;
+use crate::core::event::RecordedVolumes;
 use crate::jobs::Runner;
 use crate::storage::volumes::Volumes;
 
@@ -74,7 +74,7 @@ impl Transfers {
     }
 
     /// Starts the transfers that are new, and cancels those that are not listed.
-    pub(crate) fn assign(&self, transfers: Vec<Transfer>, recorded: &[(Resource, VolumeRecord)]) {
+    pub(crate) fn assign(&self, transfers: Vec<Transfer>, recorded: &RecordedVolumes) {
         self.jobs.assign(transfers, |transfer, ended| {
             // A pass continues from the indexes of the one before it.
             let previous = ended.iter().find(|job| job.transfer.secret == transfer.secret);

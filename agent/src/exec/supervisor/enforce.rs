@@ -10,7 +10,7 @@ use super::prepare::Slot;
 use super::sandbox::ENDED_TASK;
 use super::tasks::{Executor, ProcessSet, Task};
 use super::{Input, POLL_INTERVAL};
-use crate::exec::isolation::disk;
+use crate::exec::isolation::disk::Survey;
 use crate::exec::isolation::entry::MAIN;
 use crate::exec::isolation::limits::{Allocation, Limitation};
 use crate::exec::isolation::runtime::UPPER;
@@ -72,20 +72,21 @@ impl ProcessSet {
         let owners: Vec<(Slot, Allocation)> = owners.chain([(None, own)]).collect();
         let inputs = self.inputs.clone();
         let spawned = thread::Builder::new().spawn(move || {
-            let sandbox = disk::check_sandbox(&run_dir, &paths, limit);
+            let mut survey = Survey::begin(&run_dir);
+            let sandbox = survey.check_sandbox(&paths, limit);
             let mut breaches = Vec::new();
             if is_enforced {
                 breaches.extend(sandbox.map(|limitation| (None, limitation)));
                 for (slot, allocation) in owners {
-                    let found = allocation.volumes.iter().find_map(disk::check_volume);
+                    let found = allocation.volumes.iter().find_map(|it| survey.check_volume(it));
                     breaches.extend(found.map(|limitation| (slot, limitation)));
                 }
             }
             // An error means that the supervisor is exiting.
-            let _ended = inputs.send(Input::Measured(breaches));
+            let _ended = inputs.send(Input::Measured(breaches, survey.finish()));
         });
         if spawned.is_err() {
-            self.on_measured(Vec::new());
+            self.on_measured(Vec::new(), Duration::ZERO);
         }
     }
 
@@ -108,9 +109,14 @@ impl ProcessSet {
     }
 
     /// Stops the tasks that exceed a quota. A breach without a task is the whole executor's.
-    pub(super) fn on_measured(&mut self, breaches: Vec<(Slot, Limitation)>) -> Vec<EventKind> {
+    pub(super) fn on_measured(
+        &mut self,
+        breaches: Vec<(Slot, Limitation)>,
+        cooldown: Duration,
+    ) -> Vec<EventKind> {
         let disk = self.launcher.isolation.disk;
-        self.measure_at = disk.and_then(|disk| Instant::now().checked_add(disk.interval));
+        self.measure_at =
+            disk.and_then(|disk| Instant::now().checked_add(disk.interval.max(cooldown)));
         let mut events = Vec::new();
         for (slot, limitation) in breaches {
             let cause = Cause::Exceeded(limitation);

@@ -83,8 +83,8 @@ enum Input {
     Probed { task: usize, check: usize, result: Finding },
     /// The image and the files of a process are in place, or cannot be had.
     Prepared(Slot, Box<Result<Prepared, String>>),
-    /// Disk usage was measured, with these breaches.
-    Measured(Vec<(Slot, Limitation)>),
+    /// Disk usage was measured, with these breaches and the minimum time until the next round.
+    Measured(Vec<(Slot, Limitation)>, Duration),
 }
 
 /// Runs a supervisor. This implements the hidden `supervise` subcommand.
@@ -258,7 +258,7 @@ fn handle(
         Input::Exited(exit) => processes.exited(&exit),
         Input::Probed { task, check, result } => processes.on_probe_end(task, check, result),
         Input::Prepared(slot, result) => processes.on_prepared(slot, *result),
-        Input::Measured(breaches) => processes.on_measured(breaches),
+        Input::Measured(breaches, cooldown) => processes.on_measured(breaches, cooldown),
     };
     processes.log_events(log, events);
     Ok(())

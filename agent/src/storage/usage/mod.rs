@@ -1,18 +1,16 @@
-//! Measures the usage of each volume periodically on a background thread. The kernel knows the
-//! usage of a volume with a hard limit; any other is walked.
+//! Measures the usage of volumes. The kernel knows that of a volume with a hard limit. Any other is
+//! walked, by the supervisor that enforces its size or else by the agent.
 //!
+//! - `schedule.rs`: decides when each volume is measured
 //! - `tree.rs`: adds up a directory tree
 
+pub(crate) mod schedule;
 mod tree;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::thread;
-use std::time::{Duration, Instant};
-
-use tokio::sync::watch;
-use tracing::{debug, warn};
+use std::time::{Duration, Instant, SystemTime};
 
 use agent_protocol::usage::{
     self as reported, Enforcement, HostCondition, UsageReport, size_bytes,
@@ -20,17 +18,18 @@ use agent_protocol::usage::{
 use resources::resource::Resource;
 use resources::task::ExecutorName;
 
-pub(crate) use self::tree::walk;
+use self::schedule::{Measurement, cooldown};
+pub(crate) use self::tree::{TreeUsage, walk};
 use crate::core::event::VolumeKey;
 use crate::storage::volumes::Volumes;
 
-/// Time between measurements.
-const INTERVAL: Duration = Duration::from_secs(15);
-/// Maximum delay before measuring after the list of volumes or executors changes.
-const DELAY_AFTER_CHANGE: Duration = Duration::from_secs(1);
+/// Minimum time between periodic measurements.
+pub(crate) const INTERVAL: Duration = Duration::from_secs(15);
 
 /// The disk usage of all volumes that could be measured.
-pub(crate) type Usage = BTreeMap<VolumeKey, VolumeUsage>;
+pub(crate) type Usage = Arc<BTreeMap<VolumeKey, VolumeUsage>>;
+/// The starts and results of walks, by directory.
+pub(crate) type Walks = BTreeMap<PathBuf, (SystemTime, TreeUsage)>;
 
 /// The disk usage of one volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,72 +73,31 @@ pub(crate) fn report(
     Arc::new(reported::Measurements { volumes: volumes.collect(), host, tasks })
 }
 
-/// A handle to the measuring thread.
-#[derive(Debug)]
-pub(crate) struct UsageMonitor(mpsc::Sender<Vec<Resource>>);
-
-impl UsageMonitor {
-    /// Replaces the list of volumes to measure.
-    pub(crate) fn set(&self, volumes: Vec<Resource>) {
-        if self.0.send(volumes).is_err() {
-            debug!("volumes are not measured any more");
+/// Measures one volume. It is not walked again if `walks` has a walk since its last change.
+pub(crate) fn measure(
+    volumes: &Volumes,
+    volume: &Resource,
+    changed_at: SystemTime,
+    walks: &Walks,
+) -> Measurement {
+    let (started_at, mut entries) = (Instant::now(), 1);
+    let usage = usage_of(volumes, volume, |path| {
+        if let Some((_, tree)) = walks.get(&path).filter(|(at, _)| *at > changed_at) {
+            return *tree;
         }
-    }
+        let tree = walk(&path);
+        entries += tree.entries;
+        tree
+    });
+    let ended_at = Instant::now();
+    Measurement { usage, ended_at, cooldown: cooldown(ended_at - started_at, entries) }
 }
 
-/// Starts the measuring thread, which exits when the handle is dropped. It calls `on_change` after
-/// it has published a measurement that differs from the previous one.
-pub(crate) fn start(
-    volumes: Volumes,
-    on_change: impl Fn() + Send + 'static,
-) -> std::io::Result<(UsageMonitor, watch::Receiver<Usage>)> {
-    let (sender, updates) = mpsc::channel();
-    let (usage_tx, usage) = watch::channel(Usage::new());
-    let run = move || {
-        let mut list: Vec<Resource> = Vec::new();
-        let mut last = Usage::new();
-        let mut next_at = Instant::now() + INTERVAL;
-        loop {
-            match updates.recv_timeout(next_at.saturating_duration_since(Instant::now())) {
-                Ok(next) => {
-                    list = next;
-                    next_at = next_at.min(Instant::now() + DELAY_AFTER_CHANGE);
-                }
-                Err(RecvTimeoutError::Timeout) => {
-                    let found = measure_all(&volumes, &list, &last);
-                    if found != last {
-                        usage_tx.send_replace(found.clone());
-                        last = found;
-                        on_change();
-                    }
-                    next_at = Instant::now() + INTERVAL;
-                }
-                Err(RecvTimeoutError::Disconnected) => return,
-            }
-        }
-    };
-    thread::Builder::new().name("agent-disk".to_owned()).spawn(run)?;
-    Ok((UsageMonitor(sender), usage))
-}
-
-fn measure_all(volumes: &Volumes, list: &[Resource], before: &Usage) -> Usage {
-    let mut usage = Usage::new();
-    for volume in list {
-        let Some((key, used)) = VolumeKey::of(volume).zip(measure(volumes, volume)) else {
-            continue;
-        };
-        let was_over = before.get(&key).is_some_and(|used| used.is_over_limit());
-        if used.is_over_limit() && !was_over {
-            let VolumeUsage { bytes, limit_bytes, .. } = used;
-            warn!(volume = %key, bytes, limit_bytes, "a volume is over its size");
-        }
-        usage.insert(key, used);
-    }
-    usage
-}
-
-/// Measures one volume, unless its directory is missing.
-fn measure(volumes: &Volumes, volume: &Resource) -> Option<VolumeUsage> {
+fn usage_of(
+    volumes: &Volumes,
+    volume: &Resource,
+    add_up: impl FnOnce(PathBuf) -> TreeUsage,
+) -> Option<VolumeUsage> {
     if let Some((enforcement, space)) = volumes.space_of(volume) {
         return Some(VolumeUsage {
             bytes: space.bytes,
@@ -150,8 +108,7 @@ fn measure(volumes: &Volumes, volume: &Resource) -> Option<VolumeUsage> {
             is_partial: false,
         });
     }
-    let path = volumes.path_of(volume).ok().filter(|path| path.is_dir())?;
-    let tree = walk(&path);
+    let tree = add_up(volumes.path_of(volume).ok().filter(|path| path.is_dir())?);
     Some(VolumeUsage {
         bytes: tree.bytes,
         inodes: tree.inodes,

@@ -7,6 +7,8 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 /// Maximum number of entries visited per tree. Beyond it the result is a lower bound.
 const ENTRIES_MAX: usize = 1_000_000;
 /// Number of entries after which the walk pauses to leave I/O for tasks.
@@ -15,11 +17,13 @@ const PAUSE: Duration = Duration::from_millis(2);
 const BLOCK_BYTES: u64 = 512;
 
 /// The usage of everything below a directory.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TreeUsage {
     /// The allocated bytes.
     pub(crate) bytes: u64,
     pub(crate) inodes: u64,
+    /// The names that were visited.
+    pub(crate) entries: usize,
     /// Whether the walk stopped at `ENTRIES_MAX` or could not read a directory.
     pub(crate) is_partial: bool,
 }
@@ -29,17 +33,17 @@ pub(crate) struct TreeUsage {
 pub(crate) fn walk(root: &Path) -> TreeUsage {
     let mut usage = TreeUsage::default();
     let Ok(device) = fs::symlink_metadata(root).map(|found| found.dev()) else { return usage };
-    let (mut folders, mut linked, mut visited) = (vec![root.to_owned()], BTreeSet::new(), 0_usize);
+    let (mut folders, mut linked) = (vec![root.to_owned()], BTreeSet::new());
     while let Some(folder) = folders.pop() {
         let entries = fs::read_dir(&folder).inspect_err(|error| {
             usage.is_partial |= error.kind() != std::io::ErrorKind::NotFound;
         });
         for entry in entries.into_iter().flatten().flatten() {
-            visited += 1;
-            if visited > ENTRIES_MAX {
+            usage.entries += 1;
+            if usage.entries > ENTRIES_MAX {
                 return TreeUsage { is_partial: true, ..usage };
             }
-            if visited.is_multiple_of(ENTRIES_PER_PAUSE) {
+            if usage.entries.is_multiple_of(ENTRIES_PER_PAUSE) {
                 thread::sleep(PAUSE);
             }
             let Some(found) = entry.metadata().ok().filter(|it| it.dev() == device) else {

@@ -325,7 +325,7 @@ impl Agent {
         let volumes = self.recovered.volumes.clone();
         let made = self.recovered.core.recorded_volumes();
         let checks =
-            made.iter().filter_map(|made| volume_monitor::check_volume(&volumes, made)).collect();
+            made.values().filter_map(|made| volume_monitor::check_volume(&volumes, made)).collect();
         self.step(Event::VolumesChecked(checks));
     }
     pub(crate) fn total(&self) -> &Resources {
