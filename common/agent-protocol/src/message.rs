@@ -137,8 +137,13 @@ pub struct Registration {
     pub resources_digest: u128,
     /// Unacknowledged results, in ascending order.
     pub settled: Vec<OrderResult>,
-    /// Volumes whose directory is missing, has been replaced or is on a failed disk.
+    /// Volumes whose directory is missing, has been replaced or is on a failed disk, sorted by
+    /// role and id.
     pub unavailable: Vec<Resource>,
+    /// The leader logs this instead of a long `unavailable`: a bit for each volume of the total at
+    /// `applied_seq`, lowest bit first. Agents never send it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unavailable_bits: Vec<u8>,
     /// Disks that return errors or are read-only. Older agents send none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed_disks: Vec<FailedDisk>,

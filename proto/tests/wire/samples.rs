@@ -154,6 +154,7 @@ pub(super) fn registration() -> Registration {
             result(2, Outcome::Failed { reason: "mkdir".into() }),
         ],
         unavailable: vec![volume()],
+        unavailable_bits: Vec::new(),
         failed_disks: Vec::new(),
         tasks: Vec::new(),
         executors: Vec::new(),

@@ -84,6 +84,7 @@ pub(crate) fn registration(directory: &str, declared: Vec<Resource>) -> Registra
         resources_digest: total.digest(),
         settled: Vec::new(),
         unavailable: Vec::new(),
+        unavailable_bits: Vec::new(),
         failed_disks: Vec::new(),
         tasks: Vec::new(),
         executors: Vec::new(),

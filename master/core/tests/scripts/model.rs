@@ -216,6 +216,7 @@ impl Simulation {
             resources_digest: self.disk.digest(),
             settled: self.outcomes().collect(),
             unavailable: Vec::new(),
+            unavailable_bits: Vec::new(),
             failed_disks: Vec::new(),
             tasks: Vec::new(),
             executors: Vec::new(),

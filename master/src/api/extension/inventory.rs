@@ -201,12 +201,10 @@ fn volume(
     let key = VolumeKey::of(&agent.id, reserved)?;
     let disk = reserved.disk.as_ref()?;
     let safeguard = agent.safeguard(reserved);
-    let is_same = |other: &Resource| {
-        other.reservation_role() == Some(&key.role) && other.volume_id() == Some(&key.volume_id)
-    };
+    let role_and_id = (key.role.clone(), key.volume_id.clone());
     let superseded = agent.superseded().any(|(_, kept)| kept == reserved);
-    let unavailable = agent.unavailable.iter().any(is_same);
-    let usage = report.and_then(|it| it.volumes.get(&(key.role.clone(), key.volume_id.clone())));
+    let unavailable = !agent.is_available(&role_and_id);
+    let usage = report.and_then(|it| it.volumes.get(&role_and_id));
     let usage = usage.filter(|_| !unavailable);
     Some(Volume {
         usage: usage.map(|usage| usage_fields(usage, size_bytes(reserved))).unwrap_or_default(),

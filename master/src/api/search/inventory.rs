@@ -88,7 +88,7 @@ struct VolumeRow<'a> {
 
 impl VolumeRow<'_> {
     fn is_unavailable(&self) -> bool {
-        self.agent.unavailable.iter().any(|other| volume_name(other) == volume_name(self.volume))
+        volume_name(self.volume).is_some_and(|name| !self.agent.is_available(&name))
     }
 
     fn state(&self) -> &'static str {

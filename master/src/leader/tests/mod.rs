@@ -215,6 +215,7 @@ fn registration(applied: &[Operation]) -> Registration {
         resources_digest: total.digest(),
         settled: Vec::new(),
         unavailable: Vec::new(),
+        unavailable_bits: Vec::new(),
         failed_disks: Vec::new(),
         tasks: Vec::new(),
         executors: Vec::new(),

@@ -215,6 +215,7 @@ impl Agent {
             resources_digest: declared.digest(),
             settled: Vec::new(),
             unavailable: Vec::new(),
+            unavailable_bits: Vec::new(),
             failed_disks: Vec::new(),
             tasks: Vec::new(),
             executors: Vec::new(),

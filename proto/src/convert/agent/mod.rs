@@ -318,6 +318,7 @@ impl TryFrom<wire::Register> for Registration {
                 .map(TryInto::try_into)
                 .collect::<Result<_, _>>()?,
             unavailable: list_from_wire("unavailable", register.unavailable)?,
+            unavailable_bits: Vec::new(),
             failed_disks: register.failed_disks.into_iter().map(disk).collect(),
             tasks: register.tasks.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
             executors: register

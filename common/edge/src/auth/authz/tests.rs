@@ -146,6 +146,7 @@ fn registration_checks_static_and_unreserved_roles() {
             applied_seq: Seq(0),
             settled: Vec::new(),
             unavailable: Vec::new(),
+            unavailable_bits: Vec::new(),
             failed_disks: Vec::new(),
             tasks: Vec::new(),
             executors: Vec::new(),

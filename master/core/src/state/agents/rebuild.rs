@@ -82,6 +82,7 @@ impl State {
             copies: copies(agent, &total, issued_seq.max(applied_seq)),
             settled: Vec::new(),
             unavailable: Vec::new(),
+            unavailable_bits: Vec::new(),
             failed_disks: Vec::new(),
             tasks: Vec::new(),
             executors: Vec::new(),

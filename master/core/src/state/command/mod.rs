@@ -441,6 +441,7 @@ impl CommandKind {
             }
             Self::Move(command) => command.required_level(),
             Self::Backup(command) => command.required_level(),
+            Self::RegisterAgent(it) if !it.unavailable_bits.is_empty() => level::FAILED_DISKS,
             Self::RegisterAgent(it) if it.imported.is_some() => level::MESOS_IMPORT,
             Self::RegisterAgent(agent) if agent.info.domain.is_some() => level::DOMAINS,
             Self::RecordRequests { .. } => level::SECURITY,

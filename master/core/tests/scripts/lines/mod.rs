@@ -355,6 +355,7 @@ pub(crate) fn registration(work_dir: &str, line: &Line<'_>) -> Registration {
         },
         settled: settled(line.named.get("settled").unwrap_or(&"")),
         unavailable: line.named.get("unavailable").map(|text| list(text)).unwrap_or_default(),
+        unavailable_bits: Vec::new(),
         failed_disks: Vec::from_iter(line.named.get("failed").map(|path| FailedDisk {
             root: None,
             path: path.to_string(),

@@ -99,6 +99,7 @@ fn registration(number: usize) -> Registration {
         resources_digest: declared.digest(),
         settled: Vec::new(),
         unavailable: Vec::new(),
+        unavailable_bits: Vec::new(),
         failed_disks: Vec::new(),
         tasks: Vec::new(),
         executors: Vec::new(),

@@ -14,10 +14,13 @@ use super::stamping::stamped_messages;
 use super::{LiveSession, Peer, Sessions};
 use crate::leader::core::RETRY_AFTER;
 use crate::leader::types::event::{Action, Origin, Proposal, SessionId, SessionView};
-use crate::state::agents::reconcile::{Comparison, compare, with_compatible_digest};
+use crate::state::agents::reconcile::{
+    Comparison, compare, pack_unavailable, with_compatible_digest,
+};
 use crate::state::codec::encoded_bytes;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Response, SyncStatus, level};
+use crate::state::reservations::safeguards::volume_name;
 use crate::state::{Agent, State};
 
 /// Maximum encoded size of the imported reservations and volumes in a registration.
@@ -65,10 +68,7 @@ impl Sessions {
             let reason = "--domain can be recorded once every master has answered and is upgraded";
             return self.reject(id, reason.to_owned(), RetryAdvice::LATER);
         }
-        if state.level() < level::FAILED_DISKS {
-            // An older master would ignore them. Their volumes are still listed as unavailable.
-            registration.failed_disks.clear();
-        }
+        normalize_disks(state, &mut registration);
         drop_needless_stamps(state, &mut registration);
         let peer = Peer::new(&registration);
         let mut actions = match self.resolve_duplicate(state, id, &peer, now) {
@@ -87,6 +87,7 @@ impl Sessions {
             }
             // Rejections also go through the log: this master may have been deposed.
             comparison @ (Comparison::Admit | Comparison::Change(_) | Comparison::Refuse(_)) => {
+                pack_unavailable(state, &mut registration, &comparison);
                 let Some(registration) = with_compatible_digest(state, registration, &comparison)
                 else {
                     let reason = "its large total differs from the log, which can be recorded \
@@ -304,6 +305,15 @@ impl Sessions {
         }
         messages.into_iter().map(|message| Action::Send(id, Box::new(message))).collect()
     }
+}
+
+/// Brings the failed disks and the unavailable volumes into the form that the state keeps.
+fn normalize_disks(state: &State, registration: &mut Registration) {
+    if state.level() < level::FAILED_DISKS {
+        // An older master would ignore them. Their volumes are still listed as unavailable.
+        registration.failed_disks.clear();
+    }
+    registration.unavailable.sort_by_key(volume_name);
 }
 
 /// Keeps the stamps out of the log unless a restore needs them. They change with each launch.

@@ -38,11 +38,13 @@
 //! - `choices.rs`: applies an operator's resolution
 //! - `incarnation.rs`: agents that are ahead of the log
 //! - `running.rs`: compares tasks and executors
+//! - `unavailable.rs`: fits many unavailable volumes into a log entry
 
 mod choices;
 mod difference;
 mod incarnation;
 mod running;
+mod unavailable;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -64,6 +66,8 @@ pub use self::difference::{Difference, DiskState};
 use self::running::ProcessDiff;
 pub use self::running::stop_unwanted;
 pub(crate) use self::running::unknown_processes;
+pub(crate) use self::unavailable::pack_unavailable;
+use self::unavailable::unpack_unavailable;
 use crate::state::command::records::OperationRecord;
 use crate::state::values::name;
 
@@ -292,7 +296,7 @@ fn compare_known(
     }
     agent.boot_counter = registration.boot_counter;
     agent.presence = Presence::Present;
-    agent.unavailable = registration.unavailable.clone().into();
+    agent.unavailable = unpack_unavailable(&agent, registration);
     if *agent.failed_disks != registration.failed_disks {
         agent.failed_disks = registration.failed_disks.clone().into();
     }

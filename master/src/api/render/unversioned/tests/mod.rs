@@ -89,6 +89,7 @@ fn state() -> State {
         applied_seq: Seq(0),
         settled: Vec::new(),
         unavailable: Vec::new(),
+        unavailable_bits: Vec::new(),
         failed_disks: Vec::new(),
         tasks: Vec::new(),
         executors: Vec::new(),
