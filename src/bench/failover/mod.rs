@@ -190,6 +190,11 @@ impl Bench {
         let signal =
             |signal| self.cluster.signal(member, signal).map_err(|error| format!("{error:#}"));
         let probes = probe::Probes::new(&self.api, survivors.collect(), &agents[0], round);
+        if !is_killed {
+            // The timeout runs from the last heartbeat, and the calls above may have caused one.
+            // The range spans whole intervals, so that every phase is equally likely.
+            wait::sleep(Duration::from_micros(rand::random_range(200_000..600_000))).await;
+        }
         let remove_leader = || signal(if is_killed { Signal::KILL } else { Signal::STOP });
         let gap = probes.first_accepted(&self.api, remove_leader).await;
         if !is_killed {
