@@ -1,31 +1,31 @@
 Tables { messages: &[
-MessageTable { name: "holdfast.agent.AccessReport", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.AccessReport", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "revoked", key: "\"revoked\":", kind: FieldKind::String, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<bytes::Bytes>(), limit: Some(Limit::OtherEntries) },
 Field { number: 2, name: "execs", key: "\"execs\":", kind: FieldKind::Message(MessageIndex(1)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::agent::access_report::Exec>(), limit: Some(Limit::OtherEntries) },
 Field { number: 3, name: "omitted", key: "\"omitted\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.AccessReport.Exec", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.AccessReport.Exec", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "unix_nanos", key: "\"unix_nanos\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "principal", key: "\"principal\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "source", key: "\"source\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "description", key: "\"description\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 5, name: "is_refused", key: "\"is_refused\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.AccessReported", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.AccessReported", has_oneof: false, required: Some(0), fields: &[
 ] },
-MessageTable { name: "holdfast.agent.Acknowledge", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Acknowledge", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "upto", key: "\"upto\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.AcknowledgeStatus", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.AcknowledgeStatus", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "task_id", key: "\"task_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "uuid", key: "\"uuid\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.Adopt", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Adopt", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "applied_seq", key: "\"applied_seq\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "resources_digest", key: "\"resources_digest\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.AgentEnvelope", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.AgentEnvelope", has_oneof: true, required: Some(0), fields: &[
 Field { number: 1, name: "register", key: "\"register\":", kind: FieldKind::Message(MessageIndex(40)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "report", key: "\"report\":", kind: FieldKind::Message(MessageIndex(41)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "resend", key: "\"resend\":", kind: FieldKind::Message(MessageIndex(43)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -40,7 +40,7 @@ Field { number: 11, name: "transfer_report", key: "\"transfer_report\":", kind: 
 Field { number: 12, name: "heartbeat", key: "\"heartbeat\":", kind: FieldKind::Message(MessageIndex(16)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 55, name: "backup_report", key: "\"backup_report\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.AgentInfo", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.AgentInfo", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "hostname", key: "\"hostname\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "host", key: "\"host\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "port", key: "\"port\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -49,69 +49,69 @@ Field { number: 5, name: "attributes", key: "\"attributes\":", kind: FieldKind::
 Field { number: 6, name: "resources", key: "\"resources\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 Field { number: 7, name: "domain", key: "\"domain\":", kind: FieldKind::Message(MessageIndex(184)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.AgentRecord", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.AgentRecord", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "registration", key: "\"registration\":", kind: FieldKind::Message(MessageIndex(40)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "total", key: "\"total\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 Field { number: 3, name: "issued_seq", key: "\"issued_seq\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.DiskUsage", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.DiskUsage", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "path", key: "\"path\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "used_percent", key: "\"used_percent\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.ExecutorExit", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.ExecutorExit", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "executor", key: "\"executor\":", kind: FieldKind::Message(MessageIndex(12)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "status", key: "\"status\":", kind: FieldKind::Int32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.ExecutorMessage", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.ExecutorMessage", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "executor", key: "\"executor\":", kind: FieldKind::Message(MessageIndex(12)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "data", key: "\"data\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.ExecutorName", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.ExecutorName", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "executor_id", key: "\"executor_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.Exited", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Exited", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "executors", key: "\"executors\":", kind: FieldKind::Message(MessageIndex(10)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::agent::ExecutorExit>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.agent.FailedDisk", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.FailedDisk", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "root", key: "\"root\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "path", key: "\"path\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "error", key: "\"error\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.Fence", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Fence", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "cluster_id", key: "\"cluster_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "incarnation", key: "\"incarnation\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "term", key: "\"term\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.Heartbeat", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Heartbeat", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "hung_disks", key: "\"hung_disks\":", kind: FieldKind::Message(MessageIndex(17)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::agent::heartbeat::Disk>(), limit: Some(Limit::OtherEntries) },
 Field { number: 2, name: "is_stalled", key: "\"is_stalled\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "stalled_instances", key: "\"stalled_instances\":", kind: FieldKind::Message(MessageIndex(18)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::agent::heartbeat::Instance>(), limit: Some(Limit::OtherEntries) },
 Field { number: 4, name: "sent_at_ms", key: "\"sent_at_ms\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.Heartbeat.Disk", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Heartbeat.Disk", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "root", key: "\"root\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "path", key: "\"path\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.Heartbeat.Instance", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Heartbeat.Instance", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "executor_id", key: "\"executor_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.HostCondition", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.HostCondition", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "disks", key: "\"disks\":", kind: FieldKind::Message(MessageIndex(9)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::agent::DiskUsage>(), limit: Some(Limit::OtherEntries) },
 Field { number: 2, name: "certificate_expires_at", key: "\"certificate_expires_at\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "uncertified_host", key: "\"uncertified_host\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.Imported", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Imported", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "resources", key: "\"resources\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 ] },
-MessageTable { name: "holdfast.agent.Kill", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Kill", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "task_id", key: "\"task_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "grace_ns", key: "\"grace_ns\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 40, name: "stop", key: "\"stop\":", kind: FieldKind::Message(MessageIndex(56)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.Launch", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Launch", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "framework", key: "\"framework\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "role", key: "\"role\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -119,18 +119,18 @@ Field { number: 4, name: "executor", key: "\"executor\":", kind: FieldKind::Mess
 Field { number: 5, name: "is_executor_new", key: "\"is_executor_new\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 6, name: "tasks", key: "\"tasks\":", kind: FieldKind::Message(MessageIndex(24)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::agent::LaunchedTask>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.agent.LaunchedExecutor", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.LaunchedExecutor", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "executor_id", key: "\"executor_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "resources", key: "\"resources\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 Field { number: 3, name: "info", key: "\"info\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.LaunchedTask", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.LaunchedTask", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "task_id", key: "\"task_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "name", key: "\"name\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "resources", key: "\"resources\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 Field { number: 4, name: "info", key: "\"info\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.MasterEnvelope", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.MasterEnvelope", has_oneof: true, required: Some(0), fields: &[
 Field { number: 1, name: "fence", key: "\"fence\":", kind: FieldKind::Message(MessageIndex(15)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "welcome", key: "\"welcome\":", kind: FieldKind::Message(MessageIndex(70)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "refused", key: "\"refused\":", kind: FieldKind::Message(MessageIndex(39)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -150,7 +150,7 @@ Field { number: 16, name: "transfers", key: "\"transfers\":", kind: FieldKind::M
 Field { number: 17, name: "member_command", key: "\"member_command\":", kind: FieldKind::Message(MessageIndex(26)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 55, name: "backups", key: "\"backups\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.MemberCommand", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.MemberCommand", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "task_id", key: "\"task_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "number", key: "\"number\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -158,63 +158,63 @@ Field { number: 4, name: "script", key: "\"script\":", kind: FieldKind::String, 
 Field { number: 5, name: "environment", key: "\"environment\":", kind: FieldKind::Message(MessageIndex(27)), shape: Shape::Map, is_required: false, default: None, is_printed_empty: false, heap_bytes: 128, limit: Some(Limit::OtherEntries) },
 Field { number: 6, name: "timeout_ns", key: "\"timeout_ns\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.MemberCommand.EnvironmentEntry", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.MemberCommand.EnvironmentEntry", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "key", key: "\"key\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "value", key: "\"value\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.NamedInstance", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.NamedInstance", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "index", key: "\"index\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "host", key: "\"host\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "is_ready", key: "\"is_ready\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "ports", key: "\"ports\":", kind: FieldKind::Message(MessageIndex(29)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::agent::NamedPort>(), limit: Some(Limit::OtherEntries) },
 Field { number: 5, name: "is_primary", key: "\"is_primary\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.NamedPort", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.NamedPort", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "name", key: "\"name\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "number", key: "\"number\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.NamesRequest", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.NamesRequest", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "services", key: "\"services\":", kind: FieldKind::String, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<bytes::Bytes>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.agent.NamesUpdate", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.NamesUpdate", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "is_reply", key: "\"is_reply\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "changed", key: "\"changed\":", kind: FieldKind::Message(MessageIndex(51)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::agent::ServiceNames>(), limit: Some(Limit::OtherEntries) },
 Field { number: 3, name: "dropped", key: "\"dropped\":", kind: FieldKind::String, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<bytes::Bytes>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.agent.Order", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Order", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "seq", key: "\"seq\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "operation", key: "\"operation\":", kind: FieldKind::Message(MessageIndex(224)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: Some(Limit::Operations) },
 Field { number: 3, name: "launch", key: "\"launch\":", kind: FieldKind::Message(MessageIndex(22)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "stamping", key: "\"stamping\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.Orders", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Orders", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "orders", key: "\"orders\":", kind: FieldKind::Message(MessageIndex(32)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::agent::Order>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.agent.Ping", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Ping", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "masters", key: "\"masters\":", kind: FieldKind::String, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<bytes::Bytes>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.agent.Pong", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Pong", has_oneof: false, required: Some(0), fields: &[
 ] },
-MessageTable { name: "holdfast.agent.PrincipalsRequest", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.PrincipalsRequest", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "version", key: "\"version\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "run_rules", key: "\"run_rules\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.PrincipalsUpdate", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.PrincipalsUpdate", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "accounts", key: "\"accounts\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "run_rules", key: "\"run_rules\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.RecordRequest", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.RecordRequest", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "checkpoint_id", key: "\"checkpoint_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.Refused", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Refused", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "reason", key: "\"reason\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "retry", key: "\"retry\":", kind: FieldKind::Enum(EnumIndex(32)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "end_tasks", key: "\"end_tasks\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "retry_after_ms", key: "\"retry_after_ms\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 5, name: "is_duplicate", key: "\"is_duplicate\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.Register", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Register", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "protocol_version", key: "\"protocol_version\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "checkpoint_id", key: "\"checkpoint_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "boot_counter", key: "\"boot_counter\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -234,90 +234,90 @@ Field { number: 40, name: "features", key: "\"features\":", kind: FieldKind::Uin
 Field { number: 41, name: "copies", key: "\"copies\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 42, name: "failed_disks", key: "\"failed_disks\":", kind: FieldKind::Message(MessageIndex(14)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::agent::FailedDisk>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.agent.Report", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Report", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "upto", key: "\"upto\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "failures", key: "\"failures\":", kind: FieldKind::Message(MessageIndex(42)), shape: Shape::Map, is_required: false, default: None, is_printed_empty: false, heap_bytes: 128, limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.agent.Report.FailuresEntry", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Report.FailuresEntry", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "key", key: "\"key\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "value", key: "\"value\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.Resend", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Resend", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "from", key: "\"from\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.ResolvedHost", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.ResolvedHost", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "name", key: "\"name\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "addresses", key: "\"addresses\":", kind: FieldKind::String, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<bytes::Bytes>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.agent.SecretsRequest", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.SecretsRequest", has_oneof: true, required: Some(0), fields: &[
 Field { number: 1, name: "task", key: "\"task\":", kind: FieldKind::Message(MessageIndex(46)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "job_id", key: "\"job_id\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.SecretsRequest.Task", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.SecretsRequest.Task", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "task_id", key: "\"task_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.SecretsResponse", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.SecretsResponse", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "values", key: "\"values\":", kind: FieldKind::Message(MessageIndex(49)), shape: Shape::Map, is_required: false, default: None, is_printed_empty: false, heap_bytes: 128, limit: Some(Limit::OtherEntries) },
 Field { number: 85, name: "environment", key: "\"environment\":", kind: FieldKind::Message(MessageIndex(48)), shape: Shape::Map, is_required: false, default: None, is_printed_empty: false, heap_bytes: 128, limit: Some(Limit::OtherEntries) },
 Field { number: 86, name: "files", key: "\"files\":", kind: FieldKind::Message(MessageIndex(121)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::task::File>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.agent.SecretsResponse.EnvironmentEntry", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.SecretsResponse.EnvironmentEntry", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "key", key: "\"key\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "value", key: "\"value\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.SecretsResponse.ValuesEntry", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.SecretsResponse.ValuesEntry", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "key", key: "\"key\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "value", key: "\"value\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.SendTotal", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.SendTotal", has_oneof: false, required: Some(0), fields: &[
 ] },
-MessageTable { name: "holdfast.agent.ServiceNames", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.ServiceNames", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "name", key: "\"name\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "is_complete", key: "\"is_complete\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "instances", key: "\"instances\":", kind: FieldKind::Message(MessageIndex(28)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::agent::NamedInstance>(), limit: Some(Limit::OtherEntries) },
 Field { number: 4, name: "removed", key: "\"removed\":", kind: FieldKind::Uint32, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<u64>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.agent.Settled", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Settled", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "seq", key: "\"seq\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "operation_id", key: "\"operation_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "failure", key: "\"failure\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.ShutDownFramework", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.ShutDownFramework", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.StatusUpdate", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.StatusUpdate", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "status", key: "\"status\":", kind: FieldKind::Message(MessageIndex(277)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "latest", key: "\"latest\":", kind: FieldKind::Enum(EnumIndex(21)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.Statuses", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Statuses", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "updates", key: "\"updates\":", kind: FieldKind::Message(MessageIndex(54)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::agent::StatusUpdate>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.agent.StopNotice", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.StopNotice", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "reason", key: "\"reason\":", kind: FieldKind::Enum(EnumIndex(31)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "instances", key: "\"instances\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.StoredNames", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.StoredNames", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "services", key: "\"services\":", kind: FieldKind::Message(MessageIndex(51)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::agent::ServiceNames>(), limit: Some(Limit::OtherEntries) },
 Field { number: 2, name: "hosts", key: "\"hosts\":", kind: FieldKind::Message(MessageIndex(44)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::agent::ResolvedHost>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.agent.TaskReport", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.TaskReport", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "task_id", key: "\"task_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "state", key: "\"state\":", kind: FieldKind::Enum(EnumIndex(21)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.TaskUsage", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.TaskUsage", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "executor_id", key: "\"executor_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "milli_cpus", key: "\"milli_cpus\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "memory_bytes", key: "\"memory_bytes\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.Total", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Total", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "applied_seq", key: "\"applied_seq\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "resources", key: "\"resources\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 ] },
-MessageTable { name: "holdfast.agent.Transfer", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Transfer", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "move_id", key: "\"move_id\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "pass", key: "\"pass\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "is_final", key: "\"is_final\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -325,35 +325,35 @@ Field { number: 4, name: "secret", key: "\"secret\":", kind: FieldKind::String, 
 Field { number: 5, name: "volumes", key: "\"volumes\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 Field { number: 6, name: "source", key: "\"source\":", kind: FieldKind::Message(MessageIndex(63)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.TransferReport", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.TransferReport", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "move_id", key: "\"move_id\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "pass", key: "\"pass\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "bytes", key: "\"bytes\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "status", key: "\"status\":", kind: FieldKind::Enum(EnumIndex(30)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 5, name: "error", key: "\"error\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.TransferSource", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.TransferSource", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "is_https", key: "\"is_https\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "address", key: "\"address\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "bytes_per_second", key: "\"bytes_per_second\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.Transfers", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Transfers", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "transfers", key: "\"transfers\":", kind: FieldKind::Message(MessageIndex(61)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::agent::Transfer>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.agent.Unregister", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Unregister", has_oneof: false, required: Some(0), fields: &[
 ] },
-MessageTable { name: "holdfast.agent.Unregistered", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Unregistered", has_oneof: false, required: Some(0), fields: &[
 ] },
-MessageTable { name: "holdfast.agent.UpdateFramework", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.UpdateFramework", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "info", key: "\"info\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.Usage", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Usage", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "volumes", key: "\"volumes\":", kind: FieldKind::Message(MessageIndex(69)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::agent::VolumeUsage>(), limit: Some(Limit::OtherEntries) },
 Field { number: 2, name: "host", key: "\"host\":", kind: FieldKind::Message(MessageIndex(19)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 80, name: "tasks", key: "\"tasks\":", kind: FieldKind::Message(MessageIndex(59)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::agent::TaskUsage>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.agent.VolumeUsage", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.VolumeUsage", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "role", key: "\"role\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "volume_id", key: "\"volume_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "bytes", key: "\"bytes\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -363,24 +363,24 @@ Field { number: 6, name: "available_inodes", key: "\"available_inodes\":", kind:
 Field { number: 7, name: "enforcement", key: "\"enforcement\":", kind: FieldKind::Enum(EnumIndex(29)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 8, name: "is_partial", key: "\"is_partial\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.agent.Welcome", required: Some(0), fields: &[
+MessageTable { name: "holdfast.agent.Welcome", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "protocol_version", key: "\"protocol_version\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "ping_interval_ms", key: "\"ping_interval_ms\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "pings_missed_max", key: "\"pings_missed_max\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.operator.Accepted", required: Some(0), fields: &[
+MessageTable { name: "holdfast.operator.Accepted", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "operation_id", key: "\"operation_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "resource_version", key: "\"resource_version\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.operator.Answer", required: Some(0), fields: &[
+MessageTable { name: "holdfast.operator.Answer", has_oneof: true, required: Some(0), fields: &[
 Field { number: 1, name: "tag", key: "\"tag\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "accepted", key: "\"accepted\":", kind: FieldKind::Message(MessageIndex(71)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "transaction", key: "\"transaction\":", kind: FieldKind::Message(MessageIndex(80)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "dry_run", key: "\"dry_run\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 5, name: "refused", key: "\"refused\":", kind: FieldKind::Message(MessageIndex(78)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.operator.Call", required: Some(0), fields: &[
+MessageTable { name: "holdfast.operator.Call", has_oneof: true, required: Some(0), fields: &[
 Field { number: 1, name: "tag", key: "\"tag\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "operation", key: "\"operation\":", kind: FieldKind::Message(MessageIndex(77)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "transaction", key: "\"transaction\":", kind: FieldKind::Message(MessageIndex(79)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -390,21 +390,21 @@ Field { number: 6, name: "dry_run", key: "\"dry_run\":", kind: FieldKind::Bool, 
 Field { number: 7, name: "force", key: "\"force\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 8, name: "if_versions", key: "\"if_versions\":", kind: FieldKind::Message(MessageIndex(74)), shape: Shape::Map, is_required: false, default: None, is_printed_empty: false, heap_bytes: 128, limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.operator.Call.IfVersionsEntry", required: Some(0), fields: &[
+MessageTable { name: "holdfast.operator.Call.IfVersionsEntry", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "key", key: "\"key\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "value", key: "\"value\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.operator.ExecuteRequest", required: Some(0), fields: &[
+MessageTable { name: "holdfast.operator.ExecuteRequest", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "calls", key: "\"calls\":", kind: FieldKind::Message(MessageIndex(73)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::operator::Call>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.operator.ExecuteResponse", required: Some(0), fields: &[
+MessageTable { name: "holdfast.operator.ExecuteResponse", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "answers", key: "\"answers\":", kind: FieldKind::Message(MessageIndex(72)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::operator::Answer>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.operator.Operation", required: Some(0), fields: &[
+MessageTable { name: "holdfast.operator.Operation", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "operation", key: "\"operation\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.operator.Refused", required: Some(0), fields: &[
+MessageTable { name: "holdfast.operator.Refused", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "status", key: "\"status\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "code", key: "\"code\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "message", key: "\"message\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -417,63 +417,63 @@ Field { number: 9, name: "index", key: "\"index\":", kind: FieldKind::Uint64, sh
 Field { number: 10, name: "operation_id", key: "\"operation_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 11, name: "leader", key: "\"leader\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.operator.Transaction", required: Some(0), fields: &[
+MessageTable { name: "holdfast.operator.Transaction", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "operations", key: "\"operations\":", kind: FieldKind::Message(MessageIndex(77)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::operator::Operation>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.operator.TransactionAccepted", required: Some(0), fields: &[
+MessageTable { name: "holdfast.operator.TransactionAccepted", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "transaction_id", key: "\"transaction_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "operation_ids", key: "\"operation_ids\":", kind: FieldKind::String, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<bytes::Bytes>(), limit: Some(Limit::OtherEntries) },
 Field { number: 3, name: "resource_versions", key: "\"resource_versions\":", kind: FieldKind::Message(MessageIndex(81)), shape: Shape::Map, is_required: false, default: None, is_printed_empty: false, heap_bytes: 128, limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.operator.TransactionAccepted.ResourceVersionsEntry", required: Some(0), fields: &[
+MessageTable { name: "holdfast.operator.TransactionAccepted.ResourceVersionsEntry", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "key", key: "\"key\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "value", key: "\"value\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.AppendRequest", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.AppendRequest", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "vote", key: "\"vote\":", kind: FieldKind::Message(MessageIndex(111)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "previous", key: "\"previous\":", kind: FieldKind::Message(MessageIndex(96)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "entries", key: "\"entries\":", kind: FieldKind::Message(MessageIndex(89)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::raft::Entry>(), limit: Some(Limit::OtherEntries) },
 Field { number: 4, name: "committed", key: "\"committed\":", kind: FieldKind::Message(MessageIndex(96)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.AppendResponse", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.AppendResponse", has_oneof: true, required: Some(0), fields: &[
 Field { number: 1, name: "matched", key: "\"matched\":", kind: FieldKind::Message(MessageIndex(96)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "matched_nothing", key: "\"matched_nothing\":", kind: FieldKind::Message(MessageIndex(88)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "conflict", key: "\"conflict\":", kind: FieldKind::Message(MessageIndex(96)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "higher_vote", key: "\"higher_vote\":", kind: FieldKind::Message(MessageIndex(111)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.Blank", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.Blank", has_oneof: false, required: Some(0), fields: &[
 ] },
-MessageTable { name: "holdfast.raft.DigestRequest", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.DigestRequest", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "version", key: "\"version\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "vote", key: "\"vote\":", kind: FieldKind::Message(MessageIndex(111)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "index", key: "\"index\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.DigestResponse", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.DigestResponse", has_oneof: true, required: Some(0), fields: &[
 Field { number: 1, name: "digests", key: "\"digests\":", kind: FieldKind::Message(MessageIndex(87)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "nothing", key: "\"nothing\":", kind: FieldKind::Message(MessageIndex(88)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.Digests", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.Digests", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "at", key: "\"at\":", kind: FieldKind::Message(MessageIndex(96)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "chain", key: "\"chain\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "state", key: "\"state\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "program", key: "\"program\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.Empty", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.Empty", has_oneof: false, required: Some(0), fields: &[
 ] },
-MessageTable { name: "holdfast.raft.Entry", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.Entry", has_oneof: true, required: Some(0), fields: &[
 Field { number: 1, name: "version", key: "\"version\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "id", key: "\"id\":", kind: FieldKind::Message(MessageIndex(96)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "blank", key: "\"blank\":", kind: FieldKind::Message(MessageIndex(84)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "batch", key: "\"batch\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 5, name: "membership", key: "\"membership\":", kind: FieldKind::Message(MessageIndex(98)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.FetchRequest", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.FetchRequest", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "version", key: "\"version\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "at_least", key: "\"at_least\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "partial", key: "\"partial\":", kind: FieldKind::Message(MessageIndex(103)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "reached", key: "\"reached\":", kind: FieldKind::Message(MessageIndex(106)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.Hello", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.Hello", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "protocol", key: "\"protocol\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "node", key: "\"node\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "boot", key: "\"boot\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -494,59 +494,59 @@ Field { number: 17, name: "wall_micros", key: "\"wall_micros\":", kind: FieldKin
 Field { number: 18, name: "refusal", key: "\"refusal\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 85, name: "unhealthy", key: "\"unhealthy\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.Identity", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.Identity", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "version", key: "\"version\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "node", key: "\"node\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "peers", key: "\"peers\":", kind: FieldKind::Message(MessageIndex(97)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::raft::Member>(), limit: Some(Limit::OtherEntries) },
 Field { number: 4, name: "cluster_id", key: "\"cluster_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 5, name: "lineage", key: "\"lineage\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.JournalMark", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.JournalMark", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "version", key: "\"version\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "journal", key: "\"journal\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "applied", key: "\"applied\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "generations", key: "\"generations\":", kind: FieldKind::Uint64, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<u64>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.raft.KnownStore", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.KnownStore", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "node", key: "\"node\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "store", key: "\"store\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.KnownStores", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.KnownStores", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "version", key: "\"version\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "stores", key: "\"stores\":", kind: FieldKind::Message(MessageIndex(94)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::raft::KnownStore>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.raft.LogId", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.LogId", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "term", key: "\"term\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "index", key: "\"index\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.Member", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.Member", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "node", key: "\"node\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "address", key: "\"address\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "store", key: "\"store\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.Membership", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.Membership", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "voters", key: "\"voters\":", kind: FieldKind::Message(MessageIndex(115)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::raft::VoterSet>(), limit: Some(Limit::OtherEntries) },
 Field { number: 2, name: "members", key: "\"members\":", kind: FieldKind::Message(MessageIndex(97)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::raft::Member>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.raft.NotFlushed", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.NotFlushed", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "expected", key: "\"expected\":", kind: FieldKind::Message(MessageIndex(96)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "actual", key: "\"actual\":", kind: FieldKind::Message(MessageIndex(96)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.QuarantineRequest", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.QuarantineRequest", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "version", key: "\"version\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "vote", key: "\"vote\":", kind: FieldKind::Message(MessageIndex(111)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "yours", key: "\"yours\":", kind: FieldKind::Message(MessageIndex(87)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "right", key: "\"right\":", kind: FieldKind::Message(MessageIndex(87)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.Relayed", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.Relayed", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "command", key: "\"command\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.SnapshotChunk", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.SnapshotChunk", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "number", key: "\"number\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "data", key: "\"data\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "checksum", key: "\"checksum\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.SnapshotHead", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.SnapshotHead", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "version", key: "\"version\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "last", key: "\"last\":", kind: FieldKind::Message(MessageIndex(96)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "membership", key: "\"membership\":", kind: FieldKind::Message(MessageIndex(108)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -555,72 +555,72 @@ Field { number: 5, name: "chunks", key: "\"chunks\":", kind: FieldKind::Uint64, 
 Field { number: 6, name: "checksum", key: "\"checksum\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 7, name: "length", key: "\"length\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.SnapshotOpening", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.SnapshotOpening", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "vote", key: "\"vote\":", kind: FieldKind::Message(MessageIndex(111)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "head", key: "\"head\":", kind: FieldKind::Message(MessageIndex(103)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "from", key: "\"from\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.SnapshotPart", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.SnapshotPart", has_oneof: true, required: Some(0), fields: &[
 Field { number: 1, name: "opening", key: "\"opening\":", kind: FieldKind::Message(MessageIndex(104)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "chunk", key: "\"chunk\":", kind: FieldKind::Message(MessageIndex(102)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.SnapshotReached", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.SnapshotReached", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "chunks", key: "\"chunks\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "checksum", key: "\"checksum\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.SnapshotResponse", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.SnapshotResponse", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "vote", key: "\"vote\":", kind: FieldKind::Message(MessageIndex(111)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.StoredMembership", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.StoredMembership", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "at", key: "\"at\":", kind: FieldKind::Message(MessageIndex(96)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "membership", key: "\"membership\":", kind: FieldKind::Message(MessageIndex(98)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.TransferRequest", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.TransferRequest", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "from", key: "\"from\":", kind: FieldKind::Message(MessageIndex(111)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "to", key: "\"to\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "last_log", key: "\"last_log\":", kind: FieldKind::Message(MessageIndex(96)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.TransferResponse", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.TransferResponse", has_oneof: true, required: Some(0), fields: &[
 Field { number: 1, name: "accepted", key: "\"accepted\":", kind: FieldKind::Message(MessageIndex(88)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "vote_changed", key: "\"vote_changed\":", kind: FieldKind::Message(MessageIndex(112)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "not_flushed", key: "\"not_flushed\":", kind: FieldKind::Message(MessageIndex(99)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.Vote", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.Vote", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "term", key: "\"term\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "node", key: "\"node\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "committed", key: "\"committed\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.VoteChanged", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.VoteChanged", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "expected", key: "\"expected\":", kind: FieldKind::Message(MessageIndex(111)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "actual", key: "\"actual\":", kind: FieldKind::Message(MessageIndex(111)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.VoteRequest", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.VoteRequest", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "vote", key: "\"vote\":", kind: FieldKind::Message(MessageIndex(111)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "last_log", key: "\"last_log\":", kind: FieldKind::Message(MessageIndex(96)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "leadership_transfer", key: "\"leadership_transfer\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.VoteResponse", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.VoteResponse", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "vote", key: "\"vote\":", kind: FieldKind::Message(MessageIndex(111)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "granted", key: "\"granted\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "last_log", key: "\"last_log\":", kind: FieldKind::Message(MessageIndex(96)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.raft.VoterSet", required: Some(0), fields: &[
+MessageTable { name: "holdfast.raft.VoterSet", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "nodes", key: "\"nodes\":", kind: FieldKind::Uint64, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<u64>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.task.Companion", required: Some(0), fields: &[
+MessageTable { name: "holdfast.task.Companion", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "name", key: "\"name\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "command", key: "\"command\":", kind: FieldKind::Message(MessageIndex(174)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "container", key: "\"container\":", kind: FieldKind::Message(MessageIndex(177)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "secret_env", key: "\"secret_env\":", kind: FieldKind::Message(MessageIndex(117)), shape: Shape::Map, is_required: false, default: None, is_printed_empty: false, heap_bytes: 128, limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "holdfast.task.Companion.SecretEnvEntry", required: Some(0), fields: &[
+MessageTable { name: "holdfast.task.Companion.SecretEnvEntry", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "key", key: "\"key\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "value", key: "\"value\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.task.Extended", required: Some(0), fields: &[
+MessageTable { name: "holdfast.task.Extended", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1000, name: "extras", key: "\"extras\":", kind: FieldKind::Message(MessageIndex(119)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.task.Extras", required: Some(0), fields: &[
+MessageTable { name: "holdfast.task.Extras", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "secret_env", key: "\"secret_env\":", kind: FieldKind::Message(MessageIndex(120)), shape: Shape::Map, is_required: false, default: None, is_printed_empty: false, heap_bytes: 128, limit: Some(Limit::OtherEntries) },
 Field { number: 2, name: "files", key: "\"files\":", kind: FieldKind::Message(MessageIndex(121)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::task::File>(), limit: Some(Limit::OtherEntries) },
 Field { number: 3, name: "init", key: "\"init\":", kind: FieldKind::Message(MessageIndex(116)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::task::Companion>(), limit: Some(Limit::OtherEntries) },
@@ -633,142 +633,142 @@ Field { number: 9, name: "primary", key: "\"primary\":", kind: FieldKind::Messag
 Field { number: 10, name: "primary_failures", key: "\"primary_failures\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 11, name: "has_placeholders", key: "\"has_placeholders\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.task.Extras.SecretEnvEntry", required: Some(0), fields: &[
+MessageTable { name: "holdfast.task.Extras.SecretEnvEntry", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "key", key: "\"key\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "value", key: "\"value\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.task.File", required: Some(0), fields: &[
+MessageTable { name: "holdfast.task.File", has_oneof: true, required: Some(0), fields: &[
 Field { number: 1, name: "path", key: "\"path\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "mode", key: "\"mode\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "content", key: "\"content\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "secret", key: "\"secret\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "holdfast.task.Restartable", required: Some(0), fields: &[
+MessageTable { name: "holdfast.task.Restartable", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1001, name: "once_ready", key: "\"once_ready\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.AuthenticateMessage", required: Some(1), fields: &[
+MessageTable { name: "mesos.internal.AuthenticateMessage", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "pid", key: "\"pid\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.AuthenticationCompletedMessage", required: Some(0), fields: &[
+MessageTable { name: "mesos.internal.AuthenticationCompletedMessage", has_oneof: false, required: Some(0), fields: &[
 ] },
-MessageTable { name: "mesos.internal.AuthenticationErrorMessage", required: Some(0), fields: &[
+MessageTable { name: "mesos.internal.AuthenticationErrorMessage", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "error", key: "\"error\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.AuthenticationFailedMessage", required: Some(0), fields: &[
+MessageTable { name: "mesos.internal.AuthenticationFailedMessage", has_oneof: false, required: Some(0), fields: &[
 ] },
-MessageTable { name: "mesos.internal.AuthenticationMechanismsMessage", required: Some(0), fields: &[
+MessageTable { name: "mesos.internal.AuthenticationMechanismsMessage", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "mechanisms", key: "\"mechanisms\":", kind: FieldKind::String, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<bytes::Bytes>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.internal.AuthenticationStartMessage", required: Some(1), fields: &[
+MessageTable { name: "mesos.internal.AuthenticationStartMessage", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "mechanism", key: "\"mechanism\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.AuthenticationStepMessage", required: Some(1), fields: &[
+MessageTable { name: "mesos.internal.AuthenticationStepMessage", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "data", key: "\"data\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.DeactivateFrameworkMessage", required: Some(1), fields: &[
+MessageTable { name: "mesos.internal.DeactivateFrameworkMessage", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.ExecutorRegisteredMessage", required: Some(31), fields: &[
+MessageTable { name: "mesos.internal.ExecutorRegisteredMessage", has_oneof: false, required: Some(31), fields: &[
 Field { number: 2, name: "executor_info", key: "\"executor_info\":", kind: FieldKind::Message(MessageIndex(194)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "framework_info", key: "\"framework_info\":", kind: FieldKind::Message(MessageIndex(199)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 5, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 6, name: "agent_info", key: "\"agent_info\":", kind: FieldKind::Message(MessageIndex(162)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.ExecutorReregisteredMessage", required: Some(3), fields: &[
+MessageTable { name: "mesos.internal.ExecutorReregisteredMessage", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "agent_info", key: "\"agent_info\":", kind: FieldKind::Message(MessageIndex(162)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.ExecutorToFrameworkMessage", required: Some(15), fields: &[
+MessageTable { name: "mesos.internal.ExecutorToFrameworkMessage", has_oneof: false, required: Some(15), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "executor_id", key: "\"executor_id\":", kind: FieldKind::Message(MessageIndex(193)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "data", key: "\"data\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.ExitedExecutorMessage", required: Some(15), fields: &[
+MessageTable { name: "mesos.internal.ExitedExecutorMessage", has_oneof: false, required: Some(15), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "executor_id", key: "\"executor_id\":", kind: FieldKind::Message(MessageIndex(193)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "status", key: "\"status\":", kind: FieldKind::Int32, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.FrameworkErrorMessage", required: Some(1), fields: &[
+MessageTable { name: "mesos.internal.FrameworkErrorMessage", has_oneof: false, required: Some(1), fields: &[
 Field { number: 2, name: "message", key: "\"message\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.FrameworkRegisteredMessage", required: Some(3), fields: &[
+MessageTable { name: "mesos.internal.FrameworkRegisteredMessage", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "master_info", key: "\"master_info\":", kind: FieldKind::Message(MessageIndex(216)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.FrameworkReregisteredMessage", required: Some(3), fields: &[
+MessageTable { name: "mesos.internal.FrameworkReregisteredMessage", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "master_info", key: "\"master_info\":", kind: FieldKind::Message(MessageIndex(216)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.FrameworkToExecutorMessage", required: Some(15), fields: &[
+MessageTable { name: "mesos.internal.FrameworkToExecutorMessage", has_oneof: false, required: Some(15), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "executor_id", key: "\"executor_id\":", kind: FieldKind::Message(MessageIndex(193)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "data", key: "\"data\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.KillTaskMessage", required: Some(3), fields: &[
+MessageTable { name: "mesos.internal.KillTaskMessage", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "task_id", key: "\"task_id\":", kind: FieldKind::Message(MessageIndex(273)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "kill_policy", key: "\"kill_policy\":", kind: FieldKind::Message(MessageIndex(210)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.LaunchTasksMessage", required: Some(5), fields: &[
+MessageTable { name: "mesos.internal.LaunchTasksMessage", has_oneof: false, required: Some(5), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "tasks", key: "\"tasks\":", kind: FieldKind::Message(MessageIndex(274)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::TaskInfo>(), limit: Some(Limit::Tasks) },
 Field { number: 5, name: "filters", key: "\"filters\":", kind: FieldKind::Message(MessageIndex(196)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 6, name: "offer_ids", key: "\"offer_ids\":", kind: FieldKind::Message(MessageIndex(239)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::OfferId>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.internal.LostSlaveMessage", required: Some(1), fields: &[
+MessageTable { name: "mesos.internal.LostSlaveMessage", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.ReconcileTasksMessage", required: Some(1), fields: &[
+MessageTable { name: "mesos.internal.ReconcileTasksMessage", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "statuses", key: "\"statuses\":", kind: FieldKind::Message(MessageIndex(277)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::TaskStatus>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.internal.ReconnectExecutorMessage", required: Some(1), fields: &[
+MessageTable { name: "mesos.internal.ReconnectExecutorMessage", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.RegisterExecutorMessage", required: Some(3), fields: &[
+MessageTable { name: "mesos.internal.RegisterExecutorMessage", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "executor_id", key: "\"executor_id\":", kind: FieldKind::Message(MessageIndex(193)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.RegisterFrameworkMessage", required: Some(1), fields: &[
+MessageTable { name: "mesos.internal.RegisterFrameworkMessage", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "framework", key: "\"framework\":", kind: FieldKind::Message(MessageIndex(199)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.ReregisterExecutorMessage", required: Some(3), fields: &[
+MessageTable { name: "mesos.internal.ReregisterExecutorMessage", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "executor_id", key: "\"executor_id\":", kind: FieldKind::Message(MessageIndex(193)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "tasks", key: "\"tasks\":", kind: FieldKind::Message(MessageIndex(274)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::TaskInfo>(), limit: Some(Limit::Tasks) },
 Field { number: 4, name: "updates", key: "\"updates\":", kind: FieldKind::Message(MessageIndex(154)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::internal::StatusUpdate>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.internal.ReregisterFrameworkMessage", required: Some(3), fields: &[
+MessageTable { name: "mesos.internal.ReregisterFrameworkMessage", has_oneof: false, required: Some(3), fields: &[
 Field { number: 2, name: "framework", key: "\"framework\":", kind: FieldKind::Message(MessageIndex(199)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "failover", key: "\"failover\":", kind: FieldKind::Bool, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.RescindResourceOfferMessage", required: Some(1), fields: &[
+MessageTable { name: "mesos.internal.RescindResourceOfferMessage", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "offer_id", key: "\"offer_id\":", kind: FieldKind::Message(MessageIndex(239)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.ResourceOffersMessage", required: Some(0), fields: &[
+MessageTable { name: "mesos.internal.ResourceOffersMessage", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "offers", key: "\"offers\":", kind: FieldKind::Message(MessageIndex(223)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Offer>(), limit: Some(Limit::OtherEntries) },
 Field { number: 2, name: "pids", key: "\"pids\":", kind: FieldKind::String, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<bytes::Bytes>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.internal.ResourceRequestMessage", required: Some(1), fields: &[
+MessageTable { name: "mesos.internal.ResourceRequestMessage", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "requests", key: "\"requests\":", kind: FieldKind::Message(MessageIndex(249)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Request>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.internal.ReviveOffersMessage", required: Some(1), fields: &[
+MessageTable { name: "mesos.internal.ReviveOffersMessage", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "roles", key: "\"roles\":", kind: FieldKind::String, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<bytes::Bytes>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.internal.RunTaskMessage", required: Some(5), fields: &[
+MessageTable { name: "mesos.internal.RunTaskMessage", has_oneof: false, required: Some(5), fields: &[
 Field { number: 2, name: "framework", key: "\"framework\":", kind: FieldKind::Message(MessageIndex(199)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "pid", key: "\"pid\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "task", key: "\"task\":", kind: FieldKind::Message(MessageIndex(274)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: Some(Limit::Tasks) },
 ] },
-MessageTable { name: "mesos.internal.ShutdownExecutorMessage", required: Some(0), fields: &[
+MessageTable { name: "mesos.internal.ShutdownExecutorMessage", has_oneof: false, required: Some(0), fields: &[
 ] },
-MessageTable { name: "mesos.internal.StatusUpdate", required: Some(25), fields: &[
+MessageTable { name: "mesos.internal.StatusUpdate", has_oneof: false, required: Some(25), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "executor_id", key: "\"executor_id\":", kind: FieldKind::Message(MessageIndex(193)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -776,37 +776,37 @@ Field { number: 4, name: "status", key: "\"status\":", kind: FieldKind::Message(
 Field { number: 5, name: "timestamp", key: "\"timestamp\":", kind: FieldKind::Double, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 6, name: "uuid", key: "\"uuid\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.StatusUpdateAcknowledgementMessage", required: Some(15), fields: &[
+MessageTable { name: "mesos.internal.StatusUpdateAcknowledgementMessage", has_oneof: false, required: Some(15), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "task_id", key: "\"task_id\":", kind: FieldKind::Message(MessageIndex(273)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "uuid", key: "\"uuid\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.StatusUpdateMessage", required: Some(1), fields: &[
+MessageTable { name: "mesos.internal.StatusUpdateMessage", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "update", key: "\"update\":", kind: FieldKind::Message(MessageIndex(154)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "pid", key: "\"pid\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.Subscribe", required: Some(1), fields: &[
+MessageTable { name: "mesos.internal.Subscribe", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "framework_info", key: "\"framework_info\":", kind: FieldKind::Message(MessageIndex(199)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "force", key: "\"force\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "suppressed_roles", key: "\"suppressed_roles\":", kind: FieldKind::String, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<bytes::Bytes>(), limit: Some(Limit::OtherEntries) },
 Field { number: 4, name: "offer_constraints", key: "\"offer_constraints\":", kind: FieldKind::Message(MessageIndex(462)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.SubscribeCall", required: Some(0), fields: &[
+MessageTable { name: "mesos.internal.SubscribeCall", has_oneof: false, required: Some(0), fields: &[
 Field { number: 3, name: "subscribe", key: "\"subscribe\":", kind: FieldKind::Message(MessageIndex(157)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.internal.UnregisterFrameworkMessage", required: Some(1), fields: &[
+MessageTable { name: "mesos.internal.UnregisterFrameworkMessage", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Address", required: Some(4), fields: &[
+MessageTable { name: "mesos.v1.Address", has_oneof: false, required: Some(4), fields: &[
 Field { number: 1, name: "hostname", key: "\"hostname\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "ip", key: "\"ip\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "port", key: "\"port\":", kind: FieldKind::Int32, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.AgentID", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.AgentID", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "value", key: "\"value\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.AgentInfo", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.AgentInfo", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "hostname", key: "\"hostname\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "resources", key: "\"resources\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 Field { number: 5, name: "attributes", key: "\"attributes\":", kind: FieldKind::Message(MessageIndex(164)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Attribute>(), limit: Some(Limit::OtherEntries) },
@@ -814,10 +814,10 @@ Field { number: 6, name: "id", key: "\"id\":", kind: FieldKind::Message(MessageI
 Field { number: 8, name: "port", key: "\"port\":", kind: FieldKind::Int32, shape: Shape::One, is_required: false, default: Some("5051"), is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 10, name: "domain", key: "\"domain\":", kind: FieldKind::Message(MessageIndex(184)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.AgentInfo.Capability", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.AgentInfo.Capability", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(25)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Attribute", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.Attribute", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "name", key: "\"name\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(0)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "scalar", key: "\"scalar\":", kind: FieldKind::Message(MessageIndex(285)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -825,9 +825,9 @@ Field { number: 4, name: "ranges", key: "\"ranges\":", kind: FieldKind::Message(
 Field { number: 5, name: "text", key: "\"text\":", kind: FieldKind::Message(MessageIndex(287)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 6, name: "set", key: "\"set\":", kind: FieldKind::Message(MessageIndex(286)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.CapabilityInfo", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.CapabilityInfo", has_oneof: false, required: Some(0), fields: &[
 ] },
-MessageTable { name: "mesos.v1.CheckInfo", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.CheckInfo", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(9)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "command", key: "\"command\":", kind: FieldKind::Message(MessageIndex(167)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "http", key: "\"http\":", kind: FieldKind::Message(MessageIndex(168)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -836,32 +836,32 @@ Field { number: 5, name: "interval_seconds", key: "\"interval_seconds\":", kind:
 Field { number: 6, name: "timeout_seconds", key: "\"timeout_seconds\":", kind: FieldKind::Double, shape: Shape::One, is_required: false, default: Some("20.0"), is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 7, name: "tcp", key: "\"tcp\":", kind: FieldKind::Message(MessageIndex(169)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.CheckInfo.Command", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.CheckInfo.Command", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "command", key: "\"command\":", kind: FieldKind::Message(MessageIndex(174)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.CheckInfo.Http", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.CheckInfo.Http", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "port", key: "\"port\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "path", key: "\"path\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.CheckInfo.Tcp", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.CheckInfo.Tcp", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "port", key: "\"port\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.CheckStatusInfo", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.CheckStatusInfo", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(9)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "command", key: "\"command\":", kind: FieldKind::Message(MessageIndex(171)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "http", key: "\"http\":", kind: FieldKind::Message(MessageIndex(172)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "tcp", key: "\"tcp\":", kind: FieldKind::Message(MessageIndex(173)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.CheckStatusInfo.Command", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.CheckStatusInfo.Command", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "exit_code", key: "\"exit_code\":", kind: FieldKind::Int32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.CheckStatusInfo.Http", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.CheckStatusInfo.Http", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "status_code", key: "\"status_code\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.CheckStatusInfo.Tcp", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.CheckStatusInfo.Tcp", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "succeeded", key: "\"succeeded\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.CommandInfo", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.CommandInfo", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "uris", key: "\"uris\":", kind: FieldKind::Message(MessageIndex(175)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::command_info::Uri>(), limit: Some(Limit::OtherEntries) },
 Field { number: 2, name: "environment", key: "\"environment\":", kind: FieldKind::Message(MessageIndex(191)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "value", key: "\"value\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -869,18 +869,18 @@ Field { number: 5, name: "user", key: "\"user\":", kind: FieldKind::String, shap
 Field { number: 6, name: "shell", key: "\"shell\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: Some("true"), is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 7, name: "arguments", key: "\"arguments\":", kind: FieldKind::String, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<bytes::Bytes>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.CommandInfo.URI", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.CommandInfo.URI", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "value", key: "\"value\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "executable", key: "\"executable\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "extract", key: "\"extract\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: Some("true"), is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "cache", key: "\"cache\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 5, name: "output_file", key: "\"output_file\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.ContainerID", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.ContainerID", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "value", key: "\"value\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "parent", key: "\"parent\":", kind: FieldKind::Message(MessageIndex(176)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::ContainerId>(), limit: None },
 ] },
-MessageTable { name: "mesos.v1.ContainerInfo", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.ContainerInfo", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(17)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "volumes", key: "\"volumes\":", kind: FieldKind::Message(MessageIndex(289)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Volume>(), limit: Some(Limit::OtherEntries) },
 Field { number: 3, name: "docker", key: "\"docker\":", kind: FieldKind::Message(MessageIndex(178)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::container_info::DockerInfo>(), limit: None },
@@ -891,7 +891,7 @@ Field { number: 8, name: "linux_info", key: "\"linux_info\":", kind: FieldKind::
 Field { number: 9, name: "rlimit_info", key: "\"rlimit_info\":", kind: FieldKind::Message(MessageIndex(247)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 10, name: "tty_info", key: "\"tty_info\":", kind: FieldKind::Message(MessageIndex(268)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.ContainerInfo.DockerInfo", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.ContainerInfo.DockerInfo", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "image", key: "\"image\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "network", key: "\"network\":", kind: FieldKind::Enum(EnumIndex(16)), shape: Shape::One, is_required: false, default: Some("\"HOST\""), is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "port_mappings", key: "\"port_mappings\":", kind: FieldKind::Message(MessageIndex(222)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::network_info::PortMapping>(), limit: Some(Limit::OtherEntries) },
@@ -900,22 +900,22 @@ Field { number: 5, name: "parameters", key: "\"parameters\":", kind: FieldKind::
 Field { number: 6, name: "force_pull_image", key: "\"force_pull_image\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 7, name: "volume_driver", key: "\"volume_driver\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.ContainerInfo.MesosInfo", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.ContainerInfo.MesosInfo", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "image", key: "\"image\":", kind: FieldKind::Message(MessageIndex(205)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Image>(), limit: None },
 ] },
-MessageTable { name: "mesos.v1.ContainerStatus", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.ContainerStatus", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "network_infos", key: "\"network_infos\":", kind: FieldKind::Message(MessageIndex(220)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::NetworkInfo>(), limit: Some(Limit::OtherEntries) },
 Field { number: 3, name: "executor_pid", key: "\"executor_pid\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "container_id", key: "\"container_id\":", kind: FieldKind::Message(MessageIndex(176)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Credential", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.Credential", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "principal", key: "\"principal\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "secret", key: "\"secret\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Credentials", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Credentials", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "credentials", key: "\"credentials\":", kind: FieldKind::Message(MessageIndex(181)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Credential>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.DiscoveryInfo", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.DiscoveryInfo", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "visibility", key: "\"visibility\":", kind: FieldKind::Enum(EnumIndex(20)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "name", key: "\"name\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "environment", key: "\"environment\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -924,43 +924,43 @@ Field { number: 5, name: "version", key: "\"version\":", kind: FieldKind::String
 Field { number: 6, name: "ports", key: "\"ports\":", kind: FieldKind::Message(MessageIndex(246)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 7, name: "labels", key: "\"labels\":", kind: FieldKind::Message(MessageIndex(212)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.DomainInfo", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.DomainInfo", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "fault_domain", key: "\"fault_domain\":", kind: FieldKind::Message(MessageIndex(185)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.DomainInfo.FaultDomain", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.DomainInfo.FaultDomain", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "region", key: "\"region\":", kind: FieldKind::Message(MessageIndex(186)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "zone", key: "\"zone\":", kind: FieldKind::Message(MessageIndex(187)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.DomainInfo.FaultDomain.RegionInfo", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.DomainInfo.FaultDomain.RegionInfo", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "name", key: "\"name\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.DomainInfo.FaultDomain.ZoneInfo", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.DomainInfo.FaultDomain.ZoneInfo", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "name", key: "\"name\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.DrainConfig", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.DrainConfig", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "max_grace_period", key: "\"max_grace_period\":", kind: FieldKind::Message(MessageIndex(190)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "mark_gone", key: "\"mark_gone\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: Some("false"), is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.DrainInfo", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.DrainInfo", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "state", key: "\"state\":", kind: FieldKind::Enum(EnumIndex(28)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "config", key: "\"config\":", kind: FieldKind::Message(MessageIndex(188)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.DurationInfo", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.DurationInfo", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "nanoseconds", key: "\"nanoseconds\":", kind: FieldKind::Int64, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Environment", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Environment", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "variables", key: "\"variables\":", kind: FieldKind::Message(MessageIndex(192)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::environment::Variable>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.Environment.Variable", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.Environment.Variable", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "name", key: "\"name\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "value", key: "\"value\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(14)), shape: Shape::One, is_required: false, default: Some("\"VALUE\""), is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "secret", key: "\"secret\":", kind: FieldKind::Message(MessageIndex(265)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.ExecutorID", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.ExecutorID", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "value", key: "\"value\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.ExecutorInfo", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.ExecutorInfo", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "executor_id", key: "\"executor_id\":", kind: FieldKind::Message(MessageIndex(193)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "data", key: "\"data\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 5, name: "resources", key: "\"resources\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
@@ -974,7 +974,7 @@ Field { number: 13, name: "shutdown_grace_period", key: "\"shutdown_grace_period
 Field { number: 14, name: "labels", key: "\"labels\":", kind: FieldKind::Message(MessageIndex(212)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 15, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(11)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.FileInfo", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.FileInfo", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "path", key: "\"path\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "nlink", key: "\"nlink\":", kind: FieldKind::Int32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "size", key: "\"size\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -983,17 +983,17 @@ Field { number: 5, name: "mode", key: "\"mode\":", kind: FieldKind::Uint32, shap
 Field { number: 6, name: "uid", key: "\"uid\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 7, name: "gid", key: "\"gid\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Filters", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Filters", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "refuse_seconds", key: "\"refuse_seconds\":", kind: FieldKind::Double, shape: Shape::One, is_required: false, default: Some("5.0"), is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Flag", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.Flag", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "name", key: "\"name\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "value", key: "\"value\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.FrameworkID", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.FrameworkID", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "value", key: "\"value\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.FrameworkInfo", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.FrameworkInfo", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "user", key: "\"user\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "name", key: "\"name\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "id", key: "\"id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -1008,14 +1008,14 @@ Field { number: 11, name: "labels", key: "\"labels\":", kind: FieldKind::Message
 Field { number: 12, name: "roles", key: "\"roles\":", kind: FieldKind::String, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<bytes::Bytes>(), limit: Some(Limit::Roles) },
 Field { number: 13, name: "offer_filters", key: "\"offer_filters\":", kind: FieldKind::Message(MessageIndex(201)), shape: Shape::Map, is_required: false, default: None, is_printed_empty: false, heap_bytes: 128, limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.FrameworkInfo.Capability", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.FrameworkInfo.Capability", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(23)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.FrameworkInfo.OfferFiltersEntry", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.FrameworkInfo.OfferFiltersEntry", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "key", key: "\"key\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "value", key: "\"value\":", kind: FieldKind::Message(MessageIndex(235)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.HealthCheck", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.HealthCheck", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "http", key: "\"http\":", kind: FieldKind::Message(MessageIndex(203)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "delay_seconds", key: "\"delay_seconds\":", kind: FieldKind::Double, shape: Shape::One, is_required: false, default: Some("15.0"), is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "interval_seconds", key: "\"interval_seconds\":", kind: FieldKind::Double, shape: Shape::One, is_required: false, default: Some("10.0"), is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -1026,36 +1026,36 @@ Field { number: 7, name: "command", key: "\"command\":", kind: FieldKind::Messag
 Field { number: 8, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(10)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 9, name: "tcp", key: "\"tcp\":", kind: FieldKind::Message(MessageIndex(204)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.HealthCheck.HTTPCheckInfo", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.HealthCheck.HTTPCheckInfo", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "port", key: "\"port\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "path", key: "\"path\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "scheme", key: "\"scheme\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "statuses", key: "\"statuses\":", kind: FieldKind::Uint32, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<u64>(), limit: Some(Limit::OtherEntries) },
 Field { number: 5, name: "protocol", key: "\"protocol\":", kind: FieldKind::Enum(EnumIndex(15)), shape: Shape::One, is_required: false, default: Some("\"IPv4\""), is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.HealthCheck.TCPCheckInfo", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.HealthCheck.TCPCheckInfo", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "port", key: "\"port\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "protocol", key: "\"protocol\":", kind: FieldKind::Enum(EnumIndex(15)), shape: Shape::One, is_required: false, default: Some("\"IPv4\""), is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Image", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.Image", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(8)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "appc", key: "\"appc\":", kind: FieldKind::Message(MessageIndex(206)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "docker", key: "\"docker\":", kind: FieldKind::Message(MessageIndex(207)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "cached", key: "\"cached\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: Some("true"), is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Image.Appc", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.Image.Appc", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "name", key: "\"name\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Image.Docker", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.Image.Docker", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "name", key: "\"name\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "credential", key: "\"credential\":", kind: FieldKind::Message(MessageIndex(208)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "config", key: "\"config\":", kind: FieldKind::Message(MessageIndex(265)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Image.Docker.Credential", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.Image.Docker.Credential", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "principal", key: "\"principal\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "secret", key: "\"secret\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.InverseOffer", required: Some(21), fields: &[
+MessageTable { name: "mesos.v1.InverseOffer", has_oneof: false, required: Some(21), fields: &[
 Field { number: 1, name: "id", key: "\"id\":", kind: FieldKind::Message(MessageIndex(239)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "url", key: "\"url\":", kind: FieldKind::Message(MessageIndex(279)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -1063,17 +1063,17 @@ Field { number: 4, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Mess
 Field { number: 5, name: "unavailability", key: "\"unavailability\":", kind: FieldKind::Message(MessageIndex(281)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 6, name: "resources", key: "\"resources\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 ] },
-MessageTable { name: "mesos.v1.KillPolicy", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.KillPolicy", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "grace_period", key: "\"grace_period\":", kind: FieldKind::Message(MessageIndex(190)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Label", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.Label", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "key", key: "\"key\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "value", key: "\"value\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Labels", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Labels", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "labels", key: "\"labels\":", kind: FieldKind::Message(MessageIndex(211)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Label>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.LinuxInfo", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.LinuxInfo", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "capability_info", key: "\"capability_info\":", kind: FieldKind::Message(MessageIndex(165)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "bounding_capabilities", key: "\"bounding_capabilities\":", kind: FieldKind::Message(MessageIndex(165)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "effective_capabilities", key: "\"effective_capabilities\":", kind: FieldKind::Message(MessageIndex(165)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -1083,16 +1083,16 @@ Field { number: 6, name: "ipc_mode", key: "\"ipc_mode\":", kind: FieldKind::Enum
 Field { number: 7, name: "shm_size", key: "\"shm_size\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 8, name: "share_cgroups", key: "\"share_cgroups\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: Some("true"), is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.MachineID", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.MachineID", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "hostname", key: "\"hostname\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "ip", key: "\"ip\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.MachineInfo", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.MachineInfo", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "id", key: "\"id\":", kind: FieldKind::Message(MessageIndex(214)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: Some(Limit::Machines) },
 Field { number: 2, name: "mode", key: "\"mode\":", kind: FieldKind::Enum(EnumIndex(22)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "unavailability", key: "\"unavailability\":", kind: FieldKind::Message(MessageIndex(281)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.MasterInfo", required: Some(7), fields: &[
+MessageTable { name: "mesos.v1.MasterInfo", has_oneof: false, required: Some(7), fields: &[
 Field { number: 1, name: "id", key: "\"id\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "ip", key: "\"ip\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "port", key: "\"port\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: true, default: Some("5050"), is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -1103,33 +1103,33 @@ Field { number: 7, name: "address", key: "\"address\":", kind: FieldKind::Messag
 Field { number: 8, name: "domain", key: "\"domain\":", kind: FieldKind::Message(MessageIndex(184)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 9, name: "capabilities", key: "\"capabilities\":", kind: FieldKind::Message(MessageIndex(217)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::master_info::Capability>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.MasterInfo.Capability", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.MasterInfo.Capability", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(24)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Metric", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.Metric", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "name", key: "\"name\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "value", key: "\"value\":", kind: FieldKind::Double, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.MountPropagation", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.MountPropagation", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "mode", key: "\"mode\":", kind: FieldKind::Enum(EnumIndex(7)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.NetworkInfo", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.NetworkInfo", has_oneof: false, required: Some(0), fields: &[
 Field { number: 3, name: "groups", key: "\"groups\":", kind: FieldKind::String, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<bytes::Bytes>(), limit: Some(Limit::OtherEntries) },
 Field { number: 4, name: "labels", key: "\"labels\":", kind: FieldKind::Message(MessageIndex(212)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 5, name: "ip_addresses", key: "\"ip_addresses\":", kind: FieldKind::Message(MessageIndex(221)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::network_info::IpAddress>(), limit: Some(Limit::OtherEntries) },
 Field { number: 6, name: "name", key: "\"name\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 7, name: "port_mappings", key: "\"port_mappings\":", kind: FieldKind::Message(MessageIndex(222)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::network_info::PortMapping>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.NetworkInfo.IPAddress", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.NetworkInfo.IPAddress", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "protocol", key: "\"protocol\":", kind: FieldKind::Enum(EnumIndex(15)), shape: Shape::One, is_required: false, default: Some("\"IPv4\""), is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "ip_address", key: "\"ip_address\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.NetworkInfo.PortMapping", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.NetworkInfo.PortMapping", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "host_port", key: "\"host_port\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "container_port", key: "\"container_port\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "protocol", key: "\"protocol\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Offer", required: Some(15), fields: &[
+MessageTable { name: "mesos.v1.Offer", has_oneof: false, required: Some(15), fields: &[
 Field { number: 1, name: "id", key: "\"id\":", kind: FieldKind::Message(MessageIndex(239)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -1142,7 +1142,7 @@ Field { number: 9, name: "unavailability", key: "\"unavailability\":", kind: Fie
 Field { number: 10, name: "allocation_info", key: "\"allocation_info\":", kind: FieldKind::Message(MessageIndex(251)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 11, name: "domain", key: "\"domain\":", kind: FieldKind::Message(MessageIndex(184)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Offer.Operation", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Offer.Operation", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(26)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "launch", key: "\"launch\":", kind: FieldKind::Message(MessageIndex(230)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "reserve", key: "\"reserve\":", kind: FieldKind::Message(MessageIndex(232)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -1156,59 +1156,59 @@ Field { number: 14, name: "shrink_volume", key: "\"shrink_volume\":", kind: Fiel
 Field { number: 15, name: "create_disk", key: "\"create_disk\":", kind: FieldKind::Message(MessageIndex(226)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 16, name: "destroy_disk", key: "\"destroy_disk\":", kind: FieldKind::Message(MessageIndex(228)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Offer.Operation.Create", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Offer.Operation.Create", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "volumes", key: "\"volumes\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 ] },
-MessageTable { name: "mesos.v1.Offer.Operation.CreateDisk", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.Offer.Operation.CreateDisk", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "source", key: "\"source\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: Some(Limit::Resources) },
 Field { number: 2, name: "target_type", key: "\"target_type\":", kind: FieldKind::Enum(EnumIndex(2)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "target_profile", key: "\"target_profile\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Offer.Operation.Destroy", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Offer.Operation.Destroy", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "volumes", key: "\"volumes\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 ] },
-MessageTable { name: "mesos.v1.Offer.Operation.DestroyDisk", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.Offer.Operation.DestroyDisk", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "source", key: "\"source\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: Some(Limit::Resources) },
 ] },
-MessageTable { name: "mesos.v1.Offer.Operation.GrowVolume", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.Offer.Operation.GrowVolume", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "volume", key: "\"volume\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: Some(Limit::Resources) },
 Field { number: 2, name: "addition", key: "\"addition\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: Some(Limit::Resources) },
 ] },
-MessageTable { name: "mesos.v1.Offer.Operation.Launch", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Offer.Operation.Launch", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "task_infos", key: "\"task_infos\":", kind: FieldKind::Message(MessageIndex(274)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::TaskInfo>(), limit: Some(Limit::Tasks) },
 ] },
-MessageTable { name: "mesos.v1.Offer.Operation.LaunchGroup", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.Offer.Operation.LaunchGroup", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "executor", key: "\"executor\":", kind: FieldKind::Message(MessageIndex(194)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "task_group", key: "\"task_group\":", kind: FieldKind::Message(MessageIndex(272)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Offer.Operation.Reserve", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Offer.Operation.Reserve", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "resources", key: "\"resources\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 Field { number: 2, name: "source", key: "\"source\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 ] },
-MessageTable { name: "mesos.v1.Offer.Operation.ShrinkVolume", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.Offer.Operation.ShrinkVolume", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "volume", key: "\"volume\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: Some(Limit::Resources) },
 Field { number: 2, name: "subtract", key: "\"subtract\":", kind: FieldKind::Message(MessageIndex(285)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Offer.Operation.Unreserve", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Offer.Operation.Unreserve", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "resources", key: "\"resources\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 ] },
-MessageTable { name: "mesos.v1.OfferFilters", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.OfferFilters", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "min_allocatable_resources", key: "\"min_allocatable_resources\":", kind: FieldKind::Message(MessageIndex(236)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.OfferFilters.MinAllocatableResources", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.OfferFilters.MinAllocatableResources", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "quantities", key: "\"quantities\":", kind: FieldKind::Message(MessageIndex(237)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::offer_filters::ResourceQuantities>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.OfferFilters.ResourceQuantities", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.OfferFilters.ResourceQuantities", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "quantities", key: "\"quantities\":", kind: FieldKind::Message(MessageIndex(238)), shape: Shape::Map, is_required: false, default: None, is_printed_empty: false, heap_bytes: 128, limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.OfferFilters.ResourceQuantities.QuantitiesEntry", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.OfferFilters.ResourceQuantities.QuantitiesEntry", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "key", key: "\"key\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "value", key: "\"value\":", kind: FieldKind::Message(MessageIndex(285)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.OfferID", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.OfferID", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "value", key: "\"value\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Operation", required: Some(44), fields: &[
+MessageTable { name: "mesos.v1.Operation", has_oneof: false, required: Some(44), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "info", key: "\"info\":", kind: FieldKind::Message(MessageIndex(224)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: Some(Limit::Operations) },
@@ -1216,10 +1216,10 @@ Field { number: 4, name: "latest_status", key: "\"latest_status\":", kind: Field
 Field { number: 5, name: "statuses", key: "\"statuses\":", kind: FieldKind::Message(MessageIndex(242)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::OperationStatus>(), limit: Some(Limit::OtherEntries) },
 Field { number: 6, name: "uuid", key: "\"uuid\":", kind: FieldKind::Message(MessageIndex(280)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.OperationID", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.OperationID", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "value", key: "\"value\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.OperationStatus", required: Some(2), fields: &[
+MessageTable { name: "mesos.v1.OperationStatus", has_oneof: false, required: Some(2), fields: &[
 Field { number: 1, name: "operation_id", key: "\"operation_id\":", kind: FieldKind::Message(MessageIndex(241)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "state", key: "\"state\":", kind: FieldKind::Enum(EnumIndex(27)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "message", key: "\"message\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -1228,36 +1228,36 @@ Field { number: 5, name: "uuid", key: "\"uuid\":", kind: FieldKind::Message(Mess
 Field { number: 6, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 7, name: "resource_provider_id", key: "\"resource_provider_id\":", kind: FieldKind::Message(MessageIndex(260)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Parameter", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.Parameter", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "key", key: "\"key\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "value", key: "\"value\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Parameters", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Parameters", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "parameter", key: "\"parameter\":", kind: FieldKind::Message(MessageIndex(243)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Parameter>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.Port", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.Port", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "number", key: "\"number\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "name", key: "\"name\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "protocol", key: "\"protocol\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "visibility", key: "\"visibility\":", kind: FieldKind::Enum(EnumIndex(20)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 5, name: "labels", key: "\"labels\":", kind: FieldKind::Message(MessageIndex(212)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Ports", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Ports", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "ports", key: "\"ports\":", kind: FieldKind::Message(MessageIndex(245)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Port>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.RLimitInfo", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.RLimitInfo", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "rlimits", key: "\"rlimits\":", kind: FieldKind::Message(MessageIndex(248)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::r_limit_info::RLimit>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.RLimitInfo.RLimit", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.RLimitInfo.RLimit", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(19)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "hard", key: "\"hard\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "soft", key: "\"soft\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Request", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Request", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "resources", key: "\"resources\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 ] },
-MessageTable { name: "mesos.v1.Resource", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.Resource", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "name", key: "\"name\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(0)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "scalar", key: "\"scalar\":", kind: FieldKind::Message(MessageIndex(285)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -1272,19 +1272,19 @@ Field { number: 11, name: "allocation_info", key: "\"allocation_info\":", kind: 
 Field { number: 12, name: "provider_id", key: "\"provider_id\":", kind: FieldKind::Message(MessageIndex(260)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 13, name: "reservations", key: "\"reservations\":", kind: FieldKind::Message(MessageIndex(257)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::resource::ReservationInfo>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.Resource.AllocationInfo", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Resource.AllocationInfo", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "role", key: "\"role\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Resource.DiskInfo", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Resource.DiskInfo", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "persistence", key: "\"persistence\":", kind: FieldKind::Message(MessageIndex(253)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "volume", key: "\"volume\":", kind: FieldKind::Message(MessageIndex(289)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "source", key: "\"source\":", kind: FieldKind::Message(MessageIndex(254)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Resource.DiskInfo.Persistence", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.Resource.DiskInfo.Persistence", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "id", key: "\"id\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "principal", key: "\"principal\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Resource.DiskInfo.Source", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.Resource.DiskInfo.Source", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(2)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "path", key: "\"path\":", kind: FieldKind::Message(MessageIndex(256)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "mount", key: "\"mount\":", kind: FieldKind::Message(MessageIndex(255)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -1293,65 +1293,65 @@ Field { number: 5, name: "metadata", key: "\"metadata\":", kind: FieldKind::Mess
 Field { number: 6, name: "profile", key: "\"profile\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 7, name: "vendor", key: "\"vendor\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Resource.DiskInfo.Source.Mount", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Resource.DiskInfo.Source.Mount", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "root", key: "\"root\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Resource.DiskInfo.Source.Path", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Resource.DiskInfo.Source.Path", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "root", key: "\"root\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Resource.ReservationInfo", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Resource.ReservationInfo", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "principal", key: "\"principal\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "labels", key: "\"labels\":", kind: FieldKind::Message(MessageIndex(212)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "role", key: "\"role\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(1)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Resource.RevocableInfo", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Resource.RevocableInfo", has_oneof: false, required: Some(0), fields: &[
 ] },
-MessageTable { name: "mesos.v1.Resource.SharedInfo", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Resource.SharedInfo", has_oneof: false, required: Some(0), fields: &[
 ] },
-MessageTable { name: "mesos.v1.ResourceProviderID", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.ResourceProviderID", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "value", key: "\"value\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.ResourceProviderInfo", required: Some(12), fields: &[
+MessageTable { name: "mesos.v1.ResourceProviderInfo", has_oneof: false, required: Some(12), fields: &[
 Field { number: 1, name: "id", key: "\"id\":", kind: FieldKind::Message(MessageIndex(260)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "attributes", key: "\"attributes\":", kind: FieldKind::Message(MessageIndex(164)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Attribute>(), limit: Some(Limit::OtherEntries) },
 Field { number: 3, name: "type", key: "\"type\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "name", key: "\"name\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 5, name: "default_reservations", key: "\"default_reservations\":", kind: FieldKind::Message(MessageIndex(257)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::resource::ReservationInfo>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.ResourceUsage", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.ResourceUsage", has_oneof: false, required: Some(0), fields: &[
 Field { number: 2, name: "total", key: "\"total\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 ] },
-MessageTable { name: "mesos.v1.Role", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.Role", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "name", key: "\"name\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "weight", key: "\"weight\":", kind: FieldKind::Double, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "frameworks", key: "\"frameworks\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::FrameworkId>(), limit: Some(Limit::OtherEntries) },
 Field { number: 4, name: "resources", key: "\"resources\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 ] },
-MessageTable { name: "mesos.v1.SeccompInfo", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.SeccompInfo", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "profile_name", key: "\"profile_name\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "unconfined", key: "\"unconfined\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Secret", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Secret", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(3)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "reference", key: "\"reference\":", kind: FieldKind::Message(MessageIndex(266)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "value", key: "\"value\":", kind: FieldKind::Message(MessageIndex(267)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Secret.Reference", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.Secret.Reference", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "name", key: "\"name\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "key", key: "\"key\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Secret.Value", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.Secret.Value", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "data", key: "\"data\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.TTYInfo", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.TTYInfo", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "window_size", key: "\"window_size\":", kind: FieldKind::Message(MessageIndex(269)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.TTYInfo.WindowSize", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.TTYInfo.WindowSize", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "rows", key: "\"rows\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "columns", key: "\"columns\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Task", required: Some(55), fields: &[
+MessageTable { name: "mesos.v1.Task", has_oneof: false, required: Some(55), fields: &[
 Field { number: 1, name: "name", key: "\"name\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "task_id", key: "\"task_id\":", kind: FieldKind::Message(MessageIndex(273)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -1370,17 +1370,17 @@ Field { number: 15, name: "health_check", key: "\"health_check\":", kind: FieldK
 Field { number: 16, name: "kill_policy", key: "\"kill_policy\":", kind: FieldKind::Message(MessageIndex(210)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 17, name: "limits", key: "\"limits\":", kind: FieldKind::Message(MessageIndex(271)), shape: Shape::Map, is_required: false, default: None, is_printed_empty: false, heap_bytes: 128, limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.Task.LimitsEntry", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Task.LimitsEntry", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "key", key: "\"key\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "value", key: "\"value\":", kind: FieldKind::Message(MessageIndex(285)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.TaskGroupInfo", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.TaskGroupInfo", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "tasks", key: "\"tasks\":", kind: FieldKind::Message(MessageIndex(274)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::TaskInfo>(), limit: Some(Limit::Tasks) },
 ] },
-MessageTable { name: "mesos.v1.TaskID", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.TaskID", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "value", key: "\"value\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.TaskInfo", required: Some(7), fields: &[
+MessageTable { name: "mesos.v1.TaskInfo", has_oneof: false, required: Some(7), fields: &[
 Field { number: 1, name: "name", key: "\"name\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "task_id", key: "\"task_id\":", kind: FieldKind::Message(MessageIndex(273)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -1397,14 +1397,14 @@ Field { number: 13, name: "check", key: "\"check\":", kind: FieldKind::Message(M
 Field { number: 14, name: "max_completion_time", key: "\"max_completion_time\":", kind: FieldKind::Message(MessageIndex(190)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 15, name: "limits", key: "\"limits\":", kind: FieldKind::Message(MessageIndex(275)), shape: Shape::Map, is_required: false, default: None, is_printed_empty: false, heap_bytes: 128, limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.TaskInfo.LimitsEntry", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.TaskInfo.LimitsEntry", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "key", key: "\"key\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "value", key: "\"value\":", kind: FieldKind::Message(MessageIndex(285)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.TaskResourceLimitation", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.TaskResourceLimitation", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "resources", key: "\"resources\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 ] },
-MessageTable { name: "mesos.v1.TaskStatus", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.TaskStatus", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "task_id", key: "\"task_id\":", kind: FieldKind::Message(MessageIndex(273)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "state", key: "\"state\":", kind: FieldKind::Enum(EnumIndex(21)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "data", key: "\"data\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -1422,47 +1422,47 @@ Field { number: 14, name: "unreachable_time", key: "\"unreachable_time\":", kind
 Field { number: 15, name: "check_status", key: "\"check_status\":", kind: FieldKind::Message(MessageIndex(170)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 16, name: "limitation", key: "\"limitation\":", kind: FieldKind::Message(MessageIndex(276)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.TimeInfo", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.TimeInfo", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "nanoseconds", key: "\"nanoseconds\":", kind: FieldKind::Int64, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.URL", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.URL", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "scheme", key: "\"scheme\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "address", key: "\"address\":", kind: FieldKind::Message(MessageIndex(160)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "path", key: "\"path\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "query", key: "\"query\":", kind: FieldKind::Message(MessageIndex(243)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Parameter>(), limit: Some(Limit::OtherEntries) },
 Field { number: 5, name: "fragment", key: "\"fragment\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.UUID", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.UUID", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "value", key: "\"value\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Unavailability", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.Unavailability", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "start", key: "\"start\":", kind: FieldKind::Message(MessageIndex(278)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "duration", key: "\"duration\":", kind: FieldKind::Message(MessageIndex(190)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Value", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.Value", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(0)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "scalar", key: "\"scalar\":", kind: FieldKind::Message(MessageIndex(285)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "ranges", key: "\"ranges\":", kind: FieldKind::Message(MessageIndex(284)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "set", key: "\"set\":", kind: FieldKind::Message(MessageIndex(286)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 5, name: "text", key: "\"text\":", kind: FieldKind::Message(MessageIndex(287)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Value.Range", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.Value.Range", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "begin", key: "\"begin\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "end", key: "\"end\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Value.Ranges", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Value.Ranges", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "range", key: "\"range\":", kind: FieldKind::Message(MessageIndex(283)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::value::Range>(), limit: Some(Limit::RangesAndItems) },
 ] },
-MessageTable { name: "mesos.v1.Value.Scalar", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.Value.Scalar", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "value", key: "\"value\":", kind: FieldKind::Double, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Value.Set", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Value.Set", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "item", key: "\"item\":", kind: FieldKind::String, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<bytes::Bytes>(), limit: Some(Limit::RangesAndItems) },
 ] },
-MessageTable { name: "mesos.v1.Value.Text", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.Value.Text", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "value", key: "\"value\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.VersionInfo", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.VersionInfo", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "version", key: "\"version\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "build_date", key: "\"build_date\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "build_time", key: "\"build_time\":", kind: FieldKind::Double, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -1472,32 +1472,32 @@ Field { number: 6, name: "git_branch", key: "\"git_branch\":", kind: FieldKind::
 Field { number: 7, name: "git_tag", key: "\"git_tag\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 100, name: "holdfast_version", key: "\"holdfast_version\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Volume", required: Some(5), fields: &[
+MessageTable { name: "mesos.v1.Volume", has_oneof: false, required: Some(5), fields: &[
 Field { number: 1, name: "container_path", key: "\"container_path\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "host_path", key: "\"host_path\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "mode", key: "\"mode\":", kind: FieldKind::Enum(EnumIndex(6)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "image", key: "\"image\":", kind: FieldKind::Message(MessageIndex(205)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Image>(), limit: None },
 Field { number: 5, name: "source", key: "\"source\":", kind: FieldKind::Message(MessageIndex(290)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Volume.Source", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.Volume.Source", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(5)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "sandbox_path", key: "\"sandbox_path\":", kind: FieldKind::Message(MessageIndex(292)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "secret", key: "\"secret\":", kind: FieldKind::Message(MessageIndex(265)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 5, name: "host_path", key: "\"host_path\":", kind: FieldKind::Message(MessageIndex(291)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Volume.Source.HostPath", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.Volume.Source.HostPath", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "path", key: "\"path\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "mount_propagation", key: "\"mount_propagation\":", kind: FieldKind::Message(MessageIndex(219)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.Volume.Source.SandboxPath", required: Some(2), fields: &[
+MessageTable { name: "mesos.v1.Volume.Source.SandboxPath", has_oneof: false, required: Some(2), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(4)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "path", key: "\"path\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.WeightInfo", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.WeightInfo", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "weight", key: "\"weight\":", kind: FieldKind::Double, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "role", key: "\"role\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.Call", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.agent.Call", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(39)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "get_metrics", key: "\"get_metrics\":", kind: FieldKind::Message(MessageIndex(297)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "set_logging_level", key: "\"set_logging_level\":", kind: FieldKind::Message(MessageIndex(306)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -1517,74 +1517,74 @@ Field { number: 16, name: "remove_container", key: "\"remove_container\":", kind
 Field { number: 20, name: "get_containers", key: "\"get_containers\":", kind: FieldKind::Message(MessageIndex(296)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 21, name: "prune_images", key: "\"prune_images\":", kind: FieldKind::Message(MessageIndex(304)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.Call.AttachContainerInput", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.agent.Call.AttachContainerInput", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(38)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "container_id", key: "\"container_id\":", kind: FieldKind::Message(MessageIndex(176)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "process_io", key: "\"process_io\":", kind: FieldKind::Message(MessageIndex(307)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.Call.GetContainers", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.agent.Call.GetContainers", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "show_nested", key: "\"show_nested\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "show_standalone", key: "\"show_standalone\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.Call.GetMetrics", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.agent.Call.GetMetrics", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "timeout", key: "\"timeout\":", kind: FieldKind::Message(MessageIndex(190)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.Call.KillContainer", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.agent.Call.KillContainer", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "container_id", key: "\"container_id\":", kind: FieldKind::Message(MessageIndex(176)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "signal", key: "\"signal\":", kind: FieldKind::Int32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.Call.LaunchContainer", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.agent.Call.LaunchContainer", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "container_id", key: "\"container_id\":", kind: FieldKind::Message(MessageIndex(176)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "command", key: "\"command\":", kind: FieldKind::Message(MessageIndex(174)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "resources", key: "\"resources\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 Field { number: 4, name: "container", key: "\"container\":", kind: FieldKind::Message(MessageIndex(177)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 5, name: "limits", key: "\"limits\":", kind: FieldKind::Message(MessageIndex(300)), shape: Shape::Map, is_required: false, default: None, is_printed_empty: false, heap_bytes: 128, limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.agent.Call.LaunchContainer.LimitsEntry", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.agent.Call.LaunchContainer.LimitsEntry", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "key", key: "\"key\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "value", key: "\"value\":", kind: FieldKind::Message(MessageIndex(285)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.Call.LaunchNestedContainer", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.agent.Call.LaunchNestedContainer", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "container_id", key: "\"container_id\":", kind: FieldKind::Message(MessageIndex(176)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "command", key: "\"command\":", kind: FieldKind::Message(MessageIndex(174)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "container", key: "\"container\":", kind: FieldKind::Message(MessageIndex(177)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.Call.ListFiles", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.agent.Call.ListFiles", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "path", key: "\"path\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.Call.NestedContainer", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.agent.Call.NestedContainer", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "container_id", key: "\"container_id\":", kind: FieldKind::Message(MessageIndex(176)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.Call.PruneImages", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.agent.Call.PruneImages", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "excluded_images", key: "\"excluded_images\":", kind: FieldKind::Message(MessageIndex(205)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Image>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.agent.Call.ReadFile", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.agent.Call.ReadFile", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "path", key: "\"path\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "offset", key: "\"offset\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "length", key: "\"length\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.Call.SetLoggingLevel", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.agent.Call.SetLoggingLevel", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "level", key: "\"level\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "duration", key: "\"duration\":", kind: FieldKind::Message(MessageIndex(190)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.ProcessIO", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.agent.ProcessIO", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(43)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "data", key: "\"data\":", kind: FieldKind::Message(MessageIndex(310)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "control", key: "\"control\":", kind: FieldKind::Message(MessageIndex(308)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.ProcessIO.Control", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.agent.ProcessIO.Control", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(42)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "tty_info", key: "\"tty_info\":", kind: FieldKind::Message(MessageIndex(268)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "heartbeat", key: "\"heartbeat\":", kind: FieldKind::Message(MessageIndex(309)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.ProcessIO.Control.Heartbeat", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.agent.ProcessIO.Control.Heartbeat", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "interval", key: "\"interval\":", kind: FieldKind::Message(MessageIndex(190)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.ProcessIO.Data", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.agent.ProcessIO.Data", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(41)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "data", key: "\"data\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.Response", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.agent.Response", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(40)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "get_health", key: "\"get_health\":", kind: FieldKind::Message(MessageIndex(320)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "get_flags", key: "\"get_flags\":", kind: FieldKind::Message(MessageIndex(317)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -1604,92 +1604,92 @@ Field { number: 16, name: "wait_container", key: "\"wait_container\":", kind: Fi
 Field { number: 17, name: "get_resource_providers", key: "\"get_resource_providers\":", kind: FieldKind::Message(MessageIndex(324)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 18, name: "get_operations", key: "\"get_operations\":", kind: FieldKind::Message(MessageIndex(323)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.Response.GetAgent", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.agent.Response.GetAgent", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "agent_info", key: "\"agent_info\":", kind: FieldKind::Message(MessageIndex(162)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "drain_config", key: "\"drain_config\":", kind: FieldKind::Message(MessageIndex(188)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "estimated_drain_start_time", key: "\"estimated_drain_start_time\":", kind: FieldKind::Message(MessageIndex(278)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.Response.GetContainers", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.agent.Response.GetContainers", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "containers", key: "\"containers\":", kind: FieldKind::Message(MessageIndex(314)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::agent::response::get_containers::Container>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.agent.Response.GetContainers.Container", required: Some(8), fields: &[
+MessageTable { name: "mesos.v1.agent.Response.GetContainers.Container", has_oneof: false, required: Some(8), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "executor_id", key: "\"executor_id\":", kind: FieldKind::Message(MessageIndex(193)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "executor_name", key: "\"executor_name\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "container_id", key: "\"container_id\":", kind: FieldKind::Message(MessageIndex(176)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 5, name: "container_status", key: "\"container_status\":", kind: FieldKind::Message(MessageIndex(180)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.Response.GetExecutors", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.agent.Response.GetExecutors", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "executors", key: "\"executors\":", kind: FieldKind::Message(MessageIndex(316)), shape: Shape::List, is_required: false, default: None, is_printed_empty: true, heap_bytes: size_of::<crate::mesos::v1::agent::response::get_executors::Executor>(), limit: Some(Limit::OtherEntries) },
 Field { number: 2, name: "completed_executors", key: "\"completed_executors\":", kind: FieldKind::Message(MessageIndex(316)), shape: Shape::List, is_required: false, default: None, is_printed_empty: true, heap_bytes: size_of::<crate::mesos::v1::agent::response::get_executors::Executor>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.agent.Response.GetExecutors.Executor", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.agent.Response.GetExecutors.Executor", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "executor_info", key: "\"executor_info\":", kind: FieldKind::Message(MessageIndex(194)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.Response.GetFlags", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.agent.Response.GetFlags", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "flags", key: "\"flags\":", kind: FieldKind::Message(MessageIndex(197)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Flag>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.agent.Response.GetFrameworks", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.agent.Response.GetFrameworks", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "frameworks", key: "\"frameworks\":", kind: FieldKind::Message(MessageIndex(319)), shape: Shape::List, is_required: false, default: None, is_printed_empty: true, heap_bytes: size_of::<crate::mesos::v1::agent::response::get_frameworks::Framework>(), limit: Some(Limit::OtherEntries) },
 Field { number: 2, name: "completed_frameworks", key: "\"completed_frameworks\":", kind: FieldKind::Message(MessageIndex(319)), shape: Shape::List, is_required: false, default: None, is_printed_empty: true, heap_bytes: size_of::<crate::mesos::v1::agent::response::get_frameworks::Framework>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.agent.Response.GetFrameworks.Framework", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.agent.Response.GetFrameworks.Framework", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "framework_info", key: "\"framework_info\":", kind: FieldKind::Message(MessageIndex(199)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.Response.GetHealth", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.agent.Response.GetHealth", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "healthy", key: "\"healthy\":", kind: FieldKind::Bool, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.Response.GetLoggingLevel", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.agent.Response.GetLoggingLevel", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "level", key: "\"level\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.Response.GetMetrics", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.agent.Response.GetMetrics", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "metrics", key: "\"metrics\":", kind: FieldKind::Message(MessageIndex(218)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Metric>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.agent.Response.GetOperations", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.agent.Response.GetOperations", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "operations", key: "\"operations\":", kind: FieldKind::Message(MessageIndex(240)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Operation>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.agent.Response.GetResourceProviders", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.agent.Response.GetResourceProviders", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "resource_providers", key: "\"resource_providers\":", kind: FieldKind::Message(MessageIndex(325)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::agent::response::get_resource_providers::ResourceProvider>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.agent.Response.GetResourceProviders.ResourceProvider", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.agent.Response.GetResourceProviders.ResourceProvider", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "resource_provider_info", key: "\"resource_provider_info\":", kind: FieldKind::Message(MessageIndex(261)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "total_resources", key: "\"total_resources\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 ] },
-MessageTable { name: "mesos.v1.agent.Response.GetState", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.agent.Response.GetState", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "get_tasks", key: "\"get_tasks\":", kind: FieldKind::Message(MessageIndex(327)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "get_executors", key: "\"get_executors\":", kind: FieldKind::Message(MessageIndex(315)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "get_frameworks", key: "\"get_frameworks\":", kind: FieldKind::Message(MessageIndex(318)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.Response.GetTasks", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.agent.Response.GetTasks", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "pending_tasks", key: "\"pending_tasks\":", kind: FieldKind::Message(MessageIndex(270)), shape: Shape::List, is_required: false, default: None, is_printed_empty: true, heap_bytes: size_of::<crate::mesos::v1::Task>(), limit: Some(Limit::OtherEntries) },
 Field { number: 2, name: "queued_tasks", key: "\"queued_tasks\":", kind: FieldKind::Message(MessageIndex(270)), shape: Shape::List, is_required: false, default: None, is_printed_empty: true, heap_bytes: size_of::<crate::mesos::v1::Task>(), limit: Some(Limit::OtherEntries) },
 Field { number: 3, name: "launched_tasks", key: "\"launched_tasks\":", kind: FieldKind::Message(MessageIndex(270)), shape: Shape::List, is_required: false, default: None, is_printed_empty: true, heap_bytes: size_of::<crate::mesos::v1::Task>(), limit: Some(Limit::OtherEntries) },
 Field { number: 4, name: "terminated_tasks", key: "\"terminated_tasks\":", kind: FieldKind::Message(MessageIndex(270)), shape: Shape::List, is_required: false, default: None, is_printed_empty: true, heap_bytes: size_of::<crate::mesos::v1::Task>(), limit: Some(Limit::OtherEntries) },
 Field { number: 5, name: "completed_tasks", key: "\"completed_tasks\":", kind: FieldKind::Message(MessageIndex(270)), shape: Shape::List, is_required: false, default: None, is_printed_empty: true, heap_bytes: size_of::<crate::mesos::v1::Task>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.agent.Response.GetVersion", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.agent.Response.GetVersion", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "version_info", key: "\"version_info\":", kind: FieldKind::Message(MessageIndex(288)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.Response.ListFiles", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.agent.Response.ListFiles", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "file_infos", key: "\"file_infos\":", kind: FieldKind::Message(MessageIndex(195)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::FileInfo>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.agent.Response.ReadFile", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.agent.Response.ReadFile", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "size", key: "\"size\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "data", key: "\"data\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.agent.Response.WaitContainer", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.agent.Response.WaitContainer", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "exit_status", key: "\"exit_status\":", kind: FieldKind::Int32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "state", key: "\"state\":", kind: FieldKind::Enum(EnumIndex(21)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "reason", key: "\"reason\":", kind: FieldKind::Enum(EnumIndex(13)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "limitation", key: "\"limitation\":", kind: FieldKind::Message(MessageIndex(276)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 5, name: "message", key: "\"message\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.allocator.InverseOfferStatus", required: Some(7), fields: &[
+MessageTable { name: "mesos.v1.allocator.InverseOfferStatus", has_oneof: false, required: Some(7), fields: &[
 Field { number: 1, name: "status", key: "\"status\":", kind: FieldKind::Enum(EnumIndex(44)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "timestamp", key: "\"timestamp\":", kind: FieldKind::Message(MessageIndex(278)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.executor.Call", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.executor.Call", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "executor_id", key: "\"executor_id\":", kind: FieldKind::Message(MessageIndex(193)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(46)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -1697,17 +1697,17 @@ Field { number: 4, name: "subscribe", key: "\"subscribe\":", kind: FieldKind::Me
 Field { number: 5, name: "update", key: "\"update\":", kind: FieldKind::Message(MessageIndex(336)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 6, name: "message", key: "\"message\":", kind: FieldKind::Message(MessageIndex(334)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.executor.Call.Message", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.executor.Call.Message", has_oneof: false, required: Some(1), fields: &[
 Field { number: 2, name: "data", key: "\"data\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.executor.Call.Subscribe", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.executor.Call.Subscribe", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "unacknowledged_tasks", key: "\"unacknowledged_tasks\":", kind: FieldKind::Message(MessageIndex(274)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::TaskInfo>(), limit: Some(Limit::Tasks) },
 Field { number: 2, name: "unacknowledged_updates", key: "\"unacknowledged_updates\":", kind: FieldKind::Message(MessageIndex(336)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::executor::call::Update>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.executor.Call.Update", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.executor.Call.Update", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "status", key: "\"status\":", kind: FieldKind::Message(MessageIndex(277)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.executor.Event", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.executor.Event", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(45)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "subscribed", key: "\"subscribed\":", kind: FieldKind::Message(MessageIndex(344)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "acknowledged", key: "\"acknowledged\":", kind: FieldKind::Message(MessageIndex(338)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -1717,48 +1717,48 @@ Field { number: 6, name: "message", key: "\"message\":", kind: FieldKind::Messag
 Field { number: 7, name: "error", key: "\"error\":", kind: FieldKind::Message(MessageIndex(339)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 8, name: "launch_group", key: "\"launch_group\":", kind: FieldKind::Message(MessageIndex(342)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.executor.Event.Acknowledged", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.executor.Event.Acknowledged", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "task_id", key: "\"task_id\":", kind: FieldKind::Message(MessageIndex(273)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "uuid", key: "\"uuid\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.executor.Event.Error", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.executor.Event.Error", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "message", key: "\"message\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.executor.Event.Kill", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.executor.Event.Kill", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "task_id", key: "\"task_id\":", kind: FieldKind::Message(MessageIndex(273)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "kill_policy", key: "\"kill_policy\":", kind: FieldKind::Message(MessageIndex(210)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.executor.Event.Launch", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.executor.Event.Launch", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "task", key: "\"task\":", kind: FieldKind::Message(MessageIndex(274)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: Some(Limit::Tasks) },
 ] },
-MessageTable { name: "mesos.v1.executor.Event.LaunchGroup", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.executor.Event.LaunchGroup", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "task_group", key: "\"task_group\":", kind: FieldKind::Message(MessageIndex(272)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.executor.Event.Message", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.executor.Event.Message", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "data", key: "\"data\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.executor.Event.Subscribed", required: Some(7), fields: &[
+MessageTable { name: "mesos.v1.executor.Event.Subscribed", has_oneof: false, required: Some(7), fields: &[
 Field { number: 1, name: "executor_info", key: "\"executor_info\":", kind: FieldKind::Message(MessageIndex(194)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "framework_info", key: "\"framework_info\":", kind: FieldKind::Message(MessageIndex(199)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "agent_info", key: "\"agent_info\":", kind: FieldKind::Message(MessageIndex(162)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "container_id", key: "\"container_id\":", kind: FieldKind::Message(MessageIndex(176)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.maintenance.ClusterStatus", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.maintenance.ClusterStatus", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "draining_machines", key: "\"draining_machines\":", kind: FieldKind::Message(MessageIndex(346)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::maintenance::cluster_status::DrainingMachine>(), limit: Some(Limit::OtherEntries) },
 Field { number: 2, name: "down_machines", key: "\"down_machines\":", kind: FieldKind::Message(MessageIndex(214)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::MachineId>(), limit: Some(Limit::Machines) },
 ] },
-MessageTable { name: "mesos.v1.maintenance.ClusterStatus.DrainingMachine", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.maintenance.ClusterStatus.DrainingMachine", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "id", key: "\"id\":", kind: FieldKind::Message(MessageIndex(214)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: Some(Limit::Machines) },
 Field { number: 2, name: "statuses", key: "\"statuses\":", kind: FieldKind::Message(MessageIndex(332)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::allocator::InverseOfferStatus>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.maintenance.Schedule", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.maintenance.Schedule", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "windows", key: "\"windows\":", kind: FieldKind::Message(MessageIndex(348)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::maintenance::Window>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.maintenance.Window", required: Some(2), fields: &[
+MessageTable { name: "mesos.v1.maintenance.Window", has_oneof: false, required: Some(2), fields: &[
 Field { number: 1, name: "machine_ids", key: "\"machine_ids\":", kind: FieldKind::Message(MessageIndex(214)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::MachineId>(), limit: Some(Limit::Machines) },
 Field { number: 2, name: "unavailability", key: "\"unavailability\":", kind: FieldKind::Message(MessageIndex(281)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Call", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Call", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(48)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "get_metrics", key: "\"get_metrics\":", kind: FieldKind::Message(MessageIndex(356)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "set_logging_level", key: "\"set_logging_level\":", kind: FieldKind::Message(MessageIndex(366)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -1787,108 +1787,108 @@ Field { number: 101, name: "safeguard_volumes", key: "\"safeguard_volumes\":", k
 Field { number: 102, name: "guard_role", key: "\"guard_role\":", kind: FieldKind::Message(MessageIndex(358)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::master::call::GuardRole>(), limit: None },
 Field { number: 103, name: "renew_reservations", key: "\"renew_reservations\":", kind: FieldKind::Message(MessageIndex(372)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::master::call::UnreserveResources>(), limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Call.CreateVolumes", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Call.CreateVolumes", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "volumes", key: "\"volumes\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 ] },
-MessageTable { name: "mesos.v1.master.Call.DeactivateAgent", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Call.DeactivateAgent", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Call.DestroyVolumes", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Call.DestroyVolumes", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "volumes", key: "\"volumes\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 ] },
-MessageTable { name: "mesos.v1.master.Call.DrainAgent", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Call.DrainAgent", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "max_grace_period", key: "\"max_grace_period\":", kind: FieldKind::Message(MessageIndex(354)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "mark_gone", key: "\"mark_gone\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: Some("false"), is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Call.DrainAgent.Duration", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Call.DrainAgent.Duration", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "seconds", key: "\"seconds\":", kind: FieldKind::Int64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "nanos", key: "\"nanos\":", kind: FieldKind::Int32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Call.Explain", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Call.Explain", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "operations", key: "\"operations\":", kind: FieldKind::Message(MessageIndex(224)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::offer::Operation>(), limit: Some(Limit::Operations) },
 Field { number: 2, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "role", key: "\"role\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Call.GetMetrics", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Call.GetMetrics", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "timeout", key: "\"timeout\":", kind: FieldKind::Message(MessageIndex(190)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Call.GrowVolume", required: Some(6), fields: &[
+MessageTable { name: "mesos.v1.master.Call.GrowVolume", has_oneof: false, required: Some(6), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "volume", key: "\"volume\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: Some(Limit::Resources) },
 Field { number: 3, name: "addition", key: "\"addition\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: Some(Limit::Resources) },
 ] },
-MessageTable { name: "mesos.v1.master.Call.GuardRole", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.master.Call.GuardRole", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "role", key: "\"role\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "guarded", key: "\"guarded\":", kind: FieldKind::Bool, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Call.ListFiles", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Call.ListFiles", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "path", key: "\"path\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Call.MarkAgentGone", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Call.MarkAgentGone", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Call.ReactivateAgent", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Call.ReactivateAgent", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Call.ReadFile", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.master.Call.ReadFile", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "path", key: "\"path\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "offset", key: "\"offset\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "length", key: "\"length\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Call.RemoveQuota", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Call.RemoveQuota", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "role", key: "\"role\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Call.ReserveResources", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Call.ReserveResources", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "resources", key: "\"resources\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 Field { number: 3, name: "source", key: "\"source\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 ] },
-MessageTable { name: "mesos.v1.master.Call.SafeguardVolumes", required: Some(5), fields: &[
+MessageTable { name: "mesos.v1.master.Call.SafeguardVolumes", has_oneof: false, required: Some(5), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "volumes", key: "\"volumes\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 Field { number: 3, name: "change", key: "\"change\":", kind: FieldKind::Enum(EnumIndex(47)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "grace_period", key: "\"grace_period\":", kind: FieldKind::Message(MessageIndex(190)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Call.SetLoggingLevel", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.master.Call.SetLoggingLevel", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "level", key: "\"level\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "duration", key: "\"duration\":", kind: FieldKind::Message(MessageIndex(190)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Call.SetQuota", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Call.SetQuota", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "quota_request", key: "\"quota_request\":", kind: FieldKind::Message(MessageIndex(420)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Call.ShrinkVolume", required: Some(6), fields: &[
+MessageTable { name: "mesos.v1.master.Call.ShrinkVolume", has_oneof: false, required: Some(6), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "volume", key: "\"volume\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: Some(Limit::Resources) },
 Field { number: 3, name: "subtract", key: "\"subtract\":", kind: FieldKind::Message(MessageIndex(285)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Call.StartMaintenance", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Call.StartMaintenance", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "machines", key: "\"machines\":", kind: FieldKind::Message(MessageIndex(214)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::MachineId>(), limit: Some(Limit::Machines) },
 ] },
-MessageTable { name: "mesos.v1.master.Call.StopMaintenance", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Call.StopMaintenance", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "machines", key: "\"machines\":", kind: FieldKind::Message(MessageIndex(214)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::MachineId>(), limit: Some(Limit::Machines) },
 ] },
-MessageTable { name: "mesos.v1.master.Call.Teardown", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Call.Teardown", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Call.UnreserveResources", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Call.UnreserveResources", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "resources", key: "\"resources\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 ] },
-MessageTable { name: "mesos.v1.master.Call.UpdateMaintenanceSchedule", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Call.UpdateMaintenanceSchedule", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "schedule", key: "\"schedule\":", kind: FieldKind::Message(MessageIndex(347)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Call.UpdateQuota", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Call.UpdateQuota", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "force", key: "\"force\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "quota_configs", key: "\"quota_configs\":", kind: FieldKind::Message(MessageIndex(416)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::quota::QuotaConfig>(), limit: Some(Limit::Roles) },
 ] },
-MessageTable { name: "mesos.v1.master.Call.UpdateWeights", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Call.UpdateWeights", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "weight_infos", key: "\"weight_infos\":", kind: FieldKind::Message(MessageIndex(293)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::WeightInfo>(), limit: Some(Limit::Roles) },
 ] },
-MessageTable { name: "mesos.v1.master.Event", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Event", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(51)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "subscribed", key: "\"subscribed\":", kind: FieldKind::Message(MessageIndex(387)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "task_added", key: "\"task_added\":", kind: FieldKind::Message(MessageIndex(388)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -1908,56 +1908,56 @@ Field { number: 106, name: "volumes_safeguarded", key: "\"volumes_safeguarded\":
 Field { number: 120, name: "place", key: "\"place\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 121, name: "time", key: "\"time\":", kind: FieldKind::Message(MessageIndex(278)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Event.AgentAdded", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Event.AgentAdded", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "agent", key: "\"agent\":", kind: FieldKind::Message(MessageIndex(394)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Event.AgentRemoved", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Event.AgentRemoved", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Event.AgentUpdated", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Event.AgentUpdated", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "agent", key: "\"agent\":", kind: FieldKind::Message(MessageIndex(394)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Event.FrameworkAdded", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Event.FrameworkAdded", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "framework", key: "\"framework\":", kind: FieldKind::Message(MessageIndex(400)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Event.FrameworkRemoved", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Event.FrameworkRemoved", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "framework_info", key: "\"framework_info\":", kind: FieldKind::Message(MessageIndex(199)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Event.FrameworkUpdated", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Event.FrameworkUpdated", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "framework", key: "\"framework\":", kind: FieldKind::Message(MessageIndex(400)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Event.OperationUpdated", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Event.OperationUpdated", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "operation", key: "\"operation\":", kind: FieldKind::Message(MessageIndex(240)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Event.QuotaUpdated", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Event.QuotaUpdated", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "role", key: "\"role\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "config", key: "\"config\":", kind: FieldKind::Message(MessageIndex(416)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: Some(Limit::Roles) },
 ] },
-MessageTable { name: "mesos.v1.master.Event.ReservationExpiring", required: Some(15), fields: &[
+MessageTable { name: "mesos.v1.master.Event.ReservationExpiring", has_oneof: false, required: Some(15), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "reservation_id", key: "\"reservation_id\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "role", key: "\"role\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "expires_in", key: "\"expires_in\":", kind: FieldKind::Message(MessageIndex(190)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Event.ResourcesUpdated", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Event.ResourcesUpdated", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "operation_id", key: "\"operation_id\":", kind: FieldKind::Message(MessageIndex(241)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "removed", key: "\"removed\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 Field { number: 4, name: "added", key: "\"added\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 ] },
-MessageTable { name: "mesos.v1.master.Event.Subscribed", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Event.Subscribed", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "get_state", key: "\"get_state\":", kind: FieldKind::Message(MessageIndex(410)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "heartbeat_interval_seconds", key: "\"heartbeat_interval_seconds\":", kind: FieldKind::Double, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Event.TaskAdded", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Event.TaskAdded", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "task", key: "\"task\":", kind: FieldKind::Message(MessageIndex(270)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Event.TaskUpdated", required: Some(7), fields: &[
+MessageTable { name: "mesos.v1.master.Event.TaskUpdated", has_oneof: false, required: Some(7), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "status", key: "\"status\":", kind: FieldKind::Message(MessageIndex(277)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "state", key: "\"state\":", kind: FieldKind::Enum(EnumIndex(21)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Response", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Response", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(50)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "get_health", key: "\"get_health\":", kind: FieldKind::Message(MessageIndex(401)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "get_flags", key: "\"get_flags\":", kind: FieldKind::Message(MessageIndex(398)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -1980,10 +1980,10 @@ Field { number: 19, name: "get_quota", key: "\"get_quota\":", kind: FieldKind::M
 Field { number: 20, name: "get_operations", key: "\"get_operations\":", kind: FieldKind::Message(MessageIndex(407)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 100, name: "explain", key: "\"explain\":", kind: FieldKind::Message(MessageIndex(391)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Response.Explain", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Response.Explain", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "findings", key: "\"findings\":", kind: FieldKind::Message(MessageIndex(392)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::master::response::explain::Finding>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.master.Response.Explain.Finding", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Response.Explain.Finding", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "hostname", key: "\"hostname\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "role", key: "\"role\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -1996,11 +1996,11 @@ Field { number: 9, name: "reserved", key: "\"reserved\":", kind: FieldKind::Stri
 Field { number: 10, name: "blocked_by", key: "\"blocked_by\":", kind: FieldKind::String, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<bytes::Bytes>(), limit: Some(Limit::OtherEntries) },
 Field { number: 11, name: "hint", key: "\"hint\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Response.GetAgents", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Response.GetAgents", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "agents", key: "\"agents\":", kind: FieldKind::Message(MessageIndex(394)), shape: Shape::List, is_required: false, default: None, is_printed_empty: true, heap_bytes: size_of::<crate::mesos::v1::master::response::get_agents::Agent>(), limit: Some(Limit::OtherEntries) },
 Field { number: 2, name: "recovered_agents", key: "\"recovered_agents\":", kind: FieldKind::Message(MessageIndex(162)), shape: Shape::List, is_required: false, default: None, is_printed_empty: true, heap_bytes: size_of::<crate::mesos::v1::AgentInfo>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.master.Response.GetAgents.Agent", required: Some(7), fields: &[
+MessageTable { name: "mesos.v1.master.Response.GetAgents.Agent", has_oneof: false, required: Some(7), fields: &[
 Field { number: 1, name: "agent_info", key: "\"agent_info\":", kind: FieldKind::Message(MessageIndex(162)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "active", key: "\"active\":", kind: FieldKind::Bool, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "version", key: "\"version\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -2016,27 +2016,27 @@ Field { number: 12, name: "deactivated", key: "\"deactivated\":", kind: FieldKin
 Field { number: 13, name: "drain_info", key: "\"drain_info\":", kind: FieldKind::Message(MessageIndex(189)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 14, name: "estimated_drain_start_time", key: "\"estimated_drain_start_time\":", kind: FieldKind::Message(MessageIndex(278)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Response.GetAgents.Agent.ResourceProvider", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Response.GetAgents.Agent.ResourceProvider", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "resource_provider_info", key: "\"resource_provider_info\":", kind: FieldKind::Message(MessageIndex(261)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "total_resources", key: "\"total_resources\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 ] },
-MessageTable { name: "mesos.v1.master.Response.GetExecutors", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Response.GetExecutors", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "executors", key: "\"executors\":", kind: FieldKind::Message(MessageIndex(397)), shape: Shape::List, is_required: false, default: None, is_printed_empty: true, heap_bytes: size_of::<crate::mesos::v1::master::response::get_executors::Executor>(), limit: Some(Limit::OtherEntries) },
 Field { number: 2, name: "orphan_executors", key: "\"orphan_executors\":", kind: FieldKind::Message(MessageIndex(397)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::master::response::get_executors::Executor>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.master.Response.GetExecutors.Executor", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.master.Response.GetExecutors.Executor", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "executor_info", key: "\"executor_info\":", kind: FieldKind::Message(MessageIndex(194)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Response.GetFlags", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Response.GetFlags", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "flags", key: "\"flags\":", kind: FieldKind::Message(MessageIndex(197)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Flag>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.master.Response.GetFrameworks", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Response.GetFrameworks", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "frameworks", key: "\"frameworks\":", kind: FieldKind::Message(MessageIndex(400)), shape: Shape::List, is_required: false, default: None, is_printed_empty: true, heap_bytes: size_of::<crate::mesos::v1::master::response::get_frameworks::Framework>(), limit: Some(Limit::OtherEntries) },
 Field { number: 2, name: "completed_frameworks", key: "\"completed_frameworks\":", kind: FieldKind::Message(MessageIndex(400)), shape: Shape::List, is_required: false, default: None, is_printed_empty: true, heap_bytes: size_of::<crate::mesos::v1::master::response::get_frameworks::Framework>(), limit: Some(Limit::OtherEntries) },
 Field { number: 3, name: "recovered_frameworks", key: "\"recovered_frameworks\":", kind: FieldKind::Message(MessageIndex(199)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::FrameworkInfo>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.master.Response.GetFrameworks.Framework", required: Some(1031), fields: &[
+MessageTable { name: "mesos.v1.master.Response.GetFrameworks.Framework", has_oneof: false, required: Some(1031), fields: &[
 Field { number: 1, name: "framework_info", key: "\"framework_info\":", kind: FieldKind::Message(MessageIndex(199)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "active", key: "\"active\":", kind: FieldKind::Bool, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "connected", key: "\"connected\":", kind: FieldKind::Bool, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -2050,98 +2050,98 @@ Field { number: 10, name: "offered_resources", key: "\"offered_resources\":", ki
 Field { number: 11, name: "recovered", key: "\"recovered\":", kind: FieldKind::Bool, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 12, name: "offer_constraints", key: "\"offer_constraints\":", kind: FieldKind::Message(MessageIndex(462)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Response.GetHealth", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Response.GetHealth", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "healthy", key: "\"healthy\":", kind: FieldKind::Bool, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Response.GetLoggingLevel", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Response.GetLoggingLevel", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "level", key: "\"level\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Response.GetMaintenanceSchedule", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Response.GetMaintenanceSchedule", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "schedule", key: "\"schedule\":", kind: FieldKind::Message(MessageIndex(347)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Response.GetMaintenanceStatus", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Response.GetMaintenanceStatus", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "status", key: "\"status\":", kind: FieldKind::Message(MessageIndex(345)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Response.GetMaster", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Response.GetMaster", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "master_info", key: "\"master_info\":", kind: FieldKind::Message(MessageIndex(216)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "start_time", key: "\"start_time\":", kind: FieldKind::Double, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "elected_time", key: "\"elected_time\":", kind: FieldKind::Double, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Response.GetMetrics", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Response.GetMetrics", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "metrics", key: "\"metrics\":", kind: FieldKind::Message(MessageIndex(218)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Metric>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.master.Response.GetOperations", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Response.GetOperations", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "operations", key: "\"operations\":", kind: FieldKind::Message(MessageIndex(240)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Operation>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.master.Response.GetQuota", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Response.GetQuota", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "status", key: "\"status\":", kind: FieldKind::Message(MessageIndex(421)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Response.GetRoles", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Response.GetRoles", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "roles", key: "\"roles\":", kind: FieldKind::Message(MessageIndex(263)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Role>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.master.Response.GetState", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Response.GetState", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "get_tasks", key: "\"get_tasks\":", kind: FieldKind::Message(MessageIndex(411)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "get_executors", key: "\"get_executors\":", kind: FieldKind::Message(MessageIndex(396)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "get_frameworks", key: "\"get_frameworks\":", kind: FieldKind::Message(MessageIndex(399)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "get_agents", key: "\"get_agents\":", kind: FieldKind::Message(MessageIndex(393)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Response.GetTasks", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Response.GetTasks", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "pending_tasks", key: "\"pending_tasks\":", kind: FieldKind::Message(MessageIndex(270)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Task>(), limit: Some(Limit::OtherEntries) },
 Field { number: 2, name: "tasks", key: "\"tasks\":", kind: FieldKind::Message(MessageIndex(270)), shape: Shape::List, is_required: false, default: None, is_printed_empty: true, heap_bytes: size_of::<crate::mesos::v1::Task>(), limit: Some(Limit::OtherEntries) },
 Field { number: 3, name: "completed_tasks", key: "\"completed_tasks\":", kind: FieldKind::Message(MessageIndex(270)), shape: Shape::List, is_required: false, default: None, is_printed_empty: true, heap_bytes: size_of::<crate::mesos::v1::Task>(), limit: Some(Limit::OtherEntries) },
 Field { number: 4, name: "orphan_tasks", key: "\"orphan_tasks\":", kind: FieldKind::Message(MessageIndex(270)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Task>(), limit: Some(Limit::OtherEntries) },
 Field { number: 5, name: "unreachable_tasks", key: "\"unreachable_tasks\":", kind: FieldKind::Message(MessageIndex(270)), shape: Shape::List, is_required: false, default: None, is_printed_empty: true, heap_bytes: size_of::<crate::mesos::v1::Task>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.master.Response.GetVersion", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.master.Response.GetVersion", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "version_info", key: "\"version_info\":", kind: FieldKind::Message(MessageIndex(288)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.master.Response.GetWeights", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Response.GetWeights", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "weight_infos", key: "\"weight_infos\":", kind: FieldKind::Message(MessageIndex(293)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::WeightInfo>(), limit: Some(Limit::Roles) },
 ] },
-MessageTable { name: "mesos.v1.master.Response.ListFiles", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.master.Response.ListFiles", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "file_infos", key: "\"file_infos\":", kind: FieldKind::Message(MessageIndex(195)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::FileInfo>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.master.Response.ReadFile", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.master.Response.ReadFile", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "size", key: "\"size\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "data", key: "\"data\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.quota.QuotaConfig", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.quota.QuotaConfig", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "role", key: "\"role\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "guarantees", key: "\"guarantees\":", kind: FieldKind::Message(MessageIndex(417)), shape: Shape::Map, is_required: false, default: None, is_printed_empty: false, heap_bytes: 128, limit: Some(Limit::OtherEntries) },
 Field { number: 3, name: "limits", key: "\"limits\":", kind: FieldKind::Message(MessageIndex(418)), shape: Shape::Map, is_required: false, default: None, is_printed_empty: false, heap_bytes: 128, limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.quota.QuotaConfig.GuaranteesEntry", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.quota.QuotaConfig.GuaranteesEntry", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "key", key: "\"key\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "value", key: "\"value\":", kind: FieldKind::Message(MessageIndex(285)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.quota.QuotaConfig.LimitsEntry", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.quota.QuotaConfig.LimitsEntry", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "key", key: "\"key\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "value", key: "\"value\":", kind: FieldKind::Message(MessageIndex(285)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.quota.QuotaInfo", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.quota.QuotaInfo", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "role", key: "\"role\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "principal", key: "\"principal\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "guarantee", key: "\"guarantee\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 ] },
-MessageTable { name: "mesos.v1.quota.QuotaRequest", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.quota.QuotaRequest", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "force", key: "\"force\":", kind: FieldKind::Bool, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "role", key: "\"role\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "guarantee", key: "\"guarantee\":", kind: FieldKind::Message(MessageIndex(250)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Resource>(), limit: Some(Limit::Resources) },
 ] },
-MessageTable { name: "mesos.v1.quota.QuotaStatus", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.quota.QuotaStatus", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "infos", key: "\"infos\":", kind: FieldKind::Message(MessageIndex(419)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::quota::QuotaInfo>(), limit: Some(Limit::OtherEntries) },
 Field { number: 2, name: "configs", key: "\"configs\":", kind: FieldKind::Message(MessageIndex(416)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::quota::QuotaConfig>(), limit: Some(Limit::Roles) },
 ] },
-MessageTable { name: "mesos.v1.scheduler.APIResult", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.scheduler.APIResult", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "status_code", key: "\"status_code\":", kind: FieldKind::Uint32, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "response", key: "\"response\":", kind: FieldKind::Message(MessageIndex(466)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "error", key: "\"error\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.AttributeConstraint", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.scheduler.AttributeConstraint", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "selector", key: "\"selector\":", kind: FieldKind::Message(MessageIndex(431)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "predicate", key: "\"predicate\":", kind: FieldKind::Message(MessageIndex(424)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.AttributeConstraint.Predicate", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.AttributeConstraint.Predicate", has_oneof: true, required: Some(0), fields: &[
 Field { number: 1, name: "exists", key: "\"exists\":", kind: FieldKind::Message(MessageIndex(425)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "not_exists", key: "\"not_exists\":", kind: FieldKind::Message(MessageIndex(426)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "text_equals", key: "\"text_equals\":", kind: FieldKind::Message(MessageIndex(427)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -2149,27 +2149,27 @@ Field { number: 4, name: "text_not_equals", key: "\"text_not_equals\":", kind: F
 Field { number: 5, name: "text_matches", key: "\"text_matches\":", kind: FieldKind::Message(MessageIndex(428)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: Some(Limit::Patterns) },
 Field { number: 6, name: "text_not_matches", key: "\"text_not_matches\":", kind: FieldKind::Message(MessageIndex(430)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: Some(Limit::Patterns) },
 ] },
-MessageTable { name: "mesos.v1.scheduler.AttributeConstraint.Predicate.Exists", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.AttributeConstraint.Predicate.Exists", has_oneof: false, required: Some(0), fields: &[
 ] },
-MessageTable { name: "mesos.v1.scheduler.AttributeConstraint.Predicate.NotExists", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.AttributeConstraint.Predicate.NotExists", has_oneof: false, required: Some(0), fields: &[
 ] },
-MessageTable { name: "mesos.v1.scheduler.AttributeConstraint.Predicate.TextEquals", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.scheduler.AttributeConstraint.Predicate.TextEquals", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "value", key: "\"value\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.AttributeConstraint.Predicate.TextMatches", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.scheduler.AttributeConstraint.Predicate.TextMatches", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "regex", key: "\"regex\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: Some(Limit::PatternBytes) },
 ] },
-MessageTable { name: "mesos.v1.scheduler.AttributeConstraint.Predicate.TextNotEquals", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.scheduler.AttributeConstraint.Predicate.TextNotEquals", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "value", key: "\"value\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.AttributeConstraint.Predicate.TextNotMatches", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.scheduler.AttributeConstraint.Predicate.TextNotMatches", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "regex", key: "\"regex\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: Some(Limit::PatternBytes) },
 ] },
-MessageTable { name: "mesos.v1.scheduler.AttributeConstraint.Selector", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.AttributeConstraint.Selector", has_oneof: true, required: Some(0), fields: &[
 Field { number: 1, name: "pseudoattribute_type", key: "\"pseudoattribute_type\":", kind: FieldKind::Enum(EnumIndex(36)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "attribute_name", key: "\"attribute_name\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Call", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Call", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(37)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "subscribe", key: "\"subscribe\":", kind: FieldKind::Message(MessageIndex(448)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -2189,83 +2189,83 @@ Field { number: 17, name: "acknowledge_operation_status", key: "\"acknowledge_op
 Field { number: 18, name: "reconcile_operations", key: "\"reconcile_operations\":", kind: FieldKind::Message(MessageIndex(443)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 19, name: "update_framework", key: "\"update_framework\":", kind: FieldKind::Message(MessageIndex(450)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Call.Accept", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Call.Accept", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "offer_ids", key: "\"offer_ids\":", kind: FieldKind::Message(MessageIndex(239)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::OfferId>(), limit: Some(Limit::AcceptedOffers) },
 Field { number: 2, name: "operations", key: "\"operations\":", kind: FieldKind::Message(MessageIndex(224)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::offer::Operation>(), limit: Some(Limit::Operations) },
 Field { number: 3, name: "filters", key: "\"filters\":", kind: FieldKind::Message(MessageIndex(196)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Call.AcceptInverseOffers", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Call.AcceptInverseOffers", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "inverse_offer_ids", key: "\"inverse_offer_ids\":", kind: FieldKind::Message(MessageIndex(239)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::OfferId>(), limit: Some(Limit::OtherEntries) },
 Field { number: 2, name: "filters", key: "\"filters\":", kind: FieldKind::Message(MessageIndex(196)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Call.Acknowledge", required: Some(7), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Call.Acknowledge", has_oneof: false, required: Some(7), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "task_id", key: "\"task_id\":", kind: FieldKind::Message(MessageIndex(273)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "uuid", key: "\"uuid\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Call.AcknowledgeOperationStatus", required: Some(12), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Call.AcknowledgeOperationStatus", has_oneof: false, required: Some(12), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "resource_provider_id", key: "\"resource_provider_id\":", kind: FieldKind::Message(MessageIndex(260)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "uuid", key: "\"uuid\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 4, name: "operation_id", key: "\"operation_id\":", kind: FieldKind::Message(MessageIndex(241)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Call.Decline", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Call.Decline", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "offer_ids", key: "\"offer_ids\":", kind: FieldKind::Message(MessageIndex(239)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::OfferId>(), limit: Some(Limit::OtherEntries) },
 Field { number: 2, name: "filters", key: "\"filters\":", kind: FieldKind::Message(MessageIndex(196)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Call.DeclineInverseOffers", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Call.DeclineInverseOffers", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "inverse_offer_ids", key: "\"inverse_offer_ids\":", kind: FieldKind::Message(MessageIndex(239)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::OfferId>(), limit: Some(Limit::OtherEntries) },
 Field { number: 2, name: "filters", key: "\"filters\":", kind: FieldKind::Message(MessageIndex(196)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Call.Kill", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Call.Kill", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "task_id", key: "\"task_id\":", kind: FieldKind::Message(MessageIndex(273)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "kill_policy", key: "\"kill_policy\":", kind: FieldKind::Message(MessageIndex(210)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Call.Message", required: Some(7), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Call.Message", has_oneof: false, required: Some(7), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "executor_id", key: "\"executor_id\":", kind: FieldKind::Message(MessageIndex(193)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "data", key: "\"data\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Call.Reconcile", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Call.Reconcile", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "tasks", key: "\"tasks\":", kind: FieldKind::Message(MessageIndex(442)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::scheduler::call::reconcile::Task>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Call.Reconcile.Task", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Call.Reconcile.Task", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "task_id", key: "\"task_id\":", kind: FieldKind::Message(MessageIndex(273)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Call.ReconcileOperations", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Call.ReconcileOperations", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "operations", key: "\"operations\":", kind: FieldKind::Message(MessageIndex(444)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::scheduler::call::reconcile_operations::Operation>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Call.ReconcileOperations.Operation", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Call.ReconcileOperations.Operation", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "operation_id", key: "\"operation_id\":", kind: FieldKind::Message(MessageIndex(241)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "resource_provider_id", key: "\"resource_provider_id\":", kind: FieldKind::Message(MessageIndex(260)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Call.Request", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Call.Request", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "requests", key: "\"requests\":", kind: FieldKind::Message(MessageIndex(249)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Request>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Call.Revive", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Call.Revive", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "roles", key: "\"roles\":", kind: FieldKind::String, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<bytes::Bytes>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Call.Shutdown", required: Some(3), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Call.Shutdown", has_oneof: false, required: Some(3), fields: &[
 Field { number: 1, name: "executor_id", key: "\"executor_id\":", kind: FieldKind::Message(MessageIndex(193)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Call.Subscribe", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Call.Subscribe", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "framework_info", key: "\"framework_info\":", kind: FieldKind::Message(MessageIndex(199)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "suppressed_roles", key: "\"suppressed_roles\":", kind: FieldKind::String, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<bytes::Bytes>(), limit: Some(Limit::OtherEntries) },
 Field { number: 3, name: "offer_constraints", key: "\"offer_constraints\":", kind: FieldKind::Message(MessageIndex(462)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Call.Suppress", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Call.Suppress", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "roles", key: "\"roles\":", kind: FieldKind::String, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<bytes::Bytes>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Call.UpdateFramework", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Call.UpdateFramework", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "framework_info", key: "\"framework_info\":", kind: FieldKind::Message(MessageIndex(199)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "suppressed_roles", key: "\"suppressed_roles\":", kind: FieldKind::String, shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<bytes::Bytes>(), limit: Some(Limit::OtherEntries) },
 Field { number: 3, name: "offer_constraints", key: "\"offer_constraints\":", kind: FieldKind::Message(MessageIndex(462)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Event", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Event", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(34)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "subscribed", key: "\"subscribed\":", kind: FieldKind::Message(MessageIndex(459)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "offers", key: "\"offers\":", kind: FieldKind::Message(MessageIndex(456)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
@@ -2278,60 +2278,60 @@ Field { number: 9, name: "inverse_offers", key: "\"inverse_offers\":", kind: Fie
 Field { number: 10, name: "rescind_inverse_offer", key: "\"rescind_inverse_offer\":", kind: FieldKind::Message(MessageIndex(458)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 11, name: "update_operation_status", key: "\"update_operation_status\":", kind: FieldKind::Message(MessageIndex(461)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Event.Error", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Event.Error", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "message", key: "\"message\":", kind: FieldKind::String, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Event.Failure", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Event.Failure", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "executor_id", key: "\"executor_id\":", kind: FieldKind::Message(MessageIndex(193)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "status", key: "\"status\":", kind: FieldKind::Int32, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Event.InverseOffers", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Event.InverseOffers", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "inverse_offers", key: "\"inverse_offers\":", kind: FieldKind::Message(MessageIndex(209)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::InverseOffer>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Event.Message", required: Some(7), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Event.Message", has_oneof: false, required: Some(7), fields: &[
 Field { number: 1, name: "agent_id", key: "\"agent_id\":", kind: FieldKind::Message(MessageIndex(161)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "executor_id", key: "\"executor_id\":", kind: FieldKind::Message(MessageIndex(193)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "data", key: "\"data\":", kind: FieldKind::Bytes, shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Event.Offers", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Event.Offers", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "offers", key: "\"offers\":", kind: FieldKind::Message(MessageIndex(223)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::Offer>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Event.Rescind", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Event.Rescind", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "offer_id", key: "\"offer_id\":", kind: FieldKind::Message(MessageIndex(239)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Event.RescindInverseOffer", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Event.RescindInverseOffer", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "inverse_offer_id", key: "\"inverse_offer_id\":", kind: FieldKind::Message(MessageIndex(239)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Event.Subscribed", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Event.Subscribed", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "framework_id", key: "\"framework_id\":", kind: FieldKind::Message(MessageIndex(198)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "heartbeat_interval_seconds", key: "\"heartbeat_interval_seconds\":", kind: FieldKind::Double, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 3, name: "master_info", key: "\"master_info\":", kind: FieldKind::Message(MessageIndex(216)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Event.Update", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Event.Update", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "status", key: "\"status\":", kind: FieldKind::Message(MessageIndex(277)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Event.UpdateOperationStatus", required: Some(1), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Event.UpdateOperationStatus", has_oneof: false, required: Some(1), fields: &[
 Field { number: 1, name: "status", key: "\"status\":", kind: FieldKind::Message(MessageIndex(242)), shape: Shape::One, is_required: true, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.OfferConstraints", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.OfferConstraints", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "role_constraints", key: "\"role_constraints\":", kind: FieldKind::Message(MessageIndex(465)), shape: Shape::Map, is_required: false, default: None, is_printed_empty: false, heap_bytes: 128, limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.scheduler.OfferConstraints.RoleConstraints", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.OfferConstraints.RoleConstraints", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "groups", key: "\"groups\":", kind: FieldKind::Message(MessageIndex(464)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::scheduler::offer_constraints::role_constraints::Group>(), limit: Some(Limit::OtherEntries) },
 ] },
-MessageTable { name: "mesos.v1.scheduler.OfferConstraints.RoleConstraints.Group", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.OfferConstraints.RoleConstraints.Group", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "attribute_constraints", key: "\"attribute_constraints\":", kind: FieldKind::Message(MessageIndex(423)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::scheduler::AttributeConstraint>(), limit: Some(Limit::Constraints) },
 ] },
-MessageTable { name: "mesos.v1.scheduler.OfferConstraints.RoleConstraintsEntry", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.OfferConstraints.RoleConstraintsEntry", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "key", key: "\"key\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "value", key: "\"value\":", kind: FieldKind::Message(MessageIndex(463)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Response", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Response", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "type", key: "\"type\":", kind: FieldKind::Enum(EnumIndex(35)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 2, name: "reconcile_operations", key: "\"reconcile_operations\":", kind: FieldKind::Message(MessageIndex(467)), shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
-MessageTable { name: "mesos.v1.scheduler.Response.ReconcileOperations", required: Some(0), fields: &[
+MessageTable { name: "mesos.v1.scheduler.Response.ReconcileOperations", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "operation_statuses", key: "\"operation_statuses\":", kind: FieldKind::Message(MessageIndex(242)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::mesos::v1::OperationStatus>(), limit: Some(Limit::OtherEntries) },
 ] },
 ], enums: &[

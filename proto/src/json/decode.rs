@@ -41,20 +41,23 @@ pub(super) fn to_wire(
         return Err(JsonError::NotObject);
     };
     let (mut wire, is_complete) = (Vec::with_capacity(capacity), Cell::new(true));
-    let decoder = Decoder { tables, is_complete: &is_complete, depth: 0 };
-    decoder.message(index, members, &mut wire)?;
+    Decoder::new(tables, &is_complete).message(index, members, &mut wire)?;
     Ok(Transcoded { wire, is_complete: is_complete.get() })
 }
 
 #[derive(Clone, Copy)]
-struct Decoder<'t> {
-    tables: &'t Tables,
+pub(super) struct Decoder<'t> {
+    pub(super) tables: &'t Tables,
     /// Whether no message has lacked a required field so far.
     is_complete: &'t Cell<bool>,
     depth: usize,
 }
 
-impl Decoder<'_> {
+impl<'t> Decoder<'t> {
+    pub(super) const fn new(tables: &'t Tables, is_complete: &'t Cell<bool>) -> Self {
+        Self { tables, is_complete, depth: 0 }
+    }
+
     fn message(
         self,
         index: MessageIndex,
@@ -75,14 +78,24 @@ impl Decoder<'_> {
                 Some(_) | None => {} // null is unset; unknown members are ignored
             }
         }
-        if table.required.is_none_or(|required| found & required != required) {
-            self.is_complete.set(false);
-        }
+        self.check_required(table, found);
         Ok(())
     }
 
+    /// Notes whether `found`, the bitmap of a message's fields, lacks a required one.
+    pub(super) fn check_required(self, table: &MessageTable, found: u128) {
+        if table.required.is_none_or(|required| found & required != required) {
+            self.is_complete.set(false);
+        }
+    }
+
     /// A single value where a list is expected is a list of one.
-    fn field(self, field: &Field, value: &Node<'_>, out: &mut Vec<u8>) -> Result<(), JsonError> {
+    pub(super) fn field(
+        self,
+        field: &Field,
+        value: &Node<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), JsonError> {
         match (field.shape, value) {
             (Shape::One, value) => self.value(field, value, out),
             (Shape::List | Shape::Map, Node::Array(items)) => items
@@ -175,7 +188,7 @@ impl Decoder<'_> {
         Ok(())
     }
 
-    fn deeper(self, field: &Field) -> Result<Self, JsonError> {
+    pub(super) fn deeper(self, field: &Field) -> Result<Self, JsonError> {
         if self.depth == DEPTH_MAX {
             return Err(JsonError::TooDeep { field: field.name.to_owned() });
         }

@@ -4,6 +4,7 @@
 //!
 //! - `tables.rs`: the generated descriptions of all messages
 //! - `node.rs`, `decode.rs`: parse JSON and transcode it to protobuf
+//! - `direct.rs`: does both in one pass, for the usual valid body
 //! - `encode.rs`, `scalar.rs`: transcode protobuf to JSON
 //! - `required.rs`: finds missing required fields
 //! - `names.rs`: finds unknown keys and enum values
@@ -11,6 +12,7 @@
 //! - `error.rs`: the errors, in Mesos' wording
 
 mod decode;
+mod direct;
 mod encode;
 mod error;
 mod list;
@@ -63,7 +65,10 @@ fn print<M: Message + Name>(message: &M, arrays: EmptyArrays) -> Vec<u8> {
 /// exceeded limit (see [`limits`]).
 pub fn decode<M: Message + Name + Default>(json: &[u8]) -> Result<M, JsonError> {
     let index = TABLES.index_of::<M>();
-    let transcoded = decode::to_wire(&TABLES, index, &parse(json)?, json.len())?;
+    let transcoded = match direct::to_wire(&TABLES, index, json) {
+        Some(transcoded) => transcoded,
+        None => decode::to_wire(&TABLES, index, &parse(json)?, json.len())?,
+    };
     if let Err(BinaryError::Limit(exceeded)) = limits::check(index, &transcoded.wire, json.len()) {
         return Err(exceeded.into());
     }

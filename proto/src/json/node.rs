@@ -10,6 +10,9 @@ use serde_json::Number;
 use crate::json::JsonError;
 use crate::limits::Limit;
 
+/// A value takes two bytes or more with its separator, so shorter bodies need no count.
+pub(super) const UNCOUNTED_BYTES_MAX: usize = 2 * Limit::JsonValues.max();
+
 /// One JSON value.
 #[derive(Debug, Clone, PartialEq)]
 #[expect(missing_docs, reason = "the variants are JSON's types")]
@@ -28,8 +31,7 @@ pub enum Node<'a> {
 /// # Errors
 /// When it is not JSON of that type, or has more than [`Limit::JsonValues`] values.
 pub fn parse<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, JsonError> {
-    // A value takes two bytes or more with its separator, so shorter bodies need no count.
-    if json.len() > 2 * Limit::JsonValues.max() {
+    if json.len() > UNCOUNTED_BYTES_MAX {
         Limit::JsonValues.check(count_values(json))?;
     }
     // Validating the whole text once is faster than validating each string in it. For invalid
@@ -149,7 +151,7 @@ fn collect<T, E>(mut next: impl FnMut() -> Result<Option<T>, E>) -> Result<Vec<T
 }
 
 /// The name of a member.
-struct Key<'a>(Cow<'a, str>);
+pub(super) struct Key<'a>(pub(super) Cow<'a, str>);
 
 impl<'de> Deserialize<'de> for Key<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

@@ -25,6 +25,8 @@ pub(crate) struct Tables {
 /// One message.
 pub(crate) struct MessageTable {
     name: &'static str,
+    /// Whether some fields exclude each other, so that their order on the wire matters.
+    pub(crate) has_oneof: bool,
     /// Sorted by number.
     pub(crate) fields: &'static [Field],
     /// A bitmap of the required fields by position, or `None` if one does not fit.

@@ -6,7 +6,9 @@ use proptest::option;
 use proptest::prelude::*;
 
 use prost::Message;
-use proto::json::{decode, decode_binary, encode};
+use proto::json::{ElementDecoder, decode, decode_binary, encode, parse};
+use proto::limits::Limit;
+use proto::mesos::v1::master::Call;
 use proto::mesos::v1::resource::disk_info::{Persistence, Source, source};
 use proto::mesos::v1::resource::{
     AllocationInfo, DiskInfo, ReservationInfo, RevocableInfo, SharedInfo, reservation_info,
@@ -96,6 +98,13 @@ proptest! {
         prop_assert_eq!(encode(&read), json);
         prop_assert_eq!(&read, &resource);
         prop_assert_eq!(decode_binary::<Resource>(&resource.encode_to_vec()).unwrap(), resource);
+    }
+
+    #[test]
+    fn a_body_decodes_like_its_tree(json in crate::arbitrary::text::<Call>()) {
+        let mut elements = ElementDecoder::new(json.len());
+        let from_tree = elements.decode::<Call>(&parse(&json).unwrap(), Limit::Operations);
+        prop_assert_eq!(decode::<Call>(&json), from_tree);
     }
 
     #[test]

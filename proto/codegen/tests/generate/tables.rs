@@ -69,8 +69,10 @@ impl Scope<'_> {
         let required = (0u32..).zip(&fields).filter(|(_, field)| field.is_required());
         let required: Option<u128> = required.map(|(at, _)| 1u128.checked_shl(at)).sum();
         let fields: String = fields.iter().map(|field| self.field(field)).collect();
+        let has_oneof = message.oneofs().any(|oneof| !oneof.is_synthetic());
         format!(
-            "MessageTable {{ name: {name:?}, required: {required:?}, fields: &[\n{fields}] }},\n"
+            "MessageTable {{ name: {name:?}, has_oneof: {has_oneof}, required: {required:?}, \
+             fields: &[\n{fields}] }},\n"
         )
     }
 
