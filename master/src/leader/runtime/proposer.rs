@@ -13,14 +13,13 @@ use crate::leader::core::RETRY_AFTER;
 use crate::leader::types::event::{Event, Origin, Proposal};
 use crate::leader::types::request::{Mutation, ProposeFailure, Request};
 use crate::machine::Replica;
-use crate::state::codec::encoded_bytes;
 use crate::state::command::limits::COMMAND_BYTES_MAX;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Command, CommandKind, Response, SourceAddr};
 use crate::state::operations::transactions::{Member, TransactionId};
 
 /// Maximum size of a batch.
-const BATCH_BYTES_MAX: u64 = 1 << 20;
+const BATCH_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of commands per batch.
 const BATCH_COMMANDS_MAX: usize = 1_024;
 /// Maximum number of batches in flight. More would mean smaller batches, each with its own fsync.
@@ -53,7 +52,7 @@ struct ActiveTerm {
 struct Queued {
     ticket: Ticket,
     command: Command,
-    bytes: u64,
+    encoded: Vec<u8>,
 }
 
 /// Links a command to the origin of its proposal.
@@ -65,6 +64,7 @@ pub(crate) struct Ticket {
 /// A batch that is being proposed.
 pub(crate) struct InFlightBatch {
     tickets: Vec<Ticket>,
+    encoded: Vec<Vec<u8>>,
     batch: Batch<Command>,
 }
 
@@ -76,8 +76,8 @@ pub(crate) struct BatchResult {
 
 impl InFlightBatch {
     pub(super) async fn propose(self, node: Node<Replica>) -> BatchResult {
-        let Self { tickets, batch } = self;
-        BatchResult { tickets, outcome: node.propose(batch).await }
+        let Self { tickets, encoded, batch } = self;
+        BatchResult { tickets, outcome: node.propose_encoded(batch, encoded).await }
     }
 }
 
@@ -144,14 +144,15 @@ impl Proposer {
         }
         let (command, operation_id) =
             build_command(active_term, self.master_id, &self.advertise, &self.own_source, proposal);
-        let bytes = encoded_bytes(&command);
+        let encoded = raft::encode_command(&command);
+        let bytes = encoded.len() as u64;
         if bytes > COMMAND_BYTES_MAX {
             let rejection = Rejection::TooLarge { bytes, bytes_max: COMMAND_BYTES_MAX };
             let response = Response::Rejected(rejection);
             return Err(Box::new(Event::Decided { origin, response }));
         }
         let ticket = Ticket { origin, operation_id: operation_id.clone() };
-        self.queue.push_back(Queued { ticket, command, bytes });
+        self.queue.push_back(Queued { ticket, command, encoded });
         Ok(operation_id)
     }
 
@@ -161,8 +162,9 @@ impl Proposer {
             return None;
         }
         let (mut tickets, mut commands, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut encoded = Vec::new();
         while let Some(next) = self.queue.front() {
-            bytes += next.bytes;
+            bytes += next.encoded.len();
             let is_full = commands.len() >= BATCH_COMMANDS_MAX || bytes > BATCH_BYTES_MAX;
             if is_full && !commands.is_empty() {
                 break;
@@ -170,11 +172,12 @@ impl Proposer {
             if let Some(queued) = self.queue.pop_front() {
                 tickets.push(queued.ticket);
                 commands.push(queued.command);
+                encoded.push(queued.encoded);
             }
         }
         self.in_flight += 1;
         let (at, wall) = (self.now(), self.wall.now());
-        Some(InFlightBatch { tickets, batch: Batch { at, wall, commands } })
+        Some(InFlightBatch { tickets, encoded, batch: Batch { at, wall, commands } })
     }
 
     /// Converts the outcome of a batch into one event per command.
