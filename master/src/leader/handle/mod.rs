@@ -1,6 +1,6 @@
 //! The API layer's interface to the leader.
 //!
-//! Mutations are sent to the event loop through a bounded inbox and fail at once when it is full.
+//! Mutations reach the event loop through a bounded backlog, in which callers take turns.
 //! Reads go directly to the replica and do not involve the loop.
 //!
 //! - `reads.rs`: linearizable and stale reads
@@ -36,6 +36,7 @@ use super::core::handlers::explain::AGENTS_PER_EXPLAIN_MAX;
 use super::runtime::agent_outbox;
 use super::runtime::agent_outbox::Fenced;
 use super::runtime::agent_reader::AgentStream;
+use super::runtime::backlog::Call;
 use super::runtime::event_loop::{Leader, Shared};
 use super::runtime::inbox::{Inbox, NewSession};
 use super::types::event::SessionId;
@@ -100,9 +101,27 @@ impl Handle {
     /// # Errors
     /// Fails if the state rejects it or there is no consensus.
     pub async fn execute(&self, request: Request) -> Result<Response, RequestError> {
-        let message = |reply| Inbox::Call(Box::new(request), reply);
-        let answer = self.send_to_leader(message).await;
+        let answer = self.call(|reply| Call::Operator(Box::new(request), reply)).await;
         answer.unwrap_or_else(|failure| Err(RequestError::Propose(failure)))
+    }
+
+    async fn call<A>(
+        &self,
+        call: impl FnOnce(oneshot::Sender<A>) -> Call,
+    ) -> Result<A, ProposeFailure> {
+        self.check_leading()?;
+        let (reply, answer) = oneshot::channel();
+        self.shared.backlog.push(call(reply));
+        // Only a call that the loop never took is dropped without an answer.
+        answer.await.map_err(|_| ProposeFailure::NoLeader)
+    }
+
+    fn check_leading(&self) -> Result<(), ProposeFailure> {
+        match *self.shared.leadership.borrow() {
+            Leadership::Leading { .. } => Ok(()),
+            Leadership::Following { .. } => Err(ProposeFailure::NotLeader),
+            Leadership::Unknown => Err(ProposeFailure::NoLeader),
+        }
     }
 
     /// Sends a request that only a leader can answer. Fails instead of waiting if the inbox is
@@ -111,11 +130,7 @@ impl Handle {
         &self,
         message: impl FnOnce(oneshot::Sender<A>) -> Inbox,
     ) -> Result<A, ProposeFailure> {
-        match self.leadership() {
-            Leadership::Leading { .. } => {}
-            Leadership::Following { .. } => return Err(ProposeFailure::NotLeader),
-            Leadership::Unknown => return Err(ProposeFailure::NoLeader),
-        }
+        self.check_leading()?;
         let (reply, answer) = oneshot::channel();
         match self.shared.inbox.try_send(message(reply)) {
             Ok(()) => {}
@@ -137,8 +152,7 @@ impl Handle {
         &self,
         request: SubscribeRequest,
     ) -> Result<mpsc::Receiver<SchedulerEvent>, SchedulerError> {
-        let message = |reply| Inbox::Subscribe(Box::new(request), reply);
-        let answer = self.send_to_leader(message).await;
+        let answer = self.call(|reply| Call::Subscribe(Box::new(request), reply)).await;
         answer.unwrap_or_else(|failure| Err(SchedulerError::Propose(failure)))
     }
 
@@ -148,8 +162,7 @@ impl Handle {
     /// Fails if the framework is unknown or not subscribed, the principal or stream id does not
     /// match, an UPDATE_FRAMEWORK is rejected, or there is no consensus.
     pub async fn scheduler_call(&self, call: SchedulerCall) -> Result<(), SchedulerError> {
-        let message = |reply| Inbox::SchedulerCall(Box::new(call), reply);
-        let answer = self.send_to_leader(message).await;
+        let answer = self.call(|reply| Call::Scheduler(Box::new(call), reply)).await;
         answer.unwrap_or_else(|failure| Err(SchedulerError::Propose(failure)))
     }
 

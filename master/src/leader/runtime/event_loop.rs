@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::agent_outbox::Outboxes;
 use super::agent_reader::AgentReader;
+use super::backlog::Backlog;
 use super::clock::Clock;
 use super::inbox::{INBOX_MESSAGES_MAX, Inbox, applied_event};
 use super::proposer::{BatchResult, Proposer};
@@ -56,6 +57,7 @@ pub(crate) struct Leader {
     pub(super) quorum_check: QuorumCheck,
     pub(super) is_cluster_id_stored: bool,
     pub(super) sessions_revision: u64,
+    pub(super) backlog: Arc<Backlog>,
     pub(super) inbox: mpsc::Receiver<Inbox>,
     /// A separate queue, because agents wait for capacity while calls are rejected when there is
     /// none. In a shared queue, agents would starve calls.
@@ -76,6 +78,7 @@ pub(crate) struct Leader {
 pub(crate) struct Shared {
     pub(crate) clock: Clock,
     pub(crate) node: Node<Replica>,
+    pub(crate) backlog: Arc<Backlog>,
     pub(crate) inbox: mpsc::Sender<Inbox>,
     pub(crate) agents_inbox: mpsc::Sender<Inbox>,
     pub(crate) leadership: watch::Receiver<Leadership>,
@@ -109,7 +112,7 @@ impl Leader {
         let (counts, counts_receiver) = watch::channel(Arc::default());
         let shutdown = CancellationToken::new();
         let identity = config.identity.clone();
-        let clock = Clock::default();
+        let (clock, backlog) = (Clock::default(), Arc::new(Backlog::new()));
         let leader = Self {
             core: Core::new(settings(&config)),
             proposer: Proposer::new(
@@ -128,6 +131,7 @@ impl Leader {
             quorum_check: QuorumCheck::default(),
             is_cluster_id_stored: false,
             sessions_revision: 0,
+            backlog: Arc::clone(&backlog),
             inbox,
             agents_inbox,
             jobs: JoinSet::new(),
@@ -145,6 +149,7 @@ impl Leader {
         Shared {
             clock,
             node,
+            backlog,
             inbox: inbox_sender,
             agents_inbox: agents_sender,
             leadership: leadership_receiver,
@@ -177,6 +182,7 @@ impl Leader {
                 Some(watcher) = self.watchers.join_next() => {
                     self.stream_ended(watcher, &mut events);
                 }
+                (call, slot) = self.backlog.next() => events.push(self.admit(call, slot)),
                 message = self.inbox.recv() => {
                     let Some(message) = message else { break };
                     self.receive(message, &mut events);
@@ -211,6 +217,11 @@ impl Leader {
             {
                 self.receive(message, events);
             }
+            while events.len() < DRAINED_MESSAGES_MAX
+                && let Some((call, slot)) = self.backlog.take()
+            {
+                events.push(self.admit(call, slot));
+            }
             while agent_messages < DRAINED_AGENT_MESSAGES_MAX
                 && let Ok(message) = self.agents_inbox.try_recv()
             {
@@ -228,7 +239,7 @@ impl Leader {
         self.check_quorum(since_ack);
         events.extend(self.waiters.sweep());
         self.core.counts.queues = QueueLengths {
-            calls: self.inbox.len(),
+            calls: self.backlog.len() + self.inbox.len(),
             agent_messages: self.agents_inbox.len(),
             applied_entries: self.applied_batches.as_ref().map_or(0, mpsc::UnboundedReceiver::len),
             proposals: self.proposer.queued(),

@@ -11,27 +11,22 @@ use tokio::task::JoinError;
 
 use super::agent_outbox::Fenced;
 use super::agent_reader::AgentStream;
+use super::backlog::{Call, Slot};
 use super::event_loop::{Job, Leader};
-use super::waiters::{SchedulerReply, SubscribeResult};
+use super::waiters::SchedulerReply;
 use crate::leader::types::event::{Event, SessionId};
-use crate::leader::types::request::{Request, RequestError, WaitError};
-use crate::leader::types::scheduler::{
-    ExplainRequest, Findings, InverseOfferResponse, Offer, SchedulerCall, SchedulerError,
-    SubscribeRequest,
-};
+use crate::leader::types::request::WaitError;
+use crate::leader::types::scheduler::{ExplainRequest, Findings, InverseOfferResponse, Offer};
 use crate::machine::Replica;
-use crate::state::command::{Change, Effect, Response, SourceAddr};
+use crate::state::command::{Change, Effect, SourceAddr};
 use crate::state::operations::OperationRecord;
 
-/// Capacity of the inbox. Calls are rejected when it is full.
+/// Capacity of the inbox. Requests are rejected when it is full.
 pub(super) const INBOX_MESSAGES_MAX: usize = 8_192;
 
 /// A message to the event loop.
 pub(crate) enum Inbox {
-    Call(Box<Request>, oneshot::Sender<Result<Response, RequestError>>),
     Wait(OperationId, oneshot::Sender<Result<OperationRecord, WaitError>>),
-    Subscribe(Box<SubscribeRequest>, oneshot::Sender<SubscribeResult>),
-    SchedulerCall(Box<SchedulerCall>, oneshot::Sender<Result<(), SchedulerError>>),
     Explain(Box<ExplainRequest>, oneshot::Sender<Findings>),
     Offers(Vec<OfferId>, oneshot::Sender<Vec<Option<Offer>>>),
     AllOffers(oneshot::Sender<Vec<Offer>>),
@@ -51,26 +46,30 @@ pub(crate) struct NewSession {
 }
 
 impl Leader {
-    pub(crate) fn receive(&mut self, message: Inbox, events: &mut Vec<Event>) {
-        match message {
-            Inbox::Call(request, reply) => {
-                let call_id = self.waiters.add_call(reply);
-                events.push(Event::CallArrived { call_id, request });
+    pub(super) fn admit(&mut self, call: Call, slot: Slot) -> Event {
+        match call {
+            Call::Operator(request, reply) => {
+                Event::CallArrived { call_id: self.waiters.add_call(reply, slot), request }
             }
-            Inbox::Wait(operation_id, reply) => {
-                let waiter_id = self.waiters.add_wait(operation_id.clone(), reply);
-                events.push(Event::WaitArrived { waiter_id, operation_id });
-            }
-            Inbox::Subscribe(subscribe, reply) => {
+            Call::Subscribe(subscribe, reply) => {
                 let (stream, watcher) = self.streams.open(subscribe.stream_id.clone());
                 self.watchers.spawn(watcher);
                 let request_id =
-                    self.waiters.add_scheduler_call(SchedulerReply::Subscribe(stream, reply));
-                events.push(Event::SubscribeArrived { request_id, request: subscribe });
+                    self.waiters.add_scheduler_call(SchedulerReply::Subscribe(stream, reply), slot);
+                Event::SubscribeArrived { request_id, request: subscribe }
             }
-            Inbox::SchedulerCall(call, reply) => {
-                let request_id = self.waiters.add_scheduler_call(SchedulerReply::Call(reply));
-                events.push(Event::SchedulerCallArrived { request_id, call });
+            Call::Scheduler(call, reply) => {
+                let request_id = self.waiters.add_scheduler_call(SchedulerReply::Call(reply), slot);
+                Event::SchedulerCallArrived { request_id, call }
+            }
+        }
+    }
+
+    pub(crate) fn receive(&mut self, message: Inbox, events: &mut Vec<Event>) {
+        match message {
+            Inbox::Wait(operation_id, reply) => {
+                let waiter_id = self.waiters.add_wait(operation_id.clone(), reply);
+                events.push(Event::WaitArrived { waiter_id, operation_id });
             }
             Inbox::Explain(explain, reply) => {
                 let request_id = self.waiters.add_explain(reply);

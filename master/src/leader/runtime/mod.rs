@@ -2,6 +2,7 @@
 //! decisions.
 //!
 //! - `event_loop.rs`: the loop's state, and the wait for input
+//! - `backlog.rs`: admits calls in a fair order
 //! - `inbox.rs`: converts messages, finished jobs and applied entries into events
 //! - `step.rs`: runs the core and executes its actions, in time slices
 //! - `term.rs`: leadership changes, the quorum check and shutdown
@@ -13,6 +14,7 @@
 
 pub(super) mod agent_outbox;
 pub(super) mod agent_reader;
+pub(super) mod backlog;
 pub(super) mod clock;
 pub(super) mod event_loop;
 pub(super) mod inbox;

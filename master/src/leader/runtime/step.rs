@@ -1,6 +1,6 @@
 //! One pass of the event loop: runs the core on the collected events and executes its actions. Long
-//! passes are split into slices, because Raft needs the apply lock and a busy leader must keep
-//! sending heartbeats.
+//! passes are split into slices, so that committed entries can be applied and calls can arrive in
+//! between.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -149,8 +149,6 @@ mod tests {
     use super::*;
     use crate::leader::types::event::SessionId;
 
-    /// A leader that holds the lock for a whole long pass can miss its heartbeats and lose
-    /// leadership.
     #[test]
     fn long_pass_is_sliced_without_losing_events() {
         let closed = |id| Event::SessionClosed { session_id: SessionId(id) };

@@ -107,7 +107,9 @@ impl Leader {
         // been in contact, its feature level.
         let is_formed = self.is_cluster_id_stored
             || self.node.read(|replica| replica.state().cluster_id().is_some());
-        let current = match *self.raft.borrow() {
+        // A borrow that waited for the apply lock below would block the consensus thread.
+        let raft = *self.raft.borrow();
+        let current = match raft {
             NodeLeadership::Leading { term } if self.core.term() == Some(term) => {
                 if self.has_quorum && is_formed {
                     Leadership::Leading { term }
@@ -161,6 +163,7 @@ impl Leader {
             }
             Leadership::Following { .. } | Leadership::Unknown => false,
         });
+        self.backlog.close();
         self.inbox.close();
         self.agents_inbox.close();
         while let Ok(message) = self.inbox.try_recv().or_else(|_| self.agents_inbox.try_recv()) {

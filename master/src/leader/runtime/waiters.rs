@@ -8,6 +8,7 @@ use resources::types::id::OperationId;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use super::backlog::{Slot, SubscribeResult};
 use crate::leader::types::event::{CallId, Event, Origin, RequestId, WaiterId};
 use crate::leader::types::request::{ProposeFailure, RequestError, WaitError};
 use crate::leader::types::scheduler::{Findings, SchedulerError, SchedulerEvent};
@@ -19,8 +20,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Answer = Result<Response, RequestError>;
 type WaitResult = Result<OperationRecord, WaitError>;
-/// The result of SUBSCRIBE: the scheduler's event stream.
-pub(crate) type SubscribeResult = Result<mpsc::Receiver<SchedulerEvent>, SchedulerError>;
 
 /// All pending reply channels.
 #[derive(Default)]
@@ -35,6 +34,7 @@ pub(crate) struct Waiters {
 
 struct SchedulerCaller {
     reply: SchedulerReply,
+    _slot: Slot,
     since: Instant,
     is_proposed: bool,
     /// Set once an ACCEPT is proposed.
@@ -61,6 +61,7 @@ impl SchedulerReply {
 
 struct Caller {
     reply: oneshot::Sender<Answer>,
+    _slot: Slot,
     since: Instant,
     is_proposed: bool,
     /// Set once an operation or a transaction is proposed.
@@ -68,10 +69,15 @@ struct Caller {
 }
 
 impl Waiters {
-    pub(crate) fn add_call(&mut self, reply: oneshot::Sender<Answer>) -> CallId {
+    pub(crate) fn add_call(&mut self, reply: oneshot::Sender<Answer>, slot: Slot) -> CallId {
         let call_id = CallId(self.next_id());
-        let caller =
-            Caller { reply, since: Instant::now(), is_proposed: false, operation_id: None };
+        let caller = Caller {
+            reply,
+            _slot: slot,
+            since: Instant::now(),
+            is_proposed: false,
+            operation_id: None,
+        };
         self.calls.insert(call_id, caller);
         call_id
     }
@@ -86,10 +92,11 @@ impl Waiters {
         waiter_id
     }
 
-    pub(crate) fn add_scheduler_call(&mut self, reply: SchedulerReply) -> RequestId {
+    pub(crate) fn add_scheduler_call(&mut self, reply: SchedulerReply, slot: Slot) -> RequestId {
         let request_id = RequestId(self.next_id());
         let since = Instant::now();
-        let caller = SchedulerCaller { reply, since, is_proposed: false, operation_id: None };
+        let caller =
+            SchedulerCaller { reply, _slot: slot, since, is_proposed: false, operation_id: None };
         self.scheduler_calls.insert(request_id, caller);
         request_id
     }

@@ -1,8 +1,10 @@
 //! Tests idempotency keys, preconditions, transactions and dry runs against a real Raft node.
 
+use futures::FutureExt as _;
 use resources::types::id::OperationId;
 
 use super::*;
+use crate::leader::runtime::backlog::CALLS_MAX;
 use crate::state::operations::transactions::TransactionState;
 
 fn keyed(agent_id: &AgentId, key: &str, operation: Operation) -> Request {
@@ -119,5 +121,25 @@ async fn a_new_cluster_has_its_feature_level_when_it_starts_to_serve() {
     let folder = tempfile::tempdir().unwrap();
     let master = Master::start(folder.path()).await;
     assert_eq!(master.handle.level(), crate::state::LEVEL);
+    master.stop().await;
+}
+
+#[tokio::test]
+async fn a_flood_is_told_to_retry_and_another_caller_overtakes_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = Master::start(folder.path()).await;
+    let agent = Agent::register(&master, &[]).await;
+    let mut flood = keyed(&agent.id, "k", reserve(1));
+    flood.caller.principal = None;
+    assert!(within(master.handle.dry_run(&flood)).await.unwrap().failing.is_empty());
+    // The loop shares this thread, so it takes no call before the last one has been queued.
+    let send = || tokio::task::unconstrained(master.handle.execute(flood.clone())).now_or_never();
+    let refused: Vec<_> = (0..CALLS_MAX + 3).filter_map(|_| send()).collect();
+    let overloaded = ProposeFailure::Overloaded { retry_after: crate::leader::core::RETRY_AFTER };
+    assert_eq!(refused, vec![Err(RequestError::Propose(overloaded)); 3]);
+
+    let accepted = master.call(&agent.id, reserve(1)).await.unwrap();
+    let (_term, position) = accepted.operation_id.as_str().split_once('-').unwrap();
+    assert!(["1", "2"].contains(&position), "{position}");
     master.stop().await;
 }
