@@ -37,6 +37,14 @@ async fn a_follower_answers_like_the_leader() {
     assert_eq!(events.status(), 200);
     assert!(events.chunk().await.unwrap().unwrap()[0].is_ascii_digit());
 
+    // This head is too large for a shared connection.
+    assert_eq!(send(reserve().header("cookie", "x".repeat(32 << 10))).await.status, 202);
+    let small = reservation(&agent, 0.01);
+    let calls = (0..16).map(|_| call(follower, "?wait=checkpointed&timeout=60s", &small));
+    for confirmed in futures::future::join_all(calls).await {
+        assert_eq!(confirmed.status, 202, "{}", confirmed.text);
+    }
+
     agent.confirm_orders.send_replace(false);
     let late = call(follower, "?wait=checkpointed&timeout=10ms", &reservation(&agent, 1.0)).await;
     assert_eq!((late.status, late.header("holdfast-operation-id").is_some()), (504, true));

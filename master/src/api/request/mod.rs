@@ -5,6 +5,7 @@
 //! - `negotiate.rs`: content negotiation
 //! - `options.rs`: options of mutating calls
 //! - `call_kind.rs`: categories of v1 operator calls
+//! - `small_call.rs`: recognizes the calls that may take the fast path
 //! - `audit_buffer/`: audits requests that never reach the log
 //! - `redirect.rs`: locates the leader
 //! - `forward/`: sends requests on to the leader
@@ -22,6 +23,7 @@ pub(super) mod negotiate;
 pub(super) mod options;
 pub(super) mod redirect;
 pub(super) mod route;
+pub(super) mod small_call;
 pub(super) mod staleness;
 pub(super) mod tickets;
 

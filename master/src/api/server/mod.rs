@@ -1,14 +1,16 @@
 //! The public listener: one port for HTTP/1.1, HTTP/2 and gRPC. After the TLS handshake, if any, a
-//! connection's first bytes decide which runtime serves it (see `process/threads.rs`). At shutdown,
+//! connection's requests decide which runtime serves it (see `process/threads.rs`). At shutdown,
 //! requests in flight get 3 seconds to finish.
 //!
-//! - `service.rs`: routes a request to gRPC or HTTP, and to a runtime
+//! - `service.rs`: routes a request to gRPC or HTTP
+//! - `placement.rs`: moves connections between the runtimes
 //! - `web.rs`: mounts the web UI and refuses cross-site requests
 //! - `fast_path.rs`: handles small mutating calls on the leader's runtime
 //! - `chunk_writer.rs`: writes event streams directly to the socket
 
 mod chunk_writer;
 mod fast_path;
+mod placement;
 pub(super) mod service;
 pub(super) mod web;
 
@@ -16,18 +18,20 @@ use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody as _};
 use axum::response::Response;
 use edge::timeouts::{HEAD_TIME_MAX, SlowClientGuard};
 use edge::{keepalive, libprocess, timeouts};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use http::header::{CONNECTION, CONTENT_LENGTH};
 use http::{HeaderValue, Method, Version};
 use hyper::body::Incoming;
-use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use tls::{Parked, Stream, Tls};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
@@ -36,9 +40,11 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use self::chunk_writer::ChunkWriter;
+pub(crate) use self::placement::Runtimes;
+use self::placement::{Place, Placement};
 use self::service::Service;
-use super::request::ClientCertified;
 use super::request::forward::source::Peer;
+use super::request::{ClientCertified, forward, small_call};
 use crate::config::Address;
 use crate::state::command::SourceAddr;
 
@@ -58,15 +64,6 @@ const BUFFER_BYTES_MAX: usize = 128 << 10;
 /// The maximum number of streams per HTTP/2 connection. A client may reset all of them before a
 /// busy master accepts them; more resets count as an attack and close the connection.
 const STREAMS_MAX: u16 = 200;
-
-/// The runtimes that handle requests.
-#[derive(Clone)]
-pub(crate) struct Runtimes {
-    /// The runtime of the leader's event loop, for mutating calls.
-    pub(crate) leader: Runtime,
-    /// The runtime for all other requests.
-    pub(crate) general: Runtime,
-}
 
 /// Binds the public port.
 ///
@@ -103,7 +100,7 @@ pub(crate) struct Server {
 #[derive(Clone, Default)]
 struct ShutdownSignals {
     /// Makes each response the last on its connection.
-    draining: CancellationToken,
+    draining: Arc<AtomicBool>,
     /// Closes connections once they are idle.
     stop: CancellationToken,
 }
@@ -111,7 +108,7 @@ struct ShutdownSignals {
 impl ShutdownSignals {
     /// Adds `Connection: close` while the server is draining. HTTP/2 uses GOAWAY instead.
     fn close_if_draining(&self, mut response: Response, version: Version) -> Response {
-        if version <= Version::HTTP_11 && self.draining.is_cancelled() {
+        if version <= Version::HTTP_11 && self.draining.load(Ordering::Relaxed) {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         response
@@ -134,7 +131,7 @@ impl Server {
     /// Asks clients to disconnect after their next response. A busy client thus leaves before
     /// connections are closed, and has no request in flight on a closing one.
     pub(crate) async fn begin_drain(&self) {
-        self.signals.draining.cancel();
+        self.signals.draining.store(true, Ordering::Relaxed);
         tokio::time::sleep(CLOSE_NOTICE_TIME).await;
     }
 
@@ -169,7 +166,6 @@ async fn accept(
                         service: service.clone(),
                         runtimes: runtimes.clone(),
                         address: peer,
-                        peer: source_of(peer),
                         signals: signals.clone(),
                     };
                     connections.spawn(connection.serve(stream));
@@ -198,8 +194,6 @@ struct Connection {
     service: Service,
     runtimes: Runtimes,
     address: SocketAddr,
-    /// The client address, formatted once per connection for the audit log.
-    peer: SourceAddr,
     signals: ShutdownSignals,
 }
 
@@ -207,10 +201,10 @@ impl Connection {
     async fn serve(self, stream: TcpStream) {
         // Nagle's algorithm and delayed acknowledgements together cost 40 ms per response.
         if let Err(error) = stream.set_nodelay(true) {
-            tracing::debug!(%error, peer = %self.peer, "cannot set TCP_NODELAY");
+            tracing::debug!(%error, peer = %self.address, "cannot set TCP_NODELAY");
         }
         if let Err(error) = keepalive::enable(&stream) {
-            tracing::debug!(%error, peer = %self.peer, "cannot enable TCP keepalive");
+            tracing::debug!(%error, peer = %self.address, "cannot enable TCP keepalive");
         }
         let mut stream = match &self.tls {
             None => Stream::from(stream),
@@ -230,7 +224,7 @@ impl Connection {
                 stream
             }
         };
-        let mut first = [0; fast_path::PEEK_BYTES];
+        let mut first = [0; small_call::PEEK_BYTES];
         let length = tokio::select! {
             peeked = tokio::time::timeout(HEAD_TIME_MAX, stream.peek(&mut first)) => match peeked {
                 Ok(Ok(length)) if length > 0 => length,
@@ -238,79 +232,29 @@ impl Connection {
             },
             () = self.signals.stop.cancelled() => return,
         };
-        if !fast_path::matches_prefix(&first[..length]) {
-            return self.serve_general(stream, libprocess::starts_message(&first[..length])).await;
-        }
-        let peer = self.peer.clone();
-        // Move the socket to the other runtime's reactor.
-        match stream.park() {
-            Ok(stream) => {
-                let leader_runtime = self.runtimes.leader.clone();
-                // Dropping the set aborts the task together with this one.
-                let mut serving = JoinSet::new();
-                serving.spawn_on(self.serve_fast_path(stream), &leader_runtime);
-                serving.join_next().await;
-            }
-            Err(error) => tracing::debug!(%error, peer = %peer, "connection lost"),
-        }
-    }
-
-    /// Serves a connection that appears to carry mutating calls. Any other request moves it to the
-    /// general runtime.
-    async fn serve_fast_path(self, stream: Parked) {
-        let (peer, stop) = (self.peer.clone(), self.signals.stop.clone());
-        let general = self.runtimes.general.clone();
-        let stream = match stream.unpark() {
-            Ok(stream) => stream,
-            Err(error) => return tracing::debug!(%error, peer = %peer, "connection lost"),
-        };
-        let kind = self.service.identify(&stream);
-        let (should_move, writer) = (CancellationToken::new(), ChunkWriter::default());
-        let io = TokioIo::new(writer.wrap(stream));
-        let shared = Arc::new((self, should_move.clone(), writer));
-        let service = service_fn(move |request: http::Request<Incoming>| {
-            let (version, shared) = (request.version(), Arc::clone(&shared));
-            async move {
-                let (Self { service, runtimes, peer, signals, .. }, move_signal, writer) = &*shared;
-                let (source, general) = (kind.source(&request, peer), &runtimes.general);
-                let response =
-                    service.handle_fast_path(request, source, general, move_signal).await?;
-                Ok::<_, Infallible>(signals.close_if_draining(writer.divert(response), version))
-            }
-        });
-        let mut builder = http1::Builder::new();
-        builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIME_MAX);
-        builder.max_buf_size(BUFFER_BYTES_MAX);
-        let connection = builder.serve_connection(io, service);
-        let mut serving = Box::pin(async move {
-            let mut connection = std::pin::pin!(connection);
-            let ended = tokio::select! {
-                ended = connection.as_mut() => ended,
-                () = stop.cancelled() => {
-                    connection.as_mut().graceful_shutdown();
-                    connection.await
+        let place = if small_call::matches_prefix(&first[..length]) {
+            // Move the socket to the other runtime's reactor.
+            let _entered = self.runtimes.leader.enter();
+            stream = match stream.park().and_then(Parked::unpark) {
+                Ok(stream) => stream,
+                Err(error) => {
+                    return tracing::debug!(%error, peer = %self.address, "connection lost");
                 }
             };
-            if let Err(error) = ended {
-                tracing::debug!(%error, peer = %peer, "connection ended");
-            }
-        });
-        tokio::select! {
-            () = serving.as_mut() => {}
-            () = should_move.cancelled() => {
-                let mut moved = JoinSet::new();
-                moved.spawn_on(serving, &general);
-                moved.join_next().await;
-            }
-        }
-    }
-
-    async fn serve_general(self, stream: Stream, is_driver: bool) {
+            Place::Leader
+        } else {
+            Place::Undecided
+        };
         let issued = stream.issued().map(Arc::new);
-        let certified = stream.has_peer_certificate().then_some(ClientCertified { issued });
-        let kind = self.service.identify(&stream);
-        let client = Client { address: self.address, kind, certified, is_driver };
-        serve(stream, self.service, client, self.signals).await;
+        let client = Client {
+            address: self.address,
+            kind: self.service.identify(&stream),
+            certified: stream.has_peer_certificate().then_some(ClientCertified { issued }),
+            is_driver: libprocess::starts_message(&first[..length]),
+        };
+        let placement = Placement::new(self.runtimes, place);
+        let handler = Handler::new(self.service, client, self.signals, Arc::clone(&placement));
+        placement.drive(Box::pin(serve(stream, handler))).await;
     }
 }
 
@@ -322,7 +266,9 @@ pub(crate) async fn serve_stream(
 ) {
     let client =
         Client { address: peer, kind: Peer::Unverified, certified: None, is_driver: false };
-    serve(stream, service, client, ShutdownSignals::default()).await;
+    let runtimes = Runtimes { leader: Runtime::current(), general: Runtime::current() };
+    let placement = Placement::new(runtimes, Place::General);
+    serve(stream, Handler::new(service, client, ShutdownSignals::default(), placement)).await;
 }
 
 /// The other end of a connection.
@@ -334,41 +280,79 @@ struct Client {
     is_driver: bool,
 }
 
-async fn serve(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+/// Handles the requests of one connection.
+struct Handler {
     service: Service,
-    Client { address, kind, certified, is_driver }: Client,
+    client: Client,
+    /// The client address, formatted once per connection for the audit log.
+    peer: SourceAddr,
     signals: ShutdownSignals,
-) {
-    let (peer, drivers) = (source_of(address), Arc::clone(&service.drivers));
-    let (guard, writer) = (SlowClientGuard::default(), ChunkWriter::default());
-    let io = TokioIo::new(writer.wrap(stream));
-    let (service_signals, source, request_guard) = (signals.clone(), peer.clone(), guard.clone());
-    let service = service_fn(move |mut request: http::Request<Incoming>| {
-        request_guard.record_request();
-        let (version, request_guard, writer) =
-            (request.version(), request_guard.clone(), writer.clone());
-        let (service, signals) = (service.clone(), service_signals.clone());
-        let source = kind.source(&request, &source);
-        if let Some(certified) = &certified {
+    placement: Arc<Placement>,
+    guard: SlowClientGuard,
+    writer: ChunkWriter,
+}
+
+impl Handler {
+    fn new(
+        service: Service,
+        client: Client,
+        signals: ShutdownSignals,
+        placement: Arc<Placement>,
+    ) -> Arc<Self> {
+        let peer = SourceAddr(client.address.to_string().into());
+        let (guard, writer) = (SlowClientGuard::default(), ChunkWriter::default());
+        Arc::new(Self { service, client, peer, signals, placement, guard, writer })
+    }
+
+    async fn handle(
+        self: Arc<Self>,
+        mut request: http::Request<Incoming>,
+    ) -> Result<Response, Infallible> {
+        let Self { service, client, placement, .. } = &*self;
+        self.guard.record_request();
+        let (version, source) = (request.version(), client.kind.source(&request, &self.peer));
+        if let Some(certified) = &client.certified {
             request.extensions_mut().insert(certified.clone());
         }
-        // Boxed because an HTTP/2 stream keeps this future's memory for as long as its response
-        // lasts.
-        Box::pin(async move {
-            if libprocess::is_message(&request) {
-                return Ok(Box::pin(service.drivers.handle(request.map(Body::new), address)).await);
+        let is_head = version == Version::HTTP_2 && request.method() == Method::HEAD;
+        let response = if fast_path::is_eligible(&request) {
+            // The first bytes of HTTP/2 do not reveal a follower's connection for operations.
+            if client.kind != Peer::Client && forward::is_forwarded(request.headers()) {
+                placement.advance(Place::Leader);
             }
-            let is_head = version == Version::HTTP_2 && request.method() == Method::HEAD;
-            let response = service.handle(request, source).await?;
-            let response = if is_head { strip_body(response) } else { writer.divert(response) };
-            Ok::<_, Infallible>(
-                signals.close_if_draining(request_guard.watch(response, version), version),
-            )
-        })
-    });
+            service.handle_fast_path(request, source, placement).await
+        } else if libprocess::is_message(&request) {
+            let (drivers, address) = (Arc::clone(&service.drivers), client.address);
+            let job = async move { drivers.handle(request.map(Body::new), address).await };
+            return Ok(placement.run_general(Box::pin(job)).await);
+        } else {
+            placement.run_general(Box::pin(service.clone().handle(request, source))).await?
+        };
+        let response = if is_head { strip_body(response) } else { self.writer.divert(response) };
+        Ok(self.signals.close_if_draining(self.guard.watch(response, version), version))
+    }
+
+    /// Completes at shutdown, or with the reason to drop the connection.
+    async fn interrupted(&self) -> Result<(), &'static str> {
+        let Client { address, is_driver, .. } = self.client;
+        let drivers = &self.service.drivers;
+        tokio::select! {
+            why = self.guard.timed_out() => Err(why),
+            () = drivers.unused(address), if is_driver => Err("the driver has no session"),
+            () = self.signals.stop.cancelled() => Ok(()),
+        }
+    }
+}
+
+async fn serve(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    handler: Arc<Handler>,
+) {
+    let (io, shared) = (TokioIo::new(handler.writer.wrap(stream)), Arc::clone(&handler));
+    // Boxed because an HTTP/2 stream keeps this future's memory for as long as its response lasts.
+    let service = service_fn(move |request| Box::pin(Arc::clone(&shared).handle(request)));
     let mut builder = timeouts::server();
-    if is_driver {
+    if handler.client.is_driver {
         libprocess::configure(&mut builder);
     }
     // Vectored writes stay on. Without them, hyper copies each body frame, however large, into a
@@ -380,18 +364,27 @@ async fn serve(
         .max_pending_accept_reset_streams(usize::from(STREAMS_MAX));
     let connection = builder.serve_connection(io, service);
     let mut connection = std::pin::pin!(connection);
+    let interrupted = when_woken(handler.interrupted());
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        why = guard.timed_out() => Err(why.into()),
-        () = drivers.unused(address), if is_driver => Err("the driver has no session".into()),
-        () = signals.stop.cancelled() => {
-            connection.as_mut().graceful_shutdown();
-            connection.await
-        }
+        interruption = interrupted => match interruption {
+            Ok(()) => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
+            Err(why) => Err(why.into()),
+        },
     };
     if let Err(error) = ended {
-        tracing::debug!(%error, peer = %peer, "connection ended");
+        tracing::debug!(%error, peer = %handler.peer, "connection ended");
     }
+}
+
+/// Awaits a future without polling it whenever its task wakes for another reason. Each poll of the
+/// shutdown token takes a lock that all connections share.
+async fn when_woken<F: Future>(future: F) -> F::Output {
+    let mut set: FuturesUnordered<F> = std::iter::once(future).collect();
+    set.next().await.expect("the set has one future")
 }
 
 /// Strips the body from a HEAD response. hyper does so only for HTTP/1.1.
@@ -400,8 +393,4 @@ fn strip_body(mut response: Response) -> Response {
         response.headers_mut().insert(CONTENT_LENGTH, length.into());
     }
     response.map(|_| Body::empty())
-}
-
-fn source_of(peer: SocketAddr) -> SourceAddr {
-    SourceAddr(peer.to_string().into())
 }

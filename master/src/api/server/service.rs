@@ -11,13 +11,11 @@ use proto::holdfast::agent::principal_service_server::PrincipalServiceServer;
 use proto::holdfast::agent::record_service_server::RecordServiceServer;
 use proto::holdfast::agent::secret_service_server::SecretServiceServer;
 use proto::holdfast::operator::operator_service_server::OperatorServiceServer;
-use tokio::runtime::Handle as Runtime;
-use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
 use tonic::server::NamedService;
 use tower::Service as _;
 
 use super::fast_path;
+use super::placement::Placement;
 use super::web::{self, WebUi};
 use crate::api::app::App;
 use crate::api::grpc::agent::AgentGrpcService;
@@ -30,6 +28,7 @@ use crate::api::request::ApiRequest;
 use crate::api::request::audit_buffer;
 use crate::api::request::error::{ApiError, ErrorFormat};
 use crate::api::request::forward::source::Peer;
+use crate::api::request::redirect::LeaderLocation;
 use crate::api::scheduler::v0::Drivers;
 use crate::api::{finish, handle_request};
 use crate::auth::Revocation;
@@ -178,54 +177,34 @@ impl Service {
         })
     }
 
-    /// Handles a request that arrived on the leader's runtime. A mutating call runs here. Anything
-    /// else may have a large or endless response, so it runs on `general`; `should_move` signals
-    /// that the connection should follow.
+    /// Handles a request whose head qualifies for the fast path. Only a mutating call runs here.
     pub(super) async fn handle_fast_path(
         &self,
         request: http::Request<hyper::body::Incoming>,
         source: SourceAddr,
-        general: &Runtime,
-        should_move: &CancellationToken,
-    ) -> Result<Response, Infallible> {
+        placement: &Placement,
+    ) -> Response {
         // Rare futures are boxed to keep this one small.
-        if !fast_path::is_eligible(&request) || edge::auth::cross_site::is_refused(&request) {
-            should_move.cancel();
-            return Box::pin(run_on(self.clone().handle(request, source), general)).await;
+        let mut request = ApiRequest::new(request.map(Body::new), source);
+        if !fast_path::decode_mutating(&mut request).await {
+            let app = Arc::clone(&self.app);
+            let job = async move { handle_request(&app, request).await };
+            return placement.run_general(Box::pin(job)).await;
         }
-        let mut api_request = ApiRequest::new(request.map(Body::new), source);
-        if let Some((kind, call)) = fast_path::decode_mutating(&self.app, &mut api_request).await {
-            let error_format = ErrorFormat::of(api_request.headers());
-            let outcome = fast_path::execute(&self.app, &mut api_request, kind, call).await;
-            // After a loss of leadership, the general path redirects or forwards the call.
+        if matches!(self.app.leader_watch.leader_location(), LeaderLocation::Local(_))
+            && let Some((kind, call)) = request.call.take()
+        {
+            let error_format = ErrorFormat::of(request.headers());
+            let outcome = fast_path::execute(&self.app, &mut request, kind, call).await;
             if !matches!(outcome, Err(ApiError::Redirect { .. })) {
                 if outcome.is_err() {
-                    self.app.audit_buffer.record(&api_request, outcome.as_ref().err());
+                    self.app.audit_buffer.record(&request, outcome.as_ref().err());
                 }
-                return Ok(finish(&self.app, error_format, outcome));
+                return finish(&self.app, error_format, outcome);
             }
         }
-        should_move.cancel();
-        let app = Arc::clone(&self.app);
-        let job = async move { Ok(handle_request(&app, api_request).await) };
-        Box::pin(run_on(job, general)).await
-    }
-}
-
-/// Runs a job on another runtime. Dropping the future aborts the job.
-async fn run_on<T: Send + 'static>(
-    job: impl Future<Output = T> + Send + 'static,
-    runtime: &Runtime,
-) -> T {
-    let mut jobs = JoinSet::new();
-    jobs.spawn_on(job, runtime);
-    match jobs.join_next().await.expect("one job was spawned") {
-        Ok(done) => done,
-        Err(error) => match error.try_into_panic() {
-            Ok(panic) => std::panic::resume_unwind(panic),
-            // The other runtime has shut down, so the process is exiting.
-            Err(_) => std::future::pending().await,
-        },
+        // This master does not lead, so it redirects or forwards the call.
+        Box::pin(handle_request(&self.app, request)).await
     }
 }
 

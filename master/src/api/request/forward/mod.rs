@@ -10,6 +10,7 @@ mod connections;
 pub(crate) mod source;
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody as _};
@@ -31,7 +32,7 @@ use super::error::ApiError;
 use super::options::Options;
 use super::redirect::{LEADER_WAIT_MAX, term_of};
 use super::route::{self, Entry, Mesos, Target};
-use super::{ApiRequest, call_kind};
+use super::{ApiRequest, call_kind, small_call};
 use crate::leader::Leadership;
 
 /// The request header with the caller's address.
@@ -45,8 +46,8 @@ const HOP_HEADERS: [&str; 7] =
 /// How long after its first attempt a call may go to another leader. The masters keep a key much
 /// longer, and the wait for an agent is extended by no more than this.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(5);
-/// How long a replaced leader gets to respond, as it does after a leadership transfer.
-const GRACE: Duration = Duration::from_millis(50);
+/// How long a leader that has transferred the lead gets to respond.
+const TRANSFER_GRACE: Duration = Duration::from_millis(50);
 /// The same for the calls that replace the leader, which respond only afterwards.
 const HANDOVER_GRACE: Duration = Duration::from_secs(2);
 /// How long a response is awaited while this master knows no leader.
@@ -57,6 +58,8 @@ const BUFFERED_BYTES_MAX: u64 = 64 << 10;
 const RECORD_BYTES_MAX: usize = 2 << 30;
 
 type Outcome = Result<Response, ApiError>;
+/// Tells whether the leader of a term may have transferred the lead.
+type WasTransferred = Arc<dyn Fn(Term) -> bool + Send + Sync>;
 
 /// Returns whether an endpoint is forwarded. Schedulers follow redirects, and a joining host proves
 /// its address by connecting to the leader.
@@ -93,12 +96,24 @@ fn is_repeatable(target: Target, request: &ApiRequest) -> bool {
     !ignores_keys && Options::of(request).is_ok_and(|it| it.key.is_some())
 }
 
-const fn grace(target: Target) -> Duration {
+/// Whether a request still waits for a leader that has been replaced.
+#[derive(Clone, Copy)]
+enum Grace {
+    /// A write with a key gets the same outcome from the successor.
+    Never,
+    /// Without a transfer the leader has failed, and will not respond.
+    AfterTransfer,
+    /// The call itself replaces the leader.
+    Always,
+}
+
+const fn grace(target: Target, is_repeatable_write: bool) -> Grace {
     match target {
         Target::Own(
             Route::TransferLeader | Route::RemoveServer | Route::ReplaceServer | Route::StepDrill,
-        ) => HANDOVER_GRACE,
-        _ => GRACE,
+        ) => Grace::Always,
+        _ if is_repeatable_write => Grace::Never,
+        _ => Grace::AfterTransfer,
     }
 }
 
@@ -134,7 +149,8 @@ struct Leader {
     address: String,
     term: Term,
     leadership: watch::Receiver<Leadership>,
-    grace: Duration,
+    was_transferred: WasTransferred,
+    grace: Grace,
 }
 
 impl Leader {
@@ -154,8 +170,15 @@ impl Leader {
             let elected = leadership.wait_for(|now| *now != Leadership::Unknown);
             drop(timeout(LEADERLESS_TIME_MAX, elected).await);
             if is_other(&leadership.borrow()) {
-                return sleep(self.grace).await;
+                break;
             }
+        }
+        match self.grace {
+            Grace::Always => sleep(HANDOVER_GRACE).await,
+            Grace::AfterTransfer if (self.was_transferred)(self.term) => {
+                sleep(TRANSFER_GRACE).await
+            }
+            Grace::AfterTransfer | Grace::Never => {}
         }
     }
 
@@ -165,6 +188,11 @@ impl Leader {
             done = future => Some(done),
             () = self.replaced() => None,
         }
+    }
+
+    async fn whole(&self, body: Body) -> Result<Body, Failure> {
+        let whole = self.unless_replaced(axum::body::to_bytes(body, usize::MAX)).await;
+        whole.and_then(Result::ok).map(Body::from).ok_or(Failure::Lost)
     }
 
     /// Passes on a body. It fails if it stalls after the leader's replacement, because a clean end
@@ -193,12 +221,17 @@ impl Leader {
 /// Sends requests to the leader.
 pub(crate) struct Forwarder {
     leadership: watch::Receiver<Leadership>,
+    was_transferred: WasTransferred,
     connections: Connections,
 }
 
 impl Forwarder {
-    pub(crate) fn new(leadership: watch::Receiver<Leadership>, tls: Option<Tls>) -> Self {
-        Self { leadership, connections: Connections::new(tls) }
+    pub(crate) fn new(
+        leadership: watch::Receiver<Leadership>,
+        was_transferred: WasTransferred,
+        tls: Option<Tls>,
+    ) -> Self {
+        Self { leadership, was_transferred, connections: Connections::new(tls) }
     }
 
     /// Sends a request once. Returns `None` if the leadership has changed and it is safe to
@@ -217,16 +250,22 @@ impl Forwarder {
             return Ok(None);
         };
         let failed = |reason: &str| ApiError::NotForwarded(format!("{address}: {reason}"));
-        let (address, grace) = (address.clone(), grace(target));
-        let leader = Leader { address, term, leadership: leadership.clone(), grace };
         let may_repeat = is_repeatable(target, request);
+        let is_write =
+            !request.head.method.is_safe() && !request.call_type.is_some_and(call_kind::is_read);
+        let leader = Leader {
+            address: address.clone(),
+            term,
+            leadership: leadership.clone(),
+            was_transferred: Arc::clone(&self.was_transferred),
+            grace: grace(target, may_repeat && is_write),
+        };
         let (error, may_retry) = match self.exchange(leader, request, body).await {
             Ok(response) => return Ok(Some(response)),
             Err(Failure::NotSent(reason)) => (failed(&reason), true),
             Err(Failure::NotLeader) => (failed("it no longer leads"), may_repeat),
             Err(Failure::Lost) => {
-                attempts.may_have_executed = !request.head.method.is_safe()
-                    && !request.call_type.is_some_and(call_kind::is_read);
+                attempts.may_have_executed = is_write;
                 (failed("it did not respond"), may_repeat)
             }
         };
@@ -247,15 +286,22 @@ impl Forwarder {
         body: Bytes,
     ) -> Result<Response, Failure> {
         let outgoing = outgoing(request, &leader.address, body);
-        let (mut head, body) = self.connections.send(&leader, outgoing).await?.into_parts();
+        let is_shared = request.call_type.is_some_and(call_kind::is_mutating)
+            && small_call::matches_head(&request.head.method, &request.head.uri, request.headers())
+            && connections::fits_shared(&outgoing);
+        let response = if is_shared {
+            self.connections.send_shared(&leader, outgoing).await?
+        } else {
+            self.connections.send(&leader, outgoing).await?
+        };
+        let (mut head, body) = response.into_parts();
         if head.status == StatusCode::TEMPORARY_REDIRECT {
             return Err(Failure::NotLeader);
         }
         remove(&mut head.headers, &HOP_HEADERS);
         head.headers.extend(HeaderValue::from_str(&leader.address).map(|it| (LEADER, it)));
         let body = if body.size_hint().exact().is_some_and(|it| it <= BUFFERED_BYTES_MAX) {
-            let whole = leader.unless_replaced(axum::body::to_bytes(body, usize::MAX)).await;
-            Body::from(whole.and_then(Result::ok).ok_or(Failure::Lost)?)
+            leader.whole(body).await?
         } else if request.call_type == Some(Type::Subscribe) && head.status == StatusCode::OK {
             leader.events(body)
         } else {

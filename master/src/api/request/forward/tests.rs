@@ -1,8 +1,13 @@
 //! Forwarding to a leader whose socket the test controls.
 
+use hyper::body::Incoming;
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use resources::types::id::MasterId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Barrier;
 
 use super::source::Peer;
 use super::*;
@@ -19,11 +24,19 @@ struct Fixture {
 
 impl Fixture {
     async fn new() -> Self {
+        Self::with_transfer(false).await
+    }
+
+    async fn with_transfer(is_transfer: bool) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let advertise = listener.local_addr().unwrap().to_string();
         let following = Leadership::Following { master_id: MasterId(1), term: Term(1), advertise };
         let (leadership, changes) = watch::channel(following);
-        Self { listener, leadership, forwarder: Forwarder::new(changes, None) }
+        Self {
+            listener,
+            leadership,
+            forwarder: Forwarder::new(changes, Arc::new(move |_| is_transfer), None),
+        }
     }
 
     /// Reads a request's head and writes `response`. The connection stays open.
@@ -79,6 +92,83 @@ async fn an_election_ends_a_call_to_a_silent_leader_and_only_a_key_repeats_it() 
             assert_eq!(outcome.map(status), expected, "{line}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_call_waits_for_a_replaced_leader_only_after_a_transfer_and_without_a_key() {
+    for (line, is_transfer, waits) in [
+        ("POST /reserve", false, false),
+        ("POST /reserve", true, true),
+        ("POST /reserve idempotency-key=k", true, false),
+        ("POST /api/v1/servers/remove idempotency-key=k", false, true),
+    ] {
+        let it = Fixture::with_transfer(is_transfer).await;
+        let mut call = Box::pin(it.send(request(line)));
+        let _open = tokio::select! {
+            socket = it.respond("") => socket,
+            _ = &mut call => panic!("the leader has not responded"),
+        };
+        tokio::time::pause();
+        it.elect();
+        assert_eq!(futures::poll!(call).is_pending(), waits, "{line}");
+        tokio::time::resume();
+    }
+}
+
+fn operation(headers: &str) -> ApiRequest {
+    let mut request = request(&format!("POST /api/v1 content-length=0 {headers}"));
+    request.call_type = Some(Type::ReserveResources);
+    request
+}
+
+#[tokio::test]
+async fn operations_share_connections_and_keep_their_callers() {
+    const CALLS: usize = 2 * connections::STREAMS_MAX;
+    let (it, all_arrived) = (&Fixture::new().await, Arc::new(Barrier::new(CALLS)));
+    let echo = service_fn(move |request: http::Request<Incoming>| {
+        let all_arrived = Arc::clone(&all_arrived);
+        async move {
+            all_arrived.wait().await;
+            let mut response = Response::new(Body::empty());
+            response.headers_mut().clone_from(request.headers());
+            io::Result::Ok(response)
+        }
+    });
+    let mut accepted = 0;
+    let leader = async {
+        while let Ok((socket, _)) = it.listener.accept().await {
+            accepted += 1;
+            let server = http2::Builder::new(TokioExecutor::new());
+            tokio::spawn(server.serve_connection(TokioIo::new(socket), echo.clone()));
+        }
+    };
+    let calls = (0..CALLS).map(|number| async move {
+        let source = format!("192.0.2.9:{number}");
+        let mut call = operation(&format!("authorization={number}"));
+        call.source = SourceAddr(source.clone().into());
+        let response = it.send(call).await.unwrap().unwrap();
+        assert_eq!(response.headers()["authorization"], number.to_string());
+        assert_eq!(response.headers()[FORWARDED_FOR], source);
+    });
+    tokio::select! {
+        () = leader => panic!("the listener has failed"),
+        _ = futures::future::join_all(calls) => {}
+    }
+    assert_eq!(accepted, 2);
+}
+
+#[tokio::test]
+async fn an_operation_gets_504_only_if_it_may_have_arrived() {
+    let it = Fixture::new().await;
+    // The preface of HTTP/2 starts like a head.
+    let leader = async { (it.respond("").await, it.elect()) };
+    let (outcome, _open) = tokio::join!(it.send(operation("")), leader);
+    assert_eq!(outcome.map(status), Some(504));
+
+    let advertise = test_support::ports::free_address();
+    let stopped = Leadership::Following { master_id: MasterId(2), term: Term(3), advertise };
+    it.leadership.send_replace(stopped);
+    assert_eq!(it.send(operation("")).await.map(status), Some(503));
 }
 
 #[tokio::test]
