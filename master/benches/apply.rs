@@ -274,7 +274,7 @@ impl Follower {
         let start = Instant::now();
         let batch: Batch<Command> = msgpack::decode(entry).unwrap();
         let decoded = Instant::now();
-        let outcomes = self.replica.apply(LogIndex(self.index), &batch);
+        let outcomes = self.replica.apply(LogIndex(self.index), &batch, || ());
         let responses: Vec<Response> = outcomes.into_iter().map(|(response, _)| response).collect();
         drop(batch);
         let applied = Instant::now();

@@ -144,7 +144,8 @@ async fn serve(mut config: Config, ui: Option<api::WebUi>) -> Result<(), RunErro
     let signals = Signals::new().map_err(RunError::System)?;
     let consensus = Thread::start("consensus").map_err(RunError::System)?;
     let leader = Thread::start("leader").map_err(RunError::System)?;
-    let (node, handle) = start(&consensus, &leader, &config).await?;
+    let handshakes = Thread::start("handshakes").map_err(RunError::System)?;
+    let (node, handle) = start(&consensus, &leader, &handshakes, &config).await?;
 
     let mut background = JoinSet::new();
     for identity in [&config.identities.public, &config.identities.peer].into_iter().flatten() {
@@ -236,6 +237,7 @@ async fn transfer_leadership(node: &Node<Replica>) -> bool {
 async fn start(
     consensus: &Thread,
     leader: &Thread,
+    handshakes: &Thread,
     config: &Arc<Config>,
 ) -> Result<(Node<Replica>, Handle), StartError> {
     let (mut world, config) = (World::os(), config.clone());
@@ -243,7 +245,7 @@ async fn start(
         let network = TlsNetwork::new(
             identity.clone(),
             config.identities.has_separate_peer_ca,
-            Runtime::current(),
+            handshakes.runtime().clone(),
         );
         world.environment.network = Arc::new(network);
     }

@@ -79,7 +79,12 @@ impl Machine for Replica {
     type Effect = Effect;
     type Snapshot = StateSnapshot;
 
-    fn apply(&mut self, index: LogIndex, batch: &Batch<Command>) -> Vec<(Response, Vec<Effect>)> {
+    fn apply(
+        &mut self,
+        index: LogIndex,
+        batch: &Batch<Command>,
+        on_progress: impl Fn(),
+    ) -> Vec<(Response, Vec<Effect>)> {
         let now = Moment { index, clock: batch.at, wall: batch.wall };
         let commands = batch.commands.iter();
         let outcomes = commands.map(|command| {
@@ -91,6 +96,7 @@ impl Machine for Replica {
             {
                 self.drill_fault = Some((id, term));
             }
+            on_progress();
             (response, effects)
         });
         let outcomes = outcomes.collect();

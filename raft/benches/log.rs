@@ -31,7 +31,12 @@ impl Machine for LastValues {
     type Effect = ();
     type Snapshot = LastValues;
 
-    fn apply(&mut self, _: LogIndex, batch: &Batch<Self::Command>) -> Vec<(u64, Vec<()>)> {
+    fn apply(
+        &mut self,
+        _: LogIndex,
+        batch: &Batch<Self::Command>,
+        _: impl Fn(),
+    ) -> Vec<(u64, Vec<()>)> {
         let put = |(key, value): &Self::Command| {
             self.0.insert(key % 1000, value.clone());
             (*key, Vec::new())

@@ -116,6 +116,12 @@ pub struct Limits {
     pub audit_log_bytes: u64,
     /// Bytes queued for the log writer. Beyond this, appends wait without blocking a thread.
     pub queue_bytes: usize,
+    /// Committed entries that may wait to be applied before a follower accepts no more. It must be
+    /// well below the 1,024 commands of openraft's queue, which blocks the core when it is full.
+    pub apply_backlog: u64,
+    /// Time without progress after which `apply` counts as hung. The node then neither leads nor
+    /// votes.
+    pub apply_stall: Duration,
 }
 
 impl Default for Limits {
@@ -134,6 +140,8 @@ impl Default for Limits {
             cache_bytes: 16 << 20,
             audit_log_bytes: 0,
             queue_bytes: 64 << 20,
+            apply_backlog: 64,
+            apply_stall: Duration::from_secs(5),
         }
     }
 }

@@ -53,6 +53,7 @@ mod damage_tests;
 
 pub use adapter::env::Environment;
 pub use apply::audit_log::{AuditEntry, AuditRange, EncodedAuditEntry, verify_audit_log};
+pub use apply::levels::encode_command;
 pub use config::{Limits, NodeConfig};
 pub use error::{ClusterIdError, FatalError, ProposeError, StartError, Wiped};
 pub use health::divergence::ComparisonStats;

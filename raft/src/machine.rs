@@ -50,11 +50,13 @@ pub trait Machine: Default + Send + Sync + 'static {
 
     /// Applies one log entry. This cannot fail: a rejection is a response.
     ///
-    /// Returns exactly one pair per command, in order.
+    /// Returns exactly one pair per command, in order. A machine whose batches can take long calls
+    /// `on_progress` after each command, or it counts as hung (see [`crate::Limits::apply_stall`]).
     fn apply(
         &mut self,
         index: LogIndex,
         batch: &Batch<Self::Command>,
+        on_progress: impl Fn(),
     ) -> Vec<(Self::Response, Vec<Self::Effect>)>;
 
     /// Takes a snapshot of the state. Runs under the apply lock, so it must take a few milliseconds

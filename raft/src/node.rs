@@ -26,7 +26,7 @@ use crate::config::NodeConfig;
 use crate::error::{ClusterIdError, ProposeError};
 use crate::health::disk_reserve::DiskReserve;
 use crate::health::divergence::ReplicaDigests;
-use crate::health::watchdog::DiskStall;
+use crate::health::watchdog::Stall;
 use crate::leadership::failover::FailoverCounters;
 use crate::leadership::handover::best_successor;
 use crate::leadership::{LeaderContact, Leadership, handover};
@@ -69,7 +69,7 @@ pub(crate) struct Inner<M: Machine> {
     pub(crate) membership_lock: Arc<tokio::sync::Mutex<()>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) barrier: ReadBarrier,
-    pub(crate) stall: Arc<DiskStall>,
+    pub(crate) stall: Arc<Stall>,
     pub(crate) digests: Arc<ReplicaDigests<M>>,
     pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) disk_reserve: Arc<DiskReserve>,
@@ -94,7 +94,8 @@ impl<M: Machine> Node<M> {
     /// Proposes one batch and waits until it is committed by a quorum and applied locally.
     ///
     /// There is no deadline: without a quorum this waits until leadership ends. A caller that stops
-    /// waiting must treat the outcome as unknown.
+    /// waiting must treat the outcome as unknown. The caller limits its proposals in flight, which
+    /// bounds the leader's queue of entries to apply.
     ///
     /// # Errors
     /// Every [`ProposeError`] except `Unknown` guarantees that nothing was proposed.
@@ -102,13 +103,27 @@ impl<M: Machine> Node<M> {
         &self,
         batch: Batch<M::Command>,
     ) -> Result<Committed<M::Response>, ProposeError> {
+        let encoded = batch.commands.iter().map(levels::encode_command).collect();
+        self.propose_encoded(batch, encoded).await
+    }
+
+    /// Like [`Self::propose`], for a caller that has the result of
+    /// [`encode_command`](crate::encode_command) for each command.
+    ///
+    /// # Errors
+    /// As for [`Self::propose`].
+    pub async fn propose_encoded(
+        &self,
+        batch: Batch<M::Command>,
+        encoded: Vec<Vec<u8>>,
+    ) -> Result<Committed<M::Response>, ProposeError> {
         if self.inner.closing.is_cancelled() {
             return Err(ProposeError::Stopped);
         }
         self.check_not_quarantined()?;
         let supported = self.common_level();
-        levels::check::<M>(&batch, self.read(Machine::level), supported)?;
-        let bytes = levels::encode::<M>(&batch);
+        levels::check::<M>(&batch, self.inner.state.summary().level, supported)?;
+        let bytes = levels::encode::<M>(&batch, &encoded);
         let limit = self.inner.config.limits.batch_bytes;
         if bytes.len() > limit {
             return Err(ProposeError::TooLarge { bytes: bytes.len(), limit });
@@ -240,6 +255,7 @@ impl<M: Machine> Node<M> {
     }
 
     /// Runs `f` on the state under the apply lock. Keep it short: nothing is applied meanwhile.
+    /// Do not hold a borrow of [`Node::leadership`] during the call: it would block consensus.
     pub fn read<T>(&self, f: impl FnOnce(&M) -> T) -> T {
         self.inner.state.read(f)
     }
@@ -352,11 +368,24 @@ impl<M: Machine> Node<M> {
         }
     }
 
+    /// Returns whether the leader of `term` may have handed over the lead: it said so, or was
+    /// replaced without going silent. Its announcement can be late, and reaches no learner.
+    #[must_use]
+    pub fn was_transferred(&self, term: Term) -> bool {
+        self.inner.leader_contact.was_transferred(term.0, self.inner.config.election_timeout)
+    }
+
     /// Returns the deadline of an ongoing leadership transfer that this node knows of. Until then,
     /// callers can expect a new leader shortly.
     #[must_use]
     pub fn handover_deadline(&self) -> Option<Instant> {
         self.inner.leader_contact.handover_deadline()
+    }
+
+    /// Returns the time since another node last sent a message as leader, if one has.
+    #[must_use]
+    pub fn leader_silence(&self) -> Option<Duration> {
+        self.inner.leader_contact.last().map(|at| at.elapsed())
     }
 
     /// Builds a snapshot now and waits until it is durable.
@@ -424,7 +453,7 @@ impl<M: Machine> Node<M> {
         self.inner.snapshots.length()
     }
 
-    /// Returns this node's current status.
+    /// Returns this node's current status, without waiting for the apply lock.
     #[must_use]
     pub fn status(&self) -> Status {
         let inner = &self.inner;
@@ -453,6 +482,7 @@ impl<M: Machine> Node<M> {
         } else {
             metrics.last_quorum_acked.map(|at| at.elapsed())
         };
+        let summary = inner.state.summary();
         Status {
             id: inner.config.id,
             term: Term(metrics.current_term),
@@ -460,22 +490,18 @@ impl<M: Machine> Node<M> {
             last_log: metrics.last_log_index.map(LogIndex),
             committed: index(metrics.local_committed),
             applied: index(*inner.state.applied().borrow()),
-            digest: inner.state.digest(),
+            digest: (summary.index, summary.digest),
             snapshot: index(inner.snapshots.last()),
             purged: index(metrics.purged),
             peers,
             commit_p50: inner.log.commit_p50(),
             commit_p99: inner.log.commit_p99(),
             last_quorum_ack,
-            staleness: if is_leading {
-                last_quorum_ack
-            } else {
-                inner.leader_contact.last().map(|at| at.elapsed())
-            },
+            staleness: if is_leading { last_quorum_ack } else { self.leader_silence() },
             cluster_id: inner.handshake.cluster_id(),
             timing: inner.timing,
             failover: inner.failover.read(),
-            disk_stalled: inner.stall.since().map(|since| since.elapsed()),
+            disk_stalled: inner.stall.disk_since().map(|since| since.elapsed()),
             snapshot_chunks: inner.download.counts(),
             is_disk_full: inner.disk_reserve.is_full(),
             quarantine: inner.digests.divergence(),

@@ -46,8 +46,8 @@ pub struct Status {
     pub timing: Timing,
     /// Fast failover counters.
     pub failover: FailoverCounts,
-    /// How long a log write has been blocked, once that exceeds the longest election timeout. A
-    /// stalled node neither leads nor votes.
+    /// How long a log write has been blocked, once that exceeds the longest election timeout and
+    /// 600 ms. A stalled node neither leads nor votes.
     pub disk_stalled: Option<Duration>,
     /// Snapshot chunks received since startup, and chunks skipped by resuming a transfer.
     pub snapshot_chunks: (u64, u64),

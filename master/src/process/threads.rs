@@ -1,14 +1,16 @@
 //! Dedicated threads for consensus and for the leader, separate from the main runtime.
 //!
-//! - `consensus` runs Raft, peer gRPC and `apply`, and nothing that a client can slow down.
+//! - `consensus` runs Raft and peer gRPC. It never waits for the state's lock or for a client.
 //! - `leader` runs the event loop, mutating calls and agent messages, but no reads or stream
 //!   sockets.
+//! - `handshakes` sets up TLS with peers. A vote may need a new connection while every thread of
+//!   the main runtime waits for the state's lock.
 //! - The main runtime runs all other requests, and the streams of agents and schedulers.
 //!
 //! The first two are single threads, because each piece of their work takes microseconds and waking
 //! a second thread would cost more than it gains. They exchange whole batches, so a burst of calls
-//! delays no heartbeat and needs no context switch per call. The log writer in `raft` has its own
-//! thread.
+//! delays no heartbeat and needs no context switch per call. `raft` starts further threads, which
+//! write the log and apply its entries.
 
 use std::io;
 use std::thread;

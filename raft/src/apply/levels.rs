@@ -32,15 +32,28 @@ fn needs<M: Machine>(batch: &Batch<M::Command>) -> u32 {
     batch.commands.iter().map(needs).max().unwrap_or_default().max(1)
 }
 
-/// Encodes a batch, with its required level if that is above 1.
-pub(crate) fn encode<M: Machine>(batch: &Batch<M::Command>) -> Bytes {
-    match needs::<M>(batch) {
-        1 => encode_batch(batch),
-        needs => {
-            let Batch { at, wall, commands } = batch;
-            encode_batch(&LeveledBatch { needs, at: *at, wall: *wall, commands })
-        }
-    }
+/// Encodes a command for [`Node::propose_encoded`](crate::Node::propose_encoded).
+#[must_use]
+pub fn encode_command<C: Serialize>(command: &C) -> Vec<u8> {
+    msgpack::encode(command)
+}
+
+/// Encodes a batch around its `encoded` commands, with its required level if that is above 1.
+pub(crate) fn encode<M: Machine>(batch: &Batch<M::Command>, encoded: &[Vec<u8>]) -> Bytes {
+    assert_eq!(encoded.len(), batch.commands.len(), "one encoding for each command");
+    assemble(needs::<M>(batch), batch.at, batch.wall, encoded)
+}
+
+fn assemble(needs: u32, at: Timestamp, wall: Timestamp, encoded: &[Vec<u8>]) -> Bytes {
+    // The commands come last, and each of these placeholders takes one byte.
+    let commands = vec![0_u8; encoded.len()];
+    let frame = match needs {
+        1 => encode_batch(&Batch { at, wall, commands }),
+        _ => encode_batch(&LeveledBatch { needs, at, wall, commands: &commands }),
+    };
+    let mut parts = vec![&frame[..frame.len() - encoded.len()]];
+    parts.extend(encoded.iter().map(Vec::as_slice));
+    parts.concat().into()
 }
 
 /// Returns the level that an encoded batch requires, or `u32::MAX` if the level is unreadable.
@@ -71,6 +84,19 @@ pub(crate) fn check<M: Machine>(
 mod tests {
     use super::*;
     use crate::adapter::codec;
+
+    #[test]
+    fn encoded_commands_give_the_bytes_of_the_whole_batch() {
+        let (at, wall) = (Timestamp::from_nanos(5), Timestamp::from_nanos(1 << 60));
+        for count in [0, 1, 15, 16, 1 << 16] {
+            let commands: Vec<u64> = (0..count).collect();
+            let encoded: Vec<_> = commands.iter().map(encode_command).collect();
+            let leveled = LeveledBatch { needs: 3, at, wall, commands: &commands };
+            assert_eq!(assemble(3, at, wall, &encoded), encode_batch(&leveled));
+            let plain = Batch { at, wall, commands };
+            assert_eq!(assemble(1, at, wall, &encoded), encode_batch(&plain));
+        }
+    }
 
     /// Bytes written by a released version must always decode.
     #[test]

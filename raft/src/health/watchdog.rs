@@ -1,9 +1,10 @@
-//! Takes an unhealthy node out of leadership. A leader with a stalled disk still sends heartbeats,
-//! so the cluster would wait for it forever. The watchdog transfers leadership and disables
-//! elections while the disk is stalled or the state is quarantined, and also while the disk is full
-//! if another voter has space.
+//! Takes an unhealthy node out of leadership. A leader whose disk or `apply` is stalled still sends
+//! heartbeats, so the cluster would wait for it forever. The watchdog transfers leadership and
+//! disables elections during a stall or a quarantine, and also while the disk is full if another
+//! voter has space.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -21,17 +22,46 @@ use crate::machine::Machine;
 use crate::membership::peers::Members;
 use crate::network::Handshake;
 
-/// The start of the current disk stall, if any. A stalled node rejects vote requests.
+/// The parts of this node that make no progress. A stalled node rejects vote requests.
 #[derive(Debug, Default)]
-pub(crate) struct DiskStall(Mutex<Option<Instant>>);
+pub(crate) struct Stall {
+    disk_since: Mutex<Option<Instant>>,
+    is_apply_hung: AtomicBool,
+}
 
-impl DiskStall {
-    pub(crate) fn since(&self) -> Option<Instant> {
-        *self.0.lock()
+impl Stall {
+    pub(crate) fn disk_since(&self) -> Option<Instant> {
+        *self.disk_since.lock()
+    }
+
+    /// Describes the stall, if any. One of the disk counts once it has lasted for `disk_grace`.
+    pub(crate) fn reason(&self, disk_grace: Duration) -> Option<&'static str> {
+        if self.disk_since().is_some_and(|since| since.elapsed() >= disk_grace) {
+            return Some("the disk of this master is not responding");
+        }
+        let is_hung = self.is_apply_hung.load(Ordering::Relaxed);
+        is_hung.then_some("this master has stopped applying its log")
     }
 
     pub(crate) fn is_stalled(&self) -> bool {
-        self.since().is_some()
+        self.reason(Duration::ZERO).is_some()
+    }
+}
+
+/// Measures the time that `apply` has spent on one step. It adds up the intervals of the checks
+/// instead of reading a clock, so a pause of the whole process does not count.
+#[derive(Default)]
+struct StepTimer {
+    step: Option<u64>,
+    elapsed: Duration,
+}
+
+impl StepTimer {
+    fn observe(&mut self, step: Option<u64>, interval: Duration) -> Duration {
+        let is_same = step.is_some() && step == self.step;
+        *self =
+            Self { step, elapsed: if is_same { self.elapsed + interval } else { Duration::ZERO } };
+        self.elapsed
     }
 }
 
@@ -40,13 +70,15 @@ pub(crate) struct Watchdog<M: Machine> {
     pub(crate) raft: Raft<M>,
     pub(crate) log: LogStore<M>,
     pub(crate) leader_contact: Arc<LeaderContact>,
-    pub(crate) stall: Arc<DiskStall>,
+    pub(crate) stall: Arc<Stall>,
     pub(crate) digests: Arc<ReplicaDigests<M>>,
     pub(crate) disk_reserve: Arc<DiskReserve>,
     pub(crate) handshake: Arc<Handshake>,
     pub(crate) members: Arc<Members>,
-    /// A write that takes longer counts as a stall. Equals the longest election timeout.
+    /// A write that takes longer counts as a stall. At least the longest election timeout.
     pub(crate) timeout: Duration,
+    /// A step of `apply` that takes longer counts as a stall.
+    pub(crate) apply_timeout: Duration,
     /// Interval between checks.
     pub(crate) heartbeat: Duration,
 }
@@ -63,6 +95,7 @@ impl<M: Machine> Watchdog<M> {
     /// Checks the node's health periodically. Never returns.
     pub(crate) async fn run(self) {
         let (mut transfer, mut was_eligible) = (None, true);
+        let mut timer = StepTimer::default();
         loop {
             let due = Instant::now() + self.heartbeat;
             tokio::time::sleep_until(due).await;
@@ -72,8 +105,11 @@ impl<M: Machine> Watchdog<M> {
                 continue;
             }
             let since = self.log.writing_since().filter(|since| since.elapsed() > self.timeout);
-            self.update_stall(since);
-            let is_healthy = since.is_none() && self.digests.divergence().is_none();
+            self.update_disk_stall(since);
+            self.update_apply_stall(
+                timer.observe(self.digests.state.current_step(), self.heartbeat),
+            );
+            let is_healthy = !self.stall.is_stalled() && self.digests.divergence().is_none();
             let is_eligible = is_healthy && !self.should_yield_for_space();
             if is_eligible != was_eligible {
                 self.raft.runtime_config().elect(is_eligible);
@@ -96,8 +132,24 @@ impl<M: Machine> Watchdog<M> {
             && has_successor_with_space(&self.raft, self.id, self.timeout, is_full)
     }
 
-    fn update_stall(&self, since: Option<Instant>) {
-        let previous = std::mem::replace(&mut *self.stall.0.lock(), since);
+    fn update_apply_stall(&self, stalled: Duration) {
+        let is_hung = stalled > self.apply_timeout;
+        if self.stall.is_apply_hung.swap(is_hung, Ordering::Relaxed) == is_hung {
+            return;
+        }
+        if is_hung {
+            tracing::error!(
+                applied = self.digests.state.summary().index.0,
+                ?stalled,
+                "this master has stopped applying its log and will not lead; restart it"
+            );
+        } else {
+            tracing::info!("this master is applying its log again");
+        }
+    }
+
+    fn update_disk_stall(&self, since: Option<Instant>) {
+        let previous = std::mem::replace(&mut *self.stall.disk_since.lock(), since);
         if previous.is_some() == since.is_some() {
             return;
         }

@@ -91,6 +91,10 @@ pub(crate) struct LeaderContact {
     led_term: AtomicU64,
     /// The last term in which this node resigned as leader.
     resigned_term: AtomicU64,
+    /// The last term whose leader announced a transfer. A silent leader announces none.
+    transferred_term: AtomicU64,
+    /// The previous leader's term, and the time from its last message to its successor's first.
+    succession: Mutex<Option<(u64, Duration)>>,
     /// Deadline of the last known leadership transfer.
     handover_deadline: Mutex<Option<Instant>>,
 }
@@ -138,6 +142,9 @@ impl LeaderContact {
             } else if last.map_or(0, |last| last.term) + 1 < term {
                 // This node did not follow the previous leader: it was that leader, or was away.
                 gaps.rejoin(at);
+            }
+            if let Some(last) = last.filter(|last| last.term < term) {
+                *self.succession.lock() = Some((last.term, at - last.at));
             }
             *last = Some(Contact { term, leader, boot, at, first_at, gaps, is_marked_dead: false });
         }
@@ -188,6 +195,16 @@ impl LeaderContact {
     /// voters.
     pub(crate) fn record_handover(&self) {
         *self.handover_deadline.lock() = Some(Instant::now() + HANDOVER_TIME_MAX);
+    }
+
+    pub(crate) fn record_transfer(&self, term: u64) {
+        self.transferred_term.fetch_max(term, Ordering::AcqRel);
+        self.record_handover();
+    }
+
+    pub(crate) fn was_transferred(&self, term: u64, election_timeout: Duration) -> bool {
+        self.transferred_term.load(Ordering::Acquire) == term
+            || self.succession.lock().is_some_and(|(it, gap)| it == term && gap < election_timeout)
     }
 
     /// Returns the deadline of an ongoing leadership transfer.

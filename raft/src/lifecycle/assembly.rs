@@ -22,7 +22,7 @@ use crate::error::StartError;
 use crate::health::disk_reserve::DiskReserve;
 use crate::health::divergence::{DivergenceChecker, Repair, ReplicaDigests};
 use crate::health::self_test;
-use crate::health::watchdog::{DiskStall, Watchdog};
+use crate::health::watchdog::{Stall, Watchdog};
 use crate::leadership::failover::{Failover, FailoverCounters, Prober};
 use crate::leadership::quorum_loss::QuorumLoss;
 use crate::leadership::{LeaderContact, Leadership, LeadershipWatcher};
@@ -309,7 +309,7 @@ struct Shared {
     leader_contact: Arc<LeaderContact>,
     counts: Arc<FailoverCounters>,
     mailbox: Arc<Mailbox>,
-    stall: Arc<DiskStall>,
+    stall: Arc<Stall>,
     membership_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -397,7 +397,9 @@ impl<M: Machine> Parts<M> {
             digests: self.digests.clone(),
             disk_reserve: self.disk_reserve.clone(),
             handshake: self.handshake.clone(),
-            timeout: config.election_timeout_max(),
+            // A timeout that was lowered for a fast network makes the disk no faster.
+            timeout: config.election_timeout_max().max(NodeConfig::ELECTION_TIMEOUT * 2),
+            apply_timeout: config.limits.apply_stall,
             heartbeat: config.heartbeat,
         }
     }
@@ -473,6 +475,7 @@ impl<M: Machine> Parts<M> {
             snapshots: self.snapshots.clone(),
             download: self.download.clone(),
             heartbeat: config.heartbeat,
+            apply_backlog: config.limits.apply_backlog,
             fatal,
             is_joining: self.is_joining,
         };

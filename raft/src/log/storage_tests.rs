@@ -34,7 +34,7 @@ impl Machine for Sum {
     type Effect = ();
     type Snapshot = u64;
 
-    fn apply(&mut self, _: LogIndex, batch: &Batch<u64>) -> Vec<(u64, Vec<()>)> {
+    fn apply(&mut self, _: LogIndex, batch: &Batch<u64>, _: impl Fn()) -> Vec<(u64, Vec<()>)> {
         let add = |number: &u64| {
             self.0 += number;
             (self.0, Vec::new())

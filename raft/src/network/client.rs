@@ -418,7 +418,7 @@ impl<M: Machine> NetSnapshot<Types<M>> for Connection<M> {
         let progress = with_timeout::<M, _>(CALL_TIMEOUT, client.snapshot_offset(head)).await;
         let progress =
             progress.and_then(|response| self.check_response(response)).unwrap_or_default();
-        let from = transfer::first_chunk(&snapshot.snapshot, &progress);
+        let from = transfer::first_chunk(&snapshot.snapshot, &progress).await;
         let request = self.request(transfer::parts(&vote, snapshot.snapshot, from));
         let sending = with_timeout::<M, _>(option.soft_ttl(), client.snapshot(request));
         let response = tokio::select! {

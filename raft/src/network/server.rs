@@ -13,6 +13,7 @@ use openraft::vote::RaftLeaderId;
 use proto::holdfast::raft as wire;
 use proto::holdfast::raft::raft_service_server::{RaftService, RaftServiceServer};
 use resources::types::id::LogIndex;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
@@ -25,11 +26,11 @@ use super::{
 use crate::adapter::codec;
 use crate::adapter::codec::{DecodeError, check_version};
 use crate::adapter::env::{FatalHook, Listener};
-use crate::adapter::types::{Raft, Types};
+use crate::adapter::types::{LogId, Raft, Types};
 use crate::error::FatalError;
 use crate::health::divergence;
 use crate::health::divergence::{ReplicaDigests, digests_from_wire, digests_to_wire};
-use crate::health::watchdog::DiskStall;
+use crate::health::watchdog::Stall;
 use crate::leadership::LeaderContact;
 use crate::leadership::failover::{Failover, Incarnation, PeerConnection};
 use crate::machine::Machine;
@@ -42,7 +43,6 @@ type AppendEntries<M> = AppendEntriesRequest<Types<M>>;
 
 /// A follower whose write takes longer fails heartbeats, so that it counts as down.
 const SLOW_WRITE_MAX: Duration = Duration::from_secs(5);
-const DISK_STALLED: &str = "the disk of this master is not responding";
 
 /// The peer service of one node.
 pub(crate) struct PeerService<M: Machine> {
@@ -51,12 +51,13 @@ pub(crate) struct PeerService<M: Machine> {
     pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) failover: Arc<Failover<M>>,
     pub(crate) members: Arc<Members>,
-    pub(crate) stall: Arc<DiskStall>,
+    pub(crate) stall: Arc<Stall>,
     pub(crate) mailbox: Arc<Mailbox>,
     pub(crate) digests: Arc<ReplicaDigests<M>>,
     pub(crate) snapshots: Arc<SnapshotStore>,
     pub(crate) download: Arc<SnapshotDownload>,
     pub(crate) heartbeat: Duration,
+    pub(crate) apply_backlog: u64,
     pub(crate) fatal: Arc<dyn FatalHook>,
     /// Whether this node waits to be added to a cluster instead of forming one.
     pub(crate) is_joining: bool,
@@ -66,6 +67,29 @@ pub(crate) struct PeerService<M: Machine> {
 struct Caller {
     boot: u64,
     connection: PeerConnection,
+}
+
+/// Backpressure on a leader that commits entries faster than this node applies them.
+struct Backlog<M: Machine> {
+    raft: Raft<M>,
+    applied: watch::Receiver<Option<LogId>>,
+    limit: u64,
+}
+
+impl<M: Machine> Backlog<M> {
+    /// Waits until at most `limit` entries remain to be applied. Only committed ones count, because
+    /// the others may need the waiting request to commit. Returns `None` if the connection has
+    /// closed meanwhile: its buffered requests would keep renewing the lease of a lost leader.
+    async fn wait_for_room(&mut self, connection: &PeerConnection) -> Option<()> {
+        let committed = self.raft.metrics().borrow_watched().local_committed;
+        let needed = committed.and_then(|id| id.index.checked_sub(self.limit));
+        let has_room = move |applied: &Option<LogId>| applied.map(|id| id.index) >= needed;
+        if has_room(&self.applied.borrow()) {
+            return Some(());
+        }
+        self.applied.wait_for(has_room).await.ok()?;
+        connection.is_open().then_some(())
+    }
 }
 
 /// Serves peers until `closing`.
@@ -141,11 +165,11 @@ impl<M: Machine> PeerService<M> {
         Ok(())
     }
 
-    /// Fails if the disk is stalled or the state is quarantined. A vote that cannot be written
+    /// Fails if the node is stalled or the state is quarantined. A vote that cannot be written
     /// would block the core and the candidate.
     fn check_healthy(&self) -> Result<(), Status> {
-        if self.stall.is_stalled() {
-            return Err(Status::unavailable(DISK_STALLED));
+        if let Some(reason) = self.stall.reason(Duration::ZERO) {
+            return Err(Status::unavailable(reason));
         }
         match self.digests.divergence() {
             Some(_) => Err(Status::unavailable("the state of this master is being rebuilt")),
@@ -184,8 +208,10 @@ impl<M: Machine> PeerService<M> {
         caller: Caller,
     ) -> impl Stream<Item = AppendEntries<M>> + Send + use<M> {
         let (leader_contact, fatal) = (self.leader_contact.clone(), self.fatal.clone());
-        stream::unfold((input, leader_contact, fatal, caller), |from| async move {
-            let (mut input, leader_contact, fatal, caller) = from;
+        let (raft, applied) = (self.raft.clone(), self.digests.state.applied());
+        let backlog = Backlog { raft, applied, limit: self.apply_backlog };
+        stream::unfold((input, leader_contact, fatal, caller, backlog), |from| async move {
+            let (mut input, leader_contact, fatal, caller, mut backlog) = from;
             let message = match input.message().await {
                 Ok(message) => message?,
                 Err(status) => {
@@ -200,7 +226,11 @@ impl<M: Machine> PeerService<M> {
                     if caller.connection.is_open() {
                         leader_contact.record(&request.vote, caller.boot);
                     }
-                    Some((request, (input, leader_contact, fatal, caller)))
+                    // Heartbeats have a connection of their own, so they pass entries that wait.
+                    if !request.entries.is_empty() {
+                        backlog.wait_for_room(&caller.connection).await?;
+                    }
+                    Some((request, (input, leader_contact, fatal, caller, backlog)))
                 }
                 Err(DecodeError::Version { found, known }) => {
                     let what = "an entry of the leader".to_owned();
@@ -264,12 +294,10 @@ impl<M: Machine> RaftService for PeerService<M> {
         let caller = self.check_caller(&request)?;
         let results = self.raft.stream_append(self.requests(request.into_inner(), caller));
         let stall = self.stall.clone();
-        let responses = results.map(move |result| match result {
-            Ok(_) if stall.since().is_some_and(|since| since.elapsed() >= SLOW_WRITE_MAX) => {
-                Err(Status::unavailable(DISK_STALLED))
-            }
-            Ok(result) => Ok(codec::append_response_to_wire::<M>(&result)),
-            Err(fatal) => Err(stopped(fatal)),
+        let responses = results.map(move |result| match (result, stall.reason(SLOW_WRITE_MAX)) {
+            (Ok(result), None) => Ok(codec::append_response_to_wire::<M>(&result)),
+            (Ok(_), Some(reason)) => Err(Status::unavailable(reason)),
+            (Err(fatal), _) => Err(stopped(fatal)),
         });
         Ok(self.respond(Box::pin(responses)))
     }
@@ -321,7 +349,7 @@ impl<M: Machine> RaftService for PeerService<M> {
         if *request.to_node_id() == self.handshake.node() {
             self.check_healthy()?;
         }
-        self.leader_contact.record_handover();
+        self.leader_contact.record_transfer(request.from_leader().leader_id().term());
         let response = self.raft.handle_transfer_leader(request).await.map_err(stopped)?;
         Ok(self.respond(codec::transfer_response_to_wire::<M>(&response)))
     }
@@ -381,7 +409,7 @@ impl<M: Machine> RaftService for PeerService<M> {
         self.check_leader(request.vote.as_ref())?;
         let local = digests_from_wire(request.yours.as_ref()).map_err(invalid)?;
         let majority = digests_from_wire(request.right.as_ref()).map_err(invalid)?;
-        self.digests.handle_verdict(&local, &majority);
+        self.digests.handle_verdict(&local, &majority).await;
         Ok(self.respond(wire::Empty {}))
     }
 
@@ -411,7 +439,7 @@ impl<M: Machine> RaftService for PeerService<M> {
             SnapshotHandle { head, source: SnapshotSource::Stored(self.snapshots.clone()) };
         let is_resumable = request.partial.as_ref() == Some(&handle.head.to_wire());
         let progress = request.reached.filter(|_| is_resumable).unwrap_or_default();
-        let from = transfer::first_chunk(&handle, &progress);
+        let from = transfer::first_chunk(&handle, &progress).await;
         Ok(self.respond(Box::pin(transfer::parts(&vote, handle, from).map(Ok))))
     }
 }

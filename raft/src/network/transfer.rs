@@ -1,6 +1,7 @@
 //! Sends a snapshot as a stream of chunks, and receives and verifies one. Transfers can resume
-//! after an interruption.
+//! after an interruption. Chunks are read, hashed and written outside the consensus thread.
 
+use std::io;
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt, stream};
@@ -29,30 +30,31 @@ pub(super) fn parts(
         from,
     };
     let opening = wire::SnapshotPart { part: Some(Part::Opening(opening)) };
-    let mut lease = handle.lease();
-    let chunks = stream::unfold(from, move |number| {
+    let chunks = stream::unfold((from, handle.lease(), handle), move |state| async move {
+        let (number, mut lease, handle) = state;
+        let is_done = number >= handle.head.chunks;
         // The transfer counts as started once a second chunk is requested, because the first was
         // then sent. If it is dropped after that, the snapshot is retained for a resume.
-        lease.iter_mut().for_each(|lease| lease.set_incomplete(number > from));
-        let lease = &mut lease;
-        let chunk = (number < handle.head.chunks).then(|| handle.chunk(number));
-        std::future::ready(match chunk {
-            Some(Ok(data)) => {
-                let checksum = store::checksum(&data).to_vec().into();
-                let chunk = wire::SnapshotChunk { number, data, checksum };
-                Some((wire::SnapshotPart { part: Some(Part::Chunk(chunk)) }, number + 1))
-            }
-            Some(Err(error)) => {
-                tracing::warn!(%error, number, "cannot read a chunk; snapshot transfer aborted");
-                None
-            }
-            None => {
-                lease.iter_mut().for_each(|lease| lease.set_incomplete(false));
-                None
-            }
-        })
+        if let Some(lease) = &mut lease {
+            lease.set_incomplete(number > from && !is_done);
+        }
+        if is_done {
+            return None;
+        }
+        let read = handle.read_in_background(move |handle| read_part(handle, number)).await;
+        let part = read.inspect_err(|error| {
+            tracing::warn!(%error, number, "cannot read a chunk; snapshot transfer aborted");
+        });
+        Some((part.ok()?, (number + 1, lease, handle)))
     });
-    stream::once(std::future::ready(opening)).chain(chunks)
+    stream::once(std::future::ready(opening)).chain(chunks.fuse().boxed())
+}
+
+fn read_part(handle: &SnapshotHandle, number: u64) -> io::Result<wire::SnapshotPart> {
+    let data = handle.chunk(number)?;
+    let checksum = store::checksum(&data).to_vec().into();
+    let chunk = wire::SnapshotChunk { number, data, checksum };
+    Ok(wire::SnapshotPart { part: Some(wire::snapshot_part::Part::Chunk(chunk)) })
 }
 
 /// A completely received snapshot. No other download starts until this is dropped.
@@ -85,13 +87,16 @@ pub(super) async fn receive(
     let vote = opening.vote.ok_or_else(|| invalid("the opening message has no vote"))?;
     let head = opening.head.ok_or_else(|| invalid("the opening message has no snapshot header"))?;
     let head = SnapshotHeader::from_wire(head).map_err(invalid)?;
-    let lock = download.lock().await;
+    let mut lock = download.lock().await;
     download.begin(&head, opening.from).map_err(invalid)?;
     while let Some(part) = parts.message().await? {
         let Some(Part::Chunk(chunk)) = part.part else {
             return Err(invalid("expected a chunk"));
         };
-        download.add(&chunk).map_err(invalid)?;
+        // The job owns the lock, because it continues if this transfer is cancelled.
+        let target = download.clone();
+        let added = download.executor.run(move || target.add(&chunk).map(|()| lock));
+        lock = added.await?.map_err(invalid)?;
     }
     let head = download.finish().map_err(invalid)?;
     let handle = SnapshotHandle { head, source: SnapshotSource::Received(download.clone()) };
@@ -100,10 +105,10 @@ pub(super) async fn receive(
 }
 
 /// Returns the chunk at which to resume, or 0 if the peer's chunks are from another snapshot.
-pub(super) fn first_chunk(handle: &SnapshotHandle, progress: &wire::SnapshotReached) -> u64 {
-    let is_prefix = progress.chunks <= handle.head.chunks
-        && handle
-            .checksum_of(progress.chunks)
-            .is_ok_and(|checksum| checksum.as_slice() == &progress.checksum[..]);
-    if is_prefix { progress.chunks } else { 0 }
+pub(super) async fn first_chunk(handle: &SnapshotHandle, progress: &wire::SnapshotReached) -> u64 {
+    let chunks = progress.chunks;
+    let checksum = handle.read_in_background(move |handle| handle.checksum_of(chunks));
+    let is_prefix = (1..=handle.head.chunks).contains(&chunks)
+        && checksum.await.is_ok_and(|checksum| checksum.as_slice() == &progress.checksum[..]);
+    if is_prefix { chunks } else { 0 }
 }

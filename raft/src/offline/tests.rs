@@ -30,7 +30,7 @@ impl Machine for Count {
     type Effect = ();
     type Snapshot = u64;
 
-    fn apply(&mut self, _: LogIndex, batch: &Batch<u64>) -> Vec<((), Vec<()>)> {
+    fn apply(&mut self, _: LogIndex, batch: &Batch<u64>, _: impl Fn()) -> Vec<((), Vec<()>)> {
         self.0 += batch.commands.len() as u64;
         batch.commands.iter().map(|_| ((), Vec::new())).collect()
     }

@@ -17,7 +17,7 @@ use prost::Message;
 use proto::holdfast::raft as wire;
 use tokio::sync::OwnedMutexGuard;
 
-use crate::adapter::env::{Disk, Environment, File, OpenError};
+use crate::adapter::env::{Disk, Environment, Executor, File, OpenError};
 use crate::adapter::types::LogId;
 use crate::snapshot::store::{Checksum, ChunkError, ChunkVerifier, SnapshotHeader};
 
@@ -33,6 +33,7 @@ const SYNC_BYTES: u64 = 16 << 20;
 pub(crate) struct SnapshotDownload {
     path: PathBuf,
     disk: Arc<dyn Disk>,
+    pub(crate) executor: Arc<dyn Executor>,
     open: Mutex<Option<DownloadFile>>,
     /// Allows one transfer at a time.
     receiving: Arc<tokio::sync::Mutex<()>>,
@@ -63,6 +64,7 @@ impl SnapshotDownload {
         Self {
             path: dir.join(FILE),
             disk: environment.disk.clone(),
+            executor: environment.executor.clone(),
             open: Mutex::default(),
             receiving: Arc::default(),
             received: AtomicU64::new(0),

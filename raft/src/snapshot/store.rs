@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use crate::adapter::codec;
 use crate::adapter::codec::DecodeError;
-use crate::adapter::env::Environment;
+use crate::adapter::env::{Environment, Executor};
 use crate::adapter::types::{LogId, Membership, SnapshotMeta, StoredMembership};
 use crate::error::StartError;
 use crate::log::database;
@@ -173,6 +173,7 @@ pub(crate) enum SnapshotSource {
 /// The database that holds the newest snapshot.
 pub(crate) struct SnapshotStore {
     path: PathBuf,
+    executor: Arc<dyn Executor>,
     /// `None` once closed.
     database: RwLock<Option<Database>>,
     head: RwLock<Option<SnapshotHeader>>,
@@ -216,6 +217,7 @@ impl SnapshotStore {
         })?;
         Ok(Self {
             path: path.to_owned(),
+            executor: environment.executor.clone(),
             database: RwLock::new(Some(database)),
             head: RwLock::new(head),
             leases: AtomicUsize::new(0),
@@ -355,6 +357,19 @@ impl SnapshotHandle {
             SnapshotSource::Stored(store) => Some(store.lease()),
             SnapshotSource::Received(_) => None,
         }
+    }
+
+    /// Runs a job that reads the snapshot in a thread that may block.
+    pub(crate) async fn read_in_background<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let executor = match &self.source {
+            SnapshotSource::Stored(store) => &store.executor,
+            SnapshotSource::Received(download) => &download.executor,
+        };
+        let handle = self.clone();
+        executor.run(move || job(&handle)).await?
     }
 
     /// Reads the chunk with this number.

@@ -184,7 +184,7 @@ impl Machine for PanickingMachine {
     type Effect = ();
     type Snapshot = ();
 
-    fn apply(&mut self, _: LogIndex, _: &Batch<()>) -> Vec<((), Vec<()>)> {
+    fn apply(&mut self, _: LogIndex, _: &Batch<()>, _: impl Fn()) -> Vec<((), Vec<()>)> {
         panic!("the machine is broken on purpose")
     }
     fn snapshot(&self) {}

@@ -286,7 +286,7 @@ impl Machine for SlowSnapshots {
     type Effect = ();
     type Snapshot = u64;
 
-    fn apply(&mut self, _: LogIndex, batch: &Batch<()>) -> Vec<((), Vec<()>)> {
+    fn apply(&mut self, _: LogIndex, batch: &Batch<()>, _: impl Fn()) -> Vec<((), Vec<()>)> {
         self.0 += 1;
         batch.commands.iter().map(|()| ((), Vec::new())).collect()
     }

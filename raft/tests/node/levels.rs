@@ -54,7 +54,12 @@ impl Machine for Newer {
     fn activated_level(command: &NewerPut) -> Option<u32> {
         command.raise
     }
-    fn apply(&mut self, index: LogIndex, batch: &Batch<NewerPut>) -> Vec<(Replaced, Vec<u64>)> {
+    fn apply(
+        &mut self,
+        index: LogIndex,
+        batch: &Batch<NewerPut>,
+        _: impl Fn(),
+    ) -> Vec<(Replaced, Vec<u64>)> {
         let mut outcomes = Vec::new();
         for command in &batch.commands {
             if let Some(level) = command.raise {
@@ -65,7 +70,7 @@ impl Machine for Newer {
             let value = command.value * if command.double.is_some() { 2 } else { 1 };
             let plain = Put { key: command.key, value, padding: String::new() };
             let batch = Batch { at: batch.at, wall: batch.wall, commands: vec![plain] };
-            outcomes.extend(self.register.apply(index, &batch));
+            outcomes.extend(self.register.apply(index, &batch, || ()));
         }
         outcomes
     }

@@ -15,6 +15,7 @@ mod levels;
 mod membership;
 mod recovery;
 mod removal;
+mod slow_apply;
 mod stalls;
 mod startup_errors;
 mod wiped;

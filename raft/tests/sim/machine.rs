@@ -32,6 +32,7 @@ fn config(id: u64, size: u64) -> NodeConfig {
         heartbeat: NodeConfig::HEARTBEAT,
         election_timeout: NodeConfig::ELECTION_TIMEOUT,
         limits: Limits {
+            apply_backlog: 1,
             snapshot_entries: 100,
             kept_entries: 20,
             // Small enough that a few seconds of writes fill a segment.

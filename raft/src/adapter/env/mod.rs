@@ -200,7 +200,7 @@ pub trait File: Debug + Send + Sync + 'static {
 
 /// Runs blocking work outside the async runtime's threads.
 pub trait Executor: Send + Sync + 'static {
-    /// Starts a log writer, which blocks during fsync.
+    /// Starts a loop that blocks while it works: a writer of the log or of the state.
     ///
     /// # Errors
     /// Fails if no thread can be created.

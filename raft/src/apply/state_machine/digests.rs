@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use resources::types::id::LogIndex;
 
-use super::{AppliedState, StateMachine, index_of};
+use super::{AppliedState, PanicGuard, StateMachine, index_of};
 use crate::adapter::types::LogId;
 use crate::health::quarantine::{Divergence, Quarantine};
 use crate::log::store::LogStore;
@@ -18,8 +18,8 @@ use crate::snapshot::store::{AppliedPosition, Checksum, SnapshotHandle};
 
 /// A snapshot of the state at one entry.
 pub(crate) struct CapturedState<M: Machine> {
-    position: AppliedPosition,
-    snapshot: M::Snapshot,
+    pub(super) position: AppliedPosition,
+    pub(super) snapshot: M::Snapshot,
 }
 
 /// The result of requesting a snapshot at an index.
@@ -60,8 +60,21 @@ impl Digests {
 }
 
 impl<M: Machine> AppliedState<M> {
-    fn capture_now(&self) -> CapturedState<M> {
+    pub(super) fn capture_now(&self) -> CapturedState<M> {
         CapturedState { position: self.position.clone(), snapshot: self.machine.snapshot() }
+    }
+
+    fn capture(&mut self, index: LogIndex) -> Capture<M> {
+        let at = index_of(self.position.last);
+        if self.is_quarantined || at > index {
+            return Capture::Unavailable;
+        }
+        if at == index && self.position.last.is_some() {
+            return Capture::Ready(self.capture_now());
+        }
+        let (sender, receiver) = oneshot::channel();
+        self.pending_capture = Some(PendingCapture { index: index.0, sender });
+        Capture::Pending(receiver)
     }
 
     /// Fulfils the pending request if its entry was just applied, and drops it if the entry was
@@ -83,18 +96,8 @@ impl<M: Machine> StateMachine<M> {
     }
 
     /// Requests a snapshot of the state right after entry `index`. Replaces any pending request.
-    pub(crate) fn capture(&self, index: LogIndex) -> Capture<M> {
-        let mut applied = self.shared.state.lock();
-        let at = index_of(applied.position.last);
-        if applied.is_quarantined || at > index {
-            return Capture::Unavailable;
-        }
-        if at == index && applied.position.last.is_some() {
-            return Capture::Ready(applied.capture_now());
-        }
-        let (sender, receiver) = oneshot::channel();
-        applied.pending_capture = Some(PendingCapture { index: index.0, sender });
-        Capture::Pending(receiver)
+    pub(crate) async fn capture(&self, index: LogIndex) -> io::Result<Capture<M>> {
+        self.on_apply_thread(move |shared| shared.state.lock().capture(index)).await
     }
 
     /// Computes the digests of a captured state in a blocking thread.
@@ -111,12 +114,14 @@ impl<M: Machine> StateMachine<M> {
     }
 
     /// Quarantines the state: stops applying entries and closes the sink.
-    pub(crate) fn enter_quarantine(&self, divergence: Divergence) {
-        {
-            let mut applied = self.shared.state.lock();
+    pub(crate) async fn enter_quarantine(&self, divergence: Divergence) -> io::Result<()> {
+        self.on_apply_thread(move |shared| {
+            let mut applied = shared.state.lock();
             (applied.is_quarantined, applied.sink, applied.pending_capture) = (true, None, None);
-        }
-        self.shared.quarantine.begin(divergence);
+            drop(applied);
+            shared.quarantine.begin(divergence);
+        })
+        .await
     }
 
     /// Replaces the state with the leader's snapshot and replays the later entries onto it. The
@@ -134,29 +139,29 @@ impl<M: Machine> StateMachine<M> {
             let head = snapshots.replace(handle.head.position, chunks.into_iter())?;
             Ok(AppliedState::new(machine, head.position))
         });
-        let mut rebuilt = built.await??;
+        let mut rebuilt = Box::new(built.await??);
         loop {
-            let upto = index_of(self.shared.state.lock().position.last).0;
+            let upto = self.summary().index.0;
             let from = index_of(rebuilt.position.last).0 + 1;
             let entries =
                 if from <= upto { log.try_get_log_entries(from..=upto).await? } else { Vec::new() };
             if entries.len() as u64 != (upto + 1).saturating_sub(from) {
                 return Err(io::Error::other("the log does not reach back to the snapshot"));
             }
-            for entry in &entries {
-                rebuilt.apply(entry).map_err(io::Error::other)?;
-            }
-            let mut applied = self.shared.state.lock();
-            // If more entries were applied meanwhile, the next iteration replays them.
-            let at = index_of(applied.position.last).0;
-            if at <= index_of(rebuilt.position.last).0 {
-                let last = rebuilt.position.last;
-                *applied = rebuilt;
-                drop(applied);
-                self.shared.applied.send_replace(last);
-                self.shared.quarantine.end();
-                return Ok(());
-            }
+            let replayed = self.on_apply_thread(move |shared| -> io::Result<_> {
+                for entry in &entries {
+                    let _guard = PanicGuard { index: entry.log_id.index, shared };
+                    rebuilt.apply(entry, &shared.worker).map_err(io::Error::other)?;
+                }
+                // If more entries were applied meanwhile, the next iteration replays them.
+                if shared.summary.lock().index > index_of(rebuilt.position.last) {
+                    return Ok(Some(rebuilt));
+                }
+                shared.replace(*rebuilt);
+                Ok(None)
+            });
+            let Some(behind) = replayed.await?? else { return Ok(()) };
+            rebuilt = behind;
         }
     }
 }

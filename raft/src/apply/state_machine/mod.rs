@@ -1,6 +1,9 @@
 //! openraft's state machine. It applies committed batches to the `Machine` under one lock, extends
 //! the digest chain, sends outcomes to the leader's sink, and builds and installs snapshots.
 //! `digests.rs` adds the support for divergence detection and repair.
+//!
+//! An entry can hold the lock for any time. Code on the consensus thread therefore never takes it,
+//! but reads the published position or sends a job to the `apply` thread.
 
 mod digests;
 
@@ -8,7 +11,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use futures::{Stream, StreamExt};
+use futures::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
@@ -16,11 +19,13 @@ use tokio::sync::{mpsc, watch};
 
 use resources::types::id::LogIndex;
 
+use self::digests::CapturedState;
 use crate::adapter::env::{Environment, Executor, FatalHook};
 use crate::adapter::types::{
     CommittedLeaderId, Entry, LogId, Membership, SnapshotMeta, StoredMembership, Types,
 };
 use crate::apply::audit_log::AuditLog;
+use crate::apply::worker::Worker;
 use crate::apply::{audit_log, levels};
 use crate::error::{FatalError, StartError};
 use crate::health::quarantine::Quarantine;
@@ -39,12 +44,22 @@ pub(crate) struct StateMachine<M: Machine> {
 
 struct Shared<M: Machine> {
     state: Mutex<AppliedState<M>>,
+    worker: Worker,
     applied: watch::Sender<Option<LogId>>,
+    summary: Mutex<Summary>,
     snapshots: Arc<SnapshotStore>,
     audit_log: AuditLog,
     quarantine: Quarantine,
     executor: Arc<dyn Executor>,
     fatal: Arc<dyn FatalHook>,
+}
+
+/// The facts about the applied state that can be read without its lock.
+#[derive(Clone, Copy)]
+pub(crate) struct Summary {
+    pub(crate) index: LogIndex,
+    pub(crate) digest: Checksum,
+    pub(crate) level: u32,
 }
 
 /// The data that changes atomically with each applied entry.
@@ -77,9 +92,18 @@ impl<M: Machine> AppliedState<M> {
         }
     }
 
+    fn summary(&self) -> Summary {
+        let (index, digest) = (index_of(self.position.last), self.position.digest);
+        Summary { index, digest, level: self.machine.level() }
+    }
+
     /// Applies one entry and returns its responses. Returns `None` if they are unknown here,
     /// because the state is quarantined or was rebuilt beyond this entry.
-    fn advance(&mut self, entry: &Entry<M>) -> Result<Option<Vec<M::Response>>, FatalError> {
+    fn advance(
+        &mut self,
+        entry: &Entry<M>,
+        worker: &Worker,
+    ) -> Result<Option<Vec<M::Response>>, FatalError> {
         let id = entry.log_id;
         if self.position.last.is_some_and(|last| last.index >= id.index) {
             return Ok(None);
@@ -91,12 +115,12 @@ impl<M: Machine> AppliedState<M> {
             self.position.last = Some(id);
             return Ok(None);
         }
-        let responses = self.apply(entry)?;
+        let responses = self.apply(entry, worker)?;
         self.complete_pending_capture();
         Ok(Some(responses))
     }
 
-    fn apply(&mut self, entry: &Entry<M>) -> Result<Vec<M::Response>, FatalError> {
+    fn apply(&mut self, entry: &Entry<M>, worker: &Worker) -> Result<Vec<M::Response>, FatalError> {
         let id = entry.log_id;
         // A sink is valid for one term: effects of a later leader's entries are not ours to
         // execute.
@@ -116,7 +140,7 @@ impl<M: Machine> AppliedState<M> {
                 }
                 let batch = proposal.batch().map_err(|error| fail(error.to_string()))?;
                 let index = LogIndex(id.index);
-                let outcomes = self.machine.apply(index, &batch);
+                let outcomes = self.machine.apply(index, &batch, || worker.finish_step());
                 if outcomes.len() != batch.commands.len() {
                     let (found, expected) = (outcomes.len(), batch.commands.len());
                     return Err(fail(format!("{found} outcomes for {expected} commands")));
@@ -144,11 +168,12 @@ impl<M: Machine> AppliedState<M> {
             }
         };
         self.position.last = Some(id);
+        worker.finish_step();
         Ok(responses)
     }
 }
 
-/// Makes a panic in `apply` fatal. Otherwise openraft's worker would die silently and leave a
+/// Makes a panic in `apply` fatal. Otherwise the `apply` thread would die silently and leave a
 /// leader that applies nothing.
 struct PanicGuard<'a, M: Machine> {
     index: u64,
@@ -161,6 +186,43 @@ impl<M: Machine> Drop for PanicGuard<'_, M> {
             let (index, reason) = (self.index, "the machine panicked".to_owned());
             self.shared.fatal.fatal(&FatalError::Apply { index, reason });
         }
+    }
+}
+
+/// The work of the `apply` thread.
+impl<M: Machine> Shared<M> {
+    fn apply(&self, (entry, responder): EntryResponder<Types<M>>) -> Result<(), FatalError> {
+        let index = entry.log_id.index;
+        let _guard = PanicGuard { index, shared: self };
+        let mut state = self.state.lock();
+        let previous_digest = state.position.digest;
+        let responses = state.advance(&entry, &self.worker)?;
+        if let (Some(_), EntryPayload::Normal(proposal)) = (&responses, &entry.payload) {
+            let encoded_responses = std::mem::take(&mut state.encoded_responses);
+            self.audit_log.append(index, previous_digest, proposal.bytes(), encoded_responses);
+        }
+        self.publish(&state);
+        drop(state);
+        // Without responses the responder is dropped, and the proposer gets `Unknown`.
+        if let (Some(responder), Some(responses)) = (responder, responses) {
+            responder.send(responses);
+        }
+        Ok(())
+    }
+
+    /// Replaces the state and ends a quarantine. The old state is freed outside the lock.
+    fn replace(&self, new: AppliedState<M>) {
+        let mut state = self.state.lock();
+        let _old = std::mem::replace(&mut *state, new);
+        self.publish(&state);
+        drop(state);
+        self.quarantine.end();
+    }
+
+    /// Runs under the lock, so that the published position is never behind a state that was read.
+    fn publish(&self, state: &AppliedState<M>) {
+        *self.summary.lock() = state.summary();
+        self.applied.send_replace(state.position.last);
     }
 }
 
@@ -179,8 +241,8 @@ impl<M: Machine> StateMachine<M> {
     ) -> Result<Self, StartError> {
         let path = snapshots.path().to_owned();
         let dir = path.parent().unwrap_or(Path::new("."));
-        let quarantine = Quarantine::open(environment, dir)
-            .map_err(|source| StartError::Io { path: dir.to_owned(), source })?;
+        let io = |source| StartError::Io { path: dir.to_owned(), source };
+        let quarantine = Quarantine::open(environment, dir).map_err(io)?;
         let state = match snapshots.head() {
             // A quarantined snapshot is about to be replaced and may not even decode.
             head if quarantine.is_active() => {
@@ -199,7 +261,9 @@ impl<M: Machine> StateMachine<M> {
         let (applied, _) = watch::channel(state.position.last);
         Ok(Self {
             shared: Arc::new(Shared {
+                summary: Mutex::new(state.summary()),
                 state: Mutex::new(state),
+                worker: Worker::start(environment.executor.as_ref()).map_err(io)?,
                 applied,
                 snapshots,
                 audit_log,
@@ -227,14 +291,14 @@ impl<M: Machine> StateMachine<M> {
         (index_of(state.position.last), state.machine.snapshot())
     }
 
-    /// Returns the applied position with its membership and digest.
+    /// Returns the applied position with its membership and digest, under the apply lock.
     pub(crate) fn position(&self) -> AppliedPosition {
         self.shared.state.lock().position.clone()
     }
 
     /// Applies an entry without a consensus core, for offline replay.
     pub(crate) fn replay(&self, entry: &Entry<M>) -> Result<(), FatalError> {
-        self.shared.state.lock().advance(entry).map(drop)
+        self.shared.state.lock().advance(entry, &self.shared.worker).map(drop)
     }
 
     /// Advances past an entry without applying it.
@@ -242,10 +306,13 @@ impl<M: Machine> StateMachine<M> {
         self.shared.state.lock().position.last = Some(id);
     }
 
-    /// Returns the applied index and the digest at it.
-    pub(crate) fn digest(&self) -> (LogIndex, Checksum) {
-        let state = self.shared.state.lock();
-        (index_of(state.position.last), state.position.digest)
+    pub(crate) fn summary(&self) -> Summary {
+        *self.shared.summary.lock()
+    }
+
+    /// Returns a number that grows while the `apply` thread makes progress. `None` if it is idle.
+    pub(crate) fn current_step(&self) -> Option<u64> {
+        self.shared.worker.current_step()
     }
 
     /// Subscribes to the id of the last applied entry.
@@ -277,6 +344,15 @@ impl<M: Machine> StateMachine<M> {
         io::Error::new(io::ErrorKind::InvalidData, error)
     }
 
+    /// Runs a job on the `apply` thread, where it may take the lock.
+    async fn on_apply_thread<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&Shared<M>) -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let shared = self.shared.clone();
+        self.shared.worker.run(move || job(&shared)).await
+    }
+
     /// Runs a job in a thread that may block.
     async fn blocking<T: Send + 'static>(
         &self,
@@ -297,18 +373,26 @@ fn decode_snapshot<M: Machine>(handle: &SnapshotHandle) -> io::Result<M> {
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
-impl<M: Machine> RaftSnapshotBuilder<Types<M>> for StateMachine<M> {
+type StoredSnapshot = Snapshot<CommittedLeaderId, Membership, SnapshotHandle>;
+
+/// Stores a state that was captured before, so encoding and writing do not block `apply`.
+pub(crate) struct SnapshotBuilder<M: Machine> {
+    state: StateMachine<M>,
+    captured: Option<CapturedState<M>>,
+}
+
+impl<M: Machine> RaftSnapshotBuilder<Types<M>> for SnapshotBuilder<M> {
     type SnapshotData = SnapshotHandle;
 
-    /// Takes only the in-memory snapshot under the lock, so encoding and writing do not block
-    /// `apply`.
-    async fn build_snapshot(
-        &mut self,
-    ) -> io::Result<Snapshot<CommittedLeaderId, Membership, SnapshotHandle>> {
-        let (position, snapshot) = {
-            let state = self.shared.state.lock();
-            (state.position.clone(), state.machine.snapshot())
-        };
+    async fn build_snapshot(&mut self) -> io::Result<StoredSnapshot> {
+        let captured = self.captured.take();
+        self.state.store(captured.ok_or_else(|| io::Error::other("no state was captured"))?).await
+    }
+}
+
+impl<M: Machine> StateMachine<M> {
+    async fn store(&self, captured: CapturedState<M>) -> io::Result<StoredSnapshot> {
+        let CapturedState { position, snapshot } = captured;
         // The log is purged after a snapshot, so the audit log must be durable first.
         self.shared.audit_log.sync().await;
         let snapshots = self.shared.snapshots.clone();
@@ -323,60 +407,39 @@ impl<M: Machine> RaftSnapshotBuilder<Types<M>> for StateMachine<M> {
 
 impl<M: Machine> RaftStateMachine<Types<M>> for StateMachine<M> {
     type SnapshotData = SnapshotHandle;
-    type SnapshotBuilder = Self;
+    type SnapshotBuilder = SnapshotBuilder<M>;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
-        let state = self.shared.state.lock();
-        Ok((state.position.last, state.position.membership.clone()))
+        let position = self.on_apply_thread(|shared| shared.state.lock().position.clone()).await?;
+        Ok((position.last, position.membership))
     }
 
-    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
         S: Stream<Item = io::Result<EntryResponder<Types<M>>>> + Unpin + OptionalSend,
     {
-        while let Some(next) = entries.next().await {
-            let (entry, responder) = next?;
-            let responses = {
-                let guard = PanicGuard { index: entry.log_id.index, shared: &self.shared };
-                let mut state = guard.shared.state.lock();
-                let previous_digest = state.position.digest;
-                let applied = state.advance(&entry);
-                if let (Ok(Some(_)), EntryPayload::Normal(proposal)) = (&applied, &entry.payload) {
-                    let encoded_responses = std::mem::take(&mut state.encoded_responses);
-                    guard.shared.audit_log.append(
-                        entry.log_id.index,
-                        previous_digest,
-                        proposal.bytes(),
-                        encoded_responses,
-                    );
-                }
-                drop(state);
-                applied.map_err(|error| self.fail(error))?
-            };
-            self.shared.applied.send_if_modified(|applied| {
-                let is_newer = *applied < Some(entry.log_id);
-                if is_newer {
-                    *applied = Some(entry.log_id);
-                }
-                is_newer
-            });
-            // Without responses the responder is dropped, and the proposer gets `Unknown`.
-            if let (Some(responder), Some(responses)) = (responder, responses) {
-                responder.send(responses);
-            }
-        }
-        Ok(())
+        // openraft has read them all already.
+        let entries: Vec<EntryResponder<Types<M>>> = entries.try_collect().await?;
+        let apply =
+            move |shared: &Shared<M>| entries.into_iter().try_for_each(|it| shared.apply(it));
+        self.on_apply_thread(apply).await?.map_err(|error| self.fail(error))
     }
 
     /// Declines while the state is quarantined or, unless forced, while a peer downloads the
     /// current snapshot. The transfer timeout bounds that delay.
-    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Self> {
-        let may_be_built = force || !self.shared.snapshots.is_leased();
-        (may_be_built && !self.shared.quarantine.is_active()).then(|| self.clone())
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder<M>> {
+        if !force && self.shared.snapshots.is_leased() {
+            return None;
+        }
+        Some(self.get_snapshot_builder().await).filter(|builder| builder.captured.is_some())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Self {
-        self.clone()
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder<M> {
+        let captured = self.on_apply_thread(|shared| {
+            let state = shared.state.lock();
+            (!state.is_quarantined).then(|| state.capture_now())
+        });
+        SnapshotBuilder { captured: captured.await.ok().flatten(), state: self.clone() }
     }
 
     /// Decodes the snapshot and stores it durably before it swaps the in-memory state.
@@ -402,16 +465,11 @@ impl<M: Machine> RaftStateMachine<Types<M>> for StateMachine<M> {
             })
             .await?
             .map_err(|error| self.fail(FatalError::Snapshot(error)))?;
-        let last = position.last;
-        *self.shared.state.lock() = AppliedState::new(machine, position);
-        self.shared.applied.send_replace(last);
-        self.shared.quarantine.end();
-        Ok(())
+        let state = Box::new(AppliedState::new(machine, position));
+        self.on_apply_thread(move |shared| shared.replace(*state)).await
     }
 
-    async fn get_current_snapshot(
-        &mut self,
-    ) -> io::Result<Option<Snapshot<CommittedLeaderId, Membership, SnapshotHandle>>> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<StoredSnapshot>> {
         Ok(self.shared.snapshots.head().map(|head| {
             let meta = head.meta();
             let source = SnapshotSource::Stored(self.shared.snapshots.clone());

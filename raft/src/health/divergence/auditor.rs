@@ -109,7 +109,7 @@ impl<M: Machine> DivergenceChecker<M> {
 
     /// Picks an index far enough ahead that members get the request before they apply it.
     async fn choose_index(&self) -> LogIndex {
-        let applied = || self.digests.state.position().last.map_or(0, |last| last.index);
+        let applied = || self.digests.state.summary().index.0;
         let before = applied();
         tokio::time::sleep(self.heartbeat).await;
         let now = applied();
@@ -119,7 +119,7 @@ impl<M: Machine> DivergenceChecker<M> {
     /// Completes only if the chosen index is not applied in time.
     async fn index_not_reached(&self, index: LogIndex) {
         tokio::time::sleep(self.heartbeat * HEARTBEATS_TO_WAIT).await;
-        if self.digests.state.position().last.is_some_and(|last| last.index >= index.0) {
+        if self.digests.state.summary().index >= index {
             std::future::pending().await
         }
     }
@@ -161,7 +161,7 @@ impl<M: Machine> DivergenceChecker<M> {
         for (id, digests) in members.iter().filter_map(|id| Some((*id, reported.get(id)?))) {
             if id == self.id {
                 // The watchdog then gives up this node's leadership.
-                self.digests.handle_verdict(digests, majority);
+                self.digests.handle_verdict(digests, majority).await;
                 continue;
             }
             let request = wire::QuarantineRequest {

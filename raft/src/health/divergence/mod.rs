@@ -82,7 +82,7 @@ impl<M: Machine> ReplicaDigests<M> {
     /// Returns the local digests at `index`, or `None` if the state is past it or does not reach it
     /// in time.
     pub(crate) async fn report(&self, index: LogIndex) -> Option<Digests> {
-        let captured = match self.state.capture(index) {
+        let captured = match self.state.capture(index).await.ok()? {
             Capture::Ready(captured) => captured,
             Capture::Pending(receiver) => {
                 tokio::time::timeout(APPLY_TIMEOUT, receiver).await.ok()?.ok()?
@@ -97,16 +97,15 @@ impl<M: Machine> ReplicaDigests<M> {
     }
 
     /// Quarantines the state because the majority's digests differ from `local`. Ignores a verdict
-    /// about any but the last reported digests, such as those of a previous process. Returns
-    /// whether a quarantine began.
-    pub(crate) fn handle_verdict(&self, local: &Digests, majority: &Digests) -> bool {
+    /// about any but the last reported digests, such as those of a previous process.
+    pub(crate) async fn handle_verdict(&self, local: &Digests, majority: &Digests) {
         let is_last_reported = self.last_reported.lock().as_ref() == Some(local);
         if !is_last_reported || local == majority || self.state.quarantine().is_active() {
-            return false;
+            return;
         }
         self.divergences.fetch_add(1, Ordering::Relaxed);
-        self.state.enter_quarantine(local.divergence_from(majority));
-        true
+        // Fails only after a panic of the `apply` thread, which is fatal.
+        drop(self.state.enter_quarantine(local.divergence_from(majority)).await);
     }
 
     pub(crate) fn divergence(&self) -> Option<Divergence> {

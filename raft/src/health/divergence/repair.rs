@@ -44,7 +44,7 @@ impl<M: Machine> Repair<M> {
         let Leadership::Following { leader, .. } = *self.leadership.borrow() else {
             return Err(io::Error::other("no leader is known"));
         };
-        let min_index = self.state.position().last.map_or(0, |last| last.index);
+        let min_index = self.state.summary().index.0;
         let received = self.dialer.fetch_snapshot(leader.0, min_index, &self.download).await?;
         if received.handle.head.position.last.map_or(0, |last| last.index) < min_index {
             return Err(io::Error::other("the leader's snapshot is too old"));

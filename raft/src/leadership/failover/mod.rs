@@ -30,7 +30,7 @@ use tokio::sync::oneshot;
 use crate::adapter::types::{Raft, Types, Vote};
 use crate::health::disk_reserve::DiskReserve;
 use crate::health::divergence::ReplicaDigests;
-use crate::health::watchdog::DiskStall;
+use crate::health::watchdog::Stall;
 use crate::leadership::LeaderContact;
 use crate::log::store::LogStore;
 use crate::machine::Machine;
@@ -63,7 +63,7 @@ pub(crate) struct Failover<M: Machine> {
     pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) prober: Prober,
     pub(crate) counts: Arc<FailoverCounters>,
-    pub(crate) stall: Arc<DiskStall>,
+    pub(crate) stall: Arc<Stall>,
     pub(crate) digests: Arc<ReplicaDigests<M>>,
 }
 

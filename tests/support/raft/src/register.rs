@@ -56,7 +56,12 @@ impl Machine for Register {
     type Effect = u64;
     type Snapshot = Register;
 
-    fn apply(&mut self, index: LogIndex, batch: &Batch<Put>) -> Vec<(Replaced, Vec<u64>)> {
+    fn apply(
+        &mut self,
+        index: LogIndex,
+        batch: &Batch<Put>,
+        _: impl Fn(),
+    ) -> Vec<(Replaced, Vec<u64>)> {
         let put = |put: &Put| {
             let before = self.0.insert(put.key, (put.value, index));
             (Replaced(before.map(|(value, _)| value)), vec![put.key])
