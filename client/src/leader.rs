@@ -19,8 +19,11 @@ const KEY_RETRY_MAX: Duration = Duration::from_secs(270);
 /// The redirects in a row that are followed. Unless a write was lost, the deadline does not
 /// apply to them.
 const REDIRECTS_MAX: usize = 3;
-/// The time without a response after which a call asks the other masters who leads.
-const SILENCE: Duration = Duration::from_millis(200);
+/// The time without a response after which a call asks the other masters who leads. It is below
+/// the election timeout of a cluster that is set up for a fast failover.
+const SILENCE: Duration = Duration::from_millis(75);
+/// After a leadership transfer, the old leader gets this long to end its streams itself.
+const GRACE: Duration = Duration::from_millis(50);
 
 /// A client of one cluster. Clones share connections and the leader's address.
 #[derive(Debug, Clone)]
@@ -374,6 +377,7 @@ impl Client {
                 return std::future::pending().await;
             }
             let found = client.successors.wait(&client.transport, &client.masters, &current).await;
+            tokio::time::sleep(GRACE).await;
             *client.leader.lock() = Some(found);
             *client.forwarded_to.lock() = None;
         }

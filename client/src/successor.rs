@@ -18,8 +18,6 @@ use crate::transport::Transport;
 const POLL_TIMEOUT: Duration = Duration::from_secs(660);
 /// The pause after a poll that found no later term.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// After a leadership transfer, the old leader gets this long to end its responses itself.
-const GRACE: Duration = Duration::from_millis(50);
 
 /// A master that has answered.
 #[derive(Debug, Clone)]
@@ -58,7 +56,6 @@ impl Successors {
         loop {
             let found = newest.borrow_and_update().clone();
             if let Some(found) = found.filter(|it| it.term > current.term) {
-                sleep(GRACE).await;
                 return found;
             }
             newest.changed().await.expect("`polls` holds a sender");

@@ -45,7 +45,12 @@ async fn announce(handle: Handle, tls: Option<Tls>) -> Option<()> {
         .query([("leader", handle.identity().advertise.as_str())])
         .header("connection", "close");
     let (mut sending, mut expected) = (JoinSet::new(), 0);
-    for delay in PASS_DELAYS {
+    let mut delays = PASS_DELAYS;
+    // A leader that went silent has closed no connection.
+    if handle.node().leader_silence() >= Some(handle.status().timing.election_timeout) {
+        delays[0] = Duration::ZERO;
+    }
+    for delay in delays {
         sleep(delay).await;
         let mut missing = missing_agents(&handle).await?.into_iter().peekable();
         while missing.peek().is_some() {

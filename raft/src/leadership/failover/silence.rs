@@ -111,9 +111,11 @@ impl<M: Machine> Failover<M> {
         let state = self.voter_state(contact).await?;
         let voters: BTreeSet<u64> = state.configs.iter().flatten().copied().collect();
         let rank = rank(&voters, contact.leader, &BTreeSet::new(), self.id)?;
+        // Short heartbeats are only usable on a network with short round trips.
+        let stagger = STAGGER.min(self.heartbeat / 4);
         // If this process was paused, the leader's messages are read during the first stagger.
-        let start = self.suspicion_time(contact, Duration::ZERO).max(Instant::now() + STAGGER);
-        sleep_until(start + STAGGER * rank).await;
+        let start = self.suspicion_time(contact, Duration::ZERO).max(Instant::now() + stagger);
+        sleep_until(start + stagger * rank).await;
         let may_campaign = || {
             self.is_silent_since(contact)
                 && self.is_eligible()
@@ -131,11 +133,13 @@ impl<M: Machine> Failover<M> {
             {
                 let (leader, silence) = (contact.leader, contact.at.elapsed());
                 tracing::info!(leader, ?silence, "a quorum lost the leader; starting an election");
+                // Voters name this node before it serves, so reads must wait instead of failing.
+                self.leader_contact.record_handover();
                 // The core ignores this if its vote has changed meanwhile.
                 let takeover = TransferLeaderRequest::new(state.vote, self.id, None);
                 return self.raft.handle_transfer_leader(takeover).await.ok()?.ok();
             }
-            sleep(STAGGER).await;
+            sleep(stagger).await;
         }
         None
     }
