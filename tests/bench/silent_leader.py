@@ -1,5 +1,6 @@
 """Drops the leader's packets in a cluster on separate hosts, and measures how soon each part follows
-the next leader. Start it with `tests/workloads/run HOLDFAST silent-leader [ROUNDS]`. Its variants are:
+the next leader. Start it with `tests/workloads/run HOLDFAST silent-leader [ROUNDS [MASTER_FLAG...]]`.
+The flags of the fast setting are `--heartbeat-interval=25ms --election-timeout=100ms`. The variants are:
 
 - `killed-leader`: the leader's process gets SIGKILL instead.
 - `dead-name-server`: hosts have names, and the first of two name servers goes silent after the setup.
@@ -10,6 +11,7 @@ the next leader. Start it with `tests/workloads/run HOLDFAST silent-leader [ROUN
 import base64
 import json
 import os
+import random
 import signal
 import ssl
 import statistics
@@ -27,6 +29,8 @@ import hosts
 
 # The time from one failover to the next fault.
 INTERVAL_SECONDS = 2
+# A random delay of up to this multiple of the heartbeat interval makes each phase of it equally likely.
+PHASE_SECONDS = 0.1
 # They crash in turn, so that each has run for long enough to restart without backoff.
 INSTANCES = 6
 NAME_SERVERS = ["192.0.2.252", "192.0.2.253"]
@@ -119,7 +123,7 @@ def deploy() -> None:
 
 
 def measure(agent: str, role: str, due: float, kills: bool) -> tuple[float, list[float]]:
-    """Cuts the leader off at the time `due`. Returns the actual time, and one for each of `TITLES`."""
+    """Cuts the leader off just after `due`. Returns the actual time, and one for each of `TITLES`."""
     masters = {host: Master(host) for host in hosts.MASTERS}
 
     def leaders() -> list[str]:
@@ -129,7 +133,7 @@ def measure(agent: str, role: str, due: float, kills: bool) -> tuple[float, list
     leader, before = leaders()[0], instances()
     del masters[leader]
     pid = int(hosts.output("ip", "netns", "pids", leader))
-    time.sleep(max(0, due - time.monotonic()))
+    time.sleep(max(0, due - time.monotonic()) + random.uniform(0, PHASE_SECONDS))
     begin = time.monotonic()
     if kills:
         os.kill(pid, signal.SIGKILL)
@@ -158,7 +162,8 @@ def term() -> int:
     return max(int(Master(host).status()["term"]) for host in hosts.MASTERS)
 
 
-def main(folder: str, name: str, rounds: str = "20") -> None:
+def main(folder: str, name: str, rounds: str = "20", *master_flags: str) -> None:
+    hosts.FLAGS.update(dict.fromkeys(hosts.MASTERS, " ".join(master_flags)))
     os.chdir(folder)
     del hosts.AGENTS[2:]
     os.environ["XDG_CACHE_HOME"] = f"{folder}/cache"
