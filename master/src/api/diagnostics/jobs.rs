@@ -49,18 +49,14 @@ pub(super) fn all(adviser: &Adviser<'_>) -> Vec<Remedy> {
         let mut steps = vec![see.step("see the error, and remove its cause")];
         // After damage, the next backup starts a new repository.
         let catalog = view.state.catalog(&service.definition.role, service.name(), index);
-        let newest = catalog.and_then(|it| it.choose(Purpose::Latest)?.verify_error.as_ref());
-        if matches!(newest, Some(JobError::Damaged(_))) {
+        let newest = catalog.and_then(|it| it.choose(Purpose::Latest));
+        if newest.is_some_and(|it| matches!(it.verify_error, Some(JobError::Damaged(_)))) {
             let create = Action::CreateBackup { instance: it.instance.clone() };
             let create = create.step("back it up to a new repository");
             steps.extend(adviser.checked(adviser.job(service, JobAction::Backup(index)), create));
         }
         // An earlier backup may be beyond repair. Verifying the newest clears the finding for all.
-        steps.extend(
-            catalog
-                .and_then(|it| it.choose(Purpose::Latest))
-                .map(|it| verify(adviser, service, index, it.id)),
-        );
+        steps.extend(newest.map(|it| verify(adviser, service, index, it.id)));
         all.push(Remedy::new(RemedyTopic::DamagedBackup, &it.instance, steps));
     }
     for (it, service, index) in

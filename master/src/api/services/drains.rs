@@ -10,6 +10,7 @@ use resources::types::id::AgentId;
 use resources::types::role::Role;
 use schema::{DrainList, DrainPreview, DrainState, DrainStatus, StartDrain};
 
+use super::draft::try_on;
 use crate::api::app::App;
 use crate::api::moves::{self, WaitCause};
 use crate::api::render::{respond, unversioned};
@@ -27,7 +28,7 @@ use crate::state::command::moves::{
 use crate::state::command::service::Disruption;
 use crate::state::jobs::drains::{DrainJob, DrainPhase, DrainStep};
 use crate::state::services::holdings::owner;
-use crate::state::{self, Activation, Agent, CommandKind, Moment, Rejection, State};
+use crate::state::{self, Activation, Agent, CommandKind, Rejection, State};
 
 /// Maximum number of moves that are tried before a drain starts.
 const PREVIEWED_MOVES_MAX: usize = 64;
@@ -102,11 +103,7 @@ fn preview(
     agent: &Agent,
     wanted: DrainRequest,
 ) -> Result<DrainPreview, Rejection> {
-    let now = Moment { index: view.applied, clock: view.now, wall: view.now };
-    let apply = |draft: &mut State, kind| match draft
-        .apply(now, &request.caller(None).command(BTreeMap::new(), kind))
-        .0
-    {
+    let apply = |draft: &mut State, kind| match try_on(draft, view, request, kind) {
         state::Response::Rejected(rejection) => Err(rejection),
         _ => Ok(()),
     };

@@ -4,6 +4,7 @@
 //! - `warnings.rs`: the warnings in their responses
 //! - `activity.rs`: usage, events and targets for Prometheus
 //! - `backups/`: backups and their jobs
+//! - `draft.rs`: dry runs
 //! - `drains.rs`: `/api/v1/drains`
 //! - `secrets.rs`: `/api/v1/secrets` and `/api/v1/secret-keys`
 //! - `waits.rs`: the jobs that need attention
@@ -11,6 +12,7 @@
 pub(super) mod activity;
 pub(super) mod backups;
 pub(super) mod definitions;
+mod draft;
 pub(super) mod drains;
 pub(super) mod read;
 pub(super) mod secrets;

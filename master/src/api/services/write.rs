@@ -11,6 +11,7 @@ use schema::{InstanceChoice, ReplaceInstance, RestartService, ScaleService, Serv
 use serde::de::DeserializeOwned;
 
 use super::definitions::try_templates;
+use super::draft::try_on;
 use super::warnings;
 use crate::api::advice::Adviser;
 use crate::api::advice::guard::check_advised;
@@ -32,7 +33,7 @@ use crate::state::command::{CommandKind, level};
 use crate::state::services::definition::{Definition, check_name};
 use crate::state::services::holdings::{Holdings, Owner, Part, Site};
 use crate::state::services::secrets::SecretRefusal;
-use crate::state::{self, Moment, State};
+use crate::state::{self, State};
 
 /// The requested change, with the name of the service.
 #[derive(Clone, Copy)]
@@ -160,10 +161,14 @@ pub(super) fn simulate(
 ) -> Result<ServiceResponse, ApiError> {
     let kind = CommandKind::Service(Box::new(command.clone()));
     app.check_level(kind.required_level())?;
-    let now = Moment { index: view.applied, clock: view.now, wall: view.now };
-    let proposed = request.caller(None).command(Default::default(), kind.clone());
-    describe(app, request, (&view.state, &command), state.apply(now, &proposed).0, true)
-        .inspect_err(|_| request.set_command(&kind))
+    describe(
+        app,
+        request,
+        (&view.state, &command),
+        try_on(state, view, request, kind.clone()),
+        true,
+    )
+    .inspect_err(|_| request.set_command(&kind))
 }
 
 fn describe(
