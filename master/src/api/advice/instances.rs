@@ -1,12 +1,15 @@
 //! The steps for instances that cannot start, and for agents that are absent or out of sync.
 
+use std::time::Duration;
+
 use agent_protocol::transfer::MoveId;
 use schema::{Action, FailedDisk, Remedy, RemedyTopic, Step};
 
 use super::{Adviser, Affected, REMEDIES_MAX, is_new_leader};
 use crate::api::extension::reconcile;
 use crate::api::moves::obstacle;
-use crate::diagnostics::wall_time;
+use crate::diagnostics::{age, wall_time};
+use crate::leader::View;
 use crate::services::advice::manual::{
     follow_restore, mount_work_dir, remount_disk, repair_disk, start_agent,
 };
@@ -16,10 +19,12 @@ use crate::state::command::moves::MoveCommand;
 use crate::state::jobs::Phase;
 use crate::state::reservations::ownership::holds::Stage;
 use crate::state::restore::StartHold;
-use crate::state::{Agent, AgentStatus};
+use crate::state::{Agent, AgentStatus, Presence};
 
 /// An agent dates its backups and logs. A delayed heartbeat must not count as a skew.
 const CLOCK_SKEW_MS_MAX: u64 = 30_000;
+/// The time for which an agent that has shut down may only be restarting.
+const RESTART_TIME: Duration = Duration::from_secs(75);
 
 pub(crate) fn all(adviser: &Adviser<'_>) -> Vec<Remedy> {
     let view = adviser.view;
@@ -91,6 +96,23 @@ fn final_pass(adviser: &Adviser<'_>, id: MoveId) -> Vec<Step> {
     [wait].into_iter().chain(cancel).collect()
 }
 
+/// Returns whether a disconnected agent has outlasted its timeout, or an operator has already
+/// declared it lost.
+fn may_be_lost(view: &View, agent: &Agent) -> bool {
+    let is_overdue = match agent.presence {
+        Presence::Present if !view.has_registered(&agent.id) && is_new_leader(view) => {
+            return false;
+        }
+        Presence::Present => false,
+        // The limit on removals may keep it from becoming unreachable.
+        Presence::Away(away) => view.now >= away.deadline,
+        Presence::Unreachable { .. } => true,
+        Presence::Unregistered { at } => age(at) >= RESTART_TIME,
+    };
+    let mut sites = view.state.services().flat_map(|it| &it.abandoned);
+    is_overdue || sites.any(|it| it.is_forced && it.checkpoint_id == agent.checkpoint_id)
+}
+
 pub(super) fn absent(adviser: &Adviser<'_>, agent: &Agent) -> Vec<Step> {
     let (view, id) = (adviser.view, &agent.id);
     let is_displaced =
@@ -114,18 +136,45 @@ pub(super) fn absent(adviser: &Adviser<'_>, agent: &Agent) -> Vec<Step> {
         }
         _ => false,
     };
-    let is_reconnecting =
-        !view.has_registered(id) && agent.presence.is_present() && is_new_leader(view);
     if agent.total.volumes().any(|it| view.state.is_fallback_copy(it)) {
         let text = "keep it until its instances have been ready on their new volumes";
         steps.push(Action::Manual.step(text));
-    } else if !(is_reconnecting
-        || view.state.is_restore_open()
-        || adviser.affected.iter().any(is_needed))
-    {
+    } else if view.state.is_restore_open() || adviser.affected.iter().any(is_needed) {
+        // The steps for those come first.
+    } else if may_be_lost(view, agent) {
         let text = "if its machine is lost, remove it permanently, with all its volumes";
         let step = Action::MarkGone { agent: id.to_string() }.step(text).guarded(None, None);
         steps.extend(adviser.checked(CommandKind::MarkGone { agent_id: id.clone() }, step));
+    } else {
+        steps.push(Action::Wait.step("wait: it has only been away briefly, and may be restarting"));
     }
     steps
+}
+
+#[cfg(test)]
+mod tests {
+    use master_core::leader::types::confirmation::Confirmation;
+    use master_core::state::Away;
+
+    use super::*;
+    use crate::api::render::unversioned::tests::view;
+
+    #[test]
+    fn an_idle_agent_counts_as_lost_only_after_its_timeout() {
+        let mut view = view();
+        let mut agent = view.state.agents().next().unwrap().clone();
+        view.registered.insert(agent.id.clone(), Confirmation::Awaited);
+        let away = |deadline| Presence::Away(Away { epoch: 1, since: view.now, deadline });
+        for (presence, expected) in [
+            (Presence::Present, false),
+            (away(view.now + RESTART_TIME), false),
+            (away(view.now), true),
+            (Presence::Unreachable { since: view.now }, true),
+            (Presence::Unregistered { at: wall_time() }, false),
+            (Presence::Unregistered { at: Default::default() }, true),
+        ] {
+            agent.presence = presence;
+            assert_eq!(may_be_lost(&view, &agent), expected, "{:?}", agent.presence);
+        }
+    }
 }
