@@ -259,11 +259,19 @@ fn a_rekey_changes_the_secret_when_it_succeeds() {
             is_text: true,
         };
         world.start_job(JobAction::ChangePassword("next".to_owned(), change.into())).unwrap();
+        // The masters' key is rotated while the job runs.
+        let values = world.state.encrypted_values().map(|(id, old)| {
+            let new = Encrypted { key_id: "k2".to_owned(), ..old.clone() };
+            (id.clone(), old.fingerprint.clone(), new)
+        });
+        let rotation = SecretCommand::Rekey(values.collect());
+        world.apply(CommandKind::Secret(rotation.into()));
         world.start_job(JobAction::Backup(0)).unwrap();
         world.has_probes = true;
         world.work(answer);
         world.work(|_| WorkStatus::Running);
         let delivered = world.state.secrets_of_job(&agent(0), MoveId(3)).unwrap();
         assert_eq!(delivered[0].value.bytes.as_bytes(), expected.as_bytes());
+        assert_eq!(delivered[0].value.key_id, "k2");
     }
 }

@@ -9,6 +9,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use resources::types::role::Role;
 use schema::{RekeyResponse, SecretResponse, SecretStatus, SecretUpdate, SetSecret};
 
+use super::draft::try_on;
 use crate::api::app::App;
 use crate::api::render::{respond, unversioned};
 use crate::api::request::error::{ApiError, RejectionError};
@@ -17,11 +18,11 @@ use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::{admin, rules};
 use crate::auth::Action;
 use crate::leader::{Consistency, View};
+use crate::state::State;
 use crate::state::command::{Code, CommandKind, Rejection, level};
 use crate::state::services::Service;
 use crate::state::services::definition::check_name;
 use crate::state::services::secrets::{SecretCommand, SecretId, SecretRefusal, VALUE_BYTES_MAX};
-use crate::state::{Moment, State};
 
 /// The number of values in one command of a rotation, so that it fits a log entry.
 const REKEY_BATCH: usize = 8;
@@ -133,9 +134,7 @@ async fn change(
     let dry_run = options.run_mode == RunMode::DryRun;
     request.set_command(&kind);
     let response = if dry_run {
-        let now = Moment { index: view.applied, clock: view.now, wall: view.now };
-        let command = request.caller(None).command(Default::default(), kind);
-        State::clone(&view.state).apply(now, &command).0
+        try_on(&mut State::clone(&view.state), view, request, kind)
     } else {
         admin::execute_cluster(app, request, options, kind).await?
     };
@@ -162,8 +161,8 @@ pub(crate) async fn rekey(app: &App, request: &ApiRequest) -> Result<Response, A
     let view = app.view(request, Consistency::Linearizable).await?;
     let (keys, secrets, mut values) = (app.keyring().await, view.state.secrets(), Vec::new());
     secrets.current().try_for_each(|secret| authorize(app, request, &secret.id.role))?;
-    for secret in secrets.versions().filter(|it| keys.ids().next() != Some(&it.value.key_id)) {
-        let (id, old) = (&secret.id, &secret.value);
+    let all = view.state.encrypted_values();
+    for (id, old) in all.filter(|(_, it)| keys.ids().next() != Some(&it.key_id)) {
         let new = keys.decrypt(id, old).and_then(|plain| keys.encrypt(id, &plain));
         let new = new.map_err(|reason| key_error(app, request, id, reason))?;
         values.push((id.clone(), old.fingerprint.clone(), new));

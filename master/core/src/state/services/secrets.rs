@@ -288,7 +288,10 @@ impl State {
                 Ok(response(ServiceChange::Deleted, version, Vec::new()))
             }
             SecretCommand::Rekey(values) => {
-                values.iter().for_each(|value| self.secrets.rekey(value));
+                for value in values {
+                    self.secrets.rekey(value);
+                    self.rekey_jobs(value);
+                }
                 Ok(Response::Done)
             }
         }

@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use agent_protocol::backup::{Repository, WorkKind};
+use resources::types::raw_message::RawMessage;
 
 use super::start::Draft;
 use super::{Catalog, Job, JobKind, JobPhase};
+use crate::state::State;
 use crate::state::command::backup::{JobError, JobId};
-use crate::state::services::secrets::SecretCommand;
+use crate::state::services::secrets::{Encrypted, SecretCommand, SecretId};
 
 /// Repositories whose password one job changes. They are all in its record.
 const REPOSITORIES_MAX: usize = 256;
@@ -20,6 +22,34 @@ impl Catalog {
         let is_empty = !self.backups().any(|it| it.is_in(repository));
         if job.kind == JobKind::Delete && is_empty && self.current_path() == repository.path {
             self.generation = Some(job.id);
+        }
+    }
+}
+
+impl State {
+    /// Returns every encrypted value: the versions of secrets, and those that jobs will store.
+    pub fn encrypted_values(&self) -> impl Iterator<Item = (&SecretId, &Encrypted)> {
+        let pending = self.running_jobs().filter_map(|job| {
+            let SecretCommand::Set { id, value, .. } = job.secret_change.as_deref()? else {
+                return None;
+            };
+            Some((id, value))
+        });
+        self.secrets().versions().map(|it| (&it.id, &it.value)).chain(pending)
+    }
+
+    /// Replaces the value with this fingerprint in the jobs that will store it.
+    pub(crate) fn rekey_jobs(&mut self, (secret, old, new): &(SecretId, RawMessage, Encrypted)) {
+        let jobs = self.running_jobs().filter(|it| it.secret_change.is_some());
+        for mut job in Vec::from_iter(jobs.cloned()) {
+            if let Some(SecretCommand::Set { id, value, fingerprints, .. }) =
+                job.secret_change.as_deref_mut()
+                && (&*id, &value.fingerprint) == (secret, old)
+            {
+                value.clone_from(new);
+                fingerprints.push(new.fingerprint.clone());
+                self.moves.backups.insert(job);
+            }
         }
     }
 }
