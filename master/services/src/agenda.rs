@@ -1,12 +1,14 @@
 //! Selects the services that need a pass: those that have changed, and those whose timer is due.
 //!
 //! Changes are found by comparing states. A service that waits for anything which that comparison
-//! does not cover, such as free resources or a key file, is polled.
+//! does not cover, such as free resources or a key file, is polled. A pass leaves out the settled
+//! instances that have not changed (see `state/services/scope.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use master_core::state::StateSnapshot;
+use master_core::state::services::{Changes, Scope};
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
 
@@ -51,18 +53,14 @@ impl Agenda {
         state: &StateSnapshot,
         sessions: impl Iterator<Item = &'a AgentId>,
         now: Timestamp,
-    ) -> BTreeSet<String> {
+    ) -> Changes {
         let earlier = self.planned.replace(state.clone());
-        let mut changed = match &earlier {
-            Some(earlier) => state.services_changed_since(earlier),
-            None => state.services().map(|it| it.name()).collect(),
-        };
-        if state.services().next().is_some() {
-            changed.extend(sessions.flat_map(|id| state.services_on(id)));
-        }
+        let mut changed = state.services_changed_since(earlier.as_deref());
+        sessions.for_each(|id| changed.add_agent(state, id));
         let timers = self.by_time.iter().take_while(|(at, _)| *at <= now);
-        let mut due: BTreeSet<String> = timers.map(|(_, name)| name.clone()).collect();
-        for name in changed {
+        let mut due = Changes(timers.map(|(_, name)| (name.clone(), Scope::NONE)).collect());
+        for (name, scope) in changed.0 {
+            let name = name.as_str();
             let edges = |state: &StateSnapshot| -> Vec<(String, String)> {
                 let after = state.service(name).into_iter().flat_map(|it| &it.definition.after);
                 after.map(|other| (other.clone(), name.to_owned())).collect()
@@ -72,10 +70,10 @@ impl Agenda {
             }
             self.dependents.extend(edges(state));
             let dependents = self.dependents.range((name.to_owned(), String::new())..);
-            due.extend(dependents.take_while(|it| it.0 == name).map(|it| it.1.clone()));
-            due.insert(name.to_owned());
+            dependents.take_while(|it| it.0 == name).for_each(|it| due.add(&it.1, Scope::NONE));
+            due.add(name, scope);
         }
-        for name in &due {
+        for name in due.0.keys() {
             self.cancel(name);
         }
         due
@@ -94,6 +92,34 @@ fn is_at_rest(it: &Instance<'_>) -> bool {
     (is_covered || it.awaits_turn()) && it.job.is_none()
 }
 
+/// Returns whether a serving instance needs nothing but its turn in an update, and stays so until
+/// its record, tasks, sites, jobs or agent change.
+fn is_idle(context: &Context<'_>, it: &Instance<'_>) -> bool {
+    let Context { state, service, holdings, now, .. } = *context;
+    let Some((task, agent)) = it.task.zip(it.agent) else { return false };
+    let is_in_place = task.agent_id == agent.id
+        && !agent.is_unreconciled()
+        && service.sites(holdings, it.index()).len() == 1
+        && state.tasks_of(service, it.index()).count() == 1
+        && it.is_complete()
+        && it.layout.surplus.is_empty();
+    let is_proven = it.is_ready()
+        && !it.has_lost_readiness()
+        && it.sidecar_fault().is_none()
+        && !service.has_untried_copy(it.index())
+        && it.history.failures == 0
+        && it.history.deadlines().all(|at| at <= now)
+        && context.min_ready_left(it).is_none();
+    is_in_place && is_proven && !it.is_locked() && context.disruptions(it).is_empty()
+}
+
+/// Returns the instances that the next pass must look at even if they have not changed.
+pub(super) fn unsettled(context: &Context<'_>, instances: &[Instance<'_>]) -> Scope {
+    let roster = context.roster_of(instances);
+    let is_settled = |it: &Instance<'_>| roster.is_settled(it.index()) && is_idle(context, it);
+    instances.iter().filter(|it| !is_settled(it)).map(|it| it.index()).collect()
+}
+
 /// Returns when a service whose pass had nothing to do needs the next one.
 pub(super) fn next_pass(
     context: &Context<'_>,
@@ -107,7 +133,8 @@ pub(super) fn next_pass(
     {
         return Some(now + POLL_INTERVAL);
     }
-    let deadlines = memory.instances.values().flat_map(|history| history.deadlines());
+    let histories = instances.iter().filter_map(|it| memory.instances.get(&it.index()));
+    let deadlines = histories.flat_map(|history| history.deadlines());
     let deadlines = deadlines.chain(service.freezes.values().map(|it| it.until));
     let deadlines = deadlines.chain(service.discarded.first().map(|_| now + TRASH_INTERVAL));
     deadlines.chain(memory.dependencies.values().copied()).filter(|at| *at > now).min()

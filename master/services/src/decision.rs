@@ -9,7 +9,8 @@ use master_core::state::command::service::Disruption;
 use master_core::state::reservations::copies::CopyState;
 use master_core::state::services::budget::Budget;
 use master_core::state::services::holdings::Site;
-use master_core::state::services::{Home, Intent};
+use master_core::state::services::roster::Roster;
+use master_core::state::services::{Home, Intent, Scope};
 use resources::task::TaskState;
 
 use super::instance::{Context, Facts, Phase};
@@ -222,7 +223,19 @@ impl<'a> Decider<'a, '_> {
 impl<'a> Context<'a> {
     /// Returns all instances by index.
     pub(super) fn survey(&self, memory: &Memory) -> Vec<Instance<'a>> {
-        let all = self.gather(memory);
+        self.survey_of(memory, &self.state.sample(self.service, &Scope::All))
+    }
+
+    /// Returns the members among these instances, as this leader knows them.
+    pub(super) fn roster_of(&self, instances: &[Instance<'_>]) -> Roster<'a> {
+        let Self { state, service, holdings, now, .. } = *self;
+        let indexes = instances.iter().map(|it| it.index());
+        Roster::of(state, service, holdings, now, &|it| self.is_confirmed(it), indexes)
+    }
+
+    /// Returns the instances of a sample, which must include all that are not settled.
+    pub(super) fn survey_of(&self, memory: &Memory, sample: &BTreeSet<u32>) -> Vec<Instance<'a>> {
+        let all = self.gather(memory, sample);
         let turns = Turns::new(self, &all, memory);
         let mut decider =
             Decider { context: self, memory, all: &all, turns, budget: None, domains: None };

@@ -1,7 +1,7 @@
 //! Gathers the facts about each instance from the state: where it belongs, what it has reserved,
 //! and whether it runs. `decision.rs` draws the conclusion.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use agent_protocol::message::AgentInfo;
 use master_core::leader::types::confirmation::Lapse;
@@ -192,24 +192,14 @@ impl<'a> Context<'a> {
         self.state.restarts_in_place(agent, &self.service.framework_id, &it.record.id.to_string())
     }
 
-    /// Returns the facts about all instances, by index.
-    pub(super) fn gather(&self, memory: &Memory) -> Vec<Facts<'a>> {
-        let mut tasks: BTreeMap<u32, Vec<&'a Task>> = BTreeMap::new();
-        for task in self.framework().into_iter().flat_map(|framework| framework.tasks.values()) {
-            if let Some((index, _)) = self.service.parse_task_id(&task.task_id) {
-                tasks.entry(index).or_default().push(task);
-            }
-        }
-        let leaving = self.service.member_changes.due.keys().copied();
-        let leaving = leaving.filter(|index| self.service.member_step(*index).is_some());
-        let indexes: BTreeSet<u32> =
-            (0..self.service.desired()).chain(tasks.keys().copied()).chain(leaving).collect();
-        let instances = indexes.into_iter().map(|index| {
+    /// Returns the facts about some instances, by index.
+    pub(super) fn gather(&self, memory: &Memory, indexes: &BTreeSet<u32>) -> Vec<Facts<'a>> {
+        let instances = indexes.iter().map(|&index| {
             // A read may see a new revision before the scheduler's next pass does.
             let (revision, _) = self.service.target(index);
             let history = memory.instances.get(&index).map(|it| it.for_revision(revision));
             let history = history.unwrap_or_default();
-            self.facts(index, tasks.get(&index).map_or(&[], Vec::as_slice), history)
+            self.facts(index, &Vec::from_iter(self.state.tasks_of(self.service, index)), history)
         });
         let mut instances: Vec<Facts<'a>> = instances.collect();
         self.recall_ports(&mut instances);
@@ -318,6 +308,14 @@ impl<'a> Context<'a> {
         let all = [(Features::TASK_EXTRAS, Lack::TaskExtras), (Features::MEMBERS, Lack::Members)];
         all.into_iter().find(|(it, _)| needed.has(*it) && !features.has(*it)).map(|(_, lack)| lack)
     }
+}
+
+/// Describes an agent, even one that is gone: its instances stay members until they are replaced.
+pub(super) fn agent_info<'a>(state: &'a State, id: &AgentId) -> Option<&'a AgentInfo> {
+    Some(match state.agent(id) {
+        Some(agent) => &agent.info,
+        None => &state.gone_agent(id)?.info,
+    })
 }
 
 /// Returns the address at which other machines reach an agent's tasks.

@@ -188,7 +188,7 @@ impl Tenant<'_> {
         if missing.is_empty() {
             return Ok(Vec::new());
         }
-        let mut free = Room(free.filter(|it| !it.is_reserved() && !it.revocable));
+        let mut free = Room(free.unreserved().filter(|it| !it.revocable));
         let mut reserved = Vec::new();
         let mut missing: Vec<&Need> = missing.iter().collect();
         missing.sort_by_key(|need| match need {

@@ -2,7 +2,8 @@
 //! leader, as one ordinary framework per service. See docs/services.md.
 //!
 //! A pass derives a service's instances from the replicated state and returns the next steps. The
-//! core remembers only backoff and timers, so a new leader continues at any point.
+//! core remembers only backoff, timers and which instances are settled, so a new leader continues
+//! at any point.
 //!
 //! An instance never runs twice, by these rules:
 //!
@@ -21,7 +22,7 @@
 //! - `decision.rs`: whether an instance runs, starts, stops or waits
 //! - `reason.rs`, `diagnosis.rs`: why it waits, as data and as a sentence
 //! - `advice/`: what an operator can do about it
-//! - `agenda.rs`: the services that need a pass
+//! - `agenda.rs`: the services and instances that need a pass
 //! - `room.rs`: whether updates and resizes fit their agents
 //! - `order.rs`: the order of starts and stops
 //! - `stops.rs`: turns in an update, and stops within the disruption budget

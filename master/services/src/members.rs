@@ -13,7 +13,7 @@ use master_core::state::services::ports::labeled_ports;
 use master_core::state::services::roster::{MemberStatus, Roster};
 
 use super::decision::{Decision, Instance, StopCause};
-use super::instance::{Context, Facts, host};
+use super::instance::{Context, Facts, agent_info, host};
 use super::memory::History;
 use super::names::{instance_name, named_ports};
 use super::reason::Reason;
@@ -193,10 +193,7 @@ impl<'a> Context<'a> {
         let place = last.map(|it| (&it.agent_id, labeled_ports(it.resources.iter())));
         let (agent_id, held) =
             place.or_else(|| site.map(|it| (&it.agent_id, labeled_ports(it.plain())))).unzip();
-        let host = agent_id.and_then(|id| {
-            let gone = || Some(&self.state.gone_agent(id)?.info);
-            Some(host(self.state.agent(id).map(|it| &it.info).or_else(gone)?).to_owned())
-        });
+        let host = agent_id.and_then(|id| Some(host(agent_info(self.state, id)?).to_owned()));
         let name = self.uses_names(&runner.agent_id).then(|| instance_name(service.name(), index));
         let mut all = BTreeMap::from([
             ("HOLDFAST_MEMBER".to_owned(), service.definition.instance_name(index)),

@@ -5,14 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use master_core::state::services::Service;
 use master_core::state::services::definition::Definition;
-use master_core::state::{Framework, Task};
+use master_core::state::services::{Scope, Service};
+use master_core::state::{State, Task};
+use resources::containers::persistent::PersistentMap;
 use resources::task::restart_policy::{
     STABLE_AFTER, UNCHECKED_READY_AFTER, backoff, grown_grace, was_stable,
 };
 use resources::task::restarts::Restarts;
 use resources::task::sidecars::SidecarFault;
+use resources::task::{StatusSource, TaskState, TaskStatus};
 use resources::types::id::TaskId;
 use resources::types::time::Timestamp;
 
@@ -32,7 +34,11 @@ pub struct Memory {
     /// pass.
     next_completed: Option<u64>,
     /// Only desired instances have an entry.
-    pub(super) instances: BTreeMap<u32, History>,
+    pub(super) instances: PersistentMap<u32, History>,
+    /// The instances that the next pass looks at. The driver adds those that change.
+    pub unsettled: Scope,
+    /// Whether the service's events say that its starts keep being refused.
+    pub(super) has_logged_refusal: bool,
     /// The services in `after` that pass their checks, and from when they count as ready.
     pub(super) dependencies: BTreeMap<String, Timestamp>,
     /// The instances that wanted an offer in the last pass, and whether to start on it.
@@ -84,6 +90,8 @@ pub(super) struct History {
     pub(super) last_exit: Option<Arc<Task>>,
     /// The error with which the master refused the last ACCEPT or launch.
     pub(super) error: Option<String>,
+    /// Why a valid ACCEPT last had no effect. It may only have lost a race for its offer.
+    pub(super) dropped: Option<String>,
 }
 
 /// Returns a task id: `<instance>.<revision>.<number>`.
@@ -177,7 +185,7 @@ impl History {
         let was_stable = was_stable(ran_for, was_unhealthy(task));
         self.failures = if was_stable { 1 } else { self.failures.saturating_add(1) };
         self.not_before = now + backoff(self.failures);
-        self.attempts = 0;
+        (self.attempts, self.dropped) = (0, None);
         self.last_exit = Some(Arc::clone(task));
     }
 
@@ -218,13 +226,22 @@ impl Memory {
     }
 
     /// Takes note of the tasks that have ended or become healthy since the last pass.
-    pub fn observe(&mut self, service: &Service, framework: &Framework, now: Timestamp) {
-        self.instances.split_off(&service.desired());
-        for index in 0..service.desired() {
-            let (revision, _) = service.target(index);
-            let history = self.instances.entry(index).or_default();
-            if history.revision != revision {
-                *history = history.for_revision(revision);
+    pub(super) fn observe(
+        &mut self,
+        state: &State,
+        service: &Service,
+        sample: &BTreeSet<u32>,
+        now: Timestamp,
+    ) {
+        let Some(framework) = state.framework(&service.framework_id) else { return };
+        for index in Vec::from_iter(self.instances.range(service.desired()..).map(|it| *it.0)) {
+            self.instances.remove_mut(&index);
+        }
+        for &index in sample.range(..service.desired()) {
+            let ((revision, _), known) = (service.target(index), self.instances.get(&index));
+            if known.is_none_or(|it| it.revision != revision) {
+                let history = known.cloned().unwrap_or_default().for_revision(revision);
+                self.instances.insert_mut(index, history);
             }
         }
         let is_first = self.next_completed.is_none();
@@ -241,7 +258,8 @@ impl Memory {
                 None => {}
             }
         }
-        for (_, history) in self.instances.iter_mut().filter(|(it, _)| service.is_stopped(**it)) {
+        for index in sample.iter().filter(|it| service.is_stopped(**it)) {
+            let Some(history) = self.instances.get_mut(index) else { continue };
             (history.failures, history.last_exit) = (0, None);
             if history.attempts == 0 {
                 history.not_before = history.not_before.min(now);
@@ -250,19 +268,20 @@ impl Memory {
         self.next_completed = Some(framework.completed_tasks.last().map_or(0, |(it, _)| it + 1));
         // A new leader trusts what is running, unless an update depends on it.
         let since = if is_first && service.rollout.is_none() { Timestamp::default() } else { now };
-        let counted = std::mem::take(&mut self.restarts);
-        for task in framework.tasks.values().filter(|task| !task.is_ended()) {
+        self.restarts.retain(|id, _| framework.tasks.contains_key(id));
+        let tasks = sample.iter().flat_map(|index| state.tasks_of(service, *index));
+        for task in tasks.filter(|task| !task.is_ended()) {
             if let Some(Restarts { count, .. }) = task.status().and_then(|it| Restarts::of(it.wire))
             {
-                let known = counted.get(&task.task_id).copied().unwrap_or(0);
+                let known = self.restarts.insert(task.task_id.clone(), count).unwrap_or(0);
                 self.new_failures +=
                     if is_first { 0 } else { u64::from(count.saturating_sub(known)) };
-                self.restarts.insert(task.task_id.clone(), count);
             }
             let Some((index, revision)) = service.parse_task_id(&task.task_id) else { continue };
             let Some(history) = self.instances.get_mut(&index) else { continue };
             if revision == history.revision {
-                (history.attempts, history.resizes, history.error) = (0, 0, None);
+                (history.attempts, history.resizes) = (0, 0);
+                (history.error, history.dropped) = (None, None);
             }
             history.observe_task(service, task, since, now);
         }
@@ -278,8 +297,28 @@ impl Memory {
 
     /// Records why the master refused to reserve for an instance or to launch it.
     pub fn record_error(&mut self, index: u32, error: &str) {
-        if let Some(history) = self.instances.get_mut(&index) {
-            history.error = Some(error.to_owned());
+        self.unsettle(index).into_iter().for_each(|it| it.error = Some(error.to_owned()));
+    }
+
+    /// Records why a valid ACCEPT for an instance had no effect.
+    pub fn record_drop(&mut self, index: u32, error: &str) {
+        self.unsettle(index).into_iter().for_each(|it| it.dropped = Some(error.to_owned()));
+    }
+
+    /// Takes note of a status. That is all that a refused or dropped launch leaves.
+    pub fn record_status(&mut self, service: &Service, status: &TaskStatus) {
+        let found = service.parse_task_id(&status.task_id).zip(status.message.as_ref());
+        let Some(((index, _), message)) = found else { return };
+        let is_starting = self.instances.get(&index).is_some_and(|it| it.attempts > 0);
+        if status.state == TaskState::Error {
+            self.record_error(index, message);
+        } else if is_starting && status.source == StatusSource::Master {
+            self.record_drop(index, message);
         }
+    }
+
+    fn unsettle(&mut self, index: u32) -> Option<&mut History> {
+        self.unsettled.include(Scope::from_iter([index]));
+        self.instances.get_mut(&index)
     }
 }

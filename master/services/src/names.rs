@@ -1,16 +1,19 @@
 //! The DNS names of instances: where each one points, and when templates use them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use master_core::state::services::Service;
 use master_core::state::services::definition::PEERS_MAX;
 use master_core::state::services::holdings::Holdings;
 use master_core::state::services::ports::labeled_ports;
+use master_core::state::services::roster::Roster;
+use master_core::state::services::{Scope, Service};
 use master_core::state::{State, Task};
 use resources::cluster::capability::Features;
+use resources::containers::trie::Trie;
 use resources::types::id::AgentId;
 
-use super::instance::{Context, host};
+use super::instance::{Context, agent_info, host};
 
 /// The target of an instance's name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,44 +60,90 @@ pub(super) fn named_ports(
     ports
 }
 
-/// Returns the instances that have a name, by index. `is_unconfirmed` tells a task whose last
-/// status may be outdated, for longer than a restart of its agent takes.
-#[must_use]
-pub fn endpoints(
-    state: &State,
-    service: &Service,
-    is_unconfirmed: &dyn Fn(&Task) -> bool,
-    primaries: &[u32],
-) -> BTreeMap<u32, Endpoint> {
-    let holdings = &Holdings::of(state, service.name());
-    let ready = state.roster(service, &|task| !is_unconfirmed(task)).ready();
-    // A replaced task keeps the name while it stops.
-    let mut tasks = state.replaced_tasks(service);
-    tasks.extend(state.live_tasks(service));
-    let endpoint = |index: u32| {
-        let (agent_id, held) = match tasks.get(&index) {
-            Some(task) => (&task.agent_id, labeled_ports(task.resources.iter())),
-            None => {
-                let site = service.home(state, holdings, index).site()?;
-                (&site.agent_id, labeled_ports(site.plain()))
-            }
+/// The instances of a service that have a name, by index.
+pub type Endpoints = Trie<u32, Arc<Endpoint>>;
+
+/// The names of one service's instances.
+#[derive(Debug, Default)]
+pub struct Names {
+    /// The targets. One that has not changed keeps its allocation.
+    pub endpoints: Endpoints,
+    /// The instances whose names depend on their peers.
+    unsettled: Scope,
+}
+
+impl Names {
+    /// Returns the names according to the log alone.
+    #[must_use]
+    pub fn of(state: &State, service: &Service) -> Self {
+        let mut names = Self::default();
+        names.refresh(state, service, Scope::All, &|_| true, &|_| true);
+        names
+    }
+
+    /// Follows the change of some instances. `is_confirmed` tells a task whose last status is known
+    /// to be current, and `is_recent` also one whose agent may only be restarting.
+    pub fn refresh(
+        &mut self,
+        state: &State,
+        service: &Service,
+        changed: Scope,
+        is_confirmed: &dyn Fn(&Task) -> bool,
+        is_recent: &dyn Fn(&Task) -> bool,
+    ) {
+        self.unsettled.include(changed);
+        let mut sample = state.sample(service, &self.unsettled);
+        match &self.unsettled {
+            Scope::All => sample.extend(self.endpoints.keys()),
+            Scope::Only(listed) => sample.extend(listed),
+        }
+        let holdings = &Holdings::of(state, service.name());
+        let roster = |test: &dyn Fn(&Task) -> bool| {
+            Roster::of(state, service, holdings, state.clock(), test, sample.iter().copied())
         };
-        let agent = state.agent(agent_id);
-        let info = agent.map(|it| &it.info).or_else(|| Some(&state.gone_agent(agent_id)?.info))?;
-        let is_doubtful = state.is_restore_open()
-            && (agent.is_none_or(|it| it.accepts_operations().is_err())
-                || state.start_hold(service, holdings, index).is_some());
-        Some(Endpoint {
-            agent_id: agent_id.clone(),
-            host: host(info).to_owned(),
-            ports: named_ports(service, index, held),
-            is_ready: ready.binary_search(&index).is_ok(),
-            is_primary: primaries == [index],
-            is_doubtful,
-        })
+        let (recent, primaries) = (roster(is_recent), roster(is_confirmed).primaries());
+        let ready = recent.ready();
+        for &index in &sample {
+            let (is_ready, is_primary) =
+                (ready.binary_search(&index).is_ok(), primaries == [index]);
+            match endpoint(state, service, holdings, index) {
+                Some(found) => {
+                    let new = Arc::new(Endpoint { is_ready, is_primary, ..found });
+                    if self.endpoints.get(&index) != Some(&new) {
+                        self.endpoints.insert(index, new);
+                    }
+                }
+                None => self.endpoints.remove(&index),
+            }
+        }
+        self.unsettled =
+            recent.members.keys().copied().filter(|it| !recent.is_settled(*it)).collect();
+    }
+}
+
+/// Returns the target of an instance's own name.
+fn endpoint(state: &State, service: &Service, holdings: &Holdings, index: u32) -> Option<Endpoint> {
+    // A replaced task keeps the name while it stops.
+    let task = state.live_task(service, index).or_else(|| state.replaced_task(service, index));
+    let (agent_id, held) = match task {
+        Some(task) => (&task.agent_id, labeled_ports(task.resources.iter())),
+        None if index >= service.desired() => return None,
+        None => {
+            let site = service.home(state, holdings, index).site()?;
+            (&site.agent_id, labeled_ports(site.plain()))
+        }
     };
-    let indexes: BTreeSet<u32> = (0..service.desired()).chain(tasks.keys().copied()).collect();
-    indexes.into_iter().filter_map(|index| Some((index, endpoint(index)?))).collect()
+    let is_doubtful = state.is_restore_open()
+        && (state.agent(agent_id).is_none_or(|it| it.accepts_operations().is_err())
+            || state.start_hold(service, holdings, index).is_some());
+    Some(Endpoint {
+        agent_id: agent_id.clone(),
+        host: host(agent_info(state, agent_id)?).to_owned(),
+        ports: named_ports(service, index, held),
+        is_ready: false,
+        is_primary: false,
+        is_doubtful,
+    })
 }
 
 impl Context<'_> {

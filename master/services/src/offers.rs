@@ -9,6 +9,7 @@ use master_core::leader::types::scheduler::Offer;
 use master_core::state::Agent;
 use master_core::state::codec::encoded_bytes;
 use master_core::state::command::limits::COMMAND_BYTES_MAX;
+use master_core::state::services::Scope;
 use master_core::state::services::cycle::DataState;
 use master_core::state::services::definition::{Definition, PEERS_MAX, port_variable};
 use resources::operation::Operation;
@@ -126,7 +127,12 @@ pub(super) fn assign<'a>(
     if pools.is_empty() && wanting().all(|it| it.home.site().is_none()) {
         return (Vec::new(), declined);
     }
-    let addresses = context.addresses(instances);
+    // Only the launches of a small service list their peers.
+    let addresses = if context.service.desired() <= PEERS_MAX {
+        context.addresses()
+    } else {
+        context.addresses_of(instances.iter().map(|it| &it.facts))
+    };
     let mut matcher = Matcher { context, pools, addresses, number, renderings: 0 };
     let mut unserved = Vec::new();
     // Instances that have a home go first, because they can use only one agent.
@@ -136,7 +142,10 @@ pub(super) fn assign<'a>(
             unserved.push((instance, key));
         }
     }
-    matcher.place(instances, wanting().filter(|it| it.home.site().is_none()));
+    let mut new = wanting().filter(|it| it.home.site().is_none()).peekable();
+    if new.peek().is_some() && !matcher.pools.is_empty() {
+        matcher.place(new);
+    }
     let offered = std::mem::take(&mut matcher.pools);
     for (instance, key) in unserved {
         // An accepted offer may hold a part of its reservations, and the calls must not overlap.
@@ -171,12 +180,14 @@ pub(super) fn assign<'a>(
 
 impl<'a> Matcher<'a, '_> {
     /// Places new instances, each on the agent that has the fewest, and then the least crowded.
-    fn place<'i>(&mut self, all: &[Instance<'a>], new: impl Iterator<Item = &'i Instance<'a>>)
+    fn place<'i>(&mut self, new: impl Iterator<Item = &'i Instance<'a>>)
     where
         'a: 'i,
     {
         let (context, mut counts) = (self.context, BTreeMap::<&AgentId, usize>::new());
-        for site in all.iter().filter_map(|instance| instance.home.site()) {
+        let Context { state, service, holdings, .. } = *context;
+        let all = state.sample(service, &Scope::All).into_iter();
+        for site in all.filter_map(|index| service.home(state, holdings, index).site()) {
             *counts.entry(&site.agent_id).or_default() += 1;
         }
         let placement = &context.service.definition.placement;
@@ -229,7 +240,7 @@ impl<'a> Matcher<'a, '_> {
         let mut own: Resources = instance.held.iter().map(|(_, resource)| resource).collect();
         // The surplus may be released in this pass.
         instance.layout.surplus.iter().for_each(|resource| own.subtract(resource));
-        own.subtract_all(&agent.withheld());
+        own.subtract_all(&agent.withheld_among(&Vec::from_iter(own.iter().cloned())));
         own.subtract_all(&agent.unconfirmed());
         let own = own.filter(|it| state.guarded_roles().may_use(it, service.principal.as_ref()));
         let pool = self.pools.entry(key.clone()).or_insert_with(|| Pool::new(agent, &key.1));

@@ -11,7 +11,7 @@ use resources::resource::Resource;
 use resources::set::Resources;
 use resources::types::id::{AgentId, OfferId, TaskId};
 
-use super::agenda::{POLL_INTERVAL, next_pass};
+use super::agenda::{POLL_INTERVAL, next_pass, unsettled};
 use super::decision::{Decision, Instance, StopCause, Want};
 use super::instance::Context;
 use super::memory::Memory;
@@ -68,11 +68,11 @@ pub enum Flow {
 /// `number` must exceed that of every earlier pass that launched a task.
 pub fn plan(context: &Context<'_>, memory: &mut Memory, offers: &[Offer], number: u64) -> Plan {
     let Context { state, holdings, service, now, .. } = *context;
-    if let Some(framework) = context.framework() {
-        memory.observe(service, framework, now);
-    }
+    let sample = state.sample(service, &memory.unsettled);
+    memory.observe(state, service, &sample, now);
     context.observe_dependencies(memory);
-    let mut instances = context.survey(memory);
+    let mut instances = context.survey_of(memory, &sample);
+    memory.unsettled = unsettled(context, &instances);
     memory.counts = count(context, &instances);
     let mut plan = Plan::default();
     if let Some(indexes) = context.next_in_update(&instances)
@@ -90,32 +90,10 @@ pub fn plan(context: &Context<'_>, memory: &mut Memory, offers: &[Offer], number
     if state.is_cleanup_due(service, holdings) {
         plan.actions.push(ServiceAction::CleanUp);
     }
-    for instance in &instances {
-        // No report says that an instance without a check has become ready.
-        if service.has_untried_copy(instance.index()) && instance.is_healthy && state.has_one_view()
-        {
-            plan.actions
-                .extend(instance.task.map(|it| ServiceAction::ConfirmStart(it.task_id.clone())));
-        }
-        let killed = match instance.decision {
-            Decision::Stop(StopCause::Disruption(cause)) if state.has_budget() => {
-                let task_id = instance.task.map(|it| it.task_id.clone());
-                plan.actions.push(ServiceAction::Stop { index: instance.index(), task_id, cause });
-                None
-            }
-            // During an upgrade of the masters, only this leader checks the budget.
-            Decision::Stop(_) => instance.task,
-            Decision::Run | Decision::Start | Decision::Wait(_) => None,
-        };
-        // A replaced member still votes on its own removal, unless an operator has written it off.
-        let may_stop = |task: &&Task| {
-            let place = state.agent(&task.agent_id).map(|it| &it.checkpoint_id);
-            let abandonment = place.and_then(|it| instance.record.abandonment(it));
-            !instance.awaits_leave() || abandonment.is_some_and(|it| it.is_forced)
-        };
-        let tasks = instance.replaced.iter().copied().filter(may_stop).chain(killed);
-        plan.kills.extend(tasks.filter(|it| it.kill.is_none()).map(|it| it.task_id.clone()));
+    if state.has_one_view() {
+        plan.actions.extend(new_refusal(memory, &instances));
     }
+    instances.iter().for_each(|instance| plan_tasks(context, instance, &mut plan));
     let surplus = surplus(context, &instances);
     let has_surplus = !surplus.is_empty() || memory.release_error.is_some();
     if memory.release_error.as_ref().is_none_or(|(_, at)| now.since(*at) >= RELEASE_RETRY_DELAY) {
@@ -138,6 +116,44 @@ pub fn plan(context: &Context<'_>, memory: &mut Memory, offers: &[Offer], number
     plan
 }
 
+/// Adds the calls that confirm or stop the tasks of an instance.
+fn plan_tasks(context: &Context<'_>, instance: &Instance<'_>, plan: &mut Plan) {
+    let Context { state, service, .. } = *context;
+    let task_id = || instance.task.map(|it| it.task_id.clone());
+    // No report says that an instance without a check has become ready.
+    if service.has_untried_copy(instance.index()) && instance.is_healthy && state.has_one_view() {
+        plan.actions.extend(task_id().map(ServiceAction::ConfirmStart));
+    }
+    let killed = match instance.decision {
+        Decision::Stop(StopCause::Disruption(cause)) if state.has_budget() => {
+            let index = instance.index();
+            plan.actions.push(ServiceAction::Stop { index, task_id: task_id(), cause });
+            None
+        }
+        // During an upgrade of the masters, only this leader checks the budget.
+        Decision::Stop(_) => instance.task,
+        Decision::Run | Decision::Start | Decision::Wait(_) => None,
+    };
+    // A replaced member still votes on its own removal, unless an operator has written it off.
+    let may_stop = |task: &&Task| {
+        let place = state.agent(&task.agent_id).map(|it| &it.checkpoint_id);
+        let abandonment = place.and_then(|it| instance.record.abandonment(it));
+        !instance.awaits_leave() || abandonment.is_some_and(|it| it.is_forced)
+    };
+    let tasks = instance.replaced.iter().copied().filter(may_stop).chain(killed);
+    plan.kills.extend(tasks.filter(|it| it.kill.is_none()).map(|it| it.task_id.clone()));
+}
+
+/// Returns the event for the first instance whose starts keep being refused, once.
+fn new_refusal(memory: &mut Memory, instances: &[Instance<'_>]) -> Option<ServiceAction> {
+    let refused = instances.iter().filter(|it| it.history.is_stuck()).find_map(|it| {
+        Some((it.index(), it.history.error.as_ref().or(it.history.dropped.as_ref())?))
+    });
+    let was_logged = std::mem::replace(&mut memory.has_logged_refusal, refused.is_some());
+    let (index, error) = refused.filter(|_| !was_logged)?;
+    Some(ServiceAction::LogRefusal(index, format!("it cannot start: {error}")))
+}
+
 /// Returns the reservations that no instance needs, by site.
 fn surplus<'a>(
     context: &Context<'a>,
@@ -145,7 +161,10 @@ fn surplus<'a>(
 ) -> Vec<(&'a Agent, Vec<Resource>)> {
     let Context { state, holdings, service, .. } = *context;
     let mut all = Vec::new();
-    for site in service.all_sites(holdings) {
+    let desired = instances.iter().filter(|it| it.index() < service.desired());
+    let sites = desired.flat_map(|it| holdings.sites(it.index()));
+    let sites = sites.chain(holdings.sites_from(service.desired()));
+    for site in sites.filter(|site| service.roles.contains(&site.role)) {
         let agent = state.agent(&site.agent_id).filter(|it| it.accepts_operations().is_ok());
         let Some(agent) = agent else { continue };
         let found = instances.binary_search_by_key(&site.index, |it| it.tenant.index);

@@ -145,7 +145,7 @@ fn is_stopped(context: &Context<'_>, instances: &[Instance<'_>]) -> bool {
     context.service.is_all_stopped() && instances.iter().all(|it| it.task.is_none())
 }
 
-/// Counts a service and its instances.
+/// Counts a service and its instances. Those that the sample leaves out are settled.
 pub(super) fn count(context: &Context<'_>, instances: &[Instance<'_>]) -> ServiceCounts {
     let mut counts = ServiceCounts::default();
     if is_stopped(context, instances) {
@@ -164,6 +164,10 @@ pub(super) fn count(context: &Context<'_>, instances: &[Instance<'_>]) -> Servic
         }
         counts.healthy += usize::from(instance.is_healthy);
     }
+    let desired = context.service.desired();
+    let settled = desired as usize - instances.partition_point(|it| it.index() < desired);
+    counts.instances.entry(Phase::Running).and_modify(|count| *count += settled);
+    counts.healthy += settled;
     counts
 }
 

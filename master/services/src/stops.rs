@@ -25,8 +25,10 @@ impl<'a> Context<'a> {
             healthy.contains(&task.task_id)
                 && self.state.agent(&task.agent_id).is_some_and(|it| !it.is_unreconciled())
         };
-        let roster = Roster::new(self.state, self.service, self.holdings, self.now, &is_confirmed);
-        let mut budget = Budget::new(self.state, self.service, &roster);
+        let Self { state, service, holdings, now, .. } = *self;
+        let indexes = instances.iter().map(|it| it.index());
+        let roster = Roster::of(state, service, holdings, now, &is_confirmed, indexes);
+        let mut budget = Budget::new(state, service, &roster);
         for it in instances.iter().filter(|it| self.is_overdue(it)) {
             budget.mark_overdue(it.index());
         }
@@ -154,7 +156,7 @@ impl<'a> Context<'a> {
         // Until the budget has room, an instance that crashes restarts on the revision that works.
         // One that is not ready goes first, because it would keep the others waiting.
         // The primary waits until all others are done, so that the role changes hands once.
-        let primaries = self.roster().primaries();
+        let primaries = self.roster_of(instances).primaries();
         let is_last =
             switching.is_empty() && behind.iter().all(|it| primaries.contains(&it.index()));
         let candidates = behind.iter().filter(|it| {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use master_core::state::services::cycle::StartReason;
 use master_core::state::services::definition::Definition;
 use master_core::state::services::holdings::Holdings;
-use master_core::state::services::{Service, attribute_text};
+use master_core::state::services::{Scope, Service, attribute_text};
 use minijinja::Value;
 use resources::cluster::capability::Features;
 use resources::task::volume_paths::has_placeholder;
@@ -14,8 +14,7 @@ use resources::types::id::AgentId;
 
 use super::engine::Engine;
 use super::{Place, TemplateError, Variables, has_templates, member, members, reads, reads_places};
-use crate::decision::Instance;
-use crate::instance::{Context, host};
+use crate::instance::{Context, Facts, agent_info, host};
 use crate::memory::Memory;
 use crate::names;
 use crate::offers::Launch;
@@ -30,14 +29,24 @@ pub(crate) type Addresses<'a> = BTreeMap<u32, Address<'a>>;
 
 impl<'a> Context<'a> {
     /// Returns the addresses of the desired instances, and of those that are still members.
-    pub(crate) fn addresses(&self, instances: &[Instance<'a>]) -> Addresses<'a> {
+    pub(crate) fn addresses(&self) -> Addresses<'a> {
+        let all = self.state.sample(self.service, &Scope::All);
+        self.addresses_of(self.gather(&Memory::default(), &all).iter())
+    }
+
+    /// The same, among some instances.
+    pub(crate) fn addresses_of<'i>(
+        &self,
+        instances: impl Iterator<Item = &'i Facts<'a>>,
+    ) -> Addresses<'a>
+    where
+        'a: 'i,
+    {
         let desired =
-            instances.iter().filter(|it| it.index() < self.service.desired() || it.awaits_leave());
+            instances.filter(|it| it.index() < self.service.desired() || it.awaits_leave());
         let addresses = desired.filter_map(|it| {
             let agent_id = &it.home.site()?.agent_id;
-            // An instance on a gone agent stays a member until it is replaced.
-            let gone = || Some(&self.state.gone_agent(agent_id)?.info);
-            let info = it.agent.map(|agent| &agent.info).or_else(gone)?;
+            let info = agent_info(self.state, agent_id)?;
             Some((it.tenant.index, (agent_id, host(info), it.layout.ports.clone())))
         });
         addresses.collect()
@@ -109,7 +118,7 @@ impl<'a> Context<'a> {
         files.retain(|file| {
             !volumes.iter().any(|it| file.path.starts_with(&format!("{}/", it.path)))
         });
-        let mut addresses = self.addresses(&self.survey(&Memory::default()));
+        let mut addresses = self.addresses();
         let jobs = self
             .state
             .running_jobs()
@@ -152,7 +161,7 @@ impl<'a> Context<'a> {
             let all = self.state.service(name).map(|service| {
                 let holdings = &Holdings::of(self.state, name);
                 let other = Context { service, holdings, ..*self };
-                list(service, || other.addresses(&other.survey(&Memory::default())), &describe)
+                list(service, || other.addresses(), &describe)
             });
             services.push((name.as_str(), all.unwrap_or_else(|| members(0, Vec::new))));
         }
@@ -177,8 +186,7 @@ impl<'a> Context<'a> {
     }
 
     fn place(&self, agent_id: &AgentId) -> Place {
-        let gone = || Some(&self.state.gone_agent(agent_id)?.info);
-        let info = self.state.agent(agent_id).map(|it| &it.info).or_else(gone);
+        let info = agent_info(self.state, agent_id);
         let attributes = info.into_iter().flat_map(|it| &it.attributes);
         let attributes = attributes.map(|it| (it.name.as_str(), attribute_text(&it.value)));
         let domain = info.and_then(|it| it.domain.as_ref());

@@ -5,7 +5,6 @@ use master_core::jobs::targets::{Planner, try_move};
 use master_core::state::command::moves::MoveRequest;
 
 use super::*;
-use crate::names::endpoints;
 
 /// Starts a cluster with one agent for each list of ports.
 fn cluster(ports: &[&str]) -> World {
@@ -27,9 +26,7 @@ fn move_to(world: &World, target: u32) -> MoveRequest {
 
 /// Lists the agent of each name, with `?` unless it is ready.
 fn names(world: &World) -> Vec<String> {
-    let service = world.state.service("db").unwrap();
-    let all =
-        endpoints(&world.state, service, &|it| world.disconnected.contains(&it.agent_id), &[]);
+    let all = world.names().endpoints;
     all.values()
         .map(|it| format!("{}{}", it.agent_id, if it.is_ready { "" } else { "?" }))
         .collect()

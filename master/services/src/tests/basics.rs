@@ -182,8 +182,8 @@ fn needs_an_upgraded_agent(keys: &Value) {
 fn failures_of_an_earlier_revision_do_not_halt_an_update() {
     let mut world = World::new(&["rack:a"]);
     world.deploy(&json!({}));
-    for history in world.memory.instances.values_mut() {
-        history.failures = 3;
+    for index in 0..2 {
+        world.memory.instances.get_mut(&index).unwrap().failures = 3;
     }
     assert_eq!(world.each("failures"), json!([3, 3]));
     world.define(&json!({"command": "serve better"}), false).unwrap();

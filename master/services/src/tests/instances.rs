@@ -1,11 +1,12 @@
 //! Typed reasons, the index of sites, and the choice of services for a pass. All tests of the
-//! scheduler run full passes, and compare each with the index and the agenda.
+//! scheduler compare each pass with the index and the agenda.
 
-use master_core::state::services::InstanceId;
 use master_core::state::services::holdings::{Site, owner};
+use master_core::state::services::{InstanceId, Scope};
 
 use super::*;
 use crate::agenda::Agenda;
+use crate::names::Names;
 use crate::status::{ServiceCounts, reasons};
 
 /// Compares the index with a scan of all resources, including the order of sites and parts.
@@ -36,6 +37,15 @@ pub(super) fn check_index(state: &State) {
         agent.total.iter().filter_map(owner).any(|it| (it.service, it.index) == ("db", 0))
     });
     assert!(holders.map(|it| &it.id).eq(state.agents_of_instance("db", 0).map(|it| &it.id)));
+    let volumes = state.agents().flat_map(|agent| agent.total.volumes());
+    let volumes =
+        volumes.filter(|it| owner(it).is_some_and(|it| (it.service, it.index) == ("db", 0)));
+    assert!(volumes.eq(state.volumes_of_instance("db", 0).into_iter().map(|it| it.1)));
+    for agent in state.agents() {
+        let owners = agent.total.iter().filter_map(owner);
+        let owners: BTreeSet<_> = owners.map(|it| (it.service.to_owned(), it.index)).collect();
+        assert_eq!(state.instances_on(&agent.id), Vec::from_iter(owners));
+    }
     let with_backups = state.services().filter(|it| it.definition.backup.is_some());
     assert!(with_backups.eq(state.services_with_backups()));
 }
@@ -46,6 +56,7 @@ pub(super) struct Wakeups {
     /// Whether the driver would have run the last pass.
     pub(super) was_due: bool,
     agenda: Agenda,
+    names: Names,
     sessions: BTreeSet<(AgentId, [bool; 3], String)>,
 }
 
@@ -76,7 +87,33 @@ impl World {
         });
         let seen = std::mem::replace(&mut self.wakeups.sessions, sessions.collect());
         let changed = seen.symmetric_difference(&self.wakeups.sessions).map(|(id, ..)| id);
-        self.wakeups.agenda.take_due(&self.state.snapshot(), changed, self.now)
+        let due = self.wakeups.agenda.take_due(&self.state.snapshot(), changed, self.now).0;
+        let scope = due.get("db").cloned().unwrap_or(Scope::NONE);
+        self.memory.unsettled.include(scope.clone());
+        if self.state.service("db").is_some() {
+            let names = std::mem::take(&mut self.wakeups.names);
+            self.wakeups.names = self.refreshed(names, scope);
+            assert_eq!(self.wakeups.names.endpoints, self.names().endpoints);
+        }
+        due.into_keys().collect()
+    }
+
+    pub(super) fn names(&self) -> Names {
+        self.refreshed(Names::default(), Scope::All)
+    }
+
+    fn refreshed(&self, mut names: Names, scope: Scope) -> Names {
+        self.read(|it, _| {
+            let is_connected = |task: &master_core::state::Task| (it.is_connected)(&task.agent_id);
+            names.refresh(
+                it.state,
+                it.service,
+                scope,
+                &|task| it.is_confirmed(task),
+                &is_connected,
+            );
+        });
+        names
     }
 
     pub(super) fn is_due(&mut self) -> bool {
@@ -213,4 +250,27 @@ fn a_new_service_avoids_a_crowded_agent() {
         world.define(&json!({"instances": 1}), false).unwrap();
         assert_eq!(world.plan().accepts[0].agent_id.as_str(), expected);
     }
+}
+
+#[test]
+fn a_dropped_launch_shows_its_reason_and_leaves_one_event() {
+    let mut world = World::new(&[""]);
+    world.define(&json!({"instances": 1}), false).unwrap();
+    for _ in 0..30 {
+        world.now = world.now + Duration::from_secs(1);
+        let Plan { actions, accepts, .. } = world.plan();
+        actions.into_iter().for_each(|action| world.request(action).unwrap());
+        for launch in accepts.into_iter().flat_map(|it| it.launches) {
+            let (reason, text) = (StatusReason::InvalidOffers, "too large".to_owned());
+            let status = master_status(launch.task_id, TaskState::Dropped, reason, text, world.now);
+            world.memory.record_status(world.state.service("db").unwrap(), &status);
+        }
+        let is_delayed = world.each("state")[0] == "backoff";
+        assert!(!is_delayed || world.reason(0).contains("too large"), "{}", world.reason(0));
+    }
+    let events = world.state.events_of(world.state.service("db").unwrap()).skip(1);
+    let sentences = Vec::from_iter(events.map(|it| crate::events::sentence(&it.kind, &[])));
+    assert_eq!(sentences, ["it cannot start: too large"]);
+    world.settle();
+    assert_eq!(world.each("reason"), json!([null]));
 }

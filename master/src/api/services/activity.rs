@@ -16,7 +16,7 @@ use crate::diagnostics::may_view;
 use crate::leader::View;
 use crate::metrics::usage::of_instances;
 use crate::services::events::{is_warning, sentence};
-use crate::services::names::{Endpoint, endpoints};
+use crate::services::names::{Endpoint, Names};
 use crate::state::services::Service;
 
 pub(crate) async fn events(
@@ -62,9 +62,9 @@ pub(crate) async fn targets(app: &App, request: &ApiRequest) -> Result<Response,
     let mut groups = Vec::new();
     for service in view.state.services().filter(|it| is_selected(it)) {
         // An instance that is down stays a target, so that Prometheus reports it as down.
-        let mut placed = endpoints(&view.state, service, &|_| false, &[]);
-        placed.retain(|index, _| *index < service.desired() && !service.is_stopped(*index));
-        for (index, endpoint) in &placed {
+        let placed = Names::of(&view.state, service).endpoints;
+        let should_run = |index: u32| index < service.desired() && !service.is_stopped(index);
+        for (index, endpoint) in placed.iter().filter(|it| should_run(*it.0)) {
             let ports = endpoint.ports.iter().filter(|it| port.is_none_or(|name| name == it.0));
             groups.extend(ports.map(|port| target(service, *index, endpoint, port)));
         }

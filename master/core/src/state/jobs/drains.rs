@@ -418,7 +418,7 @@ impl State {
         let Some(agent) = self.drain_awaiting(service, index) else { return Vec::new() };
         let Some(mut job) = self.drain_of(agent).cloned() else { return Vec::new() };
         let (agent_id, max_grace) = (agent.id.clone(), job.request.max_grace);
-        let task = self.live_tasks(service).remove(&index).filter(|it| it.agent_id == agent_id);
+        let task = self.live_task(service, index).filter(|it| it.agent_id == agent_id);
         let task = task.map(Task::full_name);
         job.spared.remove(&service.definition.instance_name(index));
         self.store_drain(job);

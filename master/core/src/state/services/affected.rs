@@ -1,18 +1,58 @@
-//! Finds the services that the difference between two states affects. This compares the states
+//! Finds the instances that the difference between two states affects. This compares the states
 //! themselves, so no command can forget to announce a change.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use resources::resource::Resource;
 use resources::types::id::AgentId;
 
 use super::holdings::owner;
-use super::{FRAMEWORK_PREFIX, InstanceId, Service};
+use super::{FRAMEWORK_PREFIX, InstanceId, Scope};
 use crate::state::reservations::ownership::Ownership;
 use crate::state::{Agent, State};
 
-fn owners<'a>(resources: impl Iterator<Item = &'a Resource>) -> impl Iterator<Item = &'a str> {
-    resources.filter_map(owner).map(|it| it.service)
+/// The services that may have changed, by name, each with the instances that may have.
+#[derive(Debug, Default)]
+pub struct Changes(pub BTreeMap<String, Scope>);
+
+impl Changes {
+    /// Adds instances of a service.
+    pub fn add(&mut self, service: &str, scope: Scope) {
+        self.0.entry(service.to_owned()).or_insert(Scope::NONE).include(scope);
+    }
+
+    /// Adds the instances that have or use resources on an agent.
+    pub fn add_agent(&mut self, state: &State, id: &AgentId) {
+        // A cluster without services has no index.
+        let Some(agent) = state.agent(id).filter(|_| !state.services.is_empty()) else { return };
+        for (service, index) in state.instances_on(id) {
+            self.add(&service, Scope::from_iter([index]));
+        }
+        self.add_owners(agent.used.iter());
+    }
+
+    fn add_owners<'a>(&mut self, resources: impl Iterator<Item = &'a Resource>) {
+        for it in resources.filter_map(owner) {
+            self.add(it.service, Scope::from_iter([it.index]));
+        }
+    }
+
+    /// Adds the instances of the jobs that another state lacks, or has in another version.
+    fn add_other_jobs(&mut self, state: &State, other: &State) {
+        fn differs<T>(own: &T, other: Option<&T>) -> bool {
+            other.is_none_or(|other| !std::ptr::eq(own, other))
+        }
+        let moves = state.running_moves().filter(|it| differs(*it, other.find_move(it.id)));
+        for id in moves.filter_map(|job| InstanceId::parse(job.instance()?)) {
+            self.add(id.service, Scope::from_iter([id.index]));
+        }
+        for job in state.running_jobs().filter(|it| differs(*it, other.find_job(it.id))) {
+            self.add(&job.service, Scope::from_iter([job.index]));
+        }
+        for (agent, _) in state.drains().filter(|(it, job)| differs(*job, other.drain_of(it))) {
+            self.add_agent(state, &agent.id);
+        }
+    }
 }
 
 /// Returns whether an agent has changed in a way that may concern all of its instances.
@@ -56,6 +96,7 @@ fn concerns_all(old: &Agent, new: &Agent) -> bool {
         reservers: _,
         creators: _,
         leases: _,
+        volume_index: _,
     } = &**ownership;
     let now = &new.ownership;
     (checkpoint_id, info, status, presence)
@@ -69,16 +110,15 @@ fn concerns_all(old: &Agent, new: &Agent) -> bool {
 }
 
 impl State {
-    /// Returns the service of each labelled reservation on an agent.
-    pub fn services_on<'a>(&'a self, id: &AgentId) -> impl Iterator<Item = &'a str> + use<'a> {
-        owners(self.agent(id).into_iter().flat_map(|it| it.total.iter().chain(it.used.iter())))
-    }
-
-    /// Returns the names of the services whose record, tasks, sites, agents or jobs may differ from
-    /// an earlier state, including removed ones. Free resources do not count.
+    /// Returns the instances whose record, tasks, sites, agents or jobs may differ from an earlier
+    /// state, including removed ones. Free resources do not count.
     #[must_use]
-    pub fn services_changed_since<'a>(&'a self, earlier: &'a Self) -> BTreeSet<&'a str> {
-        let all = || self.services().chain(earlier.services()).map(Service::name).collect();
+    pub fn services_changed_since(&self, earlier: Option<&Self>) -> Changes {
+        let all = || {
+            let services = self.services().chain(earlier.into_iter().flat_map(Self::services));
+            Changes(services.map(|it| (it.name().to_owned(), Scope::All)).collect())
+        };
+        let Some(earlier) = earlier else { return all() };
         if (self.level, self.is_restored, self.restore)
             != (earlier.level, earlier.is_restored, earlier.restore)
             || self.gone.size() != earlier.gone.size()
@@ -86,40 +126,36 @@ impl State {
         {
             return all();
         }
-        let mut names: BTreeSet<&str> =
-            self.services.changed_since(&earlier.services).map(Service::name).collect();
-        let frameworks = self.frameworks.changed_since(&earlier.frameworks);
-        names.extend(frameworks.filter_map(|it| it.info.name.strip_prefix(FRAMEWORK_PREFIX)));
+        let mut changes = Changes::default();
+        for record in self.services.changed_since(&earlier.services) {
+            let both = earlier.service(record.name()).zip(self.service(record.name()));
+            changes.add(record.name(), both.map_or(Scope::All, |(old, it)| it.changed_since(old)));
+        }
+        for (old, new) in self.frameworks.writes_since(&earlier.frameworks) {
+            let name = new.or(old).and_then(|it| it.info.name.strip_prefix(FRAMEWORK_PREFIX));
+            let Some(name) = name else { continue };
+            let scope = self.service(name).zip(old.zip(new));
+            let scope = scope.map(|(it, (old, new))| it.with_changed_tasks(&old.tasks, &new.tasks));
+            changes.add(name, scope.unwrap_or(Scope::All));
+        }
         for versions in self.agents.writes_since(&earlier.agents) {
             match versions {
                 // During a restore, any agent may hold back any instance.
                 _ if self.is_restore_open() => return all(),
                 (Some(old), Some(new)) if !concerns_all(old, new) => {
-                    let changes =
+                    let resources =
                         [new.total.changes_since(&old.total), new.used.changes_since(&old.used)];
-                    names.extend(owners(changes.into_iter().flatten().flatten()));
+                    changes.add_owners(resources.into_iter().flatten().flatten());
                 }
                 (old, new) => {
                     let Some(Agent { id, .. }) = new.or(old) else { continue };
-                    names.extend(self.services_on(id).chain(earlier.services_on(id)));
+                    changes.add_agent(self, id);
+                    changes.add_agent(earlier, id);
                 }
             }
         }
-        names.extend(self.services_of_other_jobs(earlier));
-        names.extend(earlier.services_of_other_jobs(self));
-        names
-    }
-
-    /// Returns the services of the jobs that another state lacks, or has in another version.
-    fn services_of_other_jobs<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a str> {
-        fn differs<T>(own: &T, other: Option<&T>) -> bool {
-            other.is_none_or(|other| !std::ptr::eq(own, other))
-        }
-        let moves = self.running_moves().filter(|it| differs(*it, other.find_move(it.id)));
-        let jobs = self.running_jobs().filter(|it| differs(*it, other.find_job(it.id)));
-        let drains = self.drains().filter(|(agent, job)| differs(*job, other.drain_of(agent)));
-        (moves.filter_map(|job| Some(InstanceId::parse(job.instance()?)?.service)))
-            .chain(jobs.map(|job| job.service.as_str()))
-            .chain(drains.flat_map(|(agent, _)| self.services_on(&agent.id)))
+        changes.add_other_jobs(self, earlier);
+        changes.add_other_jobs(earlier, self);
+        changes
     }
 }

@@ -14,9 +14,11 @@ use resources::types::id::TaskId;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::Service;
+use super::holdings::Holdings;
 use super::readiness::Unready;
 use super::roster::{MemberStatus, Roster};
+use super::scope::Tasks;
+use super::{Scope, Service};
 use crate::state::command::service::{Blocked, Disruption, FreezeStep, Outage, ServiceRefusal};
 use crate::state::command::{Code, Effect, level};
 use crate::state::{Moment, State, Task};
@@ -38,8 +40,17 @@ pub struct Freeze {
     pub until: Timestamp,
 }
 
+/// The instances that were not settled at a service's last stop, with its record and tasks at that
+/// time. This is derived, and only saves the next stop from looking at the others.
+#[derive(Clone)]
+pub(super) struct LastStop {
+    service: Arc<Service>,
+    tasks: Tasks,
+    unsettled: Scope,
+}
+
 /// The unavailable instances of a service.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub struct Budget<'a> {
     service: &'a Service,
     outages: BTreeMap<u32, Outage>,
@@ -217,7 +228,24 @@ impl State {
     /// Returns a service's budget according to the log alone.
     #[must_use]
     pub fn budget<'a>(&self, service: &'a Service) -> Budget<'a> {
-        Budget::new(self, service, &self.roster(service, &|_| true))
+        Budget::new(self, service, &self.sampled_roster(service))
+    }
+
+    /// Lists a sample of the members that includes all which do not serve.
+    fn sampled_roster<'a>(&'a self, service: &'a Service) -> Roster<'a> {
+        let is_present = |id| self.agent(id).is_some_and(|it| it.presence.is_present());
+        let mut scope = Scope::All;
+        if let Some(last) = self.index.last_stops.get(service.name())
+            && let Some(framework) = self.framework(&service.framework_id)
+            && framework.agents.keys().all(is_present)
+        {
+            scope = service.changed_since(&last.service);
+            scope.include(service.with_changed_tasks(&last.tasks, &framework.tasks));
+            scope.include(service.abandoned.iter().map(|it| it.index).collect());
+            scope.include(last.unsettled.clone());
+        }
+        let holdings = Holdings::of(self, service.name());
+        Roster::of(self, service, &holdings, self.clock, &|_| true, self.sample(service, &scope))
     }
 
     /// Returns whether an operation waits for the stop of an instance, whose live task is given.
@@ -254,13 +282,28 @@ impl State {
         cause: Disruption,
     ) -> Vec<Effect> {
         let Some(service) = self.services.get(name).cloned() else { return Vec::new() };
-        let task = self.live_tasks(&service).remove(&index);
+        let task = self.live_task(&service, index);
         if task.map(|it| &it.task_id) != task_id || !self.needs_stop(&service, index, task, cause) {
             return Vec::new();
         }
-        let mut budget = self.budget(&service);
+        let roster = self.sampled_roster(&service);
+        let mut budget = Budget::new(self, &service, &roster);
+        // The sample differs between masters, so the budget must not depend on it.
+        debug_assert_eq!(budget, Budget::new(self, &service, &self.roster(&service)));
         // Only the leader has the timers of starts, and it has checked them.
-        (0..service.desired()).for_each(|other| budget.mark_overdue(other));
+        roster.members.range(..service.desired()).for_each(|it| budget.mark_overdue(*it.0));
+        let tasks = self.framework(&service.framework_id).map(|it| it.tasks.clone());
+        let last = LastStop {
+            service: Arc::clone(&service),
+            tasks: tasks.unwrap_or_default(),
+            unsettled: roster
+                .members
+                .keys()
+                .copied()
+                .filter(|it| !roster.is_settled(*it))
+                .collect(),
+        };
+        self.index.last_stops.insert_mut(name.to_owned(), last);
         if budget.check(index, cause).is_err() {
             return Vec::new();
         }

@@ -17,7 +17,8 @@ use serde::{Deserialize, Serialize};
 
 use super::definition::Definition;
 use super::holdings::{Holdings, owner};
-use super::{Lifecycle, Service};
+use super::scope::changed_keys;
+use super::{Lifecycle, Scope, Service};
 use crate::state::command::service::{Disruption, ServiceAction, ServiceRefusal};
 use crate::state::command::{Code, Message, level};
 use crate::state::{Moment, State, Task};
@@ -119,6 +120,27 @@ pub fn task_number(task: &Task) -> Option<u64> {
 impl Cycle {
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
+    }
+
+    pub(super) fn changed_since(&self, old: &Self) -> Scope {
+        let Self {
+            first_starts,
+            gated,
+            is_stopped,
+            stopped,
+            data,
+            last_size: _,
+            may_be_new: _,
+            clone_hazard: _,
+        } = old;
+        if *is_stopped != self.is_stopped {
+            return Scope::All;
+        }
+        let mut scope = changed_keys(first_starts, &self.first_starts);
+        scope.include(changed_keys(data, &self.data));
+        scope.include(gated.symmetric_difference(&self.gated).copied().collect());
+        scope.include(stopped.symmetric_difference(&self.stopped).copied().collect());
+        scope
     }
 
     /// Makes an instance's next start a `restart`.
@@ -421,9 +443,9 @@ impl State {
 
     /// Applies `ServiceAction::ConfirmStart`. The proposal may be stale.
     pub(super) fn confirm_start(&mut self, name: &str, task_id: &TaskId) -> Option<()> {
-        let tasks = self.live_tasks(self.service(name)?);
-        let index =
-            tasks.into_iter().find(|(_, it)| it.task_id == *task_id && it.kill.is_none())?.0;
+        let service = self.service(name)?;
+        let (index, _) = service.parse_task_id(task_id)?;
+        self.live_task(service, index).filter(|it| it.task_id == *task_id && it.kill.is_none())?;
         Arc::make_mut(self.services.get_mut(name)?).cycle.forget_start(index);
         Some(())
     }
@@ -462,7 +484,7 @@ impl State {
             // After a forced replacement, the old task may return when its name belongs to its
             // successor. It must not remove that member from the database's cluster.
             let has_successor = service.start_reason(index) != StartReason::Replace
-                || self.live_tasks(service).contains_key(&index);
+                || self.live_task(service, index).is_some();
             if has_successor { StopReason::Restart } else { StopReason::Remove }
         } else if job.is_some_and(|job| job.stops_instance() || self.awaits_stop(job)) {
             StopReason::Move

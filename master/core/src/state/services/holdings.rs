@@ -175,6 +175,11 @@ impl Holdings {
 
     /// Returns the sites of all instances by index, in any role.
     pub fn all_sites(&self) -> impl Iterator<Item = &Site> {
-        self.sites.values().flatten()
+        self.sites_from(0)
+    }
+
+    /// Like `all_sites`, from an index on.
+    pub fn sites_from(&self, first: u32) -> impl Iterator<Item = &Site> {
+        self.sites.range(first..).flat_map(|(_, sites)| sites)
     }
 }

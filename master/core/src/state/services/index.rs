@@ -14,8 +14,10 @@ use resources::resource::Resource;
 use resources::set::Resources;
 use resources::types::id::{AgentId, CheckpointId};
 
+use super::budget::LastStop;
 use super::holdings::{Holdings, Owner, Site, Sites, Unlabeled, owner};
 use super::{InstanceId, Service};
+use crate::state::reservations::safeguards::{VolumeName, volume_name};
 use crate::state::table::Table;
 use crate::state::{Agent, GoneAgent, State};
 
@@ -29,7 +31,17 @@ pub(crate) struct Index {
     unlabeled: Unlabeled,
     /// The number of inactive copies, by instance and agent.
     inactive: PersistentMap<String, PersistentMap<AgentId, isize>>,
+    /// By agent, and then by service and index. Includes inactive copies.
+    tenants: PersistentMap<String, PersistentMap<(String, u32), Tenancy>>,
     with_backups: Trie<String, ()>,
+    pub(super) last_stops: PersistentMap<String, LastStop>,
+}
+
+/// The resources of one instance on one agent.
+#[derive(Clone, Default, PartialEq)]
+struct Tenancy {
+    resources: isize,
+    volumes: Vec<VolumeName>,
 }
 
 /// Equal states may have been indexed at different times.
@@ -125,6 +137,7 @@ impl Index {
         }
         // Inactive copies form no site: an instance that is being moved is on one agent at a time.
         for (agent, resource) in removed {
+            self.count_tenancy(agent, resource, -1);
             if agent.is_inactive_copy(resource) {
                 self.count_inactive(agent, resource, -1);
             } else {
@@ -137,12 +150,24 @@ impl Index {
             gone_only_in(&state.gone, &gone).for_each(|it| self.add(it));
         }
         for (agent, resource) in added {
+            self.count_tenancy(agent, resource, 1);
             if agent.is_inactive_copy(resource) {
                 self.count_inactive(agent, resource, 1);
             } else {
                 self.add((&agent.id, &agent.checkpoint_id, resource));
             }
         }
+    }
+
+    fn count_tenancy(&mut self, agent: &Agent, resource: &Resource, change: isize) {
+        let Some(Owner { service, index, .. }) = owner(resource) else { return };
+        edit(&mut self.tenants, (agent.id.as_str(), &(service.to_owned(), index)), |it| {
+            it.resources += change;
+            let name = volume_name(resource);
+            it.volumes.retain(|other| Some(other) != name.as_ref());
+            it.volumes.extend(name.filter(|_| change > 0));
+            it.volumes.sort();
+        });
     }
 
     fn count_inactive(&mut self, agent: &Agent, resource: &Resource, change: isize) {
@@ -152,13 +177,16 @@ impl Index {
         }
     }
 
-    fn refresh_backups(&mut self, state: &State) {
+    fn refresh_services(&mut self, state: &State) {
         let services = std::mem::replace(&mut self.services, state.services.clone());
         for (old, new) in state.services.writes_since(&services) {
             if let Some(new) = new.filter(|it| it.definition.backup.is_some()) {
                 self.with_backups.insert(new.name().to_owned(), ());
             } else if let Some(old) = old {
                 self.with_backups.remove(&old.definition.name);
+            }
+            if let (Some(removed), None) = (old, new) {
+                self.last_stops.remove_mut(removed.name());
             }
         }
     }
@@ -233,13 +261,35 @@ impl State {
         ids.cloned().collect::<BTreeSet<_>>().into_iter().filter_map(|id| self.agent(&id))
     }
 
+    /// Returns all volumes of an instance with their agents, whatever their state.
+    #[must_use]
+    pub fn volumes_of_instance(&self, service: &str, index: u32) -> Vec<(&Agent, &Resource)> {
+        let (tenants, key) = (self.current_index().tenants, (service.to_owned(), index));
+        let mut all = Vec::new();
+        for agent in self.agents_of_instance(service, index) {
+            let tenancy = tenants.get(agent.id.as_str()).and_then(|it| it.get(&key));
+            for (role, id) in tenancy.into_iter().flat_map(|it| &it.volumes) {
+                all.extend(agent.total.find_volume(role, id).map(|volume| (agent, volume)));
+            }
+        }
+        all
+    }
+
+    /// Returns the service and index of each instance that has any resource on an agent.
+    #[must_use]
+    pub fn instances_on(&self, id: &AgentId) -> Vec<(String, u32)> {
+        let tenants = self.current_index().tenants;
+        tenants.get(id.as_str()).into_iter().flat_map(|it| it.keys()).cloned().collect()
+    }
+
     /// Brings the index up to date, so that lookups have nothing to catch up with. A cluster
     /// without services keeps none.
     pub fn refresh_index(&mut self) {
+        self.refresh_sums();
         let mut index = std::mem::take(&mut self.index);
         if !self.services.is_empty() {
             index.refresh_sites(self);
-            index.refresh_backups(self);
+            index.refresh_services(self);
             self.index = index;
         }
     }

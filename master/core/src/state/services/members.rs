@@ -382,7 +382,7 @@ impl State {
             (Some(_), None) => {
                 service.finish_step(index);
                 // A member that came back from a scale-down without a stop has no first start.
-                let own = self.live_tasks(old).remove(&index).filter(|_| step == MemberStep::Join);
+                let own = self.live_task(old, index).filter(|_| step == MemberStep::Join);
                 if own.is_some_and(|it| old.is_passing(it)) {
                     service.cycle.forget_start(index);
                 }

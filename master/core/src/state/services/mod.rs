@@ -5,7 +5,7 @@
 //! - `holdings.rs`: finds the reservations and volumes of instances by their labels
 //! - `instance.rs`: the id and the record of one instance
 //! - `index.rs`: the index of sites
-//! - `affected.rs`: the services that differ between two states
+//! - `affected.rs`, `scope.rs`: the services and instances that differ between two states
 //! - `apply.rs`, `changes.rs`: applies and compares definitions
 //! - `history.rs`: the last definitions of a service
 //! - `roster.rs`: the members of a service, each with its status
@@ -37,6 +37,7 @@ pub mod ports;
 mod readiness;
 mod record;
 pub mod roster;
+mod scope;
 pub mod secrets;
 pub mod teams;
 mod unlabeled;
@@ -48,12 +49,14 @@ use std::time::Duration;
 
 use resources::types::id::{FrameworkId, Principal};
 
+pub use self::affected::Changes;
 pub(crate) use self::cleanup::TRASH_GRACE;
 pub use self::history::ServiceVersion;
 use self::holdings::Holdings;
 pub use self::instance::{InstanceId, InstanceRecord, Intent};
 pub use self::placement::attribute_text;
 pub use self::record::{Abandoned, Discarded, Home, Lifecycle, Replaced, Rollout, Service};
+pub use self::scope::Scope;
 use super::command::rejection::Rejection;
 pub use super::command::service::definition;
 use super::command::service::{
@@ -133,6 +136,10 @@ impl State {
         }
         if let ServiceAction::ConfirmStart(task_id) = &command.action {
             self.confirm_start(name, task_id);
+            return Ok((Response::Done, Vec::new()));
+        }
+        if let ServiceAction::LogRefusal(index, reason) = &command.action {
+            self.log_refusal(now, name, *index, reason);
             return Ok((Response::Done, Vec::new()));
         }
         let refuse = |refusal| Rejection::Service { name: name.clone(), refusal };
@@ -364,6 +371,7 @@ impl State {
             | ServiceAction::Freeze { .. }
             | ServiceAction::RunMemberCommand { .. }
             | ServiceAction::ConfirmStart(_)
+            | ServiceAction::LogRefusal(..)
             | ServiceAction::Advance { .. }
             | ServiceAction::CleanUp => Vec::new(),
         };

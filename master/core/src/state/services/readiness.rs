@@ -5,11 +5,11 @@
 use std::sync::Arc;
 
 use resources::task::TaskState;
-use resources::task::membership::Membership;
 use serde::{Deserialize, Serialize};
 
 use super::Service;
 use super::cycle::task_number;
+use super::roster::claims_primary;
 use crate::state::command::level;
 use crate::state::{State, Task};
 
@@ -42,7 +42,7 @@ impl State {
     pub(crate) fn note_primary(&mut self, task: &Task) -> Option<()> {
         let service = self.service_of(&task.framework_id).filter(|_| self.has_one_view())?;
         let is_staying = task.state == TaskState::Running && task.kill.is_none();
-        if is_staying && Membership::of(task.status()?.wire).is_primary {
+        if is_staying && claims_primary(task) {
             let (name, index) =
                 (service.name().to_owned(), service.parse_task_id(&task.task_id)?.0);
             Arc::make_mut(self.services.get_mut(&name)?).last_primary = Some(index);

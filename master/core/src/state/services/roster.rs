@@ -9,7 +9,7 @@ use resources::task::membership::Membership;
 use resources::types::time::Timestamp;
 
 use super::holdings::Holdings;
-use super::{Abandoned, Service};
+use super::{Abandoned, Scope, Service};
 use crate::state::command::level;
 use crate::state::command::service::{MemberStep, Outage};
 use crate::state::{State, Task};
@@ -58,12 +58,17 @@ pub struct Member<'a> {
     is_confirmed: bool,
 }
 
-/// The members of one service.
+/// The members of one service, or of a sample of its instances.
 #[derive(Debug)]
 pub struct Roster<'a> {
     service: &'a Service,
     /// The members by index.
     pub members: BTreeMap<u32, Member<'a>>,
+}
+
+/// Returns whether a task's last status shows its `primary` check as passed.
+pub(super) fn claims_primary(task: &Task) -> bool {
+    task.status().is_some_and(|it| Membership::of(it.wire).is_primary)
 }
 
 impl<'a> Roster<'a> {
@@ -76,7 +81,19 @@ impl<'a> Roster<'a> {
         now: Timestamp,
         is_confirmed: &dyn Fn(&Task) -> bool,
     ) -> Self {
-        let (own, replaced) = (state.live_tasks(service), state.replaced_tasks(service));
+        Self::of(state, service, holdings, now, is_confirmed, state.sample(service, &Scope::All))
+    }
+
+    /// Lists the members among some instances. Only a full list has the right number of votes.
+    #[must_use]
+    pub fn of(
+        state: &'a State,
+        service: &'a Service,
+        holdings: &Holdings,
+        now: Timestamp,
+        is_confirmed: &dyn Fn(&Task) -> bool,
+        indexes: impl IntoIterator<Item = u32>,
+    ) -> Self {
         let have_run = LazyCell::new(|| -> BTreeSet<u32> {
             let framework = state.framework(&service.framework_id).into_iter();
             let ended = framework.flat_map(|it| it.completed_tasks.values());
@@ -85,7 +102,8 @@ impl<'a> Roster<'a> {
         let member = |index: u32| {
             let step = service.member_step(index).map(|it| it.step);
             let leaves = step == Some(MemberStep::Leave) && state.has_one_view();
-            let task = own.get(&index).or_else(|| replaced.get(&index).filter(|_| leaves)).copied();
+            let replaced = || state.replaced_task(service, index).filter(|_| leaves);
+            let task = state.live_task(service, index).or_else(replaced);
             let agent = task.and_then(|it| state.agent(&it.agent_id));
             let is_present = agent.is_some_and(|it| it.presence.is_present());
             let is_confirmed = is_present && task.is_some_and(is_confirmed);
@@ -110,9 +128,15 @@ impl<'a> Roster<'a> {
             };
             (index, Member { status, task, is_confirmed })
         };
-        let removed = service.member_changes.due.range(service.desired()..).map(|it| *it.0);
-        let removed = removed.filter(|index| service.member_step(*index).is_some());
-        Self { service, members: (0..service.desired()).chain(removed).map(member).collect() }
+        let is_member = |it: &u32| *it < service.desired() || service.member_step(*it).is_some();
+        Self { service, members: indexes.into_iter().filter(is_member).map(member).collect() }
+    }
+
+    /// Returns whether an instance serves, and does not report itself as the primary.
+    #[must_use]
+    pub fn is_settled(&self, index: u32) -> bool {
+        let member = self.members.get(&index).filter(|it| it.status == MemberStatus::Serving);
+        member.and_then(|it| it.task).is_some_and(|task| !claims_primary(task))
     }
 
     /// Returns whether an instance is known to be a healthy member.
@@ -159,7 +183,7 @@ impl<'a> Roster<'a> {
     #[must_use]
     pub fn primaries(&self) -> Vec<u32> {
         self.last_known(|index, task| {
-            task.status().is_some_and(|it| Membership::of(it.wire).is_primary)
+            claims_primary(task)
                 && !(task.is_unreachable()
                     && self.service.last_primary.is_some_and(|it| it != index))
         })
@@ -187,50 +211,57 @@ impl State {
         self.level >= level::ONE_VIEW
     }
 
-    /// Returns a service's members at the time of the last log entry.
+    /// Returns a service's members according to the log alone.
     #[must_use]
-    pub fn roster<'a>(
-        &'a self,
-        service: &'a Service,
-        is_confirmed: &dyn Fn(&Task) -> bool,
-    ) -> Roster<'a> {
-        Roster::new(self, service, &Holdings::of(self, service.name()), self.clock, is_confirmed)
+    pub fn roster<'a>(&'a self, service: &'a Service) -> Roster<'a> {
+        Roster::new(self, service, &Holdings::of(self, service.name()), self.clock, &|_| true)
     }
 
     /// Returns whether the log shows another instance as a healthy member.
     #[must_use]
     pub fn has_healthy_peer(&self, service: &Service, index: u32) -> bool {
-        self.roster(service, &|_| true).has_healthy_peer(index)
+        self.roster(service).has_healthy_peer(index)
     }
 
     /// Returns the task of each instance that has one, without those that were replaced.
     #[must_use]
     pub fn live_tasks(&self, service: &Service) -> BTreeMap<u32, &Task> {
-        self.tasks_by_site(service, |left| left.is_none())
+        let all = self.sample(service, &Scope::All).into_iter();
+        all.filter_map(|index| Some((index, self.live_task(service, index)?))).collect()
     }
 
-    /// Returns the replaced tasks that have not ended, unless an operator has vouched for that.
+    /// Returns an instance's task, unless that has ended or was replaced.
     #[must_use]
-    pub fn replaced_tasks(&self, service: &Service) -> BTreeMap<u32, &Task> {
-        if service.abandoned.is_empty() {
-            return BTreeMap::new();
-        }
-        self.tasks_by_site(service, |left| left.is_some_and(|it| !it.is_forced))
+    pub fn live_task(&self, service: &Service, index: u32) -> Option<&Task> {
+        self.task_by_site(service, index, |left| left.is_none())
     }
 
-    fn tasks_by_site(
+    /// Returns a replaced task that has not ended, unless an operator has vouched for that.
+    #[must_use]
+    pub fn replaced_task(&self, service: &Service, index: u32) -> Option<&Task> {
+        self.task_by_site(service, index, |left| left.is_some_and(|it| !it.is_forced))
+    }
+
+    fn task_by_site(
         &self,
         service: &Service,
+        index: u32,
         is_selected: fn(Option<&Abandoned>) -> bool,
-    ) -> BTreeMap<u32, &Task> {
-        let framework = self.framework(&service.framework_id).into_iter();
-        let tasks = framework.flat_map(|it| it.tasks.values()).filter(|it| !it.is_ended());
-        let own = tasks.filter_map(|task| {
-            let task: &Task = task;
-            let (index, _) = service.parse_task_id(&task.task_id)?;
-            let place = &self.agent(&task.agent_id)?.checkpoint_id;
-            is_selected(service.instance(index).abandonment(place)).then_some((index, task))
+    ) -> Option<&Task> {
+        let record = service.instance(index);
+        let selected = self.tasks_of(service, index).filter(|task| {
+            let agent = self.agent(&task.agent_id).filter(|_| !task.is_ended());
+            agent.is_some_and(|it| is_selected(record.abandonment(&it.checkpoint_id)))
         });
-        own.collect()
+        selected.last()
+    }
+
+    /// Returns the tasks of an instance that are live, or whose end is not acknowledged.
+    pub fn tasks_of<'a>(&'a self, service: &Service, index: u32) -> impl Iterator<Item = &'a Task> {
+        let prefix = format!("{}-{index}.", service.name());
+        let framework = self.framework(&service.framework_id);
+        let tasks = framework.map(|it| it.tasks.starting_with(prefix.as_bytes()));
+        let own = tasks.into_iter().flatten().filter(|(id, _)| service.split_task_id(id).is_some());
+        own.map(|(_, task)| &**task)
     }
 }

@@ -41,9 +41,9 @@ impl Definition {
     #[must_use]
     pub fn new_volume_id(&self, index: u32, agent: &Agent, volume: &Volume) -> Option<VolumeId> {
         let usual = format!("{}-{}", self.instance_name(index), volume.name);
-        let volumes = agent.total.volumes().filter(|it| it.reservation_role() == Some(&self.role));
-        match last_serial(volumes, &usual) {
-            None => VolumeId::parse(usual).ok(),
+        let usual = VolumeId::parse(usual).ok()?;
+        match last_serial(agent.total.volumes_starting_with(&self.role, &usual), usual.as_str()) {
+            None => Some(usual),
             Some(last) => VolumeId::parse(format!("{usual}.{}", last.saturating_add(1))).ok(),
         }
     }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use resources::task::{TaskState, TaskStatus};
+use resources::task::TaskStatus;
 use resources::types::id::FrameworkId;
 use resources::types::time::Timestamp;
 use tokio::time::{Instant, sleep};
@@ -122,7 +122,14 @@ impl Driver {
     fn take_due(&mut self, view: &View) -> BTreeSet<String> {
         let seen = self.seen.replace(view.clone());
         let sessions = seen.iter().flat_map(|seen| view.sessions_changed_since(seen));
-        self.agenda.take_due(&view.state, sessions, view.now)
+        let mut names = BTreeSet::new();
+        for (name, changed) in self.agenda.take_due(&view.state, sessions, view.now).0 {
+            if let Some(entry) = self.entries.get_mut(&name) {
+                Arc::make_mut(&mut entry.memory).unsettled.include(changed);
+            }
+            names.insert(name);
+        }
+        names
     }
 
     async fn pass(&mut self, app: &App) {
@@ -249,13 +256,7 @@ impl Driver {
             .chain([&service.definition])
             .flat_map(|it| hidden_dependencies(&viewer, &view.state, it));
         memory.hidden_services = hidden.cloned().collect();
-        // A launch that the state refuses leaves no task, only this status.
-        for status in statuses.iter().filter(|it| it.state == TaskState::Error) {
-            let instance = service.parse_task_id(&status.task_id);
-            if let Some(((index, _), message)) = instance.zip(status.message.as_ref()) {
-                memory.record_error(index, message);
-            }
-        }
+        statuses.iter().for_each(|status| memory.record_status(service, status));
         let key_errors = service.active_revisions().filter_map(|revision| {
             let secrets = view.state.secrets_of_revision(service, revision, None);
             let secrets = Some(secrets).filter(|it| !it.is_empty())?;
@@ -292,6 +293,9 @@ impl Entry {
                 Failure::Refused(indexes, error) => {
                     tracing::warn!(service = service.name(), error, "cannot start instances");
                     indexes.into_iter().for_each(|index| memory.record_error(index, &error));
+                }
+                Failure::Rejected(indexes, error) => {
+                    indexes.into_iter().for_each(|index| memory.record_drop(index, &error));
                 }
                 Failure::Release(error) => {
                     if memory.release_error.as_ref().is_none_or(|(known, _)| *known != error) {

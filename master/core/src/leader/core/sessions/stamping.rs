@@ -90,12 +90,10 @@ fn copies<'a>(
     let Some(name) = volume_name(volume) else { return Vec::new() };
     let mut copies = Vec::new();
     if let Some(own) = owner(volume) {
-        let is_copy = |it: &&Resource| {
+        copies = state.volumes_of_instance(own.service, own.index);
+        copies.retain(|(_, it)| {
             owner(it).as_ref() == Some(&own) && volume_name(it).is_some_and(|it| it.0 == name.0)
-        };
-        for holder in state.agents_of_instance(own.service, own.index) {
-            copies.extend(holder.total.volumes().filter(is_copy).map(|copy| (holder, copy)));
-        }
+        });
         return copies;
     }
     let moves = state.moves().filter(|job| {

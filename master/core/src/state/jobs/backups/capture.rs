@@ -1,6 +1,5 @@
 //! The schedule, the start and the result of a backup.
 
-use std::cell::LazyCell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -95,12 +94,11 @@ impl State {
         let may_start = service.definition.backup.is_some()
             && self.moves.backups.running.size() < SCHEDULED_JOBS_MAX
             && self.check_backup_share(&service.definition.role).is_ok();
-        let tasks = LazyCell::new(|| self.live_tasks(service));
         (0..service.desired()).take_while(move |_| may_start).filter_map(move |index| {
             let every = self.backup_interval(service, index)?;
             let at = match self.schedule_of(service, index) {
                 // The schedule begins when the instance may have data.
-                None => (tasks.contains_key(&index) || service.is_stopped(index))
+                None => (self.live_task(service, index).is_some() || service.is_stopped(index))
                     .then(Timestamp::default)?,
                 Some(Schedule { succeeded_at, failed_at, .. }) => {
                     let retry_at = failed_at.map(|at| at + every.min(RETRY_DELAY));
@@ -218,7 +216,7 @@ impl State {
         if volumes.is_empty() {
             return Err(JobError::NoVolumes(instance));
         }
-        if policy.command.is_some() && !self.live_tasks(service).contains_key(&index) {
+        if policy.command.is_some() && self.live_task(service, index).is_none() {
             return Err(JobError::NotRunning(instance));
         }
         let mut job = match earlier {

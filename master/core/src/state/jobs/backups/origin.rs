@@ -117,7 +117,7 @@ impl State {
         let planned = jobs.filter_map(|job| Some(job.origin()?.generation));
         let latest = catalog.and_then(|it| it.choose(Purpose::Latest));
         let last = planned.chain(latest.map(|it| it.recency().0)).max();
-        let health = match self.live_tasks(service).get(&index) {
+        let health = match self.live_task(service, index) {
             _ if service.is_stopped(index) => Health::Unknown,
             Some(task) if service.is_passing(task) => {
                 // Without a check, a crash loop also runs for moments.

@@ -95,7 +95,7 @@ impl State {
             JobPhase::Stopping if self.job_awaits_stop(job) => {
                 // Members that are taken back together must all be down, whatever the budget.
                 let kills = job.kind != JobKind::Recover && (job.is_forced || job.group.is_some());
-                match self.live_tasks(self.service_of_job(job)?).get(&job.index) {
+                match self.live_task(self.service_of_job(job)?, job.index) {
                     Some(task) if kills && task.kill.is_none() => {
                         Some(Step::Kill(vec![task.full_name()]))
                     }
@@ -117,7 +117,7 @@ impl State {
     /// Returns whether a job's new volumes are intact, and nothing uses the old ones.
     fn may_switch(&self, job: &Job) -> bool {
         let is_down = |service: &Service| {
-            !self.live_tasks(service).contains_key(&job.index) && self.is_vacated(job, service)
+            self.live_task(service, job.index).is_none() && self.is_vacated(job, service)
         };
         let agent = self.agent_by_checkpoint(&job.agent);
         self.job_awaits_stop(job)

@@ -81,7 +81,7 @@ impl State {
     pub(super) fn may_stop(&self, job: &Move) -> bool {
         let found = self.service_of_subject(&job.request.subject).filter(|_| self.has_budget());
         let Some((service, index)) = found else { return true };
-        let is_stopped = || self.live_tasks(service).get(&index).is_none_or(|it| it.kill.is_some());
+        let is_stopped = || self.live_task(service, index).is_none_or(|it| it.kill.is_some());
         self.awaits_stop(job) && (job.request.overrides_budget || is_stopped())
     }
 

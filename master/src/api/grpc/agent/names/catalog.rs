@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::leader::types::confirmation::Lapse;
 use crate::leader::{Consistency, Handle, Leadership, View};
-use crate::services::names::{Endpoint, endpoints};
+use crate::services::names::{Endpoints, Names};
 use crate::state::Task;
 use crate::state::services::Lifecycle;
 
@@ -26,7 +26,7 @@ const SILENT_AFTER: Duration = Duration::from_secs(10);
 const REQUESTS_MAX: usize = 4_096;
 
 /// The instances of a service by index. An unchanged service keeps its allocation.
-pub(super) type Instances = Arc<BTreeMap<u32, Endpoint>>;
+pub(super) type Instances = Arc<Endpoints>;
 
 /// The names of all services.
 #[derive(Debug, Clone, Default)]
@@ -56,9 +56,17 @@ impl Catalog {
     /// Replaces the instances of a service, whose `after` changes from the first to the second.
     fn replace(&mut self, name: &String, new: Option<Instances>, after: [&[String]; 2]) {
         let mut changes: BTreeMap<(&AgentId, &String), isize> = BTreeMap::new();
-        let old = self.services.get(name).cloned();
-        for (instances, after, change) in [(&old, after[0], -1), (&new, after[1], 1)] {
-            for endpoint in instances.iter().flat_map(|it| it.values()) {
+        let [before, now] =
+            [self.services.get(name), new.as_ref()].map(|it| it.cloned().unwrap_or_default());
+        let versions: Vec<_> = if after[0] == after[1] {
+            now.writes_since(&before).collect()
+        } else {
+            let removed = before.values().map(|it| (Some(&**it), None));
+            removed.chain(now.values().map(|it| (None, Some(&**it)))).collect()
+        };
+        for (old, new) in versions {
+            for (endpoint, after, change) in [(old, after[0], -1), (new, after[1], 1)] {
+                let Some(endpoint) = endpoint else { continue };
                 for needed in after.iter().chain([name]) {
                     *changes.entry((&endpoint.agent_id, needed)).or_default() += change;
                 }
@@ -126,6 +134,7 @@ struct Builder {
     /// The view and the silent agents that `catalog` reflects.
     view: Option<View>,
     silent: BTreeSet<AgentId>,
+    names: BTreeMap<String, Names>,
     catalog: Arc<Catalog>,
 }
 
@@ -137,35 +146,34 @@ impl Builder {
         let silent = self.disconnected.iter().filter(|(_, since)| now - **since >= SILENT_AFTER);
         let silent: BTreeSet<AgentId> = silent.map(|(id, _)| id.clone()).collect();
         let (state, seen) = (&view.state, self.view.replace(view.clone()));
-        let earlier = seen.as_ref().map(|it| &it.state);
-        let mut changed = match &earlier {
-            Some(earlier) => state.services_changed_since(earlier),
-            None => state.services().map(|it| it.name()).collect(),
-        };
+        let earlier = seen.as_ref().map(|it| &**it.state);
+        let mut changed = state.services_changed_since(earlier);
         let sessions = seen.iter().flat_map(|seen| view.sessions_changed_since(seen));
         let agents = silent.symmetric_difference(&self.silent).chain(sessions);
-        changed.extend(agents.flat_map(|id| state.services_on(id)));
+        agents.for_each(|id| changed.add_agent(state, id));
         // A new leader or session changes no name.
-        let is_unconfirmed = |task: &Task| {
-            silent.contains(&task.agent_id)
-                || view.lapse(task).is_some_and(|it| it != Lapse::Awaited)
+        let is_recent = |task: &Task| {
+            !silent.contains(&task.agent_id)
+                && view.lapse(task).is_none_or(|it| it == Lapse::Awaited)
         };
         let is_confirmed =
             |task: &Task| view.is_connected(&task.agent_id) && view.lapse(task).is_none();
-        for name in changed.into_iter().map(str::to_owned) {
+        for (name, scope) in changed.0 {
             let service = state.service(&name).filter(|it| it.lifecycle != Lifecycle::Deleted);
+            let mut names = self.names.remove(&name).unwrap_or_default();
             let new = service.map(|it| {
-                Arc::new(endpoints(
-                    state,
-                    it,
-                    &is_unconfirmed,
-                    &state.roster(it, &is_confirmed).primaries(),
-                ))
+                names.refresh(state, it, scope, &is_confirmed, &is_recent);
+                Arc::new(names.endpoints.clone())
             });
-            let versions = [earlier.as_ref().and_then(|it| it.service(&name)), service];
+            self.names.extend(service.map(|_| (name.clone(), names)));
+            let is_same = match (self.catalog.services.get(&name), &new) {
+                (Some(old), Some(new)) => new.writes_since(old).next().is_none(),
+                (old, new) => old.is_none() && new.is_none(),
+            };
+            let versions = [earlier.and_then(|it| it.service(&name)), service];
             let after = versions.map(|it| it.map_or(&[][..], |it| &it.definition.after));
             // Only a new allocation wakes the streams.
-            if self.catalog.services.get(&name) != new.as_ref() || after[0] != after[1] {
+            if !is_same || after[0] != after[1] {
                 Arc::make_mut(&mut self.catalog).replace(&name, new, after);
             }
         }

@@ -97,11 +97,12 @@ impl Subscription {
         for (name, covered) in &mut self.services {
             let Some(current) = catalog.services.get(name) else { continue };
             let sent = covered.sent.replace(Arc::clone(current));
-            if sent.as_ref() != Some(current) {
-                let mut change = difference(name, sent.as_ref(), current);
+            if let Some(mut change) = difference(name, sent.as_ref(), current) {
                 if covered.is_protected {
                     (change.is_complete, change.removed) = (false, Vec::new());
-                    change.instances.retain(|it| !current[&it.index].is_doubtful);
+                    change
+                        .instances
+                        .retain(|it| current.get(&it.index).is_some_and(|it| !it.is_doubtful));
                 }
                 update.changed.push(change);
             }
@@ -110,16 +111,17 @@ impl Subscription {
     }
 }
 
-fn difference(name: &str, sent: Option<&Instances>, current: &Instances) -> ServiceNames {
-    let changed =
-        current.iter().filter(|(index, now)| sent.and_then(|it| it.get(index)) != Some(now));
-    let removed = sent.into_iter().flat_map(|it| it.keys()).filter(|it| !current.contains_key(it));
-    ServiceNames {
+fn difference(name: &str, sent: Option<&Instances>, current: &Instances) -> Option<ServiceNames> {
+    let known = sent.cloned().unwrap_or_default();
+    let changes = current.changes_since(&known, |old, new| old == new);
+    let changed = changes.iter().filter_map(|(_, new)| *new);
+    let removed = changes.iter().filter_map(|(old, new)| old.filter(|_| new.is_none()));
+    (sent.is_none() || !changes.is_empty()).then(|| ServiceNames {
         name: name.to_owned(),
         is_complete: sent.is_none(),
         instances: changed.map(|(index, endpoint)| to_wire(*index, endpoint)).collect(),
-        removed: removed.copied().collect(),
-    }
+        removed: removed.map(|(index, _)| *index).collect(),
+    })
 }
 
 fn to_wire(index: u32, endpoint: &Endpoint) -> NamedInstance {
@@ -153,8 +155,9 @@ mod tests {
                 is_doubtful: false,
             }
         });
-        let instances = Arc::new((0..).zip(endpoints).collect());
-        catalog.services.insert(service.to_owned(), instances);
+        let mut instances = crate::services::names::Endpoints::default();
+        (0..).zip(endpoints).for_each(|(index, it)| instances.insert(index, Arc::new(it)));
+        catalog.services.insert(service.to_owned(), Arc::new(instances));
     }
 
     /// Returns the size of each message to an agent while other services come, move and go.
@@ -194,7 +197,7 @@ mod tests {
         let mut stream = Subscription::new(agent(0));
         place(&mut catalog, "db", &[1, 2]);
         let instances = Arc::make_mut(catalog.services.get_mut(&"db".to_owned()).unwrap());
-        instances.get_mut(&0).unwrap().is_doubtful = true;
+        Arc::make_mut(instances.get_mut(&0).unwrap()).is_doubtful = true;
         let summary = |it: NamesUpdate| {
             let indexes: Vec<u32> = it.changed[0].instances.iter().map(|it| it.index).collect();
             (it.changed[0].is_complete, indexes, it.dropped.concat())
