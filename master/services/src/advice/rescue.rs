@@ -15,7 +15,7 @@ use master_core::state::jobs::backups::{Backup, JobKind};
 use master_core::state::reservations::copies::CopyState;
 use master_core::state::reservations::safeguards::VolumeName;
 use master_core::state::services::cycle::{DataState, StartReason};
-use master_core::state::services::holdings::{Site, owner};
+use master_core::state::services::holdings::Site;
 use master_core::state::{Agent, State};
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
@@ -88,7 +88,7 @@ impl Adviser<'_> {
         let Context { state, service, .. } = *self.context;
         let is_here = |agent: &Agent| !self.context.is_lost(&agent.id);
         if service.data_state(index) == DataState::Empty && service.definition.has_check() {
-            return state.replaced_copy(service, index).is_some_and(|(agent, _)| is_here(agent));
+            return state.copy_to_return_to(service, index).is_some_and(|(_, it)| is_here(it));
         }
         let found = self.home(index).and_then(|site| Some((site, state.agent(&site.agent_id)?)));
         found.is_some_and(|(site, agent)| {
@@ -328,14 +328,11 @@ impl Adviser<'_> {
     /// Names a copy that a move or restore has left. Only an operator can tell what it is worth.
     fn trashed_copy(&self, index: u32) -> Option<Step> {
         let (state, name) = (self.context.state, self.context.service.name());
-        let agent = state.agents_of_instance(name, index).find(|agent| {
-            let mut volumes =
-                agent.total.volumes().filter(|_| (self.context.is_connected)(&agent.id));
-            volumes.any(|volume| {
-                owner(volume).is_some_and(|it| it.service == name && it.index == index)
-                    && state.copy_state(agent, volume) == CopyState::Trashed
-            })
-        })?;
+        let (agent, _) =
+            state.volumes_of_instance(name, index).into_iter().find(|(agent, it)| {
+                (self.context.is_connected)(&agent.id)
+                    && state.copy_state(agent, it) == CopyState::Trashed
+            })?;
         Some(Action::Manual.step(format!(
             "save the earlier copy in the trash of agent {}, if it is newer than the last backup",
             agent.id

@@ -4,10 +4,8 @@ use master_core::state::command::backup::JobAction;
 use master_core::state::services::cycle::DataState;
 
 use super::choices::{back_up_all, deployed, three_members};
-use super::recoveries::RECOVER;
+use super::recoveries::{KEEP_RETURNED, RECOVER};
 use super::*;
-
-const KEEP_RETURNED: JobAction = JobAction::KeepReturned { index: 0, overrides_budget: false };
 
 impl World {
     /// Returns the distinct commands that are advised.
@@ -151,6 +149,36 @@ fn each_return_goes_back_by_one_recovery_or_replacement() {
         }
         assert!(world.start_job(KEEP_RETURNED).is_err());
     }
+}
+
+#[test]
+fn a_return_passes_over_a_copy_that_was_never_ready() {
+    for steps in [[true, true], [true, false]] {
+        let mut world = deployed(&json!({}), &json!({}));
+        world.back_up();
+        world.unready = vec!["db-0"];
+        let [first, _] = steps.map(|recovers| world.leave_home(recovers));
+        world.disconnected.clear();
+        world.settle();
+        world.start_job(KEEP_RETURNED).unwrap();
+        (0..2).for_each(|_| world.complete_jobs());
+        assert_eq!(world.each("agent_id")[0], first, "{steps:?}");
+    }
+}
+
+#[test]
+fn a_refused_return_does_not_advise_another_replacement() {
+    let mut world = database(4, &json!({}));
+    world.refuses_job(KEEP_RETURNED, "no recovery has left");
+    world.leave_home(false);
+    world.disconnected.clear();
+    world.settle();
+    let refusal = world.start_job(KEEP_RETURNED).unwrap_err();
+    assert!(
+        refusal.contains("old data on agent c-S0") && !refusal.contains("replace"),
+        "{refusal}"
+    );
+    world.start_job(JobAction::KeepReturned { index: 0, overrides_budget: true }).unwrap();
 }
 
 #[test]

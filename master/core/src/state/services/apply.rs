@@ -99,9 +99,9 @@ impl Rollout {
     /// Puts the selected instances on the current revision, and drops unused definitions.
     pub(super) fn remove(&mut self, is_selected: impl Fn(u32) -> bool) {
         self.behind.retain(|index, _| !is_selected(*index));
-        let used: BTreeSet<u64> = self.behind.values().copied().collect();
-        self.definitions.retain(|revision, _| used.contains(revision));
-        self.secrets.retain(|revision, _| used.contains(revision));
+        let is_used = |revision: &u64| self.behind.values().any(|it| it == revision);
+        self.definitions.retain(|revision, _| is_used(revision));
+        self.secrets.retain(|revision, _| is_used(revision));
     }
 }
 
@@ -160,6 +160,7 @@ impl State {
             member_changes: Default::default(),
             last_primary: None,
             replaced: Vec::new(),
+            never_ready: BTreeSet::new(),
         };
         // Volumes on gone agents belong to an earlier service of this name.
         let holdings = Holdings::of(self, &definition.name);

@@ -12,7 +12,7 @@ use super::budget::Freeze;
 use super::cycle::Cycle;
 use super::definition::Definition;
 use super::history::ServiceVersion;
-use super::holdings::{Holdings, Part, Site};
+use super::holdings::{Holdings, Site};
 use super::instance::InstanceId;
 use super::members::MemberChanges;
 use super::readiness::Unready;
@@ -78,6 +78,10 @@ pub struct Service {
     /// drops those that no longer exist.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaced: Vec<Replaced>,
+    /// The earlier copies on which their instance was never ready: its index, and the id of the
+    /// recovery or replacement.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub never_ready: BTreeSet<(u32, JobId)>,
 }
 
 /// The volumes that a replacement has sent to the trash.
@@ -254,8 +258,7 @@ impl Service {
     /// Returns the record that a site was given up, if it was.
     #[must_use]
     pub fn abandonment(&self, site: &Site) -> Option<&Abandoned> {
-        let mut all = self.abandoned.iter();
-        all.find(|it| it.index == site.index && it.checkpoint_id == site.checkpoint_id)
+        self.instance(site.index).abandonment(&site.checkpoint_id)
     }
 
     /// Returns a site's volumes that are neither in the trash nor on their way there.
@@ -276,7 +279,7 @@ impl Service {
             let is_defined = |name: &&str| definition.volumes.iter().any(|it| it.name == *name);
             let names: BTreeSet<&str> = names.filter(is_defined).collect();
             let exists = state.agent(&site.agent_id).is_some();
-            let has_amounts = site.parts.iter().any(|(part, _)| *part == Part::Amounts);
+            let has_amounts = site.is_occupied();
             let is_candidate = !names.is_empty() || exists && has_amounts;
             if is_candidate && site.role == definition.role && self.abandonment(site).is_none() {
                 let rank = (!names.is_empty(), exists, site.is_used(state), has_amounts);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use resources::resource::Resource;
+use resources::types::role::Role;
 
 use super::start::Draft;
 use super::target::{Filling, named};
@@ -18,14 +19,23 @@ use crate::state::services::holdings::owner;
 use crate::state::services::{Discarded, Replaced, Service, TRASH_GRACE};
 use crate::state::{Agent, State};
 
+impl Service {
+    /// Returns whether an instance has never been ready on the copy that it has now.
+    pub(super) fn was_never_ready(&self, index: u32) -> bool {
+        self.has_untried_copy(index) && self.data_state(index) != DataState::Returned
+    }
+}
+
 impl State {
     /// Notes the volumes that a replacement gives up, in the record that is about to be stored.
     pub(crate) fn note_replacement(&mut self, service: &mut Service, instance: &str) -> Option<()> {
         let old = self.service(service.name()).filter(|_| self.has_one_view())?;
         let index = old.index_of(instance)?;
-        service.replaced = self.remaining_replaced(old);
+        self.forget_missing_copies(service);
         // A replacement that was never ready has less data than the copy before it.
-        if old.data_state(index) == DataState::Empty && self.replaced_copy(old, index).is_some() {
+        if old.data_state(index) == DataState::Empty
+            && service.replaced.iter().any(|it| it.index == index)
+        {
             return None;
         }
         let site = self.site_of(old, index).ok()??;
@@ -34,6 +44,7 @@ impl State {
         let volumes = Vec::from_iter(volumes.filter(|it| service.discarded.contains(it)));
         volumes.first()?;
         let id = self.moves.next_id();
+        service.never_ready.extend(old.was_never_ready(index).then_some((index, id)));
         self.moves.backups.last_id = Some(id);
         service.replaced.push(Replaced { index, id, volumes });
         Some(())
@@ -57,20 +68,67 @@ impl State {
         Some((agent, volumes.collect::<Option<_>>()?))
     }
 
-    pub(super) fn remaining_replaced(&self, service: &Service) -> Vec<Replaced> {
-        let all = service.replaced.iter();
-        all.filter(|it| self.locate_replaced(service, it).is_some()).cloned().collect()
+    /// Drops the copies that no longer exist from the record that is about to be stored.
+    pub(super) fn forget_missing_copies(&self, service: &mut Service) {
+        let Some(old) = self.service(service.name()) else { return };
+        service.replaced.retain(|it| self.locate_replaced(old, it).is_some());
+        let exists = |index, id| self.earlier_copies(old, index).any(|it| it.0 == id);
+        service.never_ready.retain(|(index, id)| exists(*index, *id));
     }
 
-    /// Returns the newest copy that is left of those that an instance's replacements gave up.
+    /// Returns the superseded volumes of an instance, those of the last recovery last.
+    #[must_use]
+    pub fn superseded_volumes(
+        &self,
+        role: &Role,
+        service: &str,
+        index: u32,
+    ) -> Vec<(JobId, &Agent, &Resource)> {
+        let is_own = |volume: &Resource| {
+            volume.reservation_role() == Some(role)
+                && owner(volume).is_some_and(|it| it.service == service && it.index == index)
+        };
+        let agents = self.agents_of_instance(service, index);
+        let all = agents.flat_map(|agent| agent.superseded().map(move |(id, it)| (id, agent, it)));
+        let mut own: Vec<_> = all.filter(|(_, _, volume)| is_own(volume)).collect();
+        own.sort_by_key(|(id, ..)| *id);
+        own
+    }
+
+    fn earlier_copies<'a>(
+        &'a self,
+        service: &'a Service,
+        index: u32,
+    ) -> impl Iterator<Item = (JobId, &'a Agent)> {
+        let replaced = service.replaced.iter().filter(move |it| it.index == index);
+        let replaced =
+            replaced.filter_map(move |it| Some((it.id, self.locate_replaced(service, it)?.0)));
+        let superseded = self.superseded_volumes(&service.definition.role, service.name(), index);
+        replaced.chain(superseded.into_iter().map(|(id, agent, _)| (id, agent)))
+    }
+
+    /// Returns the copy that `--keep returned` goes back to, by the recovery or replacement that
+    /// left it. A copy that was never ready has no write of its own, so it comes last.
+    #[must_use]
+    pub fn copy_to_return_to<'a>(
+        &'a self,
+        service: &'a Service,
+        index: u32,
+    ) -> Option<(JobId, &'a Agent)> {
+        let all = self.earlier_copies(service, index);
+        all.max_by_key(|(id, _)| (!service.never_ready.contains(&(index, *id)), *id))
+    }
+
+    /// Returns the copy that `--keep returned` goes back to, if a replacement has left it.
     #[must_use]
     pub fn replaced_copy<'a>(
         &'a self,
         service: &'a Service,
         index: u32,
     ) -> Option<(&'a Agent, &'a Replaced)> {
-        let mut own = service.replaced.iter().rev().filter(|it| it.index == index);
-        own.find_map(|it| Some((self.locate_replaced(service, it)?.0, it)))
+        service.replaced.iter().find(|it| it.index == index)?;
+        let (id, agent) = self.copy_to_return_to(service, index)?;
+        Some((agent, service.replaced.iter().find(|it| it.id == id)?))
     }
 
     /// Takes a replaced copy out of the trash, and locks it as a recovery would have. It thus stays
@@ -89,24 +147,6 @@ impl State {
 }
 
 impl Draft<'_> {
-    /// Returns the superseded volumes of an instance, those of the last recovery last.
-    fn superseded<'s>(
-        &self,
-        state: &'s State,
-        index: u32,
-    ) -> Vec<(JobId, &'s Agent, &'s Resource)> {
-        let is_own = |volume: &Resource| {
-            volume.reservation_role() == Some(&self.request.role)
-                && owner(volume)
-                    .is_some_and(|it| it.service == self.request.service && it.index == index)
-        };
-        let agents = state.agents();
-        let all = agents.flat_map(|agent| agent.superseded().map(move |(id, it)| (id, agent, it)));
-        let mut own: Vec<_> = all.filter(|(_, _, volume)| is_own(volume)).collect();
-        own.sort_by_key(|(id, ..)| *id);
-        own
-    }
-
     pub(super) fn keep_recovered(&mut self, index: u32) -> Result<JobId, JobError> {
         // A running job may be going back to these volumes.
         if let Ok(service) = self.service(index)
@@ -118,7 +158,7 @@ impl Draft<'_> {
         {
             self.check_idle(service, index)?;
         }
-        let all = self.superseded(self.before, index);
+        let all = self.before.superseded_volumes(&self.request.role, &self.request.service, index);
         let (_, last, _) =
             all.last().ok_or_else(|| JobError::NothingSuperseded(self.instance(index)))?;
         let job = self.job(JobKind::KeepRecovered, index, last)?;
@@ -136,18 +176,23 @@ impl Draft<'_> {
 
     pub(super) fn keep_returned(&mut self, index: u32, is_forced: bool) -> Result<JobId, JobError> {
         let service = self.service(index)?;
+        let before = self.before;
+        if !before.has_one_view() {
+            self.check_unreplicated(index, is_forced)?;
+        }
+        let found = before.copy_to_return_to(service, index);
+        let (recovery, agent) =
+            found.ok_or_else(|| JobError::NothingSuperseded(self.instance(index)))?;
         // A replacement that was never ready has confirmed no write that the old copy lacks.
-        let is_unused = service.data_state(index) == DataState::Empty && self.before.has_one_view();
-        self.check_unreplicated(index, is_forced || is_unused)?;
-        if let Some((_, copy)) = self.before.replaced_copy(service, index)
-            && self.superseded(self.before, index).iter().all(|(id, ..)| *id < copy.id)
-        {
+        let is_unused = service.data_state(index) == DataState::Empty;
+        self.check_unreplicated(index, is_forced || is_unused)
+            .map_err(|_| JobError::ReturnsOutdated(self.instance(index), agent.id.clone()))?;
+        if let Some((_, copy)) = before.replaced_copy(service, index) {
             self.state.supersede_replaced(service, copy);
         }
         let state = self.state.clone();
-        let all = self.superseded(&state, index);
-        let &(recovery, agent, _) =
-            all.last().ok_or_else(|| JobError::NothingSuperseded(self.instance(index)))?;
+        let agent = state.agent(&agent.id).expect("found above");
+        let all = state.superseded_volumes(&self.request.role, service.name(), index);
         let kind = JobKind::KeepReturned(recovery);
         if let Some(job) = self.before.restore_of(service, index).filter(|it| it.kind == kind) {
             return Ok(self.store(Job { is_forced: is_forced || job.is_forced, ..job.clone() }));

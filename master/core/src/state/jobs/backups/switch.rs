@@ -39,12 +39,11 @@ impl Agent {
 
 impl State {
     pub(super) fn kill_instance(&mut self, service: &Service, index: u32) -> Vec<Effect> {
-        let task_id = self.live_tasks(service).get(&index).map(|task| task.task_id.clone());
+        let task_id = self.live_task(service, index).map(|task| task.task_id.clone());
         task_id.map(|id| self.kill(&service.framework_id, &id, None).1).unwrap_or_default()
     }
 
-    /// Returns the instance's sites, each with the volumes that the switch takes from it. Scans the
-    /// cluster's resources.
+    /// Returns the instance's sites, each with the volumes that the switch takes from it.
     fn old_volumes(&self, job: &Job, service: &Service) -> Vec<(Site, Vec<Resource>)> {
         let holdings = Holdings::of(self, service.name());
         let sites = service.sites(&holdings, job.index).into_iter();
@@ -112,8 +111,11 @@ impl State {
     ) -> Result<Vec<Effect>, JobError> {
         let mut service = self.service_of_job(&job)?.clone();
         self.check_replaceable(&job, &service)?;
-        service.replaced = self.remaining_replaced(&service);
+        self.forget_missing_copies(&mut service);
         let (sites, is_recovery) = (self.old_volumes(&job, &service), job.kind == JobKind::Recover);
+        if is_recovery && self.has_one_view() && service.was_never_ready(job.index) {
+            service.never_ready.insert((job.index, job.id));
+        }
         // An ACCEPT that was in flight at the start of a recovery may have launched another task.
         let mut effects = self.kill_instance(&service, job.index);
 
