@@ -11,6 +11,7 @@ use schema::{Action, Remedy, RemedyTopic, Step};
 
 use super::{Adviser, REMEDIES_MAX};
 use crate::auth::Action::ManageServers;
+use crate::leader::View;
 use crate::services::advice::manual::{follow_restore, mount_disk};
 use crate::services::reason::Reason;
 use crate::state::command::CommandKind;
@@ -77,15 +78,12 @@ fn copies_of<'a>(
     index: u32,
 ) -> BTreeMap<String, Vec<Located<'a>>> {
     let mut all: BTreeMap<String, Vec<Located<'a>>> = BTreeMap::new();
-    for agent in state.agents_of_instance(service.name(), index) {
-        for volume in agent.total.volumes() {
-            let own = owner(volume).filter(|it| it.service == service.name() && it.index == index);
-            if let Some(Part::Volume(name)) = own.map(|it| it.part)
-                && volume.reservation_role() == Some(&service.definition.role)
-                && !state.recorded_state(agent, volume).is_given_up()
-            {
-                all.entry(name).or_default().push((agent, volume));
-            }
+    for (agent, volume) in state.volumes_of_instance(service.name(), index) {
+        if let Some(Part::Volume(name)) = owner(volume).map(|it| it.part)
+            && volume.reservation_role() == Some(&service.definition.role)
+            && !state.recorded_state(agent, volume).is_given_up()
+        {
+            all.entry(name).or_default().push((agent, volume));
         }
     }
     all
@@ -172,56 +170,76 @@ fn trash(adviser: &Adviser<'_>, copy: Located<'_>) -> Step {
     adviser.explained(rejection, Action::TrashVolume { agent, role, volume }.step(text))
 }
 
+/// Why the volumes from before a recovery may still be needed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum KeepRisk {
+    #[error("the agent of its new volumes is disconnected")]
+    Disconnected,
+    #[error("its new volumes are missing, damaged or in doubt")]
+    Damaged,
+    #[error("it has not been ready on its new volumes")]
+    Untried,
+    #[error("a job is replacing its volumes")]
+    Busy,
+}
+
+/// Returns why `--keep recovered` is not advised.
+pub(crate) fn keep_risk(view: &View, service: &Service, index: u32) -> Option<KeepRisk> {
+    let state = &*view.state;
+    let recovered: Vec<_> = copies_of(state, service, index).into_values().flatten().collect();
+    let is_current = |(agent, it): &Located<'_>| state.copy_state(agent, it) == CopyState::Current;
+    let is_intact = !recovered.is_empty() && recovered.iter().all(is_current);
+    if recovered.iter().any(|(agent, _)| !view.is_connected(&agent.id)) {
+        Some(KeepRisk::Disconnected)
+    } else if !is_intact && index < service.desired() {
+        Some(KeepRisk::Damaged)
+    } else if service.has_untried_copy(index) {
+        Some(KeepRisk::Untried)
+    } else {
+        state.restore_of(service, index).map(|_| KeepRisk::Busy)
+    }
+}
+
 /// Returns the choices between an instance's recovered volumes and those from before.
 pub(crate) fn superseded(adviser: &Adviser<'_>, service: &Service, index: u32) -> Vec<Step> {
     let (view, instance) = (adviser.view, service.definition.instance_name(index));
     if view.state.is_restore_open() {
         return vec![follow_restore()];
     }
-    let recovered: Vec<_> =
-        copies_of(&view.state, service, index).into_values().flatten().collect();
+    let risk = keep_risk(view, service, index);
     // The earlier volumes may be all that is left, and no switch can stop a task that is cut off.
-    if recovered.iter().any(|(agent, _)| !view.is_connected(&agent.id)) {
+    if risk == Some(KeepRisk::Disconnected) {
         return vec![Action::Wait.step(format!("keep them until {instance} runs again"))];
     }
-    let is_current =
-        |(agent, it): &Located<'_>| view.state.copy_state(agent, it) == CopyState::Current;
-    let is_intact = !recovered.is_empty() && recovered.iter().all(is_current);
-    let is_busy = view.state.restore_of(service, index).is_some();
-    let old = view.state.agents_of_instance(service.name(), index).flat_map(|agent| {
-        let own = agent.superseded().filter(|(_, volume)| {
-            owner(volume).is_some_and(|it| it.service == service.name() && it.index == index)
-        });
-        own.filter_map(move |(id, volume)| Some((id, agent, volume_name(volume)?)))
+    let old = view.state.superseded_volumes(&service.definition.role, service.name(), index);
+    let Some((_, last, _)) = old.last() else { return Vec::new() };
+    let unmounted = old.iter().find_map(|(_, agent, volume)| {
+        (!agent.is_available(&volume_name(volume)?)).then_some(*agent)
     });
-    let old = Vec::from_iter(old);
-    let Some((id, last)) = old.iter().map(|it| (it.0, it.1.id.as_str())).max() else {
-        return Vec::new();
-    };
-    let unmounted = old.iter().find(|(_, agent, name)| !agent.is_available(name)).map(|it| it.1);
     let export = || Action::Manual.step("save what you need with `holdfast volume export`");
     let mut steps = vec![unmounted.map_or_else(export, |agent| mount_disk(&agent.id))];
     if service.has_untried_copy(index) {
         // Waiting is the best step only while the new copy may still work.
         let mut own = adviser.affected.iter().filter(|it| it.name() == instance);
-        let fails = own.any(|it| matches!(it.reason, Reason::Backoff)) || !is_intact;
+        let fails =
+            own.any(|it| matches!(it.reason, Reason::Backoff)) || risk == Some(KeepRisk::Damaged);
         let action = if fails { Action::Manual } else { Action::Wait };
         steps.push(action.step(format!("keep them until {instance} has been ready")));
-    } else if !is_busy && (is_intact || index >= service.desired()) {
+    } else if risk.is_none() {
         let rejection = adviser.rejection(adviser.job(service, JobAction::KeepRecovered(index)));
         let action = Action::KeepRecovered { instance: instance.clone() };
-        steps.push(
-            adviser.explained(
-                rejection,
-                action.step("put them in the trash").guarded(Some(last), None),
-            ),
-        );
+        let step = action.step("put them in the trash").guarded(Some(last.id.as_str()), None);
+        steps.push(adviser.explained(rejection, step));
     }
-    let job = adviser.job(service, JobAction::KeepReturned { index, overrides_budget: false });
-    let text = "go back to them, without the writes since the recovery";
-    let step = Action::KeepReturned { instance }.step(text).guarded(Some(last), None);
     // After a later replacement, that command would go back to another copy.
-    let is_newest = view.state.replaced_copy(service, index).is_none_or(|(_, it)| it.id < id);
-    steps.extend(adviser.checked(job, step).filter(|_| !is_busy && is_newest));
+    if let Some((id, agent)) = view.state.copy_to_return_to(service, index)
+        && old.iter().any(|it| it.0 == id)
+        && view.state.restore_of(service, index).is_none()
+    {
+        let job = adviser.job(service, JobAction::KeepReturned { index, overrides_budget: false });
+        let text = "go back to them, without the writes since the recovery";
+        let step = Action::KeepReturned { instance }.step(text);
+        steps.extend(adviser.checked(job, step.guarded(Some(agent.id.as_str()), None)));
+    }
     steps
 }

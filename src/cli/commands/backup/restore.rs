@@ -239,8 +239,8 @@ impl Switch {
             ask(question)?;
         }
         let mut jobs = self.flags.start(client, &body(backup_id, names, to), query).await?;
-        if let Some(line) = source(&jobs[0]).filter(|_| !asks && !output.is_data()) {
-            print_line(&line)?;
+        if !asks && !output.is_data() {
+            source(&jobs[0]).map_or(Ok(()), |line| print_line(&line))?;
             print_warnings(&jobs[0].warnings);
         }
         if !archives.is_empty() && !self.flags.dry_run {

@@ -91,6 +91,15 @@ async fn superseded_volumes_on_a_missing_disk_are_not_to_be_exported() {
     let expected = ["mount_disk", "keep_recovered"];
     it.until("doctor -o json", |text| actions(&finding(text, "volume_superseded")) == expected)
         .await;
+
+    let warns = || {
+        let output = it.output("service recover db-0 --keep recovered --dry-run");
+        String::from_utf8(output.stderr).unwrap().contains("may be the only good copy of db-0")
+    };
+    assert!(!warns());
+    it.power_off(0).await;
+    it.until("service inspect db", |text| text.contains("is disconnected")).await;
+    assert!(warns());
 }
 
 #[tokio::test]

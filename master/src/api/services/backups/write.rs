@@ -12,6 +12,7 @@ use schema::StartedBackupJobs;
 
 use super::parse::Parser;
 use super::read;
+use crate::api::advice::copies::keep_risk;
 use crate::api::advice::guard::check_advised;
 use crate::api::app::App;
 use crate::api::render::respond;
@@ -19,6 +20,7 @@ use crate::api::request::ApiRequest;
 use crate::api::request::error::{ApiError, RejectionError};
 use crate::api::request::options::{Options, RunMode};
 use crate::api::services::definitions::try_templates;
+use crate::api::services::draft::try_on;
 use crate::api::services::secrets;
 use crate::api::services::write::{authorize_definition, json};
 use crate::api::write::admin;
@@ -29,7 +31,7 @@ use crate::state::command::backup::{BackupCommand, DataSource, JobAction, JobId,
 use crate::state::command::{CommandKind, level};
 use crate::state::jobs::backups::{Job, JobKind, Rescan};
 use crate::state::services::holdings::owner;
-use crate::state::{self, Moment, State};
+use crate::state::{self, State};
 
 /// The time after an election in which agents that have not registered are waited for.
 const REGISTRATION_TIME: Duration = Duration::from_secs(5);
@@ -77,7 +79,18 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
             || (first.group.is_some() && job.group == first.group)
             || (is_same_clone && job.service == first.service)
     });
-    let jobs = started.map(|job| read::describe(&view, &state, job)).collect();
+    let mut jobs: Vec<_> = started.map(|job| read::describe(&view, &state, job)).collect();
+    if first.kind == JobKind::KeepRecovered
+        && let Some(service) = view.state.service(&first.service)
+        && service.definition.role == first.role
+        && let Some(risk) = keep_risk(&view, service, first.index)
+    {
+        jobs[0].warnings.push(format!(
+            "the volumes that go to the trash may be the only good copy of {}: {risk}; \
+             `holdfast volume restore` takes them back",
+            first.instance()
+        ));
+    }
     let mut response = respond::json(request, &StartedBackupJobs { jobs, dry_run })?;
     *response.status_mut() = if dry_run { StatusCode::OK } else { StatusCode::ACCEPTED };
     Ok(response)
@@ -134,8 +147,7 @@ async fn execute(
         return Ok((response, State::clone(&app.view(request, Consistency::Stale).await?.state)));
     }
     let mut state = State::clone(&view.state);
-    let now = Moment { index: view.applied, clock: view.now, wall: diagnostics::wall_time() };
-    match state.apply(now, &request.caller(None).command(Default::default(), kind)).0 {
+    match try_on(&mut state, view, request, kind) {
         state::Response::Rejected(rejection) => {
             Err(ApiError::Rejected(Box::new(RejectionError::new(rejection, &app.viewer(request)))))
         }
@@ -151,9 +163,8 @@ fn check_registered(request: &ApiRequest, view: &View, wanted: JobRequest) -> Re
     let age = election.map(|it| diagnostics::age(it.elected_at));
     let is_accepted = |wanted| {
         let kind = CommandKind::Backup(BackupCommand::Start(Box::new(wanted)));
-        let command = request.caller(None).command(Default::default(), kind);
-        let now = Moment { index: view.applied, clock: view.now, wall: view.now };
-        !matches!(State::clone(&view.state).apply(now, &command).0, state::Response::Rejected(_))
+        let response = try_on(&mut State::clone(&view.state), view, request, kind);
+        !matches!(response, state::Response::Rejected(_))
     };
     if awaits_agents(wanted, age, |id| view.has_registered(id), is_accepted) {
         let reason = "the agents have not yet registered with the new leader";
