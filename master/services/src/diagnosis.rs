@@ -33,7 +33,8 @@ pub(super) fn diagnose(
             Decision::Start => (None, Some(Reason::Offer)),
             Decision::Run | Decision::Stop(_) => (None, None),
         };
-        let failure = failed.get(&it.index()).filter(|_| it.history.is_stuck());
+        let failure = failed.get(&it.index()).or(it.history.dropped.as_ref());
+        let failure = failure.filter(|_| it.history.is_stuck());
         (displacement(context, it).or(specific))
             .or_else(|| context.impediment(it, memory))
             .or_else(|| context.member_reason(it, instances.iter().map(|it| &it.facts)))
@@ -53,11 +54,17 @@ pub(super) fn restarting(context: &Context<'_>, instances: &[Instance<'_>]) -> B
             && matches!(it.record.intent, Intent::Run | Intent::RunInTurn)
             && (it.history.failures == 0 || it.phase == Phase::Stopping)
             && it.history.error.is_none()
+            && !it.history.is_stuck()
             && (it.sidecar_fault() != Some(SidecarFault::Failing) || it.phase == Phase::Stopping)
             && it.agent.is_some_and(|agent| context.obstacle(agent).is_none())
             && !it.is_locked()
     });
-    let mut was_killed: Option<BTreeMap<u32, bool>> = None;
+    let completed =
+        context.framework().into_iter().flat_map(|it| it.completed_tasks.values().rev());
+    let mut ends = completed.filter_map(|task| {
+        Some((context.service.parse_task_id(&task.task_id)?.0, task.kill.is_some()))
+    });
+    let mut was_killed = BTreeMap::new();
     let found = candidates.filter(|it| {
         let is_starting = match (it.task, it.ended) {
             (Some(task), _) | (None, Some(task)) if it.phase == Phase::Stopping => {
@@ -66,14 +73,12 @@ pub(super) fn restarting(context: &Context<'_>, instances: &[Instance<'_>]) -> B
             (Some(task), _) => it.history.is_starting(task, it.record.definition, context.now),
             (None, _) => it.want() == Want::Start && it.is_complete(),
         };
-        // Of the tasks of one instance, the last one stays in the map.
-        let was_killed = was_killed.get_or_insert_with(|| {
-            let tasks = context.framework().into_iter().flat_map(|it| it.completed_tasks.values());
-            let ends = tasks.filter_map(|task| {
-                Some((context.service.parse_task_id(&task.task_id)?.0, task.kill.is_some()))
-            });
-            ends.collect()
-        });
+        // The history is read backwards, and only as far as this instance's last task.
+        while !was_killed.contains_key(&it.index())
+            && let Some((index, is_kill)) = ends.next()
+        {
+            was_killed.entry(index).or_insert(is_kill);
+        }
         is_starting
             && it.record.start == StartReason::Restart
             && was_killed.get(&it.index()) == Some(&true)

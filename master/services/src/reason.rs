@@ -314,10 +314,11 @@ fn member(id: InstanceId<'_>, step: MemberStep, progress: &StepProgress) -> Stri
 fn backoff(context: &Context<'_>, Facts { history, .. }: &Facts<'_>) -> String {
     let seconds = history.not_before.since(context.now).as_secs() + 1;
     let message = history.last_exit.as_ref().and_then(|task| task.status()?.message);
-    match message.filter(|_| history.failures > 0) {
-        Some(message) => {
+    match (&history.dropped, message.filter(|_| history.failures > 0)) {
+        (Some(error), _) => format!("its last start was refused: {error}; retry in {seconds} s"),
+        (None, Some(message)) => {
             format!("{message} ({} times in a row); restart in {seconds} s", history.failures)
         }
-        None => format!("its last start did not succeed; retry in {seconds} s"),
+        (None, None) => format!("its last start did not succeed; retry in {seconds} s"),
     }
 }

@@ -2,7 +2,7 @@
 
 use resources::types::id::{AgentId, Principal};
 
-use super::record::{Event, EventKind, Progress, RequestKind, StopCause, fits, shortened};
+use super::record::{Event, EventKind, Failure, Progress, RequestKind, StopCause, fits, shortened};
 use crate::state::command::backup::JobError;
 use crate::state::command::service::secret::SecretCommand;
 use crate::state::command::service::{
@@ -59,7 +59,6 @@ impl State {
         let has_changed = outcome.change != ServiceChange::Unchanged;
         let Some(service) = self.service(&command.name).filter(|_| has_changed) else { return };
         let (request, instance) = match &command.action {
-            ServiceAction::RunMemberCommand { .. } | ServiceAction::ConfirmStart(_) => return,
             ServiceAction::Apply { .. } => {
                 let added = service.history.last().filter(|it| it.applied_at == Some(now.wall));
                 (RequestKind::Apply(added.map(|it| it.number)), None)
@@ -74,6 +73,9 @@ impl State {
             ServiceAction::Resume { instance, .. } => (RequestKind::Resume, instance.as_ref()),
             ServiceAction::Advance { .. }
             | ServiceAction::CleanUp
+            | ServiceAction::RunMemberCommand { .. }
+            | ServiceAction::ConfirmStart(_)
+            | ServiceAction::LogRefusal(..)
             | ServiceAction::Stop { .. }
             | ServiceAction::Freeze { .. } => return,
         };
@@ -90,6 +92,13 @@ impl State {
         let index = instance.and_then(|name| service.index_of(name));
         let event = Event::new(now.wall, index, EventKind::Requested(request, lines));
         self.add_event(&command.name, Event { principal: principal.cloned(), ..event });
+    }
+
+    /// Applies `ServiceAction::LogRefusal`. A refused ACCEPT may never reach the log.
+    pub(crate) fn log_refusal(&mut self, now: Moment, name: &str, index: u32, reason: &str) {
+        let message = shortened(&Message::Verbatim(reason.to_owned()));
+        let kind = EventKind::Failed(Failure::Other, message);
+        self.add_event(name, Event::new(now.wall, Some(index), kind));
     }
 
     /// Records that a move has begun or ended with this phase.

@@ -147,6 +147,8 @@ pub(super) enum Failure {
     Session,
     /// Validation or the ACLs refused the ACCEPT for these instances.
     Refused(Vec<u32>, String),
+    /// The leader or the state rejected it.
+    Rejected(Vec<u32>, String),
     /// Resources could not be unreserved.
     Release(String),
 }
@@ -196,6 +198,11 @@ impl<'a> Executor<'a> {
     }
 
     fn call(self, request: SchedulerRequest) -> Call<'a> {
+        self.call_for(Vec::new(), request)
+    }
+
+    /// Makes a call that reserves for these instances, or launches them.
+    fn call_for(self, indexes: Vec<u32>, request: SchedulerRequest) -> Call<'a> {
         Box::pin(async move {
             let Some(stream_id) = self.stream_id else { return Ok(()) };
             let call = SchedulerCall {
@@ -207,7 +214,12 @@ impl<'a> Executor<'a> {
             };
             self.app.handle.scheduler_call(call).await.map_err(|error: SchedulerError| {
                 tracing::debug!(service = self.service.name(), %error, "a scheduler call failed");
-                Failure::Session
+                match error {
+                    SchedulerError::Invalid(text) if !indexes.is_empty() => {
+                        Failure::Rejected(indexes, text)
+                    }
+                    _ => Failure::Session,
+                }
             })
         })
     }
@@ -227,12 +239,13 @@ impl<'a> Executor<'a> {
             Ok(request) => match (first_refusal(&request), request) {
                 (Some(error), _) => error,
                 (None, SchedulerRequest::Accept { steps, .. }) if call.offer_ids.is_empty() => {
-                    let Acceptance { agent_id, role, reserved: offered, .. } = call;
+                    let Acceptance { agent_id, role, reserved: offered, indexes, .. } = call;
                     let framework_id = framework_id.clone();
                     let accept = Accept { framework_id, agent_id, role, offered, steps };
-                    return self.call(SchedulerRequest::UseReserved(Box::new(accept))).await;
+                    let request = SchedulerRequest::UseReserved(Box::new(accept));
+                    return self.call_for(indexes, request).await;
                 }
-                (None, request) => return self.call(request).await,
+                (None, request) => return self.call_for(call.indexes, request).await,
             },
         };
         let (offer_ids, refuse) = (call.offer_ids, REFUSE_DEFAULT);
