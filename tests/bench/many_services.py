@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Measures the leader's CPU time to apply one service, to restart one and to idle, among growing
-numbers of services. One master runs with emulated agents. The time for a change is that of its
-`--wait` command, and includes the idle time meanwhile."""
+numbers of services, and for one restart in the rolling update of a growing service. One master runs
+with emulated agents. The time for a change is that of its `--wait` command, and includes the idle
+time meanwhile."""
 
 import argparse
 import json
@@ -18,6 +19,13 @@ TIMEOUT_SECONDS = 3600
 SERVICES_PER_FILE = 10
 # A service that waits for an offer is polled, so the cluster grows in steps.
 SERVICES_PER_STEP = 50
+DEFINITION = {
+    "role": "bench",
+    "command": "sleep 3600",
+    "resources": {"cpus": 0.1, "mem": "32MiB"},
+    "ports": ["main"],
+    "volumes": [{"name": "data", "size": "64MiB"}],
+}
 
 
 class Cluster:
@@ -36,14 +44,8 @@ class Cluster:
         return result.stdout
 
     def add(self, count: int, *options: str) -> None:
-        common = {
-            "role": "bench",
-            "command": "sleep 3600",
-            "resources": {"cpus": 0.1, "mem": "32MiB"},
-            "ports": ["main"],
-            "volumes": [{"name": "data", "size": "64MiB"}],
-        }
-        files = [json.dumps({"name": f"s{self.services + it}", **common}) for it in range(count)]
+        names = [f"s{self.services + it}" for it in range(count)]
+        files = [json.dumps({"name": name, **DEFINITION}) for name in names]
         self.run("service", "apply", "-f", "-", *options, text="\n---\n".join(files))
         self.services += count
 
@@ -83,8 +85,23 @@ def measure(cluster: Cluster, count: int, rounds: int) -> dict[str, float]:
     }
 
 
+def rolling_restart(cluster: Cluster, instances: int, rounds: int) -> float:
+    """The milliseconds for one restart in a rolling update."""
+    name, wait = f"rolling{instances}", ["--wait", f"--timeout={TIMEOUT_SECONDS}s"]
+    file = {"name": name, "instances": instances, "max_unavailable": 5, **DEFINITION}
+    cluster.run("service", "apply", "-f", "-", *wait, text=json.dumps(file))
+    total = cluster.cost(rounds, lambda _: cluster.run("service", "restart", name, *wait))
+    cluster.run("service", "delete", name, "--yes", *wait)
+    return total / instances
+
+
 def report(cluster: Cluster, flags: argparse.Namespace) -> None:
     cluster.wait_for("agent", lambda found: len(found) == flags.agents)
+    smallest = 0.0
+    for count in sorted(flags.instances):
+        cost = rolling_restart(cluster, count, min(3, max(flags.instances) // count))
+        smallest = smallest or cost
+        print(f"{count} instances: one restart {cost:.1f} ms ({cost / smallest:.2f}x)", flush=True)
     first: dict[str, float] = {}
     for count in sorted(flags.services):
         costs = measure(cluster, count, flags.rounds)
@@ -100,7 +117,10 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=15, help="changes and idle seconds")
     parser.add_argument("--agents", type=int, default=100, help="emulated agents")
     parser.add_argument(
-        "--services", type=int, nargs="+", default=[100, 1000, 10000], help="sizes to measure"
+        "--services", type=int, nargs="*", default=[100, 1000, 10000], help="sizes to measure"
+    )
+    parser.add_argument(
+        "--instances", type=int, nargs="*", default=[25, 400], help="sizes of the rolling update"
     )
     flags = parser.parse_args()
     # Like Ctrl-C, SIGTERM then stops the cluster.

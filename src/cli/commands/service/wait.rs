@@ -16,8 +16,10 @@ use crate::cli::output::{escape, human};
 use crate::exit::{DETAIL_INDENT, Failure};
 use crate::progress::{Progress, StderrWriter};
 
-/// Polling interval. A slow response lengthens it, so that a large service is polled less often.
+/// Polling interval. A slow response lengthens it.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A response lists every instance, so each one lengthens the interval by this much.
+const POLL_TIME_PER_INSTANCE: Duration = Duration::from_millis(5);
 /// Time for which a state must last to get a line when standard error is not a terminal.
 const REPORT_DELAY: Duration = Duration::from_secs(1);
 /// Consecutive failures of an instance that count as a crash loop.
@@ -51,7 +53,9 @@ pub(crate) async fn until_done(
     loop {
         let polled_at = Instant::now();
         let is_late = begin.elapsed() >= timeout;
-        match client.find(routes::get_service(name)).await {
+        let found = client.find(routes::get_service(name)).await;
+        let instances = if let Ok(Some(service)) = &found { service.desired } else { 0 };
+        match found {
             Ok(None) if is_deletion => return Ok(None),
             Ok(None) => return Err(Failure::Conflict(format!("service {name} has been deleted"))),
             Ok(Some(service)) => match watcher.judge(&service, is_deletion, is_late) {
@@ -76,8 +80,15 @@ pub(crate) async fn until_done(
             }
             Err(failure) => return Err(failure),
         }
-        tokio::time::sleep(POLL_INTERVAL + polled_at.elapsed().min(REPORT_DELAY)).await;
+        let pause = poll_interval(instances, begin.elapsed(), timeout);
+        tokio::time::sleep(pause + polled_at.elapsed().min(REPORT_DELAY)).await;
     }
+}
+
+/// Polls a large service less often, which adds at most a tenth to the wait.
+fn poll_interval(instances: u32, waited: Duration, timeout: Duration) -> Duration {
+    let limit = (waited / 10).min(timeout.saturating_sub(waited));
+    (POLL_TIME_PER_INSTANCE * instances).min(limit).max(POLL_INTERVAL)
 }
 
 /// Prints the stop commands that have failed since the last request. The change is complete without
@@ -213,6 +224,16 @@ mod tests {
 
     fn service(state: &str, revision: u64, failures: u64) -> ServiceStatus {
         super::super::tests::service(state, revision, json!([{"failures": failures}]))
+    }
+
+    #[test]
+    fn only_a_long_wait_for_a_large_service_polls_less_often() {
+        for (instances, waited, millis) in
+            [(3, 60, 100), (400, 0, 100), (400, 5, 500), (400, 60, 2_000), (400, 299, 1_000)]
+        {
+            let [waited, timeout] = [waited, 300].map(Duration::from_secs);
+            assert_eq!(poll_interval(instances, waited, timeout).as_millis(), millis);
+        }
     }
 
     #[test]
