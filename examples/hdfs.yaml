@@ -105,12 +105,13 @@ files:
   - {path: exclude, content: ""}
   - {path: safe-mode, content: 'curl -fs "$HOLDFAST_IP:9870/jmx?get=Hadoop:service=NameNode,name=NameNodeInfo::Safemode"'}
 init:
-  # The format is refused if the journal nodes have data.
+  # The format is refused if the journal nodes have data. The check of their edits would fail on the
+  # open segments that their restarts leave behind, and the name node looks for gaps when it starts.
   - command: |
       [ $HOLDFAST_DATA != cloned ] || { echo A clone would join the original >&2; exit 1; }
       [ ! -d data/name/current ] || exit 0
       [ $HOLDFAST_START$HOLDFAST_INDEX != bootstrap0 ] || exec hdfs namenode -format -nonInteractive
-      hdfs namenode -bootstrapStandby -nonInteractive || { rm -rf data/name; exit 1; }
+      hdfs namenode -bootstrapStandby -nonInteractive -skipSharedEditsCheck || { rm -rf data/name; exit 1; }
 command: exec hdfs namenode
 sidecars:
   - {name: failover, resources: {mem: 256MiB}, command: 'hdfs zkfc -formatZK -nonInteractive; exec hdfs zkfc'}
