@@ -17,6 +17,18 @@ pub(crate) fn identity(resource: &Resource) -> Vec<u8> {
     encoder.finish()
 }
 
+/// Returns whether two resources have the same identity key, without encoding it.
+pub(crate) fn is_same_identity(left: &Resource, right: &Resource) -> bool {
+    let flags = |it: &Resource| (it.value.kind(), it.disk.is_some(), it.revocable, it.shared);
+    left.name == right.name
+        && flags(left) == flags(right)
+        && left.reservations == right.reservations
+        && (left.volume_id(), left.disk_source()) == (right.volume_id(), right.disk_source())
+        && left.allocation_role == right.allocation_role
+        && left.provider_id == right.provider_id
+        && (!left.is_counted() || left.value == right.value)
+}
+
 impl Encoder {
     /// Encodes the identity key, reusing the encoder's buffer.
     pub(crate) fn identity(&mut self, resource: &Resource) -> &[u8] {
@@ -68,6 +80,15 @@ impl Key {
         // Drop the list terminator, so that refinements match too.
         bytes.pop();
         bytes
+    }
+    /// Returns the length of the key prefix that shows a resource to be reserved, if it is.
+    pub(crate) fn reserved_prefix(resource: &Resource) -> Option<usize> {
+        // The next byte says whether a volume's role, or else a first reservation, follows.
+        let before = match resource.volume_id() {
+            Some(_) => Self::VOLUMES.len(),
+            None => Self::of_stack(resource, &[]).len(),
+        };
+        resource.is_reserved().then_some(before + 1)
     }
     /// Returns the key prefix of all volumes with this role and id.
     pub(crate) fn of_volume(role: &Role, id: &VolumeId) -> Vec<u8> {

@@ -97,7 +97,7 @@ impl<'a> DeltaBuilder<'a> {
     fn current(&mut self, resource: &Resource) -> &mut Option<SetEntry> {
         let entry = self.delta.entries.entry(Key::with_encoder(&mut self.encoder, resource));
         let entry = entry.or_insert_with_key(|key| {
-            let before = self.set.get_entry(key.as_bytes()).cloned();
+            let before = self.set.entry_at(key.as_bytes(), resource).cloned();
             Entry { after: before.clone(), before }
         });
         &mut entry.after

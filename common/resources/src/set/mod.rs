@@ -5,12 +5,14 @@
 //! - `delta`: the entries that one operation changes
 //! - `reverse_diff`: an earlier state of a set, stored as differences
 //! - `diff`: the entries in which two versions of a set differ
+//! - `volume_index`: finds the volumes of a reservation
 //! - `digest`: hashes by which master and agent compare sets
 
 pub(crate) mod delta;
 mod diff;
 pub mod digest;
 pub mod reverse_diff;
+pub mod volume_index;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use self::delta::Delta;
 use crate::containers::trie::{Trie, TrieKey as _};
 use crate::resource::Resource;
-use crate::resource::identity::{Key, SetEntry, identity};
+use crate::resource::identity::{Key, SetEntry, identity, is_same_identity};
 use crate::resource::stack::Stack;
 use crate::types::id::VolumeId;
 use crate::types::role::Role;
@@ -50,6 +52,11 @@ impl Resources {
     pub fn len(&self) -> usize {
         self.iter().count()
     }
+    /// Returns the number of distinct resources, in constant time.
+    #[must_use]
+    pub const fn entry_count(&self) -> usize {
+        self.set_entries.len()
+    }
     /// Iterates over the resources: a shared volume once, and each copy of an indivisible resource.
     pub fn iter(&self) -> impl Iterator<Item = &Resource> {
         self.set_entries().flat_map(|item| item.copies())
@@ -69,10 +76,17 @@ impl Resources {
     pub fn add(&mut self, resource: &Resource) {
         self.add_counted(resource, 1, || SetEntry::new(resource, 1));
     }
-    /// Adds every element of another set.
+    /// Adds every element of another set. The cost depends on the smaller of the two.
     pub fn add_all(&mut self, other: &Self) {
-        if self.is_empty() {
-            return self.clone_from(other);
+        if other.entry_count() > self.entry_count() {
+            for own in std::mem::replace(self, other.clone()).set_entries() {
+                let mut sum = own.clone();
+                if let Some(added) = other.entry_of(&own.resource) {
+                    sum.add(&added.resource, added.count);
+                }
+                self.set_entries.insert(sum, ());
+            }
+            return;
         }
         for item in other.set_entries() {
             self.add_counted(&item.resource, item.count, || item.clone());
@@ -84,9 +98,11 @@ impl Resources {
             return;
         }
         let key = identity(resource);
-        match self.set_entries.entry_mut(&key) {
-            Some((item, ())) => item.add(resource, count),
-            None => self.set_entries.insert_at(&key, entry(), ()),
+        match self.set_entries.candidate_mut(&key) {
+            Some((item, ())) if is_same_identity(&item.resource, resource) => {
+                item.add(resource, count)
+            }
+            Some(_) | None => self.set_entries.insert_at(&key, entry(), ()),
         }
     }
 
@@ -97,8 +113,8 @@ impl Resources {
     }
     /// Subtracts every element of another set.
     pub fn subtract_all(&mut self, other: &Self) {
-        if self.set_entries.is_clone_of(&other.set_entries) {
-            *self = Self::new();
+        if self.may_resemble(other) {
+            *self = self.without_similar(other);
             return;
         }
         for item in other.set_entries() {
@@ -110,7 +126,7 @@ impl Resources {
             return;
         }
         let key = identity(resource);
-        if let Some(item) = self.get_entry(&key) {
+        if let Some(item) = self.entry_at(&key, resource) {
             self.put(&key, item.without(resource, count));
         }
     }
@@ -129,9 +145,9 @@ impl Resources {
         other.missing_in(self).is_none()
     }
     /// Returns the first entry that `available` does not fully contain.
-    pub(crate) fn missing_in(&self, available: &Self) -> Option<&Resource> {
-        if self.set_entries.is_clone_of(&available.set_entries) {
-            return None;
+    pub(crate) fn missing_in<'a>(&'a self, available: &'a Self) -> Option<&'a Resource> {
+        if available.may_resemble(self) {
+            return self.missing_in_similar(available);
         }
         let missing = self.entries().find(|(it, count)| !available.contains_counted(it, *count));
         missing.map(|(resource, _)| resource)
@@ -153,6 +169,18 @@ impl Resources {
         self.entry_of(resource).map(|item| &*item.resource)
     }
 
+    /// Returns the whole entries that the `touched` resources would merge into.
+    #[must_use]
+    pub fn subset<'a>(&self, touched: impl IntoIterator<Item = &'a Resource>) -> Self {
+        let mut subset = Self::new();
+        for resource in touched.into_iter().take_while(|_| !self.is_empty()) {
+            let key = identity(resource);
+            if let Some(item) = self.entry_at(&key, resource) {
+                subset.set_entries.insert_at(&key, item.clone(), ());
+            }
+        }
+        subset
+    }
     /// The entries that `touched` would merge into, with ranges and sets cut down to the numbers
     /// and items that `touched` names. The cost does not grow with the size of those entries.
     #[must_use]
@@ -175,9 +203,25 @@ impl Resources {
         let name = Key::of_volume(role, id);
         self.set_entries.starting_with(&name).next().map(|(item, ())| &*item.resource)
     }
+    /// Iterates over a role's volumes whose id starts with `start`, without scanning others.
+    pub fn volumes_starting_with<'a>(
+        &'a self,
+        role: &Role,
+        start: &VolumeId,
+    ) -> impl Iterator<Item = &'a Resource> + use<'a> {
+        let mut prefix = Key::of_volume(role, start);
+        // Drop the id's terminator, so that longer ones match too.
+        prefix.pop();
+        self.set_entries.starting_with(&prefix).map(|(item, ())| &*item.resource)
+    }
     /// Iterates over the persistent volumes by role and id, without scanning other resources.
     pub fn volumes(&self) -> impl Iterator<Item = &Resource> {
         self.set_entries.starting_with(Key::VOLUMES).flat_map(|(item, ())| item.copies())
+    }
+    /// Returns the persistent volumes as a set, in constant time.
+    #[must_use]
+    pub fn volume_set(&self) -> Self {
+        Self { set_entries: self.set_entries.with_prefix(Key::VOLUMES) }
     }
     /// Returns the non-volume resources with the name and type of `template` that are reserved by
     /// `stack` or a refinement of it. Does not scan other resources.
@@ -190,10 +234,14 @@ impl Resources {
     pub fn reserved(&self, role: &Role) -> Self {
         self.filter(|resource| resource.reservation_role() == Some(role))
     }
-    /// Returns the unreserved resources.
+    /// Returns the unreserved resources, without scanning many reserved ones.
     #[must_use]
     pub fn unreserved(&self) -> Self {
-        self.filter(|resource| !resource.is_reserved())
+        if !self.is_large() {
+            return self.filter(|resource| !resource.is_reserved());
+        }
+        let kept = self.set_entries.keys_except(|item| Key::reserved_prefix(&item.resource));
+        self.subset(kept.into_iter().map(|item| &*item.resource))
     }
     /// Groups the reserved resources by role.
     #[must_use]
@@ -277,7 +325,12 @@ impl Resources {
     }
 
     fn entry_of(&self, resource: &Resource) -> Option<&SetEntry> {
-        if self.is_empty() { None } else { self.get_entry(&identity(resource)) }
+        if self.is_empty() { None } else { self.entry_at(&identity(resource), resource) }
+    }
+    /// Returns the entry of a resource whose key is known. Unlike `get_entry`, it encodes no key.
+    pub(crate) fn entry_at(&self, key: &[u8], resource: &Resource) -> Option<&SetEntry> {
+        let (item, ()) = self.set_entries.candidate(key)?;
+        is_same_identity(&item.resource, resource).then_some(item)
     }
     /// Returns the entry for an identity key.
     pub(crate) fn get_entry(&self, key: &[u8]) -> Option<&SetEntry> {
@@ -294,11 +347,13 @@ impl Resources {
             None => self.set_entries.remove_at(key),
         }
     }
-    /// Applies the changed entries of a delta.
+    /// Applies the changed entries of a delta that was computed for this set.
     pub(crate) fn apply_delta(&mut self, delta: &Delta) {
         for (key, entry) in delta.entries.iter().filter(|(_, entry)| !entry.is_unchanged()) {
-            match (&entry.after, self.set_entries.entry_mut(key.as_bytes())) {
-                (Some(after), Some((stored, ()))) => stored.clone_from(after),
+            match (&entry.after, self.set_entries.candidate_mut(key.as_bytes())) {
+                (Some(after), Some((stored, ()))) if entry.before.is_some() => {
+                    stored.clone_from(after)
+                }
                 (after, _) => self.put(key.as_bytes(), after.clone()),
             }
         }
@@ -312,10 +367,15 @@ impl PartialEq for Resources {
             left == right
                 || left.count == right.count
                     && left.resource.value == right.resource.value
-                    && left.bytes() == right.bytes()
+                    && is_same_identity(&left.resource, &right.resource)
         };
-        self.set_entries.len() == other.set_entries.len()
-            && self.set_entries().zip(other.set_entries()).all(is_same)
+        if self.entry_count() != other.entry_count() {
+            return false;
+        }
+        if self.may_resemble(other) {
+            return self.differences(other).all(|(own, other)| own.zip(other).is_some_and(is_same));
+        }
+        self.set_entries().zip(other.set_entries()).all(is_same)
     }
 }
 

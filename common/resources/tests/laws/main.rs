@@ -1,8 +1,10 @@
 //! Property tests of resource sets and operations: subtraction undoes addition, conversions
 //! conserve quantities, operations are atomic, folds are consistent, and serialized forms
-//! round-trip. `identity.rs` covers ordering and ids, and `strategies.rs` has the generators.
+//! round-trip. `identity.rs` covers ordering and ids, and `large.rs` the work on differences.
+//! `strategies.rs` has the generators.
 
 mod identity;
+mod large;
 mod strategies;
 
 use std::collections::BTreeMap;

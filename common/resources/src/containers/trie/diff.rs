@@ -25,6 +25,9 @@ impl<K: TrieKey, V> Trie<K, V> {
         earlier: &'a Self,
         is_same: impl Fn((&K, &V), (&K, &V)) -> bool,
     ) -> Vec<Difference<'a, K, V>> {
+        if self.is_clone_of(earlier) {
+            return Vec::new();
+        }
         // Each stack holds the unvisited subtrees, with the lowest keys on top.
         let (mut old, mut new) = (Vec::from_iter(&earlier.root), Vec::from_iter(&self.root));
         let mut changes = Vec::new();

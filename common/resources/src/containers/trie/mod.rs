@@ -36,6 +36,13 @@ impl TrieKey for u64 {
     }
 }
 
+impl TrieKey for u32 {
+    type Bytes<'a> = [u8; 4];
+    fn bytes(&self) -> [u8; 4] {
+        self.to_be_bytes()
+    }
+}
+
 /// An ordered map with O(1) clones. Lookups and updates are linear in the key length.
 #[derive(Clone)]
 pub struct Trie<K, V> {
@@ -100,10 +107,14 @@ impl<K: TrieKey, V> Trie<K, V> {
     }
     /// The entry whose key has these bytes.
     pub(crate) fn entry(&self, bytes: &[u8]) -> Option<(&K, &V)> {
+        self.candidate(bytes).filter(|(key, _)| key_equals(*key, bytes))
+    }
+    /// The only entry that can have these key bytes. The caller must compare the keys.
+    pub(crate) fn candidate(&self, bytes: &[u8]) -> Option<(&K, &V)> {
         let mut node = self.root.as_ref()?;
         loop {
             match node {
-                Node::Leaf(key, value) => return key_equals(key, bytes).then_some((key, value)),
+                Node::Leaf(key, value) => return Some((key, value)),
                 Node::Branch(branch) => node = branch.child(bytes)?,
             }
         }
@@ -132,6 +143,20 @@ impl<K: TrieKey, V> Trie<K, V> {
     pub fn starting_with(&self, bytes: &[u8]) -> Iter<'_, K, V> {
         Iter::of_subtree(self.subtree(bytes))
     }
+    /// Returns the keys for which `excluded_prefix` is `None`, in order. For any other key, it gives
+    /// the length of a prefix that only excluded keys have, and their subtree is skipped.
+    pub(crate) fn keys_except(&self, excluded_prefix: impl Fn(&K) -> Option<usize>) -> Vec<&K> {
+        let (mut kept, mut rest) = (Vec::new(), Vec::from_iter(&self.root));
+        while let Some(node) = rest.pop() {
+            let excluded = node.any_key().and_then(&excluded_prefix);
+            match node {
+                Node::Leaf(key, _) => kept.extend(excluded.is_none().then_some(key)),
+                Node::Branch(branch) if excluded.is_some_and(|len| branch.at() >= 2 * len) => {}
+                Node::Branch(branch) => rest.extend(branch.children.iter().flatten().rev()),
+            }
+        }
+        kept
+    }
     fn subtree(&self, bytes: &[u8]) -> Option<&Node<K, V>> {
         let mut node = self.root.as_ref()?;
         while let Node::Branch(branch) = node
@@ -155,25 +180,32 @@ impl<K: TrieKey, V: Clone> Trie<K, V> {
                 Node::Branch(branch) if branch.entries as usize > entries_max => {
                     rest.extend(branch.children.iter().flatten().rev());
                 }
-                Node::Leaf(..) | Node::Branch(_) => {
-                    let mut root = node.clone();
-                    root.reparent(0);
-                    parts.push(Self { root: Some(root) });
-                }
+                Node::Leaf(..) | Node::Branch(_) => parts.push(Self::rooted_at(node)),
             }
         }
         parts
     }
+    /// Returns the entries whose keys have this prefix, as a map that shares their nodes.
+    pub(crate) fn with_prefix(&self, bytes: &[u8]) -> Self {
+        self.subtree(bytes).map(Self::rooted_at).unwrap_or_default()
+    }
+    fn rooted_at(node: &Node<K, V>) -> Self {
+        let mut root = node.clone();
+        root.reparent(0);
+        Self { root: Some(root) }
+    }
     /// Returns a mutable value, first copying any shared nodes on its path.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
-        self.entry_mut(key.bytes().as_ref()).map(|(_, value)| value)
+        let bytes = key.bytes();
+        let (found, value) = self.candidate_mut(bytes.as_ref())?;
+        key_equals(found, bytes.as_ref()).then_some(value)
     }
-    /// Like `get_mut`, but also returns the key. The caller must not change the key's bytes.
-    pub(crate) fn entry_mut(&mut self, bytes: &[u8]) -> Option<(&mut K, &mut V)> {
+    /// Like `candidate`, for a change that keeps the key's bytes.
+    pub(crate) fn candidate_mut(&mut self, bytes: &[u8]) -> Option<(&mut K, &mut V)> {
         let mut node = self.root.as_mut()?;
         loop {
             match node {
-                Node::Leaf(key, value) => return key_equals(key, bytes).then_some((key, value)),
+                Node::Leaf(key, value) => return Some((key, value)),
                 Node::Branch(branch) => {
                     let position = branch.position_of(bytes)?;
                     node = branch.children_mut(0)[position].as_mut()?;
