@@ -73,6 +73,7 @@ use self::cluster::drills::Drill;
 pub use self::cluster::maintenance::Maintenance;
 use self::cluster::members::{ChangeId, MemberOperation};
 pub use self::cluster::rules::Rule;
+use self::cluster::sums::KeptSums;
 use self::command::level;
 use self::command::limits;
 use self::command::moves::DrainRequest;
@@ -156,6 +157,7 @@ pub struct State {
     /// The most recently removed frameworks, by removal number.
     completed_frameworks: PersistentMap<u64, Arc<Framework>>,
     quotas: PersistentMap<Role, Arc<Quota>>,
+    sums: KeptSums,
     weights: PersistentMap<Role, Weight>,
     maintenance: Arc<Maintenance>,
     acls: Option<SharedStr>,
@@ -236,6 +238,7 @@ impl Default for State {
             tombstones: PersistentMap::default(),
             completed_frameworks: PersistentMap::default(),
             quotas: PersistentMap::default(),
+            sums: KeptSums::default(),
             weights: PersistentMap::default(),
             maintenance: Arc::default(),
             acls: None,
@@ -268,9 +271,12 @@ impl State {
             None => self.execute(now, command),
         };
         // The index shares the agents, so the next write after a refresh copies one. Operations
-        // come in large batches, for which one refresh at the end is enough.
+        // come in large batches, for which one refresh at the end is enough, except that each of a
+        // team's operations reads the sums.
         if !matches!(command.kind, CommandKind::Operate { .. }) {
             self.refresh_index();
+        } else if self.has_team_quota(command.principal.as_ref()) {
+            self.refresh_sums();
         }
         outcome
     }

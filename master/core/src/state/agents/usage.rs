@@ -1,8 +1,7 @@
 //! Used and free resources of an agent. Queries about specific resources take time proportional to
 //! the query, not to the size of the agent.
 
-use std::collections::BTreeSet;
-
+use resources::containers::persistent::PersistentMap;
 use resources::operation::Operation;
 use resources::operation::conversion::ConversionError;
 use resources::resource::Resource;
@@ -12,23 +11,29 @@ use resources::types::role::Role;
 
 use super::Agent;
 
-/// Returns the entries of `set` that the `touched` resources equal or are part of.
-pub(crate) fn matching_entries<'a>(
-    set: &Resources,
-    touched: impl IntoIterator<Item = &'a Resource>,
-) -> Resources {
-    let entries: BTreeSet<&Resource> =
-        touched.into_iter().filter_map(|resource| set.counterpart(resource)).collect();
-    let entries: Vec<(Resource, u64)> =
-        entries.into_iter().map(|entry| (entry.clone(), set.count(entry))).collect();
-    entries.into()
+/// The resources of tasks and executors, by framework and role.
+pub(crate) type UsedBy = PersistentMap<(FrameworkId, Role), Resources>;
+
+/// Returns the entries of `old` that `new` lacks or has changed, each with its user's role.
+pub(crate) fn used_only_in<'a>(
+    old: &'a UsedBy,
+    new: &'a UsedBy,
+) -> impl Iterator<Item = (&'a Role, &'a Resource)> {
+    let users = (!old.ptr_eq(new)).then_some(old).into_iter().flatten();
+    users.flat_map(|(user, used)| {
+        let [removed, _] = match new.get(user) {
+            Some(new) => new.changes_since(used),
+            None => [used.iter().collect(), Vec::new()],
+        };
+        removed.into_iter().map(move |it| (&user.1, it))
+    })
 }
 
 impl Agent {
     /// Returns the free part of the entries that match `touched`. A shared volume is always free.
     #[must_use]
     pub fn free(&self, touched: &[Resource]) -> Resources {
-        matching_entries(&self.total, touched).available(&matching_entries(&self.used, touched))
+        self.total.subset(touched).available(&self.used.subset(touched))
     }
 
     /// Checks that an operation applies to the free resources.
@@ -39,9 +44,7 @@ impl Agent {
         let mut touched = operation.consumed();
         touched.extend(operation.converted());
         // Only the used ports and set items that the operation names are relevant.
-        matching_entries(&self.total, &touched)
-            .available(&self.used.overlap(&touched))
-            .check(operation)
+        self.total.subset(&touched).available(&self.used.overlap(&touched)).check(operation)
     }
 
     /// Returns whether the confirmed resources contain all of `resources`.
@@ -58,7 +61,7 @@ impl Agent {
             .filter(|record| !record.is_launch())
             .flat_map(|record| record.operation.converted())
             .collect();
-        let mut unconfirmed = matching_entries(&self.total, &produced);
+        let mut unconfirmed = self.total.subset(&produced);
         unconfirmed.subtract_all(&self.confirmed.subset(&self.total, &produced));
         unconfirmed
     }
@@ -68,20 +71,37 @@ impl Agent {
     /// outdated after a restore, and failed disks.
     #[must_use]
     pub fn withheld(&self) -> Resources {
-        let mut withheld: Resources = self.trashed().collect();
-        let others = [
+        let parts = [
+            self.trashed().collect(),
             self.expired(),
             self.possibly_used(),
             self.withheld_by_moves(),
             self.possibly_outdated(),
             self.on_failed_disks(),
         ];
-        for part in self.claims().map(|(_, claimed)| claimed).chain(&others) {
-            // The parts may overlap.
-            withheld.subtract_all(part);
-            withheld.add_all(part);
-        }
-        withheld
+        union(self.claims().map(|(_, claimed)| claimed.clone()).chain(parts))
+    }
+
+    /// Returns the entries of [`Self::withheld`] that match `touched`.
+    #[must_use]
+    pub fn withheld_among(&self, touched: &[Resource]) -> Resources {
+        let whole = self.total.subset(touched).filter(|it| {
+            self.is_trashed(it)
+                || self.is_expired(it)
+                || self.is_possibly_used(it)
+                || self.is_possibly_outdated(it)
+                || self.failed_disks.iter().any(|disk| disk.holds(it))
+        });
+        let claimed = self.claims().map(|(_, claimed)| claimed.subset(touched));
+        union(claimed.chain([whole, self.withheld_by_moves().subset(touched)]))
+    }
+
+    /// Returns the part of the entries that match `touched` which is neither used nor withheld.
+    #[must_use]
+    pub fn usable(&self, touched: &[Resource]) -> Resources {
+        let mut free = self.free(touched);
+        free.subtract_all(&self.unused(&self.withheld_among(touched)));
+        free
     }
 
     /// Returns the volumes and the other space on failed disks.
@@ -94,8 +114,11 @@ impl Agent {
     /// Returns the withheld resources that are not in use. Usage counts against them first.
     #[must_use]
     pub fn withheld_unused(&self) -> Resources {
-        let withheld = self.withheld();
-        withheld.available(&matching_entries(&self.used, withheld.iter()))
+        self.unused(&self.withheld())
+    }
+
+    fn unused(&self, set: &Resources) -> Resources {
+        set.available(&self.used.subset(set.iter()))
     }
 
     /// Marks resources as used by a task or executor. Each use of a shared volume adds one share.
@@ -124,4 +147,13 @@ impl Agent {
             self.used_by.insert_mut(key, share);
         }
     }
+}
+
+/// Merges sets that may overlap, so that a resource counts once.
+fn union(parts: impl Iterator<Item = Resources>) -> Resources {
+    parts.fold(Resources::new(), |mut all, part| {
+        all.subtract_all(&part);
+        all.add_all(&part);
+        all
+    })
 }

@@ -4,6 +4,7 @@
 //!
 //! - `rules.rs`: the `Rule` enum and its audit diff
 //! - `quota.rs`, `weights.rs`: role quotas and weights
+//! - `sums.rs`: the running sums against which quota is checked
 //! - `maintenance.rs`: the maintenance schedule and machines that are down
 //! - `acls.rs`: replicated access control lists
 //! - `principals.rs`: the principals that are created at run time
@@ -19,4 +20,5 @@ pub mod members;
 pub mod principals;
 pub mod quota;
 pub mod rules;
+pub(crate) mod sums;
 pub mod weights;

@@ -1,6 +1,7 @@
 //! Role quotas, quota consumption, and the checks on a quota update. Outstanding offers do not
 //! count as consumption here. See docs/reference/operator-api.md.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -12,8 +13,8 @@ use resources::resource::value::{Scalar, Value};
 use resources::types::id::Principal;
 use resources::types::role::Role;
 
+use super::sums::{Amounts, Sums, top_level};
 use crate::state::State;
-use crate::state::agents::Agent;
 use crate::state::command::rejection::{QuotaRefusal, Rejection};
 use crate::state::command::{Change, Code, Effect, level};
 use crate::state::values::TeamRefusal;
@@ -48,56 +49,27 @@ impl State {
     }
     /// Returns the consumption of each top-level role: all reservations for it and its subroles,
     /// plus their use of unreserved, non-revocable resources. From `level::HARDENING` on,
-    /// reservations count until their agent is marked gone. Scans the resources of all agents.
+    /// reservations count until their agent is marked gone.
     #[must_use]
     pub fn consumption<'a>(
         &self,
         roles: impl IntoIterator<Item = &'a Role>,
     ) -> BTreeMap<Role, Quantities> {
-        let roles = roles.into_iter().map(|role| (role.as_str(), Sums::default()));
-        let mut sums: BTreeMap<&str, Sums> = roles.collect();
-        let counts = |agent: &&Agent| agent.is_counted() || self.level >= level::HARDENING;
-        for agent in self.agents().filter(counts) {
-            add_consumption(agent, &mut sums);
-        }
-        let role = |text| Role::parse(text).expect("the text came from a valid role");
-        sums.into_iter().map(|(text, sum)| (role(text), sum.into())).collect()
+        let sums = LazyCell::new(|| self.current_sums());
+        let consumed = |role| sums.consumed(role).map(Amounts::quantities).unwrap_or_default();
+        roles.into_iter().map(|role| (role.clone(), consumed(role))).collect()
     }
     /// Returns the capacity available for guarantees: the non-revocable scalars of all counted
     /// agents.
     #[must_use]
     pub fn capacity(&self) -> Quantities {
-        let mut sum = Sums::default();
-        let totals = self.counted_agents().flat_map(|agent| agent.total.iter());
-        totals.filter(|resource| !resource.revocable).for_each(|resource| add(&mut sum, resource));
-        sum.into()
+        self.current_sums().capacity.quantities()
     }
 }
 
-type Sums = BTreeMap<String, Scalar>;
+type Scalars = BTreeMap<String, Scalar>;
 
-fn add_consumption(agent: &Agent, sums: &mut BTreeMap<&str, Sums>) {
-    for resource in agent.total.iter() {
-        if let Some(sum) =
-            resource.reservation_role().and_then(|role| sums.get_mut(top_level(role)))
-        {
-            add(sum, resource);
-        }
-    }
-    for ((_, role), used) in agent.used_by.iter().filter(|_| agent.is_counted()) {
-        if let Some(sum) = sums.get_mut(top_level(role)) {
-            let is_plain = |resource: &&Resource| !resource.is_reserved() && !resource.revocable;
-            used.iter().filter(is_plain).for_each(|resource| add(sum, resource));
-        }
-    }
-}
-
-/// Returns the top-level ancestor of a role, or the role itself.
-fn top_level(role: &Role) -> &str {
-    role.as_str().split('/').next().unwrap_or_default()
-}
-
-fn add(sum: &mut Sums, resource: &Resource) {
+fn add(sum: &mut Scalars, resource: &Resource) {
     if let Value::Scalar(amount) = resource.value {
         match sum.get_mut(resource.name.as_str()) {
             Some(sum) => *sum = sum.saturating_add(amount),
@@ -108,6 +80,11 @@ fn add(sum: &mut Sums, resource: &Resource) {
 
 /// The reservations of teams. Those of operators may exceed quota, as in Mesos.
 impl State {
+    /// Returns whether quota restricts the reservations of this caller.
+    pub(crate) fn has_team_quota(&self, principal: Option<&Principal>) -> bool {
+        self.level >= level::TEAMS && !self.quotas.is_empty() && self.accounts.is_team(principal)
+    }
+
     /// Checks that operations keep a team within its limit, and take nothing that is guaranteed to
     /// other roles. The allocator does the same for reservations that come from offers.
     pub(crate) fn check_team_quota<'a>(
@@ -115,29 +92,26 @@ impl State {
         principal: Option<&Principal>,
         operations: impl IntoIterator<Item = &'a Operation>,
     ) -> Result<(), Rejection> {
-        if self.level < level::TEAMS || self.quotas.is_empty() || !self.accounts.is_team(principal)
-        {
+        if !self.has_team_quota(principal) {
             return Ok(());
         }
         // For each top-level role, the amounts before and after.
-        let mut changes: BTreeMap<Role, [Sums; 2]> = BTreeMap::new();
-        for operation in operations {
-            let sides = [operation.consumed(), operation.converted()];
-            for (side, resources) in sides.iter().enumerate() {
+        let mut changes: BTreeMap<Role, [Scalars; 2]> = BTreeMap::new();
+        for step in operations.into_iter().flat_map(Operation::conversions) {
+            for (side, resources) in [step.consumed, step.converted].iter().enumerate() {
                 for resource in resources {
-                    let role = resource.reservation_role().map(top_level);
-                    if let Some(role) = role.and_then(|it| Role::parse(it).ok()) {
+                    if let Some(role) = resource.reservation_role().map(top_level) {
                         add(&mut changes.entry(role).or_default()[side], resource);
                     }
                 }
             }
         }
-        let mut taken = Quantities::default();
+        let (sums, mut taken) = (self.current_sums(), Quantities::default());
         for (role, [before, after]) in changes {
             let mut growth = Quantities::from(after);
             growth.subtract(&before.into());
             taken.add(&growth);
-            if let Some(refusal) = self.growth_refusal(&role, &growth, &taken) {
+            if let Some(refusal) = self.growth_refusal(&sums, &role, &growth, &taken) {
                 return Err(Rejection::Team { role, refusal });
             }
         }
@@ -147,41 +121,22 @@ impl State {
     /// `taken` also has the growth of the request's earlier roles.
     fn growth_refusal(
         &self,
+        sums: &Sums,
         role: &Role,
         growth: &Quantities,
         taken: &Quantities,
     ) -> Option<TeamRefusal> {
-        growth.iter().next()?;
-        let consumption = self.consumption(self.quotas.keys());
-        let unmet = |role: &Role, name: &str| {
-            let wanted = self.quota(role)?.guarantees.get(name);
-            Some(wanted.saturating_sub(consumption.get(role)?.get(name)).max(Scalar::default()))
-        };
         growth.iter().find_map(|(name, amount)| {
             if let Some(limit) = self.quota(role).and_then(|it| it.limits.0.get(name)) {
-                let consumed = consumption.get(role)?.get(name).saturating_add(amount);
+                let consumed =
+                    sums.consumed(role).map_or(amount, |it| it.get(name).saturating_add(amount));
                 if consumed > *limit {
                     return Some(TeamRefusal::QuotaLimit(name.to_owned(), consumed, *limit));
                 }
             }
-            let others = self.quotas.keys().filter(|it| *it != role);
-            let owed = others.filter_map(|it| unmet(it, name)).reduce(Scalar::saturating_add);
-            let spare = self.unclaimed(name).saturating_sub(owed.filter(|it| it.is_positive())?);
-            let allowed = spare.max(unmet(role, name).unwrap_or_default());
+            let owed = Some(sums.owed_to_others(role, name)).filter(|it| it.is_positive())?;
+            let allowed = sums.unclaimed.get(name).saturating_sub(owed).max(sums.unmet(role, name));
             (taken.get(name) > allowed).then(|| TeamRefusal::Guaranteed(name.to_owned(), allowed))
-        })
-    }
-
-    /// Returns the amount of a resource that is neither reserved nor in use.
-    fn unclaimed(&self, name: &str) -> Scalar {
-        let plain = |it: &Resource| {
-            let counts = it.name.as_str() == name && !it.is_reserved() && !it.revocable;
-            it.value.as_scalar().filter(|_| counts)
-        };
-        self.counted_agents().fold(Scalar::default(), |sum, agent| {
-            let sum = agent.total.iter().filter_map(plain).fold(sum, Scalar::saturating_add);
-            let used = agent.used_by.values().flat_map(|it| it.iter());
-            used.filter_map(plain).fold(sum, Scalar::saturating_sub)
         })
     }
 }
