@@ -39,7 +39,7 @@ use resources::types::id::{AgentId, FrameworkId};
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
-use self::agents::entry::{Agent, AgentIndex};
+use self::agents::entry::{Agent, AgentIndex, Freshness};
 use self::agents::filters::Filters;
 use self::agents::ledger::Totals;
 use self::amounts::Kinds;
@@ -142,12 +142,22 @@ impl Allocator {
     }
 
     /// Returns an agent's resources that are not used, held or unconfirmed, with each shared volume
-    /// once. An operator call can use them without rescinding an offer.
+    /// once.
     pub fn free(&mut self, agent_id: &AgentId) -> Resources {
         let Some(index) = self.by_agent_id.get(agent_id).copied() else {
             return Resources::new();
         };
         self.refresh(index).map_or_else(Resources::new, |agent| agent.free.all())
+    }
+    /// Returns whether an agent is sure to have all the resources that are allocated on it.
+    pub(crate) fn covers_held(&mut self, agent_id: &AgentId) -> bool {
+        let index = self.by_agent_id.get(agent_id).copied();
+        index.and_then(|index| self.refresh(index)).is_some_and(|agent| agent.is_exact)
+    }
+    /// Returns each client's allocated and not yet released resources on an agent.
+    pub(crate) fn held_on(&self, agent_id: &AgentId) -> impl Iterator<Item = &Resources> {
+        let agent = self.by_agent_id.get(agent_id).and_then(|index| self.agents[index.0].as_ref());
+        agent.into_iter().flat_map(|agent| agent.held.iter().map(|(_, held)| held))
     }
     /// Returns whether the allocator knows the agent.
     #[must_use]
@@ -175,7 +185,10 @@ impl Allocator {
 
     fn mark_stale(&mut self, index: AgentIndex) {
         if let Some(agent) = &mut self.agents[index.0]
-            && !std::mem::replace(&mut agent.is_stale, true)
+            && matches!(
+                std::mem::replace(&mut agent.freshness, Freshness::Stale),
+                Freshness::Current
+            )
         {
             self.stale.push(index);
         }
@@ -197,16 +210,23 @@ impl Allocator {
     /// Recomputes an agent if it is stale, and returns it.
     fn refresh(&mut self, index: AgentIndex) -> Option<&Agent> {
         let agent = self.agents[index.0].as_mut()?;
-        if std::mem::take(&mut agent.is_stale) {
+        let patched = match std::mem::take(&mut agent.freshness) {
+            Freshness::Current => return self.agents[index.0].as_deref(),
+            Freshness::Behind(earlier) => agent.catch_up(&earlier, &mut self.totals),
+            Freshness::Stale => None,
+        };
+        let has_changed = patched.unwrap_or_else(|| {
             let has_changed = agent.recompute_free(&mut self.totals.kinds);
-            // Resources left by an ACCEPT are both free and filtered, so share their memory.
-            if let Some(refused) = self.filters.any_refused(index) {
-                agent.free.unreserved.share_entries(refused);
-            }
-            self.totals.update_agent(agent);
-            if has_changed {
-                self.queue_for_all(index);
-            }
+            let ledger = self.totals.ledger_of(agent);
+            self.totals.set_ledger(agent, ledger);
+            has_changed
+        });
+        // Resources left by an ACCEPT are both free and filtered, so share their memory.
+        if let Some(refused) = self.filters.any_refused(index) {
+            agent.free.unreserved.share_entries(refused);
+        }
+        if has_changed {
+            self.queue_for_all(index);
         }
         self.agents[index.0].as_deref()
     }

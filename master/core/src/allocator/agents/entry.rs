@@ -30,6 +30,18 @@ pub(crate) enum Work {
     Everything,
 }
 
+/// The inputs that an agent's `free` and `ledger` reflect.
+#[derive(Debug, Default)]
+pub(crate) enum Freshness {
+    /// The current ones.
+    #[default]
+    Current,
+    /// These earlier resources, with the current `held`.
+    Behind(Box<AgentResources>),
+    /// Unknown ones, so both must be recomputed in full.
+    Stale,
+}
+
 /// The allocator's record of an agent.
 #[derive(Debug)]
 pub(crate) struct Agent {
@@ -42,11 +54,10 @@ pub(crate) struct Agent {
     pub(crate) free: Free,
     pub(crate) ledger: Ledger,
     pub(crate) work: Work,
-    /// `free` and `ledger` are out of date and must be recomputed.
-    pub(crate) is_stale: bool,
+    pub(crate) freshness: Freshness,
     /// Used and held resources fit within the total, so released resources can be added straight to
     /// `free`.
-    pub(super) is_exact: bool,
+    pub(crate) is_exact: bool,
     pub(crate) has_gpus: bool,
     /// Unreachable or unregistered: only its reservations count, and only against quota.
     pub(super) is_absent: bool,
@@ -63,7 +74,7 @@ impl Agent {
             free: Free::default(),
             ledger: Ledger::default(),
             work: Work::Nothing,
-            is_stale: false,
+            freshness: Freshness::Current,
             is_exact: true,
             has_gpus: false,
             is_absent: false,
@@ -86,13 +97,10 @@ impl Agent {
             taken.add_all(part);
         }
         let is_unshared = |resource: &Resource| !resource.shared;
-        let shared: Vec<Resource> = total
-            .iter()
-            .filter(|resource| {
-                resource.shared && !self.resources.unconfirmed.contains_one(resource)
-            })
-            .cloned()
-            .collect();
+        let is_offerable = |volume: &Resource| {
+            total.contains_one(volume) && !self.resources.unconfirmed.contains_one(volume)
+        };
+        let shared = total.volumes().filter(|it| it.shared && is_offerable(it)).cloned().collect();
         let mut free = if total.iter().all(is_unshared) {
             total.clone()
         } else {
@@ -100,7 +108,9 @@ impl Agent {
             total.filter(is_unshared)
         };
         taken.add_all(&unconfirmed.filter(is_unshared));
-        self.is_exact = free.contains(&taken);
+        let mut held_shared =
+            self.held.iter().flat_map(|(_, it)| it.volumes()).filter(|it| it.shared);
+        self.is_exact = free.contains(&taken) && held_shared.all(is_offerable);
         free.subtract_all(&taken);
         self.has_gpus = total.iter().any(|resource| resource.name == "gpus");
         let free = Free::new(&free, shared, kinds);

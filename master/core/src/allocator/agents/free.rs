@@ -115,14 +115,7 @@ impl Free {
         for group in self.groups_for(role).into_iter().skip(1) {
             let stripped = (self.has_refined && !capabilities.reservation_refinement)
                 .then(|| group.filter(is_supported));
-            let group = stripped.as_ref().unwrap_or(group);
-            // Add the smaller set to the larger, since cloning a set is cheap.
-            if group.len() > candidate.len() {
-                let smaller = std::mem::replace(&mut candidate, group.clone());
-                candidate.add_all(&smaller);
-            } else {
-                candidate.add_all(group);
-            }
+            candidate.add_all(stripped.as_ref().unwrap_or(group));
         }
         if capabilities.shared_resources {
             for volume in &self.shared {
@@ -160,13 +153,11 @@ impl Free {
     /// Removes allocated resources.
     pub(crate) fn take(&mut self, resources: &Resources, kinds: &mut Kinds) {
         self.reserved_amounts.subtract(&kinds.amounts_where(resources, is_unshared_reserved));
-        for resource in resources.iter_with_shares().filter(|resource| !resource.shared) {
-            let group = match resource.reservation_role() {
-                None => Some(&mut self.unreserved),
-                Some(owner) => self.reserved.get_mut(owner),
-            };
-            if let Some(group) = group {
-                group.subtract(resource);
+        // No group has a shared volume, so subtracting one does nothing.
+        self.unreserved.subtract_all(&resources.unreserved());
+        for (owner, part) in resources.reservations() {
+            if let Some(group) = self.reserved.get_mut(&owner) {
+                group.subtract_all(&part);
             }
         }
         self.reserved.retain(|part| !part.is_empty());

@@ -30,6 +30,32 @@ pub(crate) struct Ledger {
     headroom: Amounts,
 }
 
+impl Ledger {
+    /// Returns the ledger after some unshared entries have changed. `before` and `after` cover only
+    /// those entries, but `after` lists all remaining clients.
+    pub(super) fn patched(&self, before: &Self, after: &Self) -> Self {
+        let patch = |[whole, before, after]: [Option<&Amounts>; 3]| {
+            let mut sum = whole.cloned().unwrap_or_default();
+            before.into_iter().for_each(|it| sum.subtract(it));
+            after.into_iter().for_each(|it| sum.add(it));
+            sum
+        };
+        let (all, mut clients) = ([self, before, after], VecMap::default());
+        for (client, _) in after.clients.iter() {
+            clients.get_or_insert(*client, patch(all.map(|it| it.clients.get(client))));
+        }
+        let roles = self.consumed.keys().chain(after.consumed.keys());
+        let consumed = roles.map(|role| (role.clone(), patch(all.map(|it| it.consumed.get(role)))));
+        Self {
+            total: patch(all.map(|it| Some(&it.total))),
+            clients,
+            duplicates: self.duplicates.clone(),
+            consumed: consumed.filter(|(_, it)| !it.is_zero()).collect(),
+            headroom: patch(all.map(|it| Some(&it.headroom))),
+        }
+    }
+}
+
 /// The cluster-wide totals.
 #[derive(Debug)]
 pub(crate) struct Totals {
@@ -41,9 +67,8 @@ pub(crate) struct Totals {
 }
 
 impl Totals {
-    /// Recomputes an agent's ledger and updates the totals.
-    pub(crate) fn update_agent(&mut self, agent: &mut Agent) {
-        let ledger = self.ledger_of(agent);
+    /// Replaces an agent's ledger and updates the totals.
+    pub(crate) fn set_ledger(&mut self, agent: &mut Agent, ledger: Ledger) {
         // A new total changes the share of every framework, and each service has one.
         if ledger.total != agent.ledger.total {
             self.tree.change_total(|total| {
@@ -66,7 +91,8 @@ impl Totals {
         self.subtract_ledger(&before);
     }
 
-    fn ledger_of(&mut self, agent: &Agent) -> Ledger {
+    /// Computes an agent's ledger in full.
+    pub(crate) fn ledger_of(&mut self, agent: &Agent) -> Ledger {
         let mut by_client: BTreeMap<NodeId, Resources> = BTreeMap::new();
         for ((framework_id, role), part) in &agent.resources.used {
             let client = self.client(role, framework_id);
@@ -121,6 +147,7 @@ impl Totals {
             let amounts = self.kinds.amounts_where(part, is_countable);
             ledger.consumed.entry(top.clone()).or_default().add(&amounts);
         }
+        ledger.consumed.retain(|_, it| !it.is_zero());
         ledger.headroom = self.kinds.amounts_where(&agent.free.unreserved, is_countable);
     }
 

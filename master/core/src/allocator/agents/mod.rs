@@ -4,8 +4,10 @@
 //! - `entry.rs`: the allocator's record of one agent
 //! - `free.rs`: an agent's free resources, grouped by role
 //! - `ledger.rs`: an agent's contribution to the cluster totals
+//! - `changes.rs`: updates both from the entries that changed
 //! - `filters.rs`: decline filters
 
+mod changes;
 pub(super) mod entry;
 pub(super) mod filters;
 mod free;
@@ -21,7 +23,7 @@ use resources::types::id::{AgentId, FrameworkId};
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
-use self::entry::{Agent, AgentIndex};
+use self::entry::{Agent, AgentIndex, Freshness};
 use super::Allocator;
 use super::amounts::is_countable;
 use super::types::{Activity, AgentProfile, AgentResources, REFUSE_MAX};
@@ -58,10 +60,13 @@ impl Allocator {
     /// recomputation.
     pub fn agent_resources(&mut self, agent_id: &AgentId, resources: AgentResources) {
         let index = self.index_of(agent_id);
-        if let Some(agent) = &mut self.agents[index.0] {
-            agent.resources = resources;
-            agent.is_absent = false;
+        let Some(agent) = &mut self.agents[index.0] else { return };
+        let earlier = std::mem::replace(&mut agent.resources, resources);
+        if std::mem::take(&mut agent.is_absent) || !earlier.total.is_large() {
             self.mark_stale(index);
+        } else if matches!(agent.freshness, Freshness::Current) {
+            agent.freshness = Freshness::Behind(Box::new(earlier));
+            self.stale.push(index);
         }
     }
     /// Activates or deactivates an agent. A new agent is inactive.
@@ -138,7 +143,9 @@ impl Allocator {
         if held.is_empty() {
             agent.held.remove(&client);
         }
-        if agent.is_stale || !agent.is_exact || !is_held || agent.free.has_shared() {
+        let is_stale = matches!(agent.freshness, Freshness::Stale);
+        let has_shared = agent.free.has_shared() && offered.resources.volumes().any(|it| it.shared);
+        if is_stale || !agent.is_exact || !is_held || has_shared {
             self.mark_stale(index);
             // Releasing a shared volume frees nothing, but this client may be offered it again.
             self.queue_for_all(index);
