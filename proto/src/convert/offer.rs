@@ -1,4 +1,5 @@
-//! Builds offers in the resource format that a framework's capabilities call for.
+//! Builds offers in the resource format that a framework's capabilities call for. An offer can
+//! list thousands of reservations, so it is serialized directly, like the messages of `render`.
 
 use agent_protocol::message::AgentInfo;
 use resources::cluster::capability::FrameworkCapability;
@@ -9,8 +10,11 @@ use resources::types::id::{AgentId, ExecutorId, FrameworkId, OfferId};
 use resources::types::role::Role;
 
 use crate::convert::attribute;
+use crate::convert::render::{Render, resource};
 use crate::convert::resource::try_to_wire;
 use crate::mesos::v1;
+use crate::mesos::v1::scheduler::event::Type;
+use crate::writer::{JsonWriter, MessageWriter, ProtobufWriter};
 
 /// Path of an agent's own API, as Mesos names the process.
 const AGENT_PATH: &str = "/slave(1)";
@@ -46,43 +50,60 @@ impl OfferFormat {
         resources.into_iter().filter_map(wire).collect()
     }
 
-    /// Converts resources as allocated to `role`.
-    pub fn allocated<'r>(
-        self,
-        resources: impl IntoIterator<Item = &'r Resource>,
-        role: &Role,
-    ) -> Vec<v1::Resource> {
-        let mut wire = self.resources(resources);
-        for resource in &mut wire {
-            resource.allocation_info = self.allocation(role);
-        }
-        wire
-    }
-
-    fn allocation(self, role: &Role) -> Option<v1::resource::AllocationInfo> {
-        let info = v1::resource::AllocationInfo { role: Some(role.to_string()) };
-        self.is_multi_role.then_some(info)
-    }
-
     /// Builds an offer.
     #[must_use]
     pub fn offer(self, parts: &OfferParts<'_>) -> v1::Offer {
-        let OfferParts { offer_id, framework_id, role, agent_id, agent, resources, executor_ids } =
-            parts;
-        let executor = |id: &ExecutorId| v1::ExecutorId { value: id.to_string() };
-        v1::Offer {
-            id: v1::OfferId { value: offer_id.to_string() },
-            framework_id: v1::FrameworkId { value: framework_id.to_string() },
-            agent_id: v1::AgentId { value: agent_id.to_string() },
-            hostname: agent.hostname.clone(),
-            resources: self.allocated(resources.iter().copied(), role),
-            executor_ids: executor_ids.iter().map(executor).collect(),
-            attributes: agent.attributes.iter().map(attribute::to_wire).collect(),
-            url: Some(url(agent)),
-            unavailability: None,
-            allocation_info: self.allocation(role),
-            domain: agent.domain.as_deref().map(super::domain::to_wire),
+        (self, parts).build()
+    }
+
+    /// Serializes an OFFERS event as JSON.
+    #[must_use]
+    pub fn json_event(self, offers: &[OfferParts<'_>]) -> Vec<u8> {
+        let mut out = Vec::new();
+        JsonWriter::append(&mut out, |it| it.object(|writer| self.write_event(offers, writer)));
+        out
+    }
+
+    /// Serializes an OFFERS event as protobuf.
+    #[must_use]
+    pub fn protobuf_event(self, offers: &[OfferParts<'_>]) -> Vec<u8> {
+        let mut writer = ProtobufWriter(Vec::new());
+        self.write_event(offers, &mut writer);
+        writer.0
+    }
+
+    fn write_event(self, offers: &[OfferParts<'_>], writer: &mut impl MessageWriter) {
+        writer.enumerator((1, "type"), (Type::Offers.into(), Type::Offers.as_str_name()));
+        writer.message((3, "offers"), |writer| {
+            writer.list((1, "offers"), offers, |parts, writer| (self, parts).write(writer));
+        });
+    }
+}
+
+impl Render for (OfferFormat, &OfferParts<'_>) {
+    fn write(&self, writer: &mut impl MessageWriter) {
+        let (OfferFormat { format, is_multi_role }, parts) = *self;
+        let (agent, role) = (parts.agent, is_multi_role.then_some(parts.role));
+        writer.id((1, "id"), Some(parts.offer_id.as_str()));
+        writer.id((2, "framework_id"), Some(parts.framework_id.as_str()));
+        writer.id((3, "agent_id"), Some(parts.agent_id.as_str()));
+        writer.text((4, "hostname"), &agent.hostname);
+        let listed = parts.resources.iter().filter(|it| format != Format::Pre || !it.is_refined());
+        writer
+            .list((5, "resources"), listed, |it, writer| resource::write(it, role, format, writer));
+        writer.list((6, "executor_ids"), parts.executor_ids, |id, writer| {
+            writer.text((1, "value"), id.as_str());
+        });
+        let attributes: Vec<_> = agent.attributes.iter().map(attribute::to_wire).collect();
+        writer.prebuilt_list((7, "attributes"), &attributes);
+        writer.prebuilt((8, "url"), Some(&url(agent)));
+        writer.prebuilt((9, "unavailability"), parts.unavailability.as_ref());
+        if let Some(role) = role {
+            writer
+                .message((10, "allocation_info"), |writer| writer.text((1, "role"), role.as_str()));
         }
+        writer
+            .prebuilt((11, "domain"), agent.domain.as_deref().map(super::domain::to_wire).as_ref());
     }
 }
 
@@ -103,6 +124,8 @@ pub struct OfferParts<'a> {
     pub resources: Vec<&'a Resource>,
     /// The framework's executors on the agent.
     pub executor_ids: &'a [ExecutorId],
+    /// The agent's scheduled maintenance.
+    pub unavailability: Option<v1::Unavailability>,
 }
 
 /// Returns the URL of the agent's API.
@@ -174,8 +197,22 @@ mod tests {
             agent: &agent("10.0.0.7"),
             resources: set.iter().chain([&refined]).collect(),
             executor_ids: &[ExecutorId::parse("e").unwrap()],
+            unavailability: Some(v1::Unavailability::default()),
         };
-        OfferFormat::of(&framework(capabilities)).offer(&parts)
+        let format = OfferFormat::of(&framework(capabilities));
+        let offer = format.offer(&parts);
+        let unallocated = |it: &v1::Resource| v1::Resource { allocation_info: None, ..it.clone() };
+        let listed: Vec<_> = offer.resources.iter().map(unallocated).collect();
+        assert_eq!(listed, format.resources(parts.resources.iter().copied()));
+        let event = v1::scheduler::Event {
+            r#type: Some(Type::Offers.into()),
+            offers: Some(v1::scheduler::event::Offers { offers: vec![offer.clone(); 2] }),
+            ..Default::default()
+        };
+        let twice = [parts.clone(), parts];
+        assert_eq!(format.json_event(&twice), crate::json::encode_response(&event));
+        assert_eq!(format.protobuf_event(&twice), prost::Message::encode_to_vec(&event));
+        offer
     }
 
     #[test]

@@ -7,7 +7,7 @@
 //! - `stored.rs`: lazy access to stored `TaskInfo` and `TaskStatus` bytes
 
 mod agent;
-mod resource;
+pub(super) mod resource;
 mod stored;
 mod summary;
 mod task;
@@ -42,7 +42,7 @@ pub enum ListFormat<'a> {
 }
 
 /// A value that can be written as a message.
-trait Render: Sized {
+pub(super) trait Render: Sized {
     fn write(&self, writer: &mut impl MessageWriter);
 
     fn build<M: Message + Default>(&self) -> M {

@@ -1,4 +1,4 @@
-//! Serializes a `mesos.v1.Resource` in the post-refinement or endpoint format.
+//! Serializes a `mesos.v1.Resource` in any format that can express it.
 
 use resources::format::wire::Format;
 use resources::resource::value::Value;
@@ -12,7 +12,7 @@ use crate::mesos::v1::value;
 use crate::writer::MessageWriter;
 
 /// Writes a resource, with `role` as its allocation role.
-pub(super) fn write(
+pub(in crate::convert) fn write(
     resource: &Resource,
     role: Option<&Role>,
     format: Format,
@@ -20,8 +20,8 @@ pub(super) fn write(
 ) {
     // Older clients read one level of reservations at most.
     let (legacy_role, legacy_level) = match (format, &resource.reservations[..]) {
-        (Format::Endpoint, []) => (Some("*"), None),
-        (Format::Endpoint, [only]) => (Some(only.role.as_str()), Some(only)),
+        (Format::Endpoint | Format::Pre, []) => (Some("*"), None),
+        (Format::Endpoint | Format::Pre, [only]) => (Some(only.role.as_str()), Some(only)),
         _ => (None, None),
     };
     writer.text((1, "name"), &resource.name);
@@ -43,7 +43,9 @@ pub(super) fn write(
         writer.message((11, "allocation_info"), |writer| writer.text((1, "role"), role.as_str()));
     }
     writer.id((12, "provider_id"), resource.provider_id.as_ref().map(|id| id.as_str()));
-    writer.list((13, "reservations"), &resource.reservations[..], write_reservation);
+    if format != Format::Pre {
+        writer.list((13, "reservations"), &resource.reservations[..], write_reservation);
+    }
 }
 
 fn write_value(value: &Value, writer: &mut impl MessageWriter) {

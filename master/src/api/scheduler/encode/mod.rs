@@ -40,6 +40,13 @@ impl Encoder {
 
     /// Encodes an event, or returns `None` for one that only changes the format.
     pub(super) fn record(&mut self, event: SchedulerEvent) -> Option<Bytes> {
+        if let SchedulerEvent::Offers(offers) = &event {
+            let offers: Vec<_> = offers.iter().map(offer_parts).collect();
+            return Some(proto::recordio::frame(&match self.media {
+                Media::Json => self.format?.json_event(&offers),
+                Media::Protobuf => self.format?.protobuf_event(&offers),
+            }));
+        }
         let event = self.event(event)?;
         Some(records::frame(self.media, &event))
     }
@@ -63,7 +70,7 @@ impl Encoder {
             SchedulerEvent::Heartbeat => event_of(Type::Heartbeat),
             SchedulerEvent::Offers(offers) => {
                 let format = self.format?;
-                let offers = offers.iter().map(|item| offer(format, item)).collect();
+                let offers = offers.iter().map(|item| format.offer(&offer_parts(item))).collect();
                 Event { offers: Some(Offers { offers }), ..event_of(Type::Offers) }
             }
             SchedulerEvent::Rescind(offer_id) => {
@@ -156,9 +163,9 @@ fn executor_id(id: &ExecutorId) -> v1::ExecutorId {
     v1::ExecutorId { value: id.to_string() }
 }
 
-fn offer(format: OfferFormat, offer: &Offer) -> v1::Offer {
+fn offer_parts(offer: &Offer) -> OfferParts<'_> {
     let unavailability = offer.unavailability.as_ref();
-    let item = format.offer(&OfferParts {
+    OfferParts {
         offer_id: &offer.offer_id,
         framework_id: &offer.framework_id,
         role: &offer.role,
@@ -166,10 +173,7 @@ fn offer(format: OfferFormat, offer: &Offer) -> v1::Offer {
         agent: &offer.agent,
         resources: offer.resources.iter().collect(),
         executor_ids: &offer.executor_ids,
-    });
-    v1::Offer {
         unavailability: unavailability.map(convert::maintenance::unavailability_to_wire),
-        ..item
     }
 }
 
