@@ -78,6 +78,7 @@ impl InvariantChecker {
             self.volumes_are_available(state, observations)?;
             totals_are_conserved(state)?;
             totals_match_orders(state)?;
+            withheld_lookups_match_the_list(state)?;
             orders_have_no_gaps(state)?;
             self.no_alarm_is_raised(state)?;
             state.operations().try_for_each(|record| self.terminal_state_is_final(record))
@@ -276,6 +277,18 @@ fn orders_have_no_gaps(state: &State) -> Result<(), Violation> {
         }
         if next != agent.next_seq {
             return Err(format!("{} gets order {} after {next}", agent.id, agent.next_seq));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that an ACCEPT finds exactly those resources withheld that the allocator does not offer.
+fn withheld_lookups_match_the_list(state: &State) -> Result<(), Violation> {
+    for agent in state.agents() {
+        let all: Vec<_> = agent.total.iter().cloned().collect();
+        let (found, listed) = (agent.withheld_among(&all), agent.withheld().subset(&all));
+        if found != listed {
+            return Err(format!("{} withholds {listed}, but a lookup finds {found}", agent.id));
         }
     }
     Ok(())

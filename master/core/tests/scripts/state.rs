@@ -327,6 +327,14 @@ impl Runner {
         quotas.collect()
     }
 
+    /// Compares the lookup of withheld resources with their full list.
+    fn check_withheld(&self) {
+        for agent in self.state.agents() {
+            let all: Vec<Resource> = agent.total.iter().cloned().collect();
+            assert_eq!(agent.withheld_among(&all), agent.withheld().subset(&all));
+        }
+    }
+
     /// Recomputes consumption: a role's and its subroles' reservations, plus their unreserved
     /// usage.
     fn check_consumption(&self) {
@@ -422,6 +430,7 @@ impl Runner {
             }
         }
         self.check_consumption();
+        self.check_withheld();
         let decoded = codec::from_chunks(codec::chunks(&self.state.snapshot())).unwrap();
         assert_eq!(decoded, self.state);
     }

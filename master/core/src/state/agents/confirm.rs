@@ -137,6 +137,7 @@ impl Agent {
         let operations = unsettled.iter().map(|record| -> &Operation { &record.operation });
         let Fold { total, confirmed, failed: positions } = fold(confirmed, operations);
         (self.total, self.confirmed) = (total, confirmed);
+        self.index_volumes();
         let reason = Message::from(match failed {
             [] => Code::InputsGone,
             [_, ..] => Code::DependencyFailed(failed.to_vec()),

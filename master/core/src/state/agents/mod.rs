@@ -101,7 +101,7 @@ pub struct Agent {
     /// The disk state that the masters accepted in a reconciliation. The agent continues from
     /// `confirmed_seq` once it learns of this. Cleared by its next confirmation.
     pub adopted: Option<Box<DiskState>>,
-    /// Volumes whose directory is missing, was replaced or is on a failed disk.
+    /// Volumes whose directory is missing, was replaced or is on a failed disk, by role and id.
     pub unavailable: Box<[Resource]>,
     /// Disks that return errors or are read-only.
     pub failed_disks: Shared<Vec<FailedDisk>>,
@@ -285,7 +285,7 @@ impl State {
     /// Saves memory by sharing declared resources and ownership with an agent that has a nearby id.
     /// Machines that register in succession are usually identical.
     pub(super) fn share_declared(&self, agent: &mut Agent) {
-        let Some(neighbor) = self.agents.near(&agent.id) else { return };
+        let Some(neighbor) = self.agents.near(&agent.id) else { return agent.index_volumes() };
         if neighbor.info.resources == agent.info.resources {
             agent.total = agent.total.shared_with(&neighbor.base);
             agent.base = Arc::clone(&neighbor.base);
@@ -297,6 +297,7 @@ impl State {
         if neighbor.ownership == agent.ownership {
             agent.ownership = neighbor.ownership.clone();
         }
+        agent.index_volumes();
     }
 
     /// Returns whether a current, gone or garbage-collected agent has this id.

@@ -35,8 +35,17 @@ pub(super) enum OwnershipRow {
 }
 
 pub(super) fn rows(ownership: &Ownership) -> impl Iterator<Item = OwnershipRow> {
-    let Ownership { reservers, creators, leases, claims, locks, holds, reports, safeguards: _ } =
-        ownership;
+    let Ownership {
+        reservers,
+        creators,
+        leases,
+        claims,
+        locks,
+        holds,
+        reports,
+        safeguards: _,
+        volume_index: _,
+    } = ownership;
     let reservers = reservers.iter().map(|(it, id)| OwnershipRow::Reserver(it.clone(), id.clone()));
     let creators = creators.iter().map(|(it, id)| OwnershipRow::Creator(it.clone(), id.clone()));
     let leases = leases.iter().map(|(stack, lease)| OwnershipRow::Lease(stack.clone(), *lease));

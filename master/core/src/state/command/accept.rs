@@ -19,7 +19,8 @@ pub struct Accept {
     pub agent_id: AgentId,
     /// The role that the offers were allocated to.
     pub role: Role,
-    /// The offered resources, without allocation info.
+    /// The offered resources that the steps need, without allocation info. Releases up to 0.4.0
+    /// logged the whole offers.
     pub offered: Vec<Resource>,
     /// The operations, in order. The resulting orders get the ids `<name>.<n>`, from 1.
     pub steps: Vec<Step>,
@@ -74,6 +75,30 @@ pub struct TaskRefusal {
     pub reason: StatusReason,
     /// The message of the status update.
     pub message: String,
+}
+
+impl Step {
+    /// Returns the resources that the step takes from the offers or from earlier steps. Those of an
+    /// executor count even if it runs already.
+    #[must_use]
+    pub fn inputs(&self) -> Vec<Resource> {
+        match self {
+            Self::Operate { operation, .. } => {
+                operation.iter().flat_map(|it| it.clone().unallocated().consumed()).collect()
+            }
+            Self::Launch { tasks } => {
+                let executors =
+                    tasks.iter().flat_map(|it| &it.executor).flat_map(|it| &it.resources);
+                tasks.iter().flat_map(|it| &it.task.resources).chain(executors).cloned().collect()
+            }
+            Self::LaunchGroup { executor, tasks, .. } => tasks
+                .iter()
+                .flat_map(|it| &it.resources)
+                .chain(&executor.resources)
+                .cloned()
+                .collect(),
+        }
+    }
 }
 
 impl fmt::Display for Accept {

@@ -11,7 +11,6 @@ use resources::types::shared_str::SharedStr;
 use super::OrderContext;
 use super::checks::check_form;
 use super::transactions::{Draft, check_size, member_rejection, placeholder_id};
-use crate::state::agents::usage::matching_entries;
 use crate::state::command::audit::AuditDiff;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Command, CommandKind, Response, SourceAddr};
@@ -170,10 +169,7 @@ impl State {
                 .flat_map(|(_, operation)| operation.conversions())
                 .flat_map(|conversion| conversion.consumed.into_iter().chain(conversion.converted))
                 .collect();
-            let (old, new) = (
-                matching_entries(&before.total, &touched),
-                matching_entries(&after.total, &touched),
-            );
+            let (old, new) = (before.total.subset(&touched), after.total.subset(&touched));
             Some(AgentChange {
                 agent_id: after.id.clone(),
                 resource_version: before.resource_version,

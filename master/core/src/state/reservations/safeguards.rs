@@ -59,6 +59,10 @@ impl Agent {
         })
     }
 
+    pub(crate) fn is_trashed(&self, resource: &Resource) -> bool {
+        self.safeguard(resource).is_some_and(|it| it.kind() == SafeguardKind::Trashed)
+    }
+
     /// Returns the trashed volumes as resources.
     pub fn trashed(&self) -> impl Iterator<Item = &Resource> {
         self.trash().filter_map(|((role, id), _)| self.total.find_volume(role, id))
@@ -67,7 +71,7 @@ impl Agent {
     /// Returns `false` if the agent reported the volume's directory as missing or replaced.
     #[must_use]
     pub fn is_available(&self, volume: &VolumeName) -> bool {
-        !self.unavailable.iter().filter_map(volume_name).any(|name| name == *volume)
+        self.unavailable.binary_search_by(|it| volume_name(it).as_ref().cmp(&Some(volume))).is_err()
     }
 
     /// Checks that none of these volumes has this kind of safeguard.

@@ -26,6 +26,8 @@
 //!
 //! Scheduler calls are in `scheduler_calls.rs`. The inbox counts as drained after each line.
 
+mod large_offers;
+mod large_registrations;
 mod moves;
 mod scheduler_calls;
 

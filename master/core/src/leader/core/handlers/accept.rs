@@ -81,16 +81,19 @@ impl Core {
         self.count_accepted(&framework.id, taken.offers.len());
         let rescinded = self.offers.rescind_for_accept(state, &taken, &steps, now);
         let mut actions = self.notify_rescinded(rescinded);
+        let proposed = taken.needed_for(&steps);
         let accept = Accept {
             framework_id: framework.id.clone(),
             agent_id: taken.agent_id,
             role: taken.role,
-            offered: taken.resources.iter_with_shares().cloned().collect(),
+            offered: proposed.iter_with_shares().cloned().collect(),
             steps: steps.clone(),
         };
         let (offers, retries, arrived_at) = (taken.offers, Vec::new(), now);
-        self.offers
-            .hold(request_id, Hold { offers, steps, refuse, stream_id, retries, arrived_at });
+        self.offers.hold(
+            request_id,
+            Hold { offers, proposed, steps, refuse, stream_id, retries, arrived_at },
+        );
         let proposal = Proposal::Accept { principal, source, accept: Box::new(accept) };
         actions.push(Action::Propose(Origin::Accept(request_id), proposal));
         actions
@@ -118,6 +121,11 @@ impl Core {
                 let framework = first.and_then(|offer| state.framework(&offer.framework_id));
                 if let Some(framework) = framework {
                     let message = rejection.to_string();
+                    // A service's operations have no ids, so no status would give it the reason.
+                    if state.service_of(&framework.id).is_some() {
+                        let refusal = Err(SchedulerError::Invalid(message.clone()));
+                        actions = vec![Action::AnswerScheduler(request_id, refusal)];
+                    }
                     let (agent_id, steps) = (first.map(|offer| &offer.agent_id), &hold.steps);
                     let reason = AcceptFailure::InvalidOffers(&message);
                     actions

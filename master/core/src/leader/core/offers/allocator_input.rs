@@ -105,6 +105,9 @@ impl Offers {
     fn withdraw_invalid(&mut self, state: &State, agent_id: &AgentId) -> Vec<Offer> {
         let Some(numbers) = self.by_agent.get(agent_id) else { return Vec::new() };
         let Some(agent) = state.agent(agent_id) else { return Vec::new() };
+        if self.allocator.covers_held(agent_id) {
+            return Vec::new();
+        }
         let mut available = agent.total.clone();
         let is_unshared = |resource: &Resource| !resource.shared;
         available.subtract_all(&agent.used.filter(is_unshared));

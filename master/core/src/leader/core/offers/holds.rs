@@ -16,12 +16,18 @@ use crate::leader::types::event::RequestId;
 use crate::leader::types::scheduler::{Offer, SchedulerCall};
 use crate::state::State;
 use crate::state::command::accept::Step;
+use crate::state::command::limits::BLOCKING_OBJECTS_MAX;
+
+/// The longest text of a resource that is logged only for an error message.
+const LISTED_BYTES_MAX: usize = 1_024;
 
 /// An ACCEPT in flight.
 #[derive(Debug)]
 pub(crate) struct Hold {
     /// The held offers, with their sequence numbers.
     pub(crate) offers: Vec<(u64, Offer)>,
+    /// The part of the offers that is in the command.
+    pub(crate) proposed: Resources,
     /// The steps, kept to report failures if the ACCEPT is rejected.
     pub(crate) steps: Vec<Step>,
     /// Duration of the filter for unused resources.
@@ -61,6 +67,41 @@ pub(crate) struct TakenOffers {
     pub(crate) resources: Resources,
     /// The offers, with their sequence numbers.
     pub(crate) offers: Vec<(u64, Offer)>,
+}
+
+impl TakenOffers {
+    /// Returns the part of the offers on which the outcome of these steps depends. Only that is
+    /// logged, so the size of an offer limits neither the command nor the audit log.
+    pub(crate) fn needed_for(&self, steps: &[Step]) -> Resources {
+        let inputs: Vec<Vec<Resource>> = steps.iter().map(Step::inputs).collect();
+        let mut touched = inputs.concat();
+        let needed = self.resources.overlap(&touched);
+        let mut rest = needed.clone();
+        let all_fit = steps.iter().zip(&inputs).all(|(step, inputs)| match step {
+            Step::Operate { operation, .. } => {
+                operation.iter().all(|it| rest.apply(&it.clone().unallocated()).is_ok())
+            }
+            Step::Launch { .. } | Step::LaunchGroup { .. } => inputs.iter().all(|it| {
+                let fits = rest.contains_one(it);
+                if !it.shared {
+                    rest.subtract(it);
+                }
+                fits
+            }),
+        });
+        if all_fit {
+            return needed;
+        }
+        // The status of a step that does not fit says what was offered instead: the volume of that
+        // name, or the start of the list. Each may have long labels or many ports.
+        let names =
+            inputs.iter().flatten().filter_map(|it| it.reservation_role().zip(it.volume_id()));
+        let volumes = names.filter_map(|(role, id)| self.resources.find_volume(role, id));
+        let listed = volumes.take(BLOCKING_OBJECTS_MAX);
+        let listed = listed.chain(self.resources.iter().take(BLOCKING_OBJECTS_MAX + 1));
+        touched.extend(listed.filter(|it| it.to_string().len() <= LISTED_BYTES_MAX).cloned());
+        self.resources.overlap(&touched)
+    }
 }
 
 impl Offers {
@@ -178,11 +219,14 @@ impl Offers {
         // Record the new usage first, so that used resources never appear free.
         self.stale.remove(&first.agent_id);
         self.sync_agent(state, &first.agent_id);
+        let (mut used, mut rest) = (hold.proposed.clone(), Resources::new());
+        used.subtract_all(&unused.iter().collect());
         for (_, offer) in &hold.offers {
             self.allocator.release(as_offered(offer));
+            rest.add_all(&offer.resources);
         }
-        let unused = Resources::from_iter(unused).shared_with(&first.resources);
-        let refused = Offered { resources: &unused, ..as_offered(first) };
+        rest.subtract_all(&used);
+        let refused = Offered { resources: &rest, ..as_offered(first) };
         self.allocator.add_filter(refused, hold.refuse, now);
     }
     /// Releases the offers of a failed ACCEPT without a filter.

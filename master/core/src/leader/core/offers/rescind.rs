@@ -71,13 +71,12 @@ impl Offers {
         for operation in operations {
             rescinded.extend(self.rescind_shared(agent_id, operation, now));
         }
-        if self.stale.remove(agent_id) {
-            self.sync_agent(state, agent_id);
-        }
-        let mut free = self.allocator.free(agent_id);
-        if let Some(agent) = state.agent(agent_id) {
-            // A command may use resources that the agent has not confirmed yet.
-            free.add_all(&agent.unconfirmed());
+        let Some(agent) = state.agent(agent_id) else { return rescinded };
+        // Unlike an offer, a command may use resources that the agent has not confirmed yet.
+        let touched: Vec<Resource> = operations.iter().flat_map(|it| it.consumed()).collect();
+        let mut free = agent.usable(&touched);
+        for held in self.allocator.held_on(agent_id) {
+            free = free.available(&held.subset(&touched));
         }
         while let Err(missing) = try_all(&free, operations) {
             let Some(number) = self.next_to_rescind(agent_id, &free, operations, &missing) else {

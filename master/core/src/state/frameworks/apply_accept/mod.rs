@@ -90,8 +90,7 @@ impl State {
         }
         // Since the offers were made, resources may have been trashed, claimed by a purge, or
         // guarded for another principal.
-        let mut free = agent.free(&accept.offered);
-        free.subtract_all(&agent.withheld_unused());
+        let free = agent.usable(&accept.offered);
         let principal = framework.info.principal.as_ref();
         let is_permitted =
             offered.iter().all(|resource| self.guarded_roles.may_use(resource, principal));

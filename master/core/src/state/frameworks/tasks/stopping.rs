@@ -142,7 +142,12 @@ impl Agent {
         if !self.has_unknown_processes() {
             return Resources::new();
         }
-        self.total.filter(|resource| resource.is_persistent_volume() || resource.name == "ports")
+        self.total.filter(|resource| self.is_possibly_used(resource))
+    }
+
+    pub(crate) fn is_possibly_used(&self, resource: &Resource) -> bool {
+        (resource.is_persistent_volume() || resource.name == "ports")
+            && self.has_unknown_processes()
     }
 
     /// Returns the cluster time of the oldest unanswered stop request.

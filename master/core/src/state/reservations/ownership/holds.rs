@@ -110,6 +110,10 @@ impl Agent {
         })
     }
 
+    pub(crate) fn is_possibly_outdated(&self, resource: &Resource) -> bool {
+        volume_name(resource).is_some_and(|name| self.ownership.holds.withheld.contains_key(&name))
+    }
+
     /// Returns the volumes of which another agent may have a newer copy.
     pub(crate) fn possibly_outdated(&self) -> Resources {
         let names = self.ownership.holds.withheld.keys();

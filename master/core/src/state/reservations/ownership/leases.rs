@@ -61,6 +61,10 @@ impl Agent {
         self.ownership.leases.insert_mut(stack, lease);
     }
 
+    pub(crate) fn is_expired(&self, resource: &Resource) -> bool {
+        self.lease(&resource.reservations).is_some_and(|it| it.is_expired)
+    }
+
     /// Returns the resources of expired leases, except those that another role has refined.
     pub(crate) fn expired(&self) -> Resources {
         let expired = self.ownership.leases.iter().filter(|(_, lease)| lease.is_expired);
@@ -118,9 +122,7 @@ impl State {
             });
         }
         let agent = self.agent_mut(agent_id).expect("looked up above");
-        let is_expired =
-            |it: &Resource| agent.lease(&it.reservations).is_some_and(|it| it.is_expired);
-        let was_expired = resources.iter().any(is_expired);
+        let was_expired = resources.iter().any(|it| agent.is_expired(it));
         for resource in resources {
             agent.renew_lease(&resource.reservations, now.clock);
         }

@@ -14,14 +14,15 @@ pub(crate) mod locks;
 pub mod purges;
 mod reclaim;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use agent_protocol::copy::CopyReport;
 use agent_protocol::transfer::MoveId;
 use resources::containers::persistent::PersistentMap;
 use resources::operation::Operation;
+use resources::resource::Resource;
 use resources::resource::stack::Stack;
-use resources::resource::{Reservation, Resource};
+use resources::set::volume_index::VolumeIndex;
 use resources::types::id::FrameworkId;
 
 use self::holds::Holds;
@@ -48,6 +49,8 @@ pub(crate) struct Ownership {
     pub(crate) reports: PersistentMap<VolumeName, CopyReport>,
     /// Protected and trashed volumes. Snapshots store them in the agent's own row.
     pub(crate) safeguards: PersistentMap<VolumeName, Safeguard>,
+    /// Derived from the agent's total, and neither stored nor digested.
+    pub(crate) volume_index: VolumeIndex,
 }
 
 impl Agent {
@@ -66,12 +69,24 @@ impl Agent {
         self.ownership.reservers.get(stack)
     }
 
-    /// Returns the resources of a reservation and its refinements, volumes last. Scans all of the
-    /// agent's volumes, but no other unrelated entries.
+    /// Returns the volumes of a reservation and its refinements. Their order differs between
+    /// masters, so `apply` must not depend on it.
+    pub fn volumes_under<'a>(&'a self, stack: &'a Stack) -> impl Iterator<Item = &'a Resource> {
+        self.ownership.volume_index.under(&self.total, stack)
+    }
+
+    /// Brings the index of volumes up to date, which affects only the cost of lookups.
+    pub(crate) fn index_volumes(&mut self) {
+        if let Some(index) = self.ownership.volume_index.refreshed(&self.total) {
+            self.ownership.volume_index = index;
+        }
+    }
+
+    /// Returns the resources of a reservation and its refinements, volumes last.
     fn resources_under<'a>(&'a self, stack: &'a Stack) -> impl Iterator<Item = &'a Resource> {
         let mut seen = BTreeSet::new();
         let kinds = self.base.iter().filter(move |declared| seen.insert(&declared.name));
-        let volumes = self.total.volumes().filter(|volume| volume.reservations.starts_with(stack));
+        let volumes = std::iter::once(stack).flat_map(|stack| self.volumes_under(stack));
         kinds.flat_map(|entry| self.total.reserved_under(stack, entry)).chain(volumes)
     }
 
@@ -79,28 +94,10 @@ impl Agent {
         self.resources_under(stack).next().is_some()
     }
 
-    /// Returns the stacks that have no resources, in one pass over the volumes.
+    /// Returns the stacks that have no resources.
     fn empty_stacks<'a>(&self, stacks: impl Iterator<Item = &'a Stack>) -> BTreeSet<Stack> {
-        let mut empty: BTreeMap<&[Reservation], &Stack> =
-            stacks.map(|stack| (&stack[..], stack)).collect();
-        let mut seen = BTreeSet::new();
-        for entry in self.base.iter() {
-            if empty.is_empty() {
-                break;
-            }
-            if seen.insert(&entry.name) {
-                empty.retain(|_, stack| self.total.reserved_under(stack, entry).is_empty());
-            }
-        }
-        for volume in self.total.volumes() {
-            if empty.is_empty() {
-                break;
-            }
-            for depth in 0..=volume.reservations.len() {
-                empty.remove(&volume.reservations[..depth]);
-            }
-        }
-        empty.into_values().cloned().collect()
+        let stacks: BTreeSet<&Stack> = stacks.collect();
+        stacks.into_iter().filter(|it| !self.has_reservation(it)).cloned().collect()
     }
 
     /// Returns the reservations that a framework's operation would newly create.
@@ -122,6 +119,7 @@ impl Agent {
         order: &Operation,
         new_stacks: &BTreeSet<Stack>,
     ) {
+        self.index_volumes();
         self.update_claims(order);
         self.update_locks(order);
         self.drop_reports(order);

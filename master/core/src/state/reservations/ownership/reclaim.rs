@@ -16,7 +16,6 @@ use super::Ownership;
 use super::leases::LeaseWarning;
 use super::purges::PurgeId;
 use crate::state::agents::Agent;
-use crate::state::agents::usage::matching_entries;
 use crate::state::command::limits::RECLAIM_STEPS_MAX;
 use crate::state::command::{Change, Effect, Response};
 pub use crate::state::values::ReclaimOrder;
@@ -73,7 +72,7 @@ impl Agent {
         if resource.is_persistent_volume() {
             self.claim_disks_of(slice::from_ref(resource));
         } else {
-            let missing = not_in(resource, &matching_entries(&self.total, [resource]));
+            let missing = not_in(resource, &self.total.subset([resource]));
             self.unclaim(&missing.iter().cloned().collect::<Vec<_>>());
         }
     }
