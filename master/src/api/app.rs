@@ -66,10 +66,12 @@ impl App {
     }
 
     pub(crate) fn new(handle: Handle, config: Arc<Config>) -> Self {
+        let node = handle.node().clone();
         Self {
             leader_watch: LeaderWatch::new(handle.leadership_changes()),
             forwarder: Forwarder::new(
                 handle.leadership_changes(),
+                Arc::new(move |term| node.was_transferred(term)),
                 config.identities.public.clone(),
             ),
             fitness: Monitor::new(handle.clone()),
