@@ -158,6 +158,11 @@ pub enum JobError {
     Grown(String, u32),
     #[error("agent {0} or one of its disks hangs; repair it, or switch its machine off")]
     AgentStalled(AgentId),
+    #[error(
+        "{0} would rejoin the other members with the old data on agent {1}; read that with \
+         `holdfast volume export`, or use --force if no member has better data"
+    )]
+    ReturnsOutdated(String, AgentId),
 }
 
 impl JobError {

@@ -132,6 +132,8 @@ pub enum ServiceAction {
     },
     /// From the scheduler: this task has no check, and has run long enough to count as ready.
     ConfirmStart(TaskId),
+    /// From the scheduler: the starts of this instance keep being refused, for this reason.
+    LogRefusal(u32, String),
 }
 
 /// A change to the membership of a service's database.
@@ -208,6 +210,7 @@ impl ServiceCommand {
                 | ServiceAction::Freeze { .. }
                 | ServiceAction::RunMemberCommand { .. }
                 | ServiceAction::ConfirmStart(_)
+                | ServiceAction::LogRefusal(..)
         )
     }
 
@@ -223,7 +226,7 @@ impl ServiceCommand {
             | ServiceAction::Stop { .. }
             | ServiceAction::Freeze { .. } => level::DISRUPTION_BUDGET,
             ServiceAction::RunMemberCommand { .. } => level::MEMBER_KEYS,
-            ServiceAction::ConfirmStart(_) => level::ONE_VIEW,
+            ServiceAction::ConfirmStart(_) | ServiceAction::LogRefusal(..) => level::ONE_VIEW,
             ServiceAction::Scale { .. }
             | ServiceAction::Restart { .. }
             | ServiceAction::Replace { .. }
@@ -257,6 +260,7 @@ impl fmt::Display for ServiceCommand {
                 write!(f, "advance-service {name} {indexes:?} to revision {revision}")
             }
             ServiceAction::ConfirmStart(task_id) => write!(f, "confirm-start {task_id}"),
+            ServiceAction::LogRefusal(index, _) => write!(f, "log-refusal {name}-{index}"),
             ServiceAction::CleanUp => write!(f, "clean-up-service {name}"),
             ServiceAction::CancelRestart { instance } => {
                 write!(f, "cancel-restart {}", instance.as_ref().unwrap_or(name))
