@@ -143,7 +143,7 @@ impl<K: TrieKey, V> Trie<K, V> {
     pub fn starting_with(&self, bytes: &[u8]) -> Iter<'_, K, V> {
         Iter::of_subtree(self.subtree(bytes))
     }
-    /// Returns the keys for which `excluded_prefix` is `None`, in order. For any other key, it gives
+    /// Returns the keys for which `excluded_prefix` is `None`, in order. For the others, it gives
     /// the length of a prefix that only excluded keys have, and their subtree is skipped.
     pub(crate) fn keys_except(&self, excluded_prefix: impl Fn(&K) -> Option<usize>) -> Vec<&K> {
         let (mut kept, mut rest) = (Vec::new(), Vec::from_iter(&self.root));
