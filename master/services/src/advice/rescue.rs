@@ -217,10 +217,17 @@ impl Adviser<'_> {
     pub(super) fn undo_replacement(&self, index: u32) -> Option<Step> {
         let Context { state, service, .. } = *self.context;
         let (agent, _) = state.replaced_copy(service, index)?;
+        let awaits_leave =
+            service.member_step(index).is_some_and(|it| it.step == MemberStep::Leave);
         // A database does not take back a member that has left.
         let has_left = service.definition.members.as_ref().is_some_and(|it| it.leave.is_some())
-            && service.member_step(index).is_none_or(|it| it.step != MemberStep::Leave);
+            && !awaits_leave;
+        // A primary hands over while it stops, so the lack of another says nothing yet.
+        let is_stopping = !awaits_leave
+            && service.instance(index).abandonment(&agent.checkpoint_id).is_some()
+            && state.tasks_of(service, index).any(|task| task.agent_id == agent.id);
         if has_left
+            || is_stopping
             || !service.has_untried_copy(index)
             || state.restore_of(service, index).is_some()
         {

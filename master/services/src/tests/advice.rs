@@ -152,6 +152,22 @@ fn each_return_goes_back_by_one_recovery_or_replacement() {
 }
 
 #[test]
+fn a_replacement_is_not_undone_while_the_primary_hands_over() {
+    let mut world = database(4, &json!({"primary": {"command": "leads"}}));
+    world.replace("db-0", false).unwrap();
+    assert_eq!(world.advised(), [""; 0]);
+    let framework_id = world.state.service("db").unwrap().framework_id.clone();
+    let task_id = world.plan().kills.remove(0);
+    world.apply(CommandKind::Kill { framework_id, task_id, grace: None });
+    assert_eq!(world.advised(), [""; 0]);
+
+    // It has stopped, and no other member has taken over.
+    (world.unready, world.database.primaries) = (vec!["db-0"], Vec::new());
+    world.settle();
+    assert_eq!(world.advised(), ["holdfast service recover db-0 --keep returned --lost c-S0"]);
+}
+
+#[test]
 fn a_return_passes_over_a_copy_that_was_never_ready() {
     for steps in [[true, true], [true, false]] {
         let mut world = deployed(&json!({}), &json!({}));
