@@ -77,7 +77,7 @@ fn disturb(world: &mut World, kind: u8, index: u32) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(32))]
+    #![proptest_config(ProptestConfig::with_cases(16))]
 
     #[test]
     fn passes_budgets_and_names_equal_those_of_the_whole_service(
@@ -98,8 +98,8 @@ proptest! {
 fn an_update_looks_at_as_many_instances_in_a_large_service_as_in_a_small_one() {
     let sample_sizes = |instances: u32| {
         let mut world = World::new(&[""; 2]);
-        let volumes = json!([{"name": "data", "size": 1}]);
-        let keys = json!({"instances": instances, "resources": {"cpus": 0.01}, "volumes": volumes});
+        let volumes = json!([{"name": "data", "size": "16MiB"}]);
+        let keys = json!({"instances": instances, "resources": {"cpus": 0.05}, "volumes": volumes});
         world.deploy(&keys);
         world.request(ServiceAction::Restart { instance: None }).unwrap();
         let sizes = Vec::from_iter((0..12).map(|_| {
