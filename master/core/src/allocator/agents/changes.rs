@@ -127,6 +127,17 @@ mod tests {
         assert_eq!(agent.catch_up(&earlier, &mut allocator.totals), Some(true));
     }
 
+    #[test]
+    fn an_offered_port_that_becomes_withheld_is_noticed() {
+        let agent_id = AgentId::parse("a").unwrap();
+        let (mut allocator, mut inputs) = allocator(&agent_id);
+        allocator.allocate(Timestamp::default());
+        assert!(allocator.covers_held(&agent_id));
+        inputs.unconfirmed = set("ports:[1-2]");
+        allocator.agent_resources(&agent_id, inputs);
+        assert!(!allocator.covers_held(&agent_id));
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(100))]
 

@@ -93,25 +93,21 @@ impl Agent {
         if !unconfirmed.is_empty() {
             unconfirmed.subtract_all(&taken);
         }
-        for (_, part) in self.held.iter() {
-            taken.add_all(part);
-        }
         let is_unshared = |resource: &Resource| !resource.shared;
         let is_offerable = |volume: &Resource| {
             total.contains_one(volume) && !self.resources.unconfirmed.contains_one(volume)
         };
         let shared = total.volumes().filter(|it| it.shared && is_offerable(it)).cloned().collect();
-        let mut free = if total.iter().all(is_unshared) {
-            total.clone()
-        } else {
-            taken = taken.filter(is_unshared);
-            total.filter(is_unshared)
-        };
-        taken.add_all(&unconfirmed.filter(is_unshared));
-        let mut held_shared =
-            self.held.iter().flat_map(|(_, it)| it.volumes()).filter(|it| it.shared);
-        self.is_exact = free.contains(&taken) && held_shared.all(is_offerable);
-        free.subtract_all(&taken);
+        let held = || self.held.iter().map(|(_, part)| part);
+        self.is_exact =
+            held().flat_map(Resources::volumes).filter(|it| it.shared).all(is_offerable);
+        let mut free = total.filter(is_unshared);
+        // In a sum of the parts, a port that two of them have would count once.
+        for part in [&taken, &unconfirmed].into_iter().chain(held()) {
+            let part = part.filter(is_unshared);
+            self.is_exact &= free.contains(&part);
+            free.subtract_all(&part);
+        }
         self.has_gpus = total.iter().any(|resource| resource.name == "gpus");
         let free = Free::new(&free, shared, kinds);
         let has_changed = free != self.free;
