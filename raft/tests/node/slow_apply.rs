@@ -75,9 +75,10 @@ fn write(node: &Node<Gated>, entries: u64, commands: usize) -> JoinHandle<()> {
 
 /// Waits until `peer` hears from `node` that it is stalled, or that it is not.
 async fn wait_for_stall(node: &Node<Gated>, peer: &Node<Gated>, is_stalled: bool) {
+    const PAUSE: Duration = Duration::from_millis(50);
     let probing = async {
         while peer.probe_peer(node.status().id).await.unwrap().unhealthy.is_empty() == is_stalled {
-            tokio::time::sleep(node.status().timing.heartbeat).await;
+            tokio::time::sleep(PAUSE).await;
         }
     };
     with_timeout("a change of health", Box::pin(probing)).await;

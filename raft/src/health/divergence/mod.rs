@@ -103,9 +103,10 @@ impl<M: Machine> ReplicaDigests<M> {
         if !is_last_reported || local == majority || self.state.quarantine().is_active() {
             return;
         }
-        self.divergences.fetch_add(1, Ordering::Relaxed);
         // Fails only after a panic of the `apply` thread, which is fatal.
         drop(self.state.enter_quarantine(local.divergence_from(majority)).await);
+        // A counted divergence without a quarantine would look like a finished repair.
+        self.divergences.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn divergence(&self) -> Option<Divergence> {
