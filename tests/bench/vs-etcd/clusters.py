@@ -3,6 +3,7 @@
 import http.client
 import json
 import os
+import random
 import select
 import signal
 import socket
@@ -82,11 +83,13 @@ class Cluster:
 
 
 class Holdfast(Cluster):
-    name, ready_path = "Holdfast", "/ready"
+    """Runs `program`. The benchmarks of `driver` measure it, so all releases get the same."""
 
-    def __init__(self, folder, port, program):
+    ready_path = "/ready"
+
+    def __init__(self, folder, port, program, name, driver):
         super().__init__(folder, port)
-        self.program, self.agent = program, None
+        self.program, self.name, self.driver, self.agent = program, name, driver, None
 
     def start(self):
         self.run("dev", "--detach", "--port", self.ports[0])
@@ -99,7 +102,9 @@ class Holdfast(Cluster):
         return output(self.program, *words, "--dir", self.folder)
 
     def bench(self, *words):
-        return json.loads(self.run("bench", *words, "-o", "json"))[0]
+        return json.loads(output(self.driver, "bench", *words, "--dir", self.folder, "-o", "json"))[
+            0
+        ]
 
     def entry(self, member):
         return json.loads((self.folder / "cluster.json").read_text())["masters"][member]
@@ -186,6 +191,8 @@ class Etcd(Cluster):
                 os.kill(pid, signal.SIGSTOP)
                 os.waitpid(pid, os.WUNTRACED)
 
+            # A random phase of the heartbeat, as in `holdfast bench failover`.
+            time.sleep(random.uniform(0.2, 0.6))
             outage = etcd_outage_ms(survivors, freeze)
             os.kill(pid, signal.SIGCONT)
         self.wait_until_ready()

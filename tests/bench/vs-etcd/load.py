@@ -51,18 +51,18 @@ class Load:
     median_ms: float
 
 
-def output(*command):
+def output(*command, environment=None):
     """Runs a command and returns its standard output."""
     words = [str(word) for word in command]
-    result = subprocess.run(words, capture_output=True, text=True, check=False)
+    result = subprocess.run(words, capture_output=True, text=True, check=False, env=environment)
     if result.returncode != 0:
         raise BenchError(f"{' '.join(words[:3])}: {(result.stderr or result.stdout).strip()}")
     return result.stdout
 
 
-def wrk(url, bodies, clients, seconds):
+def wrk(url, bodies, clients, seconds, *options):
     script = Path(__file__).with_name("reserve.lua")
-    flags = ["-t1", f"-c{clients}", f"-d{seconds}s", "--timeout=10s", "-s", script]
+    flags = ["-t1", f"-c{clients}", f"-d{seconds}s", "--timeout=10s", "-s", script, *options]
     return Load(**json.loads(output("wrk", *flags, url, "--", *bodies).splitlines()[-1]))
 
 

@@ -4,7 +4,7 @@ from html import escape
 from statistics import median
 from typing import NamedTuple
 
-COLORS = {"Holdfast": "#1f6fb5", "etcd": "#9aa3ad"}
+COLORS = {"Holdfast": "#1f6fb5", "Previous": "#8fb8dc", "etcd": "#9aa3ad"}
 
 
 class Figure(NamedTuple):
@@ -18,20 +18,26 @@ def number(value):
 
 
 def table(samples):
-    lines = ["| Median (range) | Holdfast | etcd | Ratio |", "|---|---|---|---|"]
+    """Has a column for each system, and one for Holdfast's ratio to each of the others."""
+    names = [name for name in COLORS if any(name in systems for systems in samples.values())]
+    head = ["Median (range)", *names, *(f"Ratio to {name.lower()}" for name in names[1:])]
+    lines = [f"| {' | '.join(head)} |", "|---" * len(head) + "|"]
     for figure, systems in samples.items():
-        ours, theirs = systems["Holdfast"], systems.get("etcd")
+        ours, *others = (systems.get(name) for name in names)
         cells = [
             f"{number(median(it))}{figure.unit} ({number(min(it))}–{number(max(it))})" if it else ""
-            for it in (ours, theirs)
+            for it in (ours, *others)
         ]
-        ratio = f"{median(ours) / median(theirs):.2f}" if theirs else ""
-        lines.append(f"| {' | '.join([figure.title, *cells, ratio])} |")
+        ratios = [
+            f"{median(ours) / median(it):.2f}" if ours and it and median(it) else ""
+            for it in others
+        ]
+        lines.append(f"| {' | '.join([figure.title, *cells, *ratios])} |")
     return "\n".join(lines) + "\n"
 
 
 def plot(samples):
-    """Draws a pair of bars for each comparison. Each pair has its own scale, starting at zero."""
+    """Draws the bars of each comparison with etcd. Each group has its own scale, starting at zero."""
     shapes, y = [], 0
     for figure, systems in samples.items():
         if "etcd" not in systems:
@@ -42,6 +48,8 @@ def plot(samples):
             f" ({figure.better} is better)</text>"
         )
         for name, color in COLORS.items():
+            if name not in systems:
+                continue
             value = median(systems[name])
             width = 460 * value / max(map(median, systems.values()))
             y += 21

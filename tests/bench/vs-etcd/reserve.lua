@@ -1,15 +1,16 @@
--- A wrk script that sends its two arguments, a RESERVE and an UNRESERVE, alternately.
+-- A wrk script that sends its arguments, pairs of a RESERVE and an UNRESERVE, in turn.
 local calls, sent = {}, 0
 
 function init(bodies)
-  for index = 1, 2 do
-    calls[index] = wrk.format("POST", nil, { ["Content-Type"] = "application/json" }, bodies[index])
+  wrk.headers["Content-Type"] = "application/json"
+  for index, body in ipairs(bodies) do
+    calls[index] = wrk.format("POST", nil, nil, body)
   end
 end
 
 function request()
   sent = sent + 1
-  return calls[sent % 2 + 1]
+  return calls[sent % #calls + 1]
 end
 
 -- Prints the fields of `Load` in load.py. wrk measures in microseconds.
