@@ -106,8 +106,11 @@ class Framework:
             call["framework_id"] = self.info["id"]
         connection = http.client.HTTPConnection(master["http"], timeout=DEADLINE_SECONDS)
         headers = {"Content-Type": "application/json", "Accept": "application/json"}
-        connection.request("POST", SCHEDULER, json.dumps(call), headers)
-        self.leader, self.connection, self.stream = master, connection, connection.getresponse()
+        try:
+            connection.request("POST", SCHEDULER, json.dumps(call), headers)
+            self.leader, self.connection, self.stream = master, connection, connection.getresponse()
+        except ConnectionError:
+            return False
         return self.stream.status == 200
 
     def disconnect(self) -> None:
@@ -133,7 +136,10 @@ class Framework:
             call[kind.lower()] = body
         headers = {"Mesos-Stream-Id": self.stream.headers["Mesos-Stream-Id"]}
         if not ask(self.leader, SCHEDULER, call, headers):
-            sys.exit(f"the leader refused {call}")
+            self.on_refusal(call)
+
+    def on_refusal(self, call: Json) -> None:
+        sys.exit(f"the leader refused {call}")
 
     def _accept(self, offer: Json, operations: list[Json]) -> None:
         filters = {"refuse_seconds": 0.1}
@@ -153,6 +159,11 @@ class Framework:
             return None
 
         offer = until(f"an offer for {task_id}", suitable_offer)
+        operations = self.operations(offer, task_id, data, command)
+        self._accept(offer, operations if create else operations[-1:])
+
+    def operations(self, offer: Json, task_id: str, data: Json, command: str) -> list[Json]:
+        """The RESERVE, CREATE and LAUNCH of a command on a new volume."""
         task = {
             "name": task_id,
             "task_id": {"value": task_id},
@@ -160,20 +171,22 @@ class Framework:
             "resources": [scalar("cpus", 0.1), scalar("mem", 32), data],
             "command": {"value": command},
         }
-        preparation = [
-            {"type": "RESERVE", "reserve": {"resources": [scalar("disk", 16, self.role)]}},
+        disk = scalar("disk", data["scalar"]["value"], self.role)
+        return [
+            {"type": "RESERVE", "reserve": {"resources": [disk]}},
             {"type": "CREATE", "create": {"volumes": [data]}},
+            {"type": "LAUNCH", "launch": {"task_infos": [task]}},
         ]
-        launch = {"type": "LAUNCH", "launch": {"task_infos": [task]}}
-        self._accept(offer, [*preparation, launch] if create else [launch])
+
+    def acknowledge(self, status: Json) -> None:
+        if "uuid" in status:
+            self.call("ACKNOWLEDGE", {key: status[key] for key in ("agent_id", "task_id", "uuid")})
 
     def expect(self, task_id: str, state: str) -> None:
         """Acknowledges updates until the task has this state; fails if it ends otherwise."""
         while True:
             status = self._next("UPDATE")["status"]
-            if "uuid" in status:
-                keys = ("agent_id", "task_id", "uuid")
-                self.call("ACKNOWLEDGE", {key: status[key] for key in keys})
+            self.acknowledge(status)
             if status["task_id"]["value"] != task_id:
                 continue
             if status["state"] == state:
