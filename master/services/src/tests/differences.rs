@@ -104,7 +104,10 @@ fn an_update_looks_at_as_many_instances_in_a_large_service_as_in_a_small_one() {
         world.request(ServiceAction::Restart { instance: None }).unwrap();
         let sizes = Vec::from_iter((0..12).map(|_| {
             world.run_passes(1);
-            world.is_due();
+            // This adds the changed instances, but takes the wake-up from the next pass.
+            if world.is_due() {
+                world.wakeups.agenda.wake_at("db", world.now);
+            }
             world.state.sample(world.state.service("db").unwrap(), &world.memory.unsettled).len()
         }));
         assert_eq!(world.each("up_to_date")[1], true);

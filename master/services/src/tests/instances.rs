@@ -55,7 +55,7 @@ pub(super) fn check_index(state: &State) {
 pub(super) struct Wakeups {
     /// Whether the driver would have run the last pass.
     pub(super) was_due: bool,
-    agenda: Agenda,
+    pub(super) agenda: Agenda,
     names: Names,
     sessions: BTreeSet<(AgentId, [bool; 3], String)>,
 }
