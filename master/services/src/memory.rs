@@ -90,7 +90,7 @@ pub(super) struct History {
     pub(super) last_exit: Option<Arc<Task>>,
     /// The error with which the master refused the last ACCEPT or launch.
     pub(super) error: Option<String>,
-    /// Why a valid ACCEPT last had no effect. It may only have lost a race for its offer.
+    /// The last reason for which a valid ACCEPT had no effect, such as a rescinded offer.
     pub(super) dropped: Option<String>,
 }
 

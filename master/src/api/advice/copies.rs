@@ -170,7 +170,7 @@ fn trash(adviser: &Adviser<'_>, copy: Located<'_>) -> Step {
     adviser.explained(rejection, Action::TrashVolume { agent, role, volume }.step(text))
 }
 
-/// Why the volumes from before a recovery may still be needed.
+/// A reason to keep the volumes from before a recovery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum KeepRisk {
     #[error("the agent of its new volumes is disconnected")]
