@@ -249,9 +249,11 @@ impl Resources {
         let mut owners = self.iter().filter_map(Resource::reservation_role);
         match owners.next() {
             None => BTreeMap::new(),
-            // With a single role, filtering can also share the trie's branches.
+            // With a single role, the group can also share the trie's branches.
             Some(only) if owners.all(|owner| owner == only) => {
-                BTreeMap::from([(only.clone(), self.reserved(only))])
+                let mut reserved = self.clone();
+                self.unreserved().set_entries().for_each(|it| reserved.set_entries.remove(it));
+                BTreeMap::from([(only.clone(), reserved)])
             }
             Some(_) => self.grouped(|resource| resource.reservation_role().cloned()),
         }

@@ -41,17 +41,25 @@ impl Kinds {
     pub(super) fn amounts(&mut self, resources: &Resources) -> Amounts {
         self.amounts_where(resources, |_| true)
     }
+    /// Sums the scalars that quota can limit, without visiting many reservations.
+    pub(super) fn countable(&mut self, resources: &Resources) -> Amounts {
+        let unreserved = resources.is_large().then(|| resources.unreserved());
+        self.amounts_where(unreserved.as_ref().unwrap_or(resources), is_countable)
+    }
     /// Sums the scalars that match `wanted`.
     pub(super) fn amounts_where(
         &mut self,
         resources: &Resources,
-        wanted: impl Fn(&Resource) -> bool,
+        mut wanted: impl FnMut(&Resource) -> bool,
     ) -> Amounts {
-        let mut sum = Amounts::default();
+        let (mut sum, mut kind) = (Amounts::default(), 0);
         for resource in resources.iter().filter(|resource| wanted(resource)) {
-            if let Some(scalar) = resource.value.as_scalar() {
-                sum.add_one(self.intern(&resource.name), i128::from(scalar.milli()));
+            let Some(scalar) = resource.value.as_scalar() else { continue };
+            // A set is sorted by name, so most entries have the kind of the one before.
+            if self.names.get(kind).is_none_or(|name| name != resource.name.as_str()) {
+                kind = self.intern(&resource.name);
             }
+            sum.add_one(kind, i128::from(scalar.milli()));
         }
         sum
     }

@@ -152,7 +152,8 @@ impl Free {
     }
     /// Removes allocated resources.
     pub(crate) fn take(&mut self, resources: &Resources, kinds: &mut Kinds) {
-        self.reserved_amounts.subtract(&kinds.amounts_where(resources, is_unshared_reserved));
+        let reserved = kinds.amounts_where(resources, |it| it.is_reserved() && !it.shared);
+        self.reserved_amounts.subtract(&reserved);
         // No group has a shared volume, so subtracting one does nothing.
         self.unreserved.subtract_all(&resources.unreserved());
         for (owner, part) in resources.reservations() {
@@ -162,19 +163,26 @@ impl Free {
         }
         self.reserved.retain(|part| !part.is_empty());
     }
-    /// Adds released resources.
-    pub(super) fn put(&mut self, resources: &Resources, kinds: &mut Kinds) {
-        if self.unreserved.is_empty() && !resources.iter().any(Resource::is_reserved) {
-            self.unreserved = resources.clone();
+    /// Adds resources that include no shared volume, and returns the sum of their scalars.
+    pub(super) fn put(&mut self, resources: &Resources, kinds: &mut Kinds) -> Amounts {
+        let mut has_reserved = false;
+        let amounts = kinds.amounts_where(resources, |resource| {
+            has_reserved |= resource.is_reserved();
+            self.has_revocable |= resource.revocable;
+            self.has_refined |= resource.is_refined();
+            true
+        });
+        // Add whole sets, which share their entries with the replicated state.
+        if has_reserved {
+            let unreserved = resources.unreserved();
+            self.reserved_amounts.add(&amounts);
+            self.reserved_amounts.subtract(&kinds.amounts(&unreserved));
+            self.unreserved.add_all(&unreserved);
+            add_reserved(&mut self.reserved, resources);
         } else {
-            self.reserved_amounts.add(&kinds.amounts_where(resources, is_unshared_reserved));
-            // Add whole sets, which share their entries with the replicated state.
-            let unshared = resources.filter(|resource| !resource.shared);
-            self.unreserved.add_all(&unshared.unreserved());
-            add_reserved(&mut self.reserved, &unshared);
+            self.unreserved.add_all(resources);
         }
-        self.has_revocable |= resources.iter().any(|resource| resource.revocable);
-        self.has_refined |= resources.iter().any(Resource::is_refined);
+        amounts
     }
 }
 
@@ -185,8 +193,4 @@ fn add_reserved(groups: &mut VecMap<Role, Resources>, resources: &Resources) {
             known.add_all(&part);
         }
     }
-}
-
-fn is_unshared_reserved(resource: &Resource) -> bool {
-    resource.is_reserved() && !resource.shared
 }

@@ -9,7 +9,7 @@ use resources::types::id::FrameworkId;
 use resources::types::role::Role;
 
 use super::entry::Agent;
-use crate::allocator::amounts::{Amounts, Kinds, is_countable};
+use crate::allocator::amounts::{Amounts, Kinds};
 use crate::allocator::fairness::drf::{NodeId, Tree};
 use crate::allocator::fairness::quota::Quotas;
 use crate::allocator::frameworks::clients::Clients;
@@ -144,11 +144,11 @@ impl Totals {
             else {
                 continue;
             };
-            let amounts = self.kinds.amounts_where(part, is_countable);
+            let amounts = self.kinds.countable(part);
             ledger.consumed.entry(top.clone()).or_default().add(&amounts);
         }
         ledger.consumed.retain(|_, it| !it.is_zero());
-        ledger.headroom = self.kinds.amounts_where(&agent.free.unreserved, is_countable);
+        ledger.headroom = self.kinds.countable(&agent.free.unreserved);
     }
 
     /// Returns the node of a framework in a role, creating it if needed.
@@ -196,7 +196,7 @@ impl Totals {
     /// Charges an allocation against quota. This happens at once, whereas [`Self::grant`] waits
     /// until the agent is fully allocated.
     pub(crate) fn consume(&mut self, agent: &mut Agent, client: NodeId, allocated: &Resources) {
-        let amounts = self.kinds.amounts_where(allocated, is_countable);
+        let amounts = self.kinds.countable(allocated);
         self.quotas.close(&amounts);
         agent.ledger.headroom.subtract(&amounts);
         let role = self.clients.role(client);
@@ -205,7 +205,7 @@ impl Totals {
             agent.ledger.consumed.entry(top).or_default().add(&amounts);
         }
     }
-    /// Subtracts released resources from the shares and from quota consumption.
+    /// Frees released resources, and subtracts them from the shares and from quota consumption.
     pub(super) fn release(
         &mut self,
         agent: &mut Agent,
@@ -213,13 +213,13 @@ impl Totals {
         role: &Role,
         returned: &Resources,
     ) {
-        let amounts = self.kinds.amounts(returned);
+        let amounts = agent.free.put(returned, &mut self.kinds);
         self.tree.discharge(client, &amounts, &self.kinds);
         if let Some(entry) = agent.ledger.clients.get_mut(&client) {
             entry.subtract(&amounts);
         }
         if !self.quotas.is_empty() {
-            let amounts = self.kinds.amounts_where(returned, is_countable);
+            let amounts = self.kinds.countable(returned);
             self.quotas.open(&amounts);
             agent.ledger.headroom.add(&amounts);
             if let Some(top) = self.quotas.quota_role(role).cloned() {

@@ -151,7 +151,6 @@ impl Allocator {
             self.queue_for_all(index);
             return;
         }
-        agent.free.put(offered.resources, &mut self.totals.kinds);
         self.totals.release(agent, client, offered.role, offered.resources);
         self.totals.prune_client(agent, client);
         self.queue_for_all(index);
@@ -213,7 +212,7 @@ impl Allocator {
     }
     /// Returns whether the guarantee over this role is still met without these resources.
     pub fn can_spare(&mut self, role: &Role, resources: &Resources) -> bool {
-        let amounts = self.totals.kinds.amounts_where(resources, is_countable);
+        let amounts = self.totals.kinds.countable(resources);
         self.totals.quotas.can_spare(role, &amounts)
     }
     /// Returns whether `resources` has an unreserved, non-revocable scalar with one of these names.

@@ -180,7 +180,7 @@ impl Quotas {
     /// Trims a candidate's countable resources to the limits and headroom, for the second stage. As
     /// in Mesos, headroom shrinks an offer like a limit does.
     pub(crate) fn trim(&self, kinds: &mut Kinds, candidate: Resources, role: &Role) -> Trimmed {
-        let wanted = kinds.amounts_where(&candidate, is_countable);
+        let wanted = kinds.countable(&candidate);
         let entry = self.quota_entry(role);
         if self.bounds(&wanted, entry, &Amounts::default()).is_empty() {
             return Trimmed { resources: candidate, is_trimmed: false };
@@ -215,7 +215,7 @@ impl Quotas {
         candidate: &Resources,
         role: &Role,
     ) -> Vec<Bound> {
-        let wanted = kinds.amounts_where(candidate, is_countable);
+        let wanted = kinds.countable(candidate);
         let entry = self.quota_entry(role);
         let limit = |kind: usize| entry.and_then(|entry| entry.limits.get(&kind).copied());
         let bounds = self.bounds(&wanted, entry, &Amounts::default()).into_iter();
