@@ -43,6 +43,12 @@ pub fn reconcile(tasks: Vec<Task>) -> Call {
     Call { reconcile: Some(call::Reconcile { tasks }), ..plain(Type::Reconcile) }
 }
 
+/// Requests the status of these operations, or of all if the list is empty.
+pub fn reconcile_operations(operations: Vec<call::reconcile_operations::Operation>) -> Call {
+    let reconcile_operations = Some(call::ReconcileOperations { operations });
+    Call { reconcile_operations, ..plain(Type::ReconcileOperations) }
+}
+
 /// Acknowledges a task's status, if it needs that.
 pub fn acknowledge(status: &TaskStatus) -> Option<Call> {
     let (agent_id, uuid) = (status.agent_id.clone()?, status.uuid.clone()?);

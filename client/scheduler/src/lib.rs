@@ -1,9 +1,15 @@
-//! A client of the Mesos v1 scheduler API, for `holdfast run`, the drills and the benchmarks. It is
-//! apart from the `client` crate so that users of that one need not build the protobuf messages.
+//! A client of the Mesos v1 scheduler API. It is apart from the `client` crate so that users of
+//! that one need not build the protobuf messages. A framework needs only [`Driver`], as
+//! `examples/keeper.rs` shows.
 //!
-//! - `calls.rs`: constructors of typed calls
+//! - `calls.rs`, `operations.rs`: constructors of typed calls and operations
+//! - `session.rs`: adds heartbeats and calls to the stream of a [`Subscription`]
+//! - `driver.rs`: subscribes again, acknowledges and reconciles
 
 pub mod calls;
+mod driver;
+pub mod operations;
+mod session;
 
 use std::collections::VecDeque;
 use std::io;
@@ -17,6 +23,9 @@ use proto::recordio::Decoder;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
+
+pub use crate::driver::Driver;
+pub use crate::session::{Error, Session};
 
 const PATH: &str = "/api/v1/scheduler";
 const STREAM_ID: &str = "mesos-stream-id";

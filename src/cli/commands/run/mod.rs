@@ -1,28 +1,25 @@
 //! `holdfast run`: a framework with one task. It streams the task's output from its agent, exits
 //! with the task's exit code, and removes itself.
 //!
-//! - `scheduler.rs`: the connection to the scheduler API
 //! - `offer.rs`: picks resources from an offer
 
 mod offer;
-mod scheduler;
 
 use std::time::Duration;
 
-use ::scheduler::calls::{self, Type};
 use clap::Args;
 use proto::convert::status::state_from_wire;
 use proto::mesos::v1::framework_info::{Capability, capability};
-use proto::mesos::v1::offer::{Operation, operation};
 use proto::mesos::v1::scheduler::{Call, Event};
 use proto::mesos::v1::{self, FrameworkInfo, Offer, Resource, TaskInfo, TaskState, TaskStatus};
 use resources::types::role::Role;
+use scheduler::calls::{self, Type};
+use scheduler::{Session, operations};
 use schema::{Explain, mesos, routes};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use self::offer::Needs;
-use self::scheduler::{FAILOVER_TIMEOUT, Subscription};
 use super::task::logs::{LogQuery, Stream};
 use crate::cli::client::Client;
 use crate::cli::output::{Pipe, escape, human};
@@ -30,6 +27,8 @@ use crate::cli::{mutation, resolve};
 use crate::exit::{self, Failure};
 use crate::signals::Interrupts;
 
+/// Time that the masters keep the task after this command has vanished.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time between explanations of a pending task. Only a changed one is printed.
 const EXPLAIN_INTERVAL: Duration = Duration::from_secs(2);
 /// Time for which a declined offer is not repeated.
@@ -187,7 +186,8 @@ pub(crate) async fn run(
     let server = client.get(routes::get_server()).await?;
     client.add_members(&server.members);
     client.set_quiet();
-    let subscription = Subscription::open(client, &info, LEADER_TIMEOUT).await?;
+    let opened = Session::open(client.api(), &info, LEADER_TIMEOUT).await;
+    let subscription = opened.map_err(|it| failure_of(client, it))?;
     let interrupts = Interrupts::new().map_err(|error| Failure::Refused(error.to_string()))?;
     info.id = Some(subscription.framework_id.clone());
     let mut framework = Framework {
@@ -212,6 +212,13 @@ pub(crate) async fn run(
     result
 }
 
+fn failure_of(client: &Client, error: scheduler::Error) -> Failure {
+    match error {
+        scheduler::Error::Request(error) => client.stream_failure(error),
+        error => Failure::Refused(error.to_string()),
+    }
+}
+
 fn note(text: &str) {
     anstream::eprintln!("holdfast: {}", escape::line(text));
 }
@@ -221,7 +228,7 @@ type Printers = JoinSet<Result<Pipe, Failure>>;
 struct Framework<'a> {
     client: &'a mut Client,
     info: FrameworkInfo,
-    subscription: Subscription,
+    subscription: Session,
     is_connected: bool,
     interrupts: Interrupts,
     needs: Needs,
@@ -248,9 +255,10 @@ impl Framework<'_> {
             }
             let wake_at = give_up_at.map_or(explain_at, |at| at.min(explain_at));
             tokio::select! {
-                event = self.subscription.next() => match event? {
-                    None => self.is_connected = false,
-                    Some(event) => if let Some(status) = self.handle(event).await? {
+                event = self.subscription.next() => match event {
+                    Err(error) => return Err(failure_of(self.client, error)),
+                    Ok(None) => self.is_connected = false,
+                    Ok(Some(event)) => if let Some(status) = self.handle(event).await? {
                         break status;
                     },
                 },
@@ -295,16 +303,18 @@ impl Framework<'_> {
     }
 
     async fn call(&mut self, call: Call) -> Result<(), Failure> {
-        self.is_connected &= self.subscription.call(self.client, call).await?;
+        let sent = self.subscription.call(call).await;
+        self.is_connected &= sent.map_err(|it| failure_of(self.client, it))?;
         Ok(())
     }
 
     /// Resubscribes, and repeats what the old leader may not have received.
     async fn reconnect(&mut self, patience: Duration) -> Result<(), Failure> {
-        self.subscription = tokio::select! {
-            opened = Subscription::open(self.client, &self.info, patience) => opened?,
+        let opened = tokio::select! {
+            opened = Session::open(self.client.api(), &self.info, patience) => opened,
             () = self.interrupts.next() => return Err(Failure::Exit(exit::INTERRUPTED)),
         };
+        self.subscription = opened.map_err(|it| failure_of(self.client, it))?;
         self.is_connected = true;
         let Some(task) = self.launched.clone() else {
             return self.call(calls::plain(Type::Revive)).await;
@@ -387,11 +397,7 @@ impl Framework<'_> {
         self.launched =
             Some(calls::Task { task_id: task_id.clone(), agent_id: Some(agent_id.clone()) });
         let task_infos = vec![TaskInfo { name, task_id, agent_id, resources, ..self.task.clone() }];
-        let operations = vec![Operation {
-            r#type: Some(operation::Type::Launch.into()),
-            launch: Some(operation::Launch { task_infos }),
-            ..Operation::default()
-        }];
+        let operations = vec![operations::launch(task_infos)];
         self.call(calls::accept(offer.id.clone(), operations, None)).await?;
         self.call(calls::plain(Type::Suppress)).await
     }
