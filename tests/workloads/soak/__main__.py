@@ -3,7 +3,8 @@
 After each round the faults are repaired, and an operator follows the cluster's advice until all is
 well. The seed chooses the steps, but their timing varies between runs. Odd seeds have one master,
 and even seeds three. Every third seed has scheduled backups. After the rounds, a replicated database
-has some incidents.
+has some incidents. The example framework runs beside the services, with operation ids for half of
+the seeds.
 
 - `actions.py`: the steps
 - `writer.sh`, `journal.py`: the instances, and the safety checks of what they report
@@ -71,6 +72,7 @@ def converge(cluster):
         require(not found, f"doctor still reports {[it['what'] for it in found]}")
         require(not cluster.may_differ, "the definitions cannot be applied")
         checks.matches_definitions(cluster)
+        cluster.keeper.check()
         checks.is_spread_and_movable(cluster)
         checks.listed_backups_exist()
 
@@ -82,14 +84,18 @@ def converge(cluster):
     log("all is well")
 
 
+def empty_trash(cluster: Cluster) -> None:
+    for volume in filter(checks.is_trashed, query("volume list")):
+        force = "--force" if volume["unavailable"] else ""
+        cluster.attempt(f"volume destroy {volume['volume']} --yes {force}")
+
+
 def remove_everything(cluster):
     def look():
         for service in query("service list"):
             cluster.journal.exempt.update(members(service["name"]))
             cluster.attempt(f"service delete {service['name']} --delete-volumes")
-        for volume in filter(checks.is_trashed, query("volume list")):
-            force = "--force" if volume["unavailable"] else ""
-            cluster.attempt(f"volume destroy {volume['agent_id']}/db/{volume['id']} --yes {force}")
+        empty_trash(cluster)
         checks.nothing_is_left()
 
     until(look)
@@ -101,7 +107,7 @@ def soak(seed, rounds, skipped, incidents):
     del hosts.AGENTS[4:], hosts.MASTERS[1 if seed % 2 else 3 :]
     # Swarm testing: a run with fewer kinds of steps tries more of their combinations.
     weights = dict(rng.sample(list(WEIGHTS.items()), len(WEIGHTS) * 2 // 3))
-    cluster = Cluster(rng, None if seed % 3 else "40s")
+    cluster = Cluster(rng, None if seed % 3 else "40s", ["--operation-ids"] * (seed // 2 % 2))
     until(lambda: holdfast("secret set restic --role db --from-file -", input="for the backups"))
     converge(cluster)
     for service in SIZES:
@@ -110,6 +116,9 @@ def soak(seed, rounds, skipped, incidents):
         play_round(cluster, seed, range(first, first + STEPS_PER_ROUND), weights, skipped)
         log("following the advice")
         converge(cluster)
+    # A copy that a restore has trashed leaves its disk reserved, for the framework to release.
+    until(lambda: empty_trash(cluster))
+    cluster.keeper.release()
     remove_everything(cluster)
     if incidents:
         Database(cluster, Random(f"database {seed}")).run(incidents)
@@ -137,7 +146,7 @@ def main():
         for view in views + [f"service inspect {service}" for service in [*SIZES, NAME]]:
             subprocess.run(["./holdfast", *view.split()], check=False)
         if options.logs:
-            others = shutil.ignore_patterns("cluster", "holdfast", "repositories")
+            others = shutil.ignore_patterns("cluster", "holdfast", "keeper", "repositories")
             shutil.copytree(".", options.logs, ignore=others, dirs_exist_ok=True)
         raise SystemExit(f"seed {options.seed} failed: {error}") from error
     log(f"seed {options.seed} passed")

@@ -106,6 +106,16 @@ class Step:
             yield 8
             self.attempt(f"agent reactivate {self.host}")
 
+    @action(3)
+    def disturb_framework(self) -> None:
+        keeper = self.cluster.keeper
+        self.one_of(keeper.kill_task, keeper.restart, keeper.grow)()
+
+    @action(3)
+    def move_framework(self) -> None:
+        host, flags = self.cluster.keeper.latest().host, self.some_of("--keep-source 3s")
+        self.attempt(f"agent drain {host} --yes --move-reservations --detach {flags}")
+
     @action(2)
     def stop(self):
         target = self.one_of(self.service, self.instance)

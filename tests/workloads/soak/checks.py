@@ -53,7 +53,8 @@ def matches_definitions(cluster):
     ]
     defined = [(f"{n}-{it['name']}", it["size"]) for n in wanted for it in wanted[n]["volumes"]]
     expect("volumes", sorted(volumes), sorted(defined))
-    reserved = sum(it["quantities"].get("mem", 0) for it in query("reservation list"))
+    reservations = [it for it in query("reservation list") if it["role"] == "db"]
+    reserved = sum(it["quantities"].get("mem", 0) for it in reservations)
     expect("reserved memory", reserved, sum(it["resources"]["mem"] for it in wanted.values()))
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import hosts
 from hosts import query
 from journal import Journal
+from keeper import Keeper
 
 SIZES = {"single": 1, "group": 3}
 TOKEN_PREFIX = "soak-token-"
@@ -57,7 +58,7 @@ def configure(host):
 
 
 class Cluster:
-    def __init__(self, rng, backup_interval):
+    def __init__(self, rng, backup_interval, keeper_flags):
         self.journal = Journal(Path("journal").resolve())
         self.token = TOKEN_PREFIX + "0"
         self.services = {name: self.definition(name, rng, backup_interval) for name in SIZES}
@@ -68,6 +69,7 @@ class Cluster:
         self.old_advice = []
         Path("repositories").mkdir()
         hosts.create(configure)
+        self.keeper = Keeper("keeper", Journal(Path("keeper.journal").resolve()), keeper_flags)
 
     def definition(self, name, rng, backup_interval):
         backup = {"to": str(Path("repositories").resolve()), "password": {"secret": "restic"}}
