@@ -2,6 +2,7 @@
 //! step; those on the replicated state only when the applied index has changed.
 
 use std::collections::BTreeMap;
+use std::sync::Weak;
 use std::time::Duration;
 
 use master::state::{OperationRecord, OperationState, State};
@@ -70,9 +71,17 @@ impl InvariantChecker {
         no_follower_loses_entries(&status)?;
         let (index, digest) = status.digest;
         self.histories_agree(id, index, digest)?;
+        let leadership = *running.master.node().leadership().borrow();
         running.master.node().read_at(|index, replica| {
             let state = replica.state();
             self.cluster_time_agrees(id, index, state.clock())?;
+            // An older state lacks the latest launches, and an old disk may repeat one.
+            if matches!(leadership, Leadership::Leading { .. })
+                && self.clocks.keys().next_back() == Some(&index)
+                && !self.disks_are_restored
+            {
+                no_running_task_is_terminal(state, observations)?;
+            }
             cluster_time_ignores_wall_clocks(state, elapsed)?;
             confirmed_orders_are_stored(state, observations)?;
             self.volumes_are_available(state, observations)?;
@@ -289,6 +298,27 @@ fn withheld_lookups_match_the_list(state: &State) -> Result<(), Violation> {
         let (found, listed) = (agent.withheld_among(&all), agent.withheld().subset(&all));
         if found != listed {
             return Err(format!("{} withholds {listed}, but a lookup finds {found}", agent.id));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that reconciliation reports no terminal state for a task that runs. Its framework would
+/// start a second copy. An operator vouches for the tasks of a gone agent.
+fn no_running_task_is_terminal(
+    state: &State,
+    observations: &Observations,
+) -> Result<(), Violation> {
+    let tables = observations.services.machines.iter().filter_map(Weak::upgrade);
+    for (machine, name) in tables.flat_map(|it| it.live_tasks()) {
+        let agent = state.agents().find(|it| machine_number(&it.info.hostname) == machine);
+        let Some(agent) = agent.filter(|_| state.defers_release()) else { continue };
+        let reported = match state.task(&name.framework_id, &name.task_id) {
+            Some(task) if task.agent_id == agent.id => task.state,
+            Some(_) | None => state.unrecorded_task_state(&name, Some(&agent.id)).0,
+        };
+        if reported.is_terminal() {
+            return Err(format!("{name} is {reported} while it runs on a{machine}"));
         }
     }
     Ok(())

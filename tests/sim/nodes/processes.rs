@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use agent::{ProcessEvent, Processes};
 use agent_protocol::message::MemberCommand;
+use master::state::TaskName;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -130,6 +131,18 @@ impl ProcessTable {
     pub(crate) fn running(&self) -> Vec<String> {
         let executors = self.executors.lock();
         executors.iter().filter(|(_, it)| it.is_alive()).map(|(name, _)| name.to_string()).collect()
+    }
+
+    /// Returns the tasks whose end has not been observed, each with this machine's number.
+    pub(crate) fn live_tasks(&self) -> Vec<(u64, TaskName)> {
+        let mut tasks = Vec::new();
+        for (name, executor) in self.executors.lock().iter() {
+            for task_id in executor.tasks.keys() {
+                let (framework_id, task_id) = (name.framework_id.clone(), task_id.clone());
+                tasks.push((self.machine, TaskName { framework_id, task_id }));
+            }
+        }
+        tasks
     }
 
     /// Returns whether this is the table of `machine`, and a process there may write to `volume`.

@@ -395,7 +395,7 @@ impl State {
                 Ok(self.kill(framework_id, task_id, *grace))
             }
             CommandKind::UpdateTasks { agent_id, updates, exited } => {
-                self.update_tasks(agent_id, updates, exited)
+                self.update_tasks(now.wall, agent_id, updates, exited)
             }
             CommandKind::AcknowledgeTask { framework_id, task_id, uuid } => {
                 Ok(self.acknowledge_task(framework_id, task_id, *uuid))

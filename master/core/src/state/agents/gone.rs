@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use agent_protocol::message::AgentInfo;
 use resources::set::Resources;
+use resources::task::{StatusReason, TaskState};
 use resources::types::id::{AgentId, CheckpointId};
 use resources::types::time::Timestamp;
 
-use super::presence::GONE;
 use crate::state::command::records::OperationRecord;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Change, Code, Effect, Message, Response, limits};
@@ -49,8 +49,13 @@ impl State {
     }
 
     pub(super) fn remove_as_gone(&mut self, now: Moment, agent_id: &AgentId) -> Vec<Effect> {
-        let mut effects = self.end_all_tasks(now, agent_id, &GONE);
+        let state = TaskState::GoneByOperator;
+        let cause = (StatusReason::AgentRemovedByOperator, Code::AgentGone);
+        let mut effects = self.end_all_tasks(now, agent_id, |_| state, cause);
         let Some(agent) = self.agents.get(agent_id).cloned() else { return effects };
+        for (process, entry) in agent.stopping.iter() {
+            effects.extend(self.notify_ended(agent_id, process, &entry.holds, state, now.wall));
+        }
         let unsettled = agent.pending.values().filter(|record| !record.is_settled());
         let settled =
             unsettled.map(|record| settle_as_gone(record, now.wall, self.level)).collect();

@@ -1,5 +1,5 @@
 //! The maintenance schedule and machines that are down. A scheduled machine that is still up is
-//! draining: its offers carry the unavailability. When it goes down, its tasks are lost, but its
+//! draining: its offers carry the unavailability. When it goes down, its tasks are killed, but its
 //! reservations and volumes stay recorded. See docs/reference/operator-api.md.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -189,22 +189,17 @@ impl State {
         }
     }
 
-    /// Shuts down agents whose machines go down. Their tasks become TASK_LOST, even for
-    /// partition-aware frameworks, and are killed while the agent is still connected.
+    /// Shuts down agents whose machines go down. Their tasks are killed if the agent is still
+    /// connected, but it can confirm their end only after the maintenance.
     fn shut_down_agents(&mut self, now: Moment, agents: &[AgentId]) -> Vec<Effect> {
         let mut effects = Vec::new();
         for agent_id in agents {
             let Some(agent) = self.agent(agent_id).cloned() else { continue };
             effects.extend(stop_instructions(&agent));
             let processes = self.processes_on(agent_id, |_| true);
-            for name in agent.tasks.keys() {
-                let reason = StatusReason::AgentRemoved;
-                let message = Code::MachineInMaintenance.into();
-                effects.extend(self.end_task(name, TaskState::Lost, reason, message, now.wall));
-            }
-            for name in agent.executors.keys() {
-                self.remove_executor(agent_id, name);
-            }
+            let state = self.unconfirmed_end(TaskState::Lost);
+            let cause = (StatusReason::AgentRemoved, Code::MachineInMaintenance);
+            effects.extend(self.end_all_tasks(now, agent_id, |_| state, cause));
             // Records them as stopping. The returned instructions duplicate `stop_instructions`.
             self.stop_processes(agent_id, processes);
             if let Some(agent) = self.agent_mut(agent_id).filter(|agent| agent.is_counted()) {

@@ -92,3 +92,18 @@ pub const FAILED_DISKS: u32 = 16;
 /// Members that count until they have left, rounds of backups, and replaced volumes that are kept
 /// until their successor has been ready.
 pub const ONE_VIEW: u32 = FAILED_DISKS;
+/// Statuses that masters generate, for the tasks of all frameworks:
+///
+/// - They keep the results of checks and the container while an agent is unreachable, and after it
+///   has returned (`agents/presence/tasks.rs`).
+/// - A task that is removed while it may run is TASK_UNREACHABLE to its framework, which gets a
+///   terminal state once the agent has confirmed the end (`frameworks/tasks/unrecorded.rs`).
+/// - A task that is removed before its final status has arrived gets the terminal state that its
+///   agent reported (`frameworks/tasks/lifecycle.rs`).
+/// - A registration ends the tasks that it reports as ended, and restored masters do not claim that
+///   a task never ran (`agents/reconcile/running.rs`).
+pub const TASK_STATUSES: u32 = FAILED_DISKS;
+/// Moves of whole reservations, and growth within the reservation of another principal.
+pub const WHOLE_RESERVATIONS: u32 = FAILED_DISKS;
+/// The response to an ACCEPT lists the operations and tasks that were refused.
+pub const REFUSALS: u32 = FAILED_DISKS;

@@ -107,10 +107,14 @@ impl Framework {
         }
     }
 
+    pub(crate) fn is_partition_aware(&self) -> bool {
+        self.info.has(FrameworkCapability::PartitionAware)
+    }
+
     /// Returns `state` for a partition-aware framework, and TASK_LOST for any other.
     #[must_use]
     pub fn lost_as(&self, state: TaskState) -> TaskState {
-        if self.info.has(FrameworkCapability::PartitionAware) { state } else { TaskState::Lost }
+        if self.is_partition_aware() { state } else { TaskState::Lost }
     }
 
     /// Returns a copy without tasks and operations, for holders that must not keep those alive.

@@ -191,8 +191,8 @@ impl State {
                 effects.extend(self.stop_launched(record, launch));
             }
             OperationState::Failed => {
-                effects.extend(self.release_failed_launch(agent_id, record.seq, launch));
-                effects.extend(self.drop_launched(record, launch));
+                effects.extend(self.release_failed_launch(record, launch));
+                effects.extend(self.drop_launched(record, launch, TaskState::Dropped));
             }
         }
         effects
@@ -204,7 +204,8 @@ impl State {
         let agent_id = &record.agent_id;
         let mut processes = self.processes_on(agent_id, |id| *id == launch.framework_id);
         processes.retain(|(_, entry)| entry.launch == record.seq);
-        let mut effects = self.drop_launched(record, launch);
+        let state = self.unconfirmed_end(TaskState::Dropped);
+        let mut effects = self.drop_launched(record, launch, state);
         let Some(agent) = self.agent(agent_id) else { return effects };
         let is_kept = |process: &Process| match process {
             Process::Executor(name) => agent.executors.contains_key(name),
@@ -226,7 +227,12 @@ impl State {
     }
 
     /// Drops the tasks of a failed launch, and the executor that it was to start.
-    fn drop_launched(&mut self, record: &OperationRecord, launch: &Launch) -> Vec<Effect> {
+    fn drop_launched(
+        &mut self,
+        record: &OperationRecord,
+        launch: &Launch,
+        state: TaskState,
+    ) -> Vec<Effect> {
         let framework_id = &launch.framework_id;
         let wall = record.settled_at.unwrap_or_default();
         let message = record.failure();
@@ -240,7 +246,7 @@ impl State {
                 .is_some_and(|task| task.launch == record.seq && task.agent_id == record.agent_id);
             if is_match {
                 let (reason, message) = (StatusReason::ResourcesUnknown, message.clone());
-                effects.extend(self.end_task(&name, TaskState::Dropped, reason, message, wall));
+                effects.extend(self.end_task(&name, state, reason, message, wall));
             }
         }
         effects.extend(self.remove_unused_executor(&record.agent_id, launch));

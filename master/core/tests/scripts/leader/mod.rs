@@ -30,6 +30,8 @@ mod large_offers;
 mod large_registrations;
 mod moves;
 mod scheduler_calls;
+mod stalls;
+mod statuses;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

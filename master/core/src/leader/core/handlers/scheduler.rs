@@ -11,6 +11,7 @@ use resources::types::id::{AgentId, FrameworkId, OperationId, TaskId, UpdateId};
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
+use super::reconciliation::Unrecorded;
 use crate::leader::core::Core;
 use crate::leader::core::frameworks::BacklogItem;
 use crate::leader::types::event::{Action, Origin, Proposal, RequestId};
@@ -123,6 +124,9 @@ impl Core {
             SchedulerRequest::RespondToInverseOffers { offer_ids, is_accepted, refuse } => {
                 self.respond_to_inverse_offers(&framework_id, &offer_ids, is_accepted, refuse, now);
                 CallOutcome::Done(Vec::new())
+            }
+            SchedulerRequest::Demand(demands) => {
+                CallOutcome::Done(self.meet_demands(state, &framework_id, demands, now))
             }
             SchedulerRequest::Teardown => {
                 CallOutcome::Log(CommandKind::RemoveFramework { framework_id, expected: None })
@@ -241,6 +245,11 @@ impl Core {
     ) -> CallOutcome {
         let framework_id = framework.id.clone();
         let Some(task) = framework.tasks.get(&task_id) else {
+            let target = Unrecorded::new(state, framework, &self.offers).launching_on(&task_id);
+            if target.is_some_and(|target| agent_id.as_ref().is_none_or(|id| id == target)) {
+                // The log has the kill after the launch.
+                return CallOutcome::Log(CommandKind::Kill { framework_id, task_id, grace });
+            }
             return CallOutcome::Done(self.reconcile(
                 state,
                 framework,

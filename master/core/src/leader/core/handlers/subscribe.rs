@@ -1,12 +1,13 @@
 //! Handles SUBSCRIBE: proposes it, attaches the stream, and resends the statuses that the framework
 //! missed.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use resources::types::id::{FrameworkId, StreamId, TaskId};
 use resources::types::time::Timestamp;
 
-use super::reconciliation;
+use super::reconciliation::Unrecorded;
 use crate::leader::core::frameworks::BacklogItem;
 use crate::leader::core::{Core, RETRY_AFTER};
 use crate::leader::types::event::{Action, Origin, Proposal, RequestId};
@@ -161,23 +162,19 @@ impl Core {
         let wall = self.wall(now);
         let Some(framework) = state.framework(framework_id) else { return Vec::new() };
         let Some(stream) = self.frameworks.stream_mut(framework_id) else { return Vec::new() };
+        let offers = &self.offers;
+        let unrecorded = LazyCell::new(|| Unrecorded::new(state, framework, offers));
         let mut actions = Vec::new();
         for item in stream.backlog.take() {
             let notice = match item {
                 BacklogItem::ReconcileTask(task_id, agent_id) => {
-                    let status = reconciliation::task_status(
-                        state,
-                        framework,
-                        &task_id,
-                        agent_id.as_ref(),
-                        wall,
-                    );
-                    Some(Notice::Task(status))
+                    let known = framework.tasks.get(&task_id).map(|it| it.current_status(wall));
+                    let status =
+                        known.or_else(|| unrecorded.task_status(&task_id, agent_id.as_ref(), wall));
+                    status.map(Notice::Task)
                 }
                 BacklogItem::ReconcileOperation(operation_id, agent_id) => {
-                    let agent_id = agent_id.as_ref();
-                    let status =
-                        reconciliation::operation_status(state, framework, &operation_id, agent_id);
+                    let status = unrecorded.operation_status(&operation_id, agent_id.as_ref());
                     Some(Notice::Operation(status))
                 }
                 BacklogItem::TaskStatus(task_id) => {

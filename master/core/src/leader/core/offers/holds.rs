@@ -105,6 +105,11 @@ impl TakenOffers {
 }
 
 impl Offers {
+    /// Returns the ACCEPTs that are proposed and not decided.
+    pub(crate) fn accepts_in_flight(&self) -> impl Iterator<Item = &Hold> {
+        self.holds.values()
+    }
+
     /// Takes the offers of an ACCEPT, either all or none.
     pub(crate) fn take(&mut self, framework_id: &FrameworkId, ids: &[OfferId]) -> TakeResult {
         if let Some(request_id) = self.holder_of(framework_id, ids) {

@@ -6,17 +6,16 @@
 
 mod tasks;
 
-use resources::types::id::AgentId;
+use resources::task::{StatusReason, TaskState};
+use resources::types::id::{AgentId, Seq};
 use resources::types::time::Timestamp;
 
 use super::Agent;
 use crate::state::command::rejection::Rejection;
-use crate::state::command::{Change, Effect, FeedbackState, Notice, Response};
+use crate::state::command::{Change, Code, Effect, FeedbackState, Notice, Response, level};
 use crate::state::frameworks::tasks::dedup_capacity_changes;
 pub use crate::state::values::{Away, Presence};
 use crate::state::{Moment, State};
-
-pub(crate) use self::tasks::GONE;
 
 impl Agent {
     /// Returns whether the agent counts towards cluster capacity: it is neither unreachable nor
@@ -98,10 +97,17 @@ impl State {
         }
         let agent = self.agent_mut(agent_id).expect("looked up above");
         agent.presence = Presence::Unregistered { at: now.wall };
+        let executed = agent.confirmed_seq;
         let mut effects = vec![Effect::Change(Change::AgentUnregistered(agent_id.clone()))];
-        // A pending launch will still start when the agent returns, so its resources stay in use.
-        let processes = self.processes_on(agent_id, |_| true);
-        effects.extend(self.end_all_tasks(now, agent_id, &tasks::UNREGISTERED));
+        // The agent has stopped all that it ran. A pending launch will still start when it returns.
+        let mut processes = self.processes_on(agent_id, |_| true);
+        for hold in processes.iter_mut().flat_map(|(_, entry)| &mut entry.holds) {
+            hold.has_ended = hold.launch <= executed && self.level >= level::TASK_STATUSES;
+        }
+        let pending = self.unconfirmed_end(TaskState::Gone);
+        let state_of = |launch: Seq| if launch <= executed { TaskState::Gone } else { pending };
+        let cause = (StatusReason::AgentRemoved, Code::AgentUnregistered);
+        effects.extend(self.end_all_tasks(now, agent_id, state_of, cause));
         effects.extend(self.stop_processes(agent_id, processes));
         effects.extend(self.notify_operations_unreachable(agent_id));
         effects.extend(self.notify_agent_lost(agent_id));

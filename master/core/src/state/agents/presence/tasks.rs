@@ -2,32 +2,13 @@
 
 use agent_protocol::message::Registration;
 use resources::task::{ExecutorName, StatusReason, TaskState, TaskStatus};
-use resources::types::id::{AgentId, FrameworkId, TaskId};
+use resources::types::id::{AgentId, FrameworkId, Seq, TaskId};
+use resources::types::raw_message::RawMessage;
 use std::collections::BTreeMap;
 
 use crate::state::command::{Code, Effect, Message, Notice, level};
-use crate::state::frameworks::tasks::{TaskName, master_status};
+use crate::state::frameworks::tasks::TaskName;
 use crate::state::{Moment, State};
-
-/// The terminal status given to all tasks of an agent.
-pub(crate) struct TerminalStatus {
-    state: TaskState,
-    reason: StatusReason,
-    message: Code,
-}
-
-/// The agent shut down gracefully.
-pub(super) const UNREGISTERED: TerminalStatus = TerminalStatus {
-    state: TaskState::Gone,
-    reason: StatusReason::AgentRemoved,
-    message: Code::AgentUnregistered,
-};
-/// An operator marked the agent gone.
-pub(crate) const GONE: TerminalStatus = TerminalStatus {
-    state: TaskState::GoneByOperator,
-    reason: StatusReason::AgentRemovedByOperator,
-    message: Code::AgentGone,
-};
 
 impl State {
     /// Marks an agent's live tasks unreachable and notifies their frameworks. The tasks may still
@@ -89,42 +70,21 @@ impl State {
         now: Moment,
     ) -> Vec<Effect> {
         let Some(framework) = self.framework(&name.framework_id) else { return Vec::new() };
-        let visible_state = match state {
-            TaskState::Unreachable => framework.lost_as(state),
-            TaskState::Staging
-            | TaskState::Starting
-            | TaskState::Running
-            | TaskState::Killing
-            | TaskState::Finished
-            | TaskState::Failed
-            | TaskState::Killed
-            | TaskState::Error
-            | TaskState::Lost
-            | TaskState::Dropped
-            | TaskState::Gone
-            | TaskState::GoneByOperator
-            | TaskState::Unknown => state,
-        };
+        let is_unreachable = state == TaskState::Unreachable;
+        let visible_state = if is_unreachable { framework.lost_as(state) } else { state };
         let Some(task) = framework.tasks.get(&name.task_id) else { return Vec::new() };
         let (reason, message) = (cause.0, Message::from(cause.1).at_level(self.level));
-        // An agent reports checks only when they change, so a service needs their results kept.
-        let is_instance = self.service_of(&name.framework_id).is_some();
-        let keeps_readiness = is_instance && self.level >= level::LIFE_CYCLE;
-        let known = task.status().filter(|_| keeps_readiness);
-        let status = TaskStatus {
-            wire: known.map(|it| it.wire.into()).unwrap_or_default(),
-            healthy: task.status().and_then(|known| known.healthy).filter(|_| is_instance),
-            agent_id: Some(task.agent_id.clone()),
-            executor_id: task.executor_id.clone(),
-            unreachable_at: (state == TaskState::Unreachable).then_some(now.wall),
-            ..master_status(
-                name.task_id.clone(),
-                visible_state,
-                reason,
-                message.to_string(),
-                now.wall,
-            )
+        // An agent reports checks only when they change, so the last status is carried forward.
+        let mut status = TaskStatus {
+            state: visible_state,
+            reason: Some(reason),
+            message: Some(message.to_string()),
+            unreachable_at: is_unreachable.then_some(now.wall),
+            ..task.current_status(now.wall)
         };
+        if self.level < level::TASK_STATUSES {
+            self.strip_for_old_level(&name.framework_id, &mut status);
+        }
         let changed = self.change_task(name, |task| {
             task.state = state;
             task.set_master_status(&status, Some(message));
@@ -134,23 +94,30 @@ impl State {
         effects
     }
 
-    /// Ends all tasks and removes all executors of an agent.
+    /// Drops the fields that older masters did not keep, so that their logs replay alike.
+    fn strip_for_old_level(&self, framework_id: &FrameworkId, status: &mut TaskStatus) {
+        let is_instance = self.service_of(framework_id).is_some();
+        status.data = RawMessage::default();
+        status.healthy = status.healthy.filter(|_| is_instance);
+        if !is_instance || self.level < level::LIFE_CYCLE {
+            status.wire = RawMessage::default();
+        }
+    }
+
+    /// Ends all tasks and removes all executors of an agent. `state_of` gives the state of a task
+    /// from the order that launched it.
     pub(crate) fn end_all_tasks(
         &mut self,
         now: Moment,
         agent_id: &AgentId,
-        terminal: &TerminalStatus,
+        state_of: impl Fn(Seq) -> TaskState,
+        (reason, code): (StatusReason, Code),
     ) -> Vec<Effect> {
         let mut effects = Vec::new();
-        for name in self.tasks_on(agent_id) {
-            let message = terminal.message.clone().into();
-            effects.extend(self.end_task(
-                &name,
-                terminal.state,
-                terminal.reason,
-                message,
-                now.wall,
-            ));
+        let tasks = self.agent(agent_id).map(|agent| agent.tasks.clone()).unwrap_or_default();
+        for (name, launch) in tasks.iter() {
+            let message = code.clone().into();
+            effects.extend(self.end_task(name, state_of(*launch), reason, message, now.wall));
         }
         let executors = self.agent(agent_id).map(|agent| agent.executors.keys().cloned());
         let executors: Vec<ExecutorName> = executors.into_iter().flatten().collect();

@@ -7,7 +7,7 @@ use resources::task::{ExecutorName, StatusReason, TaskState};
 use resources::types::id::{AgentId, FrameworkId, Seq, TaskId};
 
 use crate::state::agents::Agent;
-use crate::state::command::{Code, Effect};
+use crate::state::command::{Code, Effect, level};
 use crate::state::frameworks::tasks::{Process, Stopping, TaskName};
 use crate::state::{Moment, State};
 
@@ -16,9 +16,9 @@ use crate::state::{Moment, State};
 pub(crate) struct ProcessDiff {
     lost_tasks: Vec<TaskName>,
     lost_executors: Vec<ExecutorName>,
-    /// Instances that have ended, as in a reboot. Until their final status arrives, the disruption
-    /// budget would take them for healthy.
-    ended_instances: Vec<(TaskName, TaskState)>,
+    /// Tasks that have ended, as in a reboot. Until their final status arrives, they would keep
+    /// their resources, and a disruption budget would take them for healthy.
+    ended_tasks: Vec<(TaskName, TaskState)>,
     /// Stopping processes that have ended.
     stopped: Vec<Process>,
     /// Whether the agent runs a process that the log does not know.
@@ -29,7 +29,7 @@ impl ProcessDiff {
     pub(super) fn is_empty(&self) -> bool {
         self.lost_tasks.is_empty()
             && self.lost_executors.is_empty()
-            && self.ended_instances.is_empty()
+            && self.ended_tasks.is_empty()
             && self.stopped.is_empty()
             && !self.has_unknown
     }
@@ -55,16 +55,14 @@ impl ProcessDiff {
             };
             entry.launch <= executed && !is_running
         });
-        let ended = registration.tasks.iter().filter_map(|it| {
-            state.service_of(&it.framework_id).filter(|_| state.has_one_view())?;
+        let ended = registration.tasks.iter().filter(|it| it.state.is_terminal());
+        let ended = ended.filter(|_| state.level >= level::TASK_STATUSES).filter_map(|it| {
             let task = state.task(&it.framework_id, &it.task_id)?;
-            (it.state.is_terminal()
-                && task.state == TaskState::Running
-                && task.agent_id == known.id)
+            (task.state == TaskState::Running && task.agent_id == known.id)
                 .then(|| (task.full_name(), it.state))
         });
         Self {
-            ended_instances: ended.collect(),
+            ended_tasks: ended.collect(),
             stopped: stopped.map(|(process, _)| process.clone()).collect(),
             has_unknown: state.defers_release()
                 && !unknown_processes(known, registration).is_empty(),
@@ -143,24 +141,28 @@ impl State {
         diff: &ProcessDiff,
     ) -> Vec<Effect> {
         let mut effects = Vec::new();
+        // A task that is staging in a backup may have run since.
+        let is_outdated = self.level >= level::TASK_STATUSES
+            && self.agent(agent_id).is_some_and(Agent::is_awaited);
         for name in &diff.lost_tasks {
             let task = self.task(&name.framework_id, &name.task_id);
             let state = match task.map(|task| task.state) {
-                Some(TaskState::Staging) => TaskState::Dropped,
+                Some(TaskState::Staging) if !is_outdated => TaskState::Dropped,
                 Some(_) | None => TaskState::Gone,
             };
             let message = Code::TaskUnreported.into();
             let reason = StatusReason::Reconciliation;
             effects.extend(self.end_task(name, state, reason, message, now.wall));
         }
-        for (name, state) in &diff.ended_instances {
-            effects.extend(self.apply_task_report(name, |task| task.state = *state));
-        }
         for name in &diff.lost_executors {
             self.remove_executor(agent_id, name);
         }
+        // After the executors, because one that has exited must not retain its tasks' volumes.
+        for (name, state) in &diff.ended_tasks {
+            effects.extend(self.apply_task_report(name, |task| task.state = *state));
+        }
         for process in &diff.stopped {
-            effects.extend(self.confirm_stopped(agent_id, process));
+            effects.extend(self.confirm_stopped(agent_id, process, TaskState::Gone, now.wall));
         }
         effects
     }

@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use resources::task::{ExecutorName, StatusReason, TaskState};
+use resources::task::{ExecutorName, StatusReason, TaskState, TaskStatus};
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
 
 use super::{Executor, Task, TaskName, TaskRow, master_status};
 use crate::state::State;
 use crate::state::agents::Agent;
-use crate::state::command::{Change, Effect, Message, Notice};
+use crate::state::command::{Change, Effect, Message, Notice, level};
 use crate::state::frameworks::Framework;
 
 impl Framework {
@@ -100,7 +100,8 @@ impl State {
     }
 
     /// Ends a task with a master-generated status. That status is sent once and never acknowledged,
-    /// so the task is completed immediately.
+    /// so the task is completed immediately. If `state` is TASK_UNREACHABLE, the history has the
+    /// task as TASK_LOST, and the caller must record it as stopping.
     pub(crate) fn end_task(
         &mut self,
         name: &TaskName,
@@ -112,12 +113,16 @@ impl State {
         let Some(framework) = self.framework(&name.framework_id) else { return Vec::new() };
         let Some(task) = framework.tasks.get(&name.task_id) else { return Vec::new() };
         let message = message.at_level(self.level);
-        let mut status = if task.is_ended() {
-            // The agent already reported a terminal state, so send that one.
-            task.current_status(wall)
-        } else {
-            let state = framework.lost_as(state);
+        let visible_state = framework.lost_as(state);
+        let is_unreachable = visible_state == TaskState::Unreachable && !task.is_ended();
+        let mut status = if !task.is_ended() {
+            let state = if is_unreachable { TaskState::Lost } else { visible_state };
             master_status(name.task_id.clone(), state, reason, message.to_string(), wall)
+        } else if self.level >= level::TASK_STATUSES {
+            // The agent has reported the end, but the last status may be an earlier one.
+            TaskStatus { state: task.state, unreachable_at: None, ..task.current_status(wall) }
+        } else {
+            task.current_status(wall)
         };
         status.agent_id = Some(task.agent_id.clone());
         status.executor_id.clone_from(&task.executor_id);
@@ -127,6 +132,9 @@ impl State {
             }
             task.set_master_status(&status, status.message.is_some().then_some(message));
         });
+        if is_unreachable {
+            (status.state, status.unreachable_at) = (visible_state, Some(wall));
+        }
         let mut effects = changed.unwrap_or_default();
         effects.push(Effect::Notify(name.framework_id.clone(), Box::new(Notice::Task(status))));
         self.complete_task(name);

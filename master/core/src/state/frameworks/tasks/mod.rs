@@ -4,10 +4,12 @@
 //! - `lifecycle.rs`: adds, changes and removes tasks and executors
 //! - `updates.rs`: status updates, acknowledgements and kills
 //! - `stopping.rs`, `release.rs`: keep resources in use until their process has ended
+//! - `unrecorded.rs`: the statuses of tasks that have no record
 
 mod lifecycle;
 mod release;
 mod stopping;
+mod unrecorded;
 mod updates;
 
 use std::fmt;

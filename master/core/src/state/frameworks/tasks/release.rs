@@ -14,8 +14,9 @@ use std::sync::Arc;
 use agent_protocol::message::Instruction;
 use resources::resource::Resource;
 use resources::task::kill_policy::is_default_executor;
-use resources::task::{ExecutorName, Launch};
-use resources::types::id::{AgentId, FrameworkId, Seq};
+use resources::task::{ExecutorName, Launch, TaskState};
+use resources::types::id::{AgentId, FrameworkId};
+use resources::types::time::Timestamp;
 
 use super::{Hold, Process, Stopping, Task, TaskName};
 use crate::state::State;
@@ -25,7 +26,7 @@ use crate::state::operations::{OperationRecord, OperationState};
 impl Task {
     fn hold(&self, resources: Arc<[Resource]>) -> Hold {
         let (task_id, role) = (Some(self.task_id.clone()), self.role.clone());
-        Hold { task_id, launch: self.launch, role, resources }
+        Hold { task_id, launch: self.launch, role, resources, has_ended: false }
     }
 }
 
@@ -51,7 +52,8 @@ impl State {
         let executors = executors.map(|executor| {
             let (launch, role) = (executor.launch, executor.role.clone());
             let resources = executor.info.resources.as_slice().into();
-            (Process::Executor(executor.name()), Hold { task_id: None, launch, role, resources })
+            let hold = Hold { task_id: None, launch, role, resources, has_ended: false };
+            (Process::Executor(executor.name()), hold)
         });
         let tasks = agent.tasks.keys().filter(|name| wanted(&name.framework_id));
         let tasks = tasks.filter_map(|name| self.task(&name.framework_id, &name.task_id));
@@ -92,16 +94,24 @@ impl State {
         effects
     }
 
-    /// Frees the resources of a stopping process whose end the agent has confirmed.
-    pub(crate) fn confirm_stopped(&mut self, agent_id: &AgentId, process: &Process) -> Vec<Effect> {
-        if self.agent(agent_id).is_none_or(|agent| !agent.stopping.contains_key(process)) {
+    /// Frees the resources of a stopping process whose end the agent has confirmed, and reports its
+    /// tasks to their framework in this state.
+    pub(crate) fn confirm_stopped(
+        &mut self,
+        agent_id: &AgentId,
+        process: &Process,
+        state: TaskState,
+        wall: Timestamp,
+    ) -> Vec<Effect> {
+        let Some(entry) = self.agent(agent_id).and_then(|it| it.stopping.get(process)) else {
             return Vec::new();
-        }
+        };
+        let mut effects = self.notify_ended(agent_id, process, &entry.holds, state, wall);
         self.agent_mut(agent_id).expect("looked up above").remove_stopping(process);
         let cleanup = self.framework_shutdown(agent_id, process.framework_id());
-        let cleanup =
-            cleanup.map(|instruction| Effect::Instruct(agent_id.clone(), Box::new(instruction)));
-        cleanup.into_iter().chain([Effect::CapacityChanged(agent_id.clone())]).collect()
+        effects.extend(cleanup.map(|it| Effect::Instruct(agent_id.clone(), Box::new(it))));
+        effects.push(Effect::CapacityChanged(agent_id.clone()));
+        effects
     }
 
     /// Returns the instruction that makes an agent forget a removed framework. The agent then stops
@@ -141,7 +151,8 @@ impl State {
         if volumes.is_empty() || task.executor_id.is_none() || !is_custom {
             return None;
         }
-        let holds = vec![task.hold(volumes.into())];
+        let has_ended = self.level >= level::TASK_STATUSES;
+        let holds = vec![Hold { has_ended, ..task.hold(volumes.into()) }];
         let entry = Stopping { launch: executor.launch, requested_at: None, holds };
         self.agent_mut(&agent_id)?.add_stopping(Process::Executor(executor_name.clone()), entry);
         Some(self.stop_idle_executor(&agent_id, &executor_name).into_iter().collect())
@@ -178,23 +189,25 @@ impl State {
     /// Frees the resources that a failed launch had allocated to stopping processes.
     pub(crate) fn release_failed_launch(
         &mut self,
-        agent_id: &AgentId,
-        seq: Seq,
+        record: &OperationRecord,
         launch: &Launch,
     ) -> Vec<Effect> {
+        let (agent_id, seq) = (&record.agent_id, record.seq);
+        let (state, wall) = (TaskState::Dropped, record.settled_at.unwrap_or_default());
         let mut effects = Vec::new();
         for process in launched_processes(launch) {
             let Some(entry) = self.agent(agent_id).and_then(|it| it.stopping.get(&process)) else {
                 continue;
             };
             if entry.launch == seq {
-                effects.extend(self.confirm_stopped(agent_id, &process));
+                effects.extend(self.confirm_stopped(agent_id, &process, state, wall));
             } else if entry.holds.iter().any(|hold| hold.launch == seq)
                 && let Some(agent) = self.agent_mut(agent_id)
                 && let Some(mut entry) = agent.remove_stopping(&process)
             {
-                entry.holds.retain(|hold| hold.launch != seq);
-                agent.add_stopping(process, entry);
+                let failed: Vec<Hold> = entry.holds.extract_if(.., |it| it.launch == seq).collect();
+                agent.add_stopping(process.clone(), entry);
+                effects.extend(self.notify_ended(agent_id, &process, &failed, state, wall));
             }
         }
         effects

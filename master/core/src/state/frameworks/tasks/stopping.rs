@@ -47,6 +47,16 @@ impl Process {
         }
     }
 
+    /// Returns the tasks that may still run in the process, given the holds of its entry.
+    pub(super) fn live_tasks<'a>(&'a self, holds: &'a [Hold]) -> impl Iterator<Item = &'a TaskId> {
+        let unknown = match self {
+            Self::Task(name) if holds.is_empty() => Some(&name.task_id),
+            Self::Task(_) | Self::Executor(_) => None,
+        };
+        let known = holds.iter().filter(|hold| !hold.has_ended);
+        unknown.into_iter().chain(known.filter_map(|hold| hold.task_id.as_ref()))
+    }
+
     /// Returns the instruction that stops the process. Unlike `ShutDownFramework`, both kinds make
     /// an agent of any version report the end.
     pub(super) fn stop_instruction(&self) -> Instruction {
@@ -91,6 +101,10 @@ pub struct Hold {
     pub role: Role,
     /// The resources, without allocation info.
     pub resources: Arc<[Resource]>,
+    /// Whether the task is known to have ended, so that its framework awaits no further status.
+    /// Never set below `level::TASK_STATUSES`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_ended: bool,
 }
 
 /// The stopping processes of an agent. The table is nearly always empty, and then takes 8 bytes.
@@ -165,6 +179,18 @@ impl Agent {
     pub(super) fn has_stopping_for_framework(&self, id: &FrameworkId) -> bool {
         let prefix = [id.as_str().as_bytes(), &[0]].concat();
         self.stopping.0.as_ref().is_some_and(|table| table.starting_with(&prefix).next().is_some())
+    }
+
+    /// Returns whether a task may still run in a stopping process: its own, or an executor.
+    pub(super) fn may_still_run(&self, name: &TaskName) -> bool {
+        let Some(table) = &self.stopping.0 else { return false };
+        let own = Process::Task(name.clone());
+        let executors = [name.framework_id.as_str().as_bytes(), b"\0e".as_slice()].concat();
+        let runs_it = |process: &Process, entry: &Stopping| {
+            process.live_tasks(&entry.holds).any(|id| *id == name.task_id)
+        };
+        self.stopping.get(&own).is_some_and(|entry| runs_it(&own, entry))
+            || table.starting_with(&executors).any(|(process, entry)| runs_it(process, entry))
     }
 
     /// Returns the tasks of all stopping processes, each with its resources if they are known.

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use agent_protocol::message::{ExecutorExit, Instruction};
 use resources::operation::Operation;
-use resources::task::StatusUpdate;
+use resources::task::{StatusUpdate, TaskState};
 use resources::types::id::{AgentId, FrameworkId, TaskId, UpdateId};
+use resources::types::time::Timestamp;
 
 use super::{KillRequest, Process, TaskName};
 use crate::state::State;
@@ -19,6 +20,7 @@ use crate::state::frameworks::Framework;
 impl State {
     pub(crate) fn update_tasks(
         &mut self,
+        wall: Timestamp,
         agent_id: &AgentId,
         updates: &[StatusUpdate],
         exited: &[ExecutorExit],
@@ -29,7 +31,7 @@ impl State {
         }
         let mut effects = Vec::new();
         for update in updates {
-            effects.extend(self.update_task(agent_id, update));
+            effects.extend(self.update_task(wall, agent_id, update));
         }
         for exit in exited {
             if self.remove_executor(agent_id, &exit.executor) {
@@ -39,19 +41,24 @@ impl State {
                 effects.push(Effect::Notify(framework_id, Box::new(notice)));
                 effects.push(Effect::CapacityChanged(agent_id.clone()));
             }
-            effects
-                .extend(self.confirm_stopped(agent_id, &Process::Executor(exit.executor.clone())));
+            let process = Process::Executor(exit.executor.clone());
+            effects.extend(self.confirm_stopped(agent_id, &process, TaskState::Gone, wall));
         }
         Ok((Response::Done, dedup_capacity_changes(effects)))
     }
 
-    fn update_task(&mut self, agent_id: &AgentId, update: &StatusUpdate) -> Vec<Effect> {
+    fn update_task(
+        &mut self,
+        wall: Timestamp,
+        agent_id: &AgentId,
+        update: &StatusUpdate,
+    ) -> Vec<Effect> {
         let framework_id = &update.framework_id;
         let task_id = &update.status.task_id;
         match self.task(framework_id, task_id) {
             // The id of a completed task may be reused on another agent.
             Some(task) if task.agent_id == *agent_id => {}
-            Some(_) | None => return self.update_unknown_task(agent_id, update),
+            Some(_) | None => return self.update_unknown_task(wall, agent_id, update),
         }
         let name = TaskName { framework_id: framework_id.clone(), task_id: task_id.clone() };
         let mut status = update.status.clone();
@@ -73,13 +80,18 @@ impl State {
 
     /// Handles an update for an unknown task: acknowledges it, and kills the task if it is still
     /// running.
-    fn update_unknown_task(&mut self, agent_id: &AgentId, update: &StatusUpdate) -> Vec<Effect> {
+    fn update_unknown_task(
+        &mut self,
+        wall: Timestamp,
+        agent_id: &AgentId,
+        update: &StatusUpdate,
+    ) -> Vec<Effect> {
         let instructions = self.answer_unknown_task(agent_id, update);
         let mut effects: Vec<Effect> = instructions
             .map(|to_send| Effect::Instruct(agent_id.clone(), Box::new(to_send)))
             .collect();
         if let Some(process) = self.process_ended_by(agent_id, update) {
-            effects.extend(self.confirm_stopped(agent_id, &process));
+            effects.extend(self.confirm_stopped(agent_id, &process, update.latest, wall));
         }
         effects
     }
