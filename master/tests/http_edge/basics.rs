@@ -153,6 +153,28 @@ async fn reserve_create_destroy_unreserve() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn releasing_an_empty_list_succeeds_and_changes_nothing() {
+    let cluster = Cluster::start(1, 1, &[]).await;
+    let leader = cluster.leader().await;
+    let _agent = Agent::register(&leader, "a1", "cpus:8").await;
+    let before = json(&leader, "/slaves").await.unwrap()["slaves"][0].take();
+    let id = before["id"].as_str().unwrap();
+    for (path, agent_id, status) in [
+        ("/destroy-volumes", id, 202),
+        ("/unreserve", id, 202),
+        ("/unreserve?dry_run=true", id, 200),
+        ("/unreserve", "no-such", 400),
+        ("/reserve", id, 400),
+        ("/create-volumes", id, 400),
+    ] {
+        let fields = [("slaveId", agent_id), ("resources", "[]"), ("volumes", "[]")];
+        assert_eq!(form(&leader, path, &fields).await.status, status, "{path} on {agent_id}");
+    }
+    let after = json(&leader, "/slaves").await.unwrap();
+    assert_eq!(after["slaves"][0]["resource_version"], before["resource_version"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn h01_responses_wait_for_the_agent_on_demand() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;

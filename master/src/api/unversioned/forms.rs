@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use edge::form;
+use http::StatusCode;
 use proto::convert;
 use proto::json::ElementDecoder;
 use proto::limits::Limit;
@@ -16,10 +17,11 @@ use resources::types::id::AgentId;
 use crate::api::app::App;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
-use crate::api::request::options::Options;
+use crate::api::request::options::{Options, RunMode};
 use crate::api::request::route::LegacyCall;
 use crate::api::write::admission::AgentOperation;
-use crate::api::write::execute;
+use crate::api::write::{dry_run, execute};
+use crate::leader::Consistency;
 
 /// Handles one of the four endpoints.
 pub(crate) async fn call(
@@ -30,6 +32,18 @@ pub(crate) async fn call(
     let options = Options::of(request)?;
     let body = request.bytes().await?;
     let target = decode(call, &body)?;
+    // Cleanup scripts send each agent's list even if it is empty, and stop at an error.
+    if let Operation::Unreserve { resources: list } | Operation::Destroy { volumes: list } =
+        &target.1
+        && list.is_empty()
+    {
+        let view = Box::pin(app.view(request, Consistency::Linearizable)).await?;
+        let error = view.state.agent(&target.0).is_none().then(unknown_agent);
+        if options.run_mode == RunMode::DryRun {
+            return dry_run::verdict(request, error.as_ref());
+        }
+        return error.map_or_else(|| Ok(StatusCode::ACCEPTED.into_response()), Err);
+    }
     execute::operation(app, request, options, target).await
 }
 
@@ -43,8 +57,7 @@ fn decode(call: LegacyCall, body: &[u8]) -> Result<AgentOperation, ApiError> {
     })?;
     let agent_id = fields.get("slaveId").ok_or_else(|| missing("slaveId"))?;
     // Report a malformed id as an unknown agent.
-    let agent_id = AgentId::parse(agent_id.as_str())
-        .map_err(|_| ApiError::bad_request("No agent found with specified ID"))?;
+    let agent_id = AgentId::parse(agent_id.as_str()).map_err(|_| unknown_agent())?;
     let list = |key| resources(&fields, key);
     let operation = match call {
         LegacyCall::Reserve => Operation::Reserve {
@@ -70,6 +83,10 @@ fn resources(
             ApiError::from_json_list(&context, index, error)
         })?;
     Ok(convert::resource::list_from_wire(key, wire)?)
+}
+
+fn unknown_agent() -> ApiError {
+    ApiError::bad_request("No agent found with specified ID")
 }
 
 fn missing(key: &str) -> ApiError {
@@ -136,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_list_is_left_to_validation() {
+    fn empty_list_is_decoded() {
         let decoded =
             decode(LegacyCall::Unreserve, &body(&[("slaveId", "a-S0"), ("resources", "[]")]));
         assert_eq!(decoded.unwrap().1, Operation::Unreserve { resources: Vec::new() });
