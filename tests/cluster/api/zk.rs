@@ -130,16 +130,14 @@ async fn clients_of_zk_learn_of_the_next_leader() {
     assert_eq!(client.next(&call.request).await.unwrap().xid, xid::SET_WATCHES);
     client.wait_for_leader(&masters[next]).await;
 
-    // Without a quorum there is no leader.
+    // A master without contact cannot tell whether the leader is well. It sends no event, closes
+    // the connection, and does not resume the session.
     let survivor = 3 - leader - next;
-    dev.cluster.signal(Member::Master(next), Signal::KILL).unwrap();
     let client = &mut clients[survivor];
-    let watch_loop = async {
-        while client.leader().await.unwrap().is_some() {
-            client.next(&Request::Ping).await.unwrap();
-        }
-    };
-    tokio::time::timeout(DEADLINE, watch_loop).await.unwrap();
+    client.wait_for_leader(&masters[next]).await;
+    dev.cluster.signal(Member::Master(next), Signal::KILL).unwrap();
+    tokio::time::timeout(DEADLINE, client.next(&Request::Ping)).await.unwrap().unwrap_err();
+    assert!(Client::connect(&zk_address(&dev, survivor), Some(&*client)).await.is_err());
     dev.assert_no_errors();
 }
 

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use super::leader_info;
 use super::password::{AcceptedSession, SessionScope};
 use super::session::Session;
-use super::tree::Leader;
+use super::tree::{Leader, TreeVersion};
 use crate::leader::Handle;
 
 /// The maximum number of connections. Further ones are closed immediately.
@@ -124,12 +124,10 @@ async fn serve(
             stream.shutdown().await?;
             return Ok(None);
         }
-        handshake(stream, first, handle).await
+        handshake(stream, first, handle, &mut leader).await
     };
-    let Some((mut frames, admitted)) = with_timeout(HANDSHAKE_TIME_MAX, connecting).await? else {
-        return Ok(());
-    };
-    let mut session = Session::new(admitted.version, leader.borrow_and_update().as_ref());
+    let connected = with_timeout(HANDSHAKE_TIME_MAX, Box::pin(connecting)).await?;
+    let Some((mut frames, admitted, mut session)) = connected else { return Ok(()) };
     let mut last_request_at = Instant::now();
     let mut leader_changed_at = Instant::now();
     loop {
@@ -166,7 +164,8 @@ async fn handshake(
     stream: Stream,
     first: [u8; 4],
     handle: &Handle,
-) -> io::Result<Option<(Frames, AcceptedSession)>> {
+    leader: &mut watch::Receiver<Option<Leader>>,
+) -> io::Result<Option<(Frames, AcceptedSession, Session)>> {
     let mut parts = FramedParts::new::<Bytes>(stream, codec(HANDSHAKE_BYTES_MAX));
     parts.read_buf = BytesMut::from(&first[..]);
     let mut frames = Framed::from_parts(parts);
@@ -179,9 +178,29 @@ async fn handshake(
     // Never 0, which requests a new session.
     let fresh_id = (random() >> 2).cast_signed() + 1;
     let (connected, admitted) = scope.admit(&connect, fresh_id);
+    let Some(admitted) = admitted else {
+        frames.send(connected.encode()).await?;
+        return Ok(None);
+    };
+    let session = with_timeout(LEADERLESS_TIME_MAX, open(admitted.version, leader)).await?;
     frames.send(connected.encode()).await?;
     *frames.codec_mut() = codec(REQUEST_BYTES_MAX);
-    Ok(admitted.map(|admitted| (frames, admitted)))
+    Ok(Some((frames, admitted, session)))
+}
+
+/// Opens a session once this master knows as much as its client. During an election, waiting is
+/// quicker than the client's backoff.
+async fn open(
+    version: TreeVersion,
+    leader: &mut watch::Receiver<Option<Leader>>,
+) -> io::Result<Session> {
+    loop {
+        let session = Session::new(version, leader.borrow_and_update().as_ref());
+        if let Some(session) = session {
+            return Ok(session);
+        }
+        leader.changed().await.map_err(io::Error::other)?;
+    }
 }
 
 fn codec(bytes_max: usize) -> LengthDelimitedCodec {

@@ -32,15 +32,16 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Starts or resumes a session for a client that has seen `version`.
-    pub(super) fn new(version: TreeVersion, leader: Option<&Leader>) -> Self {
-        let tree = Tree::after(version, leader);
-        Self { tree, node_watches: BTreeSet::new(), child_watches: BTreeSet::new() }
+    /// Starts or resumes a session for a client that has seen `version`. Returns `None` if this
+    /// master knows less than the client.
+    pub(super) fn new(version: TreeVersion, leader: Option<&Leader>) -> Option<Self> {
+        let tree = Tree::after(version, leader)?;
+        Some(Self { tree, node_watches: BTreeSet::new(), child_watches: BTreeSet::new() })
     }
 
     /// Updates the leader and returns the triggered events. Each watch fires once.
     pub(super) fn leader_changed(&mut self, leader: Option<&Leader>) -> Vec<Reply> {
-        let after = Tree::after(self.tree.version(), leader);
+        let Some(after) = Tree::after(self.tree.version(), leader) else { return Vec::new() };
         let before = std::mem::replace(&mut self.tree, after);
         let (tree, mut events) = (&self.tree, Vec::new());
         // A node's data never changes: a new leader is a new node.

@@ -64,7 +64,7 @@ fn names(session: &mut Session) -> (Vec<String>, i64) {
 
 #[test]
 fn only_child_holds_the_leader_info() {
-    let mut session = Session::new(TreeVersion::default(), Some(&leader(12)));
+    let mut session = Session::new(TreeVersion::default(), Some(&leader(12))).unwrap();
     let (names, zxid) = names(&mut session);
     assert_eq!(names, ["json.info_0000001200"]);
     assert_eq!(zxid, 12 << 32 | 1);
@@ -78,7 +78,7 @@ fn only_child_holds_the_leader_info() {
 
 #[test]
 fn watches_fire_once() {
-    let mut session = Session::new(TreeVersion::default(), Some(&leader(1)));
+    let mut session = Session::new(TreeVersion::default(), Some(&leader(1))).unwrap();
     let (first, second) = ("/mesos/json.info_0000000100", "/mesos/json.info_0000000200");
     send(&mut session, data(first));
     send(&mut session, children(first));
@@ -95,12 +95,21 @@ fn watches_fire_once() {
             event(Change::Children, GROUP)
         ]
     );
-    assert!(session.leader_changed(None).is_empty());
+    assert!(session.leader_changed(Some(&leader(3))).is_empty());
+}
+
+#[test]
+fn a_node_that_an_earlier_release_deleted_returns_under_a_new_name() {
+    for changes in [2, 3] {
+        let version = TreeVersion::from_zxid(12 << 32 | changes);
+        let mut session = Session::new(version, Some(&leader(12))).unwrap();
+        assert_eq!(names(&mut session).0, ["json.info_0000001201"]);
+    }
 }
 
 #[test]
 fn nothing_can_be_written() {
-    let mut session = Session::new(TreeVersion::default(), Some(&leader(1)));
+    let mut session = Session::new(TreeVersion::default(), Some(&leader(1))).unwrap();
     for (request, expected) in [
         // The Mesos client creates the group node first.
         (Request::Create { path: GROUP.to_owned() }, Err(ErrorCode::NodeExists)),
@@ -118,7 +127,7 @@ fn nothing_can_be_written() {
 
 #[test]
 fn watches_are_bounded() {
-    let mut session = Session::new(TreeVersion::default(), None);
+    let mut session = Session::new(TreeVersion::default(), None).unwrap();
     // A watch on a path that can never exist is not stored.
     for number in 0..10_000 {
         let answer = send(&mut session, exists(&format!("/other/{number}"))).1;
@@ -133,7 +142,7 @@ fn watches_are_bounded() {
 
 #[test]
 fn restored_watches_report_missed_events() {
-    let mut session = Session::new(TreeVersion::default(), Some(&leader(1)));
+    let mut session = Session::new(TreeVersion::default(), Some(&leader(1))).unwrap();
     let (_, zxid) = names(&mut session);
     let first = "/mesos/json.info_0000000100".to_owned();
     let again = Watches {
@@ -153,7 +162,7 @@ fn restored_watches_report_missed_events() {
             ],
         ),
     ] {
-        let mut session = Session::new(TreeVersion::from_zxid(zxid), Some(&now));
+        let mut session = Session::new(TreeVersion::from_zxid(zxid), Some(&now)).unwrap();
         let (fired, answer) = send(&mut session, Request::SetWatches(again.clone()));
         assert_eq!((fired, answer.outcome), (expected, Ok(Body::Empty)));
     }
@@ -240,15 +249,16 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// After any leader changes and reconnects, the client follows its master's leader, unless it
-    /// has seen a later term.
+    /// After any leader changes and reconnects, the client follows the latest leader that any of
+    /// its masters knew. A loss of contact neither deletes nor renames that leader's node.
     #[test]
     fn watching_client_tracks_the_leader(steps in vec(step(), 0..40), sets_watches: bool) {
         let mut newest = [1; 3];
         let mut masters: [Option<Leader>; 3] = [const { None }; 3];
         let (mut client, mut at) = (Client::default(), 0);
-        let mut session = Session::new(TreeVersion::default(), None);
+        let mut session = Session::new(TreeVersion::default(), None).unwrap();
         client.read(&mut session);
+        let mut latest: Option<u64> = None;
         for step in steps {
             match step {
                 Step::Sees(master, later) => {
@@ -259,9 +269,12 @@ proptest! {
                     }
                 }
                 Step::Reconnects(master) => {
-                    at = master;
                     let version = TreeVersion::from_zxid(client.last_zxid);
-                    session = Session::new(version, masters[at].as_ref());
+                    let resumed = Session::new(version, masters[master].as_ref());
+                    let known = masters[master].as_ref().map(|leader| leader.term.0);
+                    prop_assert_eq!(resumed.is_some(), known >= latest);
+                    let Some(resumed) = resumed else { continue };
+                    (at, session) = (master, resumed);
                     let children = vec![GROUP.to_owned()];
                     let again = Watches { children, ..watches(client.last_zxid) };
                     // kazoo reads again, while the Mesos client restores its watches.
@@ -272,11 +285,11 @@ proptest! {
                     }
                 }
             }
-            let seen = u64::try_from(client.last_zxid >> 32).unwrap();
-            let leads = masters[at].as_ref().filter(|leader| leader.term.0 >= seen);
-            let leads = leads.map(|leader| format!("leader of {}", leader.term));
+            latest = latest.max(masters[at].as_ref().map(|leader| leader.term.0));
+            let leads = latest.map(|term| format!("leader of {term}"));
             prop_assert_eq!(&client.follows, &leads);
-            prop_assert_eq!(client.listed.len(), usize::from(leads.is_some()));
+            let listed = Vec::from_iter(latest.map(|term| format!("json.info_{term:08}00")));
+            prop_assert_eq!(&client.listed, &listed);
         }
     }
 }

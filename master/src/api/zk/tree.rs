@@ -1,11 +1,12 @@
 //! The node tree as one client sees it.
 //!
-//! Clients assume that a deleted node never returns under the same name, because ZooKeeper's
-//! sequence numbers only grow. pymesos stays leaderless if it sees no leader and then the previous
-//! node again. But one master may lose contact with the leader and regain it while another never
-//! does. The node's number therefore combines the leader's term with the number of times this
-//! client saw the leader disappear. That pair, the `TreeVersion`, is encoded in the `zxid`, which
-//! clients send when they reconnect.
+//! Only the leader of a later term replaces a node. A master that knows no leader may merely be cut
+//! off, and a deletion would make a driver leave a leader that is well.
+//!
+//! Masters of 0.4.0 and earlier do delete the node then, and pymesos stays leaderless if it returns
+//! under the same name. The node's number therefore combines the leader's term with the number of
+//! times this client saw the leader disappear. That pair, the `TreeVersion`, is encoded in the
+//! `zxid`, which clients send when they reconnect.
 
 use bytes::Bytes;
 use proto::zk::Stat;
@@ -58,14 +59,9 @@ impl TreeVersion {
         self.changes % 2 == 1
     }
 
-    /// Returns the version after the client sees the leader of `term`, or no leader.
-    fn after(self, term: Option<u32>) -> Self {
-        match term {
-            Some(term) if term > self.term => Self { term, changes: 1 },
-            Some(_) if self.has_leader() => self,
-            None if !self.has_leader() => self,
-            Some(_) | None => Self { changes: self.changes.wrapping_add(1), ..self },
-        }
+    /// Returns the version after the client sees the leader of `term`.
+    const fn after(self, term: u32) -> Self {
+        Self { term, changes: if term > self.term { 1 } else { self.changes | 1 } }
     }
 
     /// Returns the name of the leader's node, if there is a leader.
@@ -93,13 +89,15 @@ pub(super) struct Tree {
 }
 
 impl Tree {
-    /// Returns the next tree for a client at `version`. A leader from an earlier term than the
-    /// client has seen is hidden, since this master is behind.
-    pub(super) fn after(version: TreeVersion, leader: Option<&Leader>) -> Self {
+    /// Returns the next tree for a client at `version`, or `None` if the client knows a leader and
+    /// this master knows neither that nor a later one.
+    pub(super) fn after(version: TreeVersion, leader: Option<&Leader>) -> Option<Self> {
         let term = |leader: &Leader| u32::try_from(leader.term.0).unwrap_or(u32::MAX >> 1);
-        let leader = leader.filter(|leader| term(leader) >= version.term);
-        let version = version.after(leader.map(term));
-        Self { version, leader: version.name().zip(leader.map(|leader| leader.info.clone())) }
+        let Some(leader) = leader.filter(|leader| term(leader) >= version.term) else {
+            return (!version.has_leader()).then_some(Self { version, leader: None });
+        };
+        let version = version.after(term(leader));
+        Some(Self { version, leader: version.name().map(|name| (name, leader.info.clone())) })
     }
 
     pub(super) const fn version(&self) -> TreeVersion {
