@@ -113,7 +113,7 @@ pub(crate) struct Job {
 /// The settings of a DEFAULT executor, apart from its tasks.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct GroupPlan {
-    /// The framework's user, who gets the volumes.
+    /// The framework's user, who has the volumes until a task takes them.
     pub(crate) user: Option<String>,
     /// Volumes in the executor's own sandbox.
     pub(crate) volumes: Vec<VolumePlan>,

@@ -136,10 +136,12 @@ impl Launcher {
     }
 
     /// Starts a process. After an error, the caller must kill what is left of it.
-    pub(super) fn start(&mut self, request: Request<'_>) -> Result<Process, String> {
+    pub(super) fn start(&mut self, mut request: Request<'_>) -> Result<Process, String> {
         let name = request.name;
         // Volumes come after the fetcher, so that no archive can write to them.
         let plan = &self.files.complete(request.plan, request.prepared.owner.owner())?;
+        let groups = self.sandboxes.share_parent_paths(plan, &request.prepared)?;
+        request.prepared.user.add_groups(groups.into_iter());
         let view = self.sandboxes.place_volumes(plan, &request.prepared)?;
         let Request { task_id, allocation, prepared, .. } = request;
         self.spawn(Request { name, task_id, plan, allocation, prepared }, view).map_err(|error| {

@@ -5,7 +5,7 @@
 //! itself in the supervisor's mount namespace, if the system allows it. Other processes still see
 //! the writable directory.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, symlink};
@@ -23,7 +23,7 @@ use crate::exec::logs;
 use crate::exec::protocol::{Job, ProcessPlan, TASKS};
 use crate::exec::runner::volume_plan::is_single_name;
 use crate::exec::system::owner::{Owner, PRIVATE, set_access};
-use crate::exec::system::paths::{Missing, metadata_in_root, open_beneath};
+use crate::exec::system::paths::{Missing, link_to, metadata_in_root, open_beneath};
 use crate::exec::system::user::User;
 use crate::exec::volumes::access;
 use crate::exec::volumes::ownership::{OPEN, Recipient, access_of};
@@ -63,6 +63,10 @@ pub(super) struct SandboxBuilder {
     renamed_count: usize,
     /// The volumes of a DEFAULT executor, which stay for its lifetime.
     executor_volumes: Vec<VolumePlan>,
+    /// Those that no task has taken yet, each with the uid of the framework's user.
+    untaken: BTreeMap<PathBuf, u32>,
+    /// The sandbox of a DEFAULT executor.
+    parent_sandbox: Option<PathBuf>,
 }
 
 impl SandboxBuilder {
@@ -76,6 +80,8 @@ impl SandboxBuilder {
             read_write: BTreeSet::new(),
             renamed_count: 0,
             executor_volumes: Vec::new(),
+            untaken: BTreeMap::new(),
+            parent_sandbox: job.group.as_ref().map(|_| job.sandbox.clone()),
         }
     }
 
@@ -115,6 +121,7 @@ impl SandboxBuilder {
         self.executor_volumes.clone_from(&group.volumes);
         for plan in &group.volumes {
             access::grant_access(plan, self.recipient(&user))?;
+            self.untaken.insert(plan.source.clone(), user.owner().uid);
             if self.hidden.is_some() {
                 // The link is only for those who browse the sandbox.
                 access::link(plan)?;
@@ -160,22 +167,68 @@ impl SandboxBuilder {
         plan.mounts.iter().filter(|_| self.hidden.is_none()).find_map(problem).map_or(Ok(()), Err)
     }
 
+    /// Gives a task of a group access to the directories that it mounts from its executor's volumes
+    /// and sandbox. Returns the groups that its user needs. The error is for the framework.
+    pub(super) fn share_parent_paths(
+        &mut self,
+        plan: &ProcessPlan,
+        prepared: &Prepared,
+    ) -> Result<BTreeSet<u32>, String> {
+        let (user, mut groups) = (prepared.user.owner(), BTreeSet::new());
+        if user.uid == Owner::agent().uid {
+            return Ok(groups);
+        }
+        for mount in &plan.mounts {
+            let Source::Path { base, beneath, is_host: false, .. } = &mount.source else {
+                continue;
+            };
+            let gid = access::group_of(base);
+            let share = |directory: &Path, is_read_only: bool| {
+                access::share(directory, user, gid, is_read_only)
+                    .map_err(|error| mount.failure()(error).to_string())
+            };
+            if let Some(volume) = self.executor_volumes.iter().find(|it| it.source == *base) {
+                // The first writer becomes the owner, as databases require, unless a root task has
+                // given the volume to another.
+                let (owner, mode) = access_of(&fs::metadata(base).map_err(failure("find", base))?);
+                if !mount.is_read_only && self.untaken.remove(base) == Some(owner.uid) {
+                    let template = template(plan, volume, prepared);
+                    let recipient = Recipient { template, ..self.recipient(&prepared.user) };
+                    access::grant_access(volume, recipient)?;
+                    // Readers that started earlier keep their access.
+                    if owner.gid == gid && volume.group.is_none() {
+                        set_access(base, Owner { gid, ..user }, mode)
+                            .map_err(failure("share", base))?;
+                    }
+                }
+                // A link to a directory inside passes through the top one.
+                if self.hidden.is_none() {
+                    share(base, true)?;
+                }
+            } else if self.parent_sandbox.as_ref() != Some(base) || is_private(beneath) {
+                continue;
+            }
+            // Placing the volume creates a missing directory for this user, or reports the error.
+            if let Ok(directory) = open_beneath(base, beneath, Missing::Fail) {
+                share(&link_to(&directory), mount.is_read_only)?;
+            }
+            groups.insert(gid);
+        }
+        Ok(groups)
+    }
+
     /// Gives the user access to the volumes, and links them or returns the namespace to mount them
     /// in. The error is for the framework.
     pub(super) fn place_volumes(
         &mut self,
         plan: &ProcessPlan,
-        Prepared { user, image, .. }: &Prepared,
+        prepared: &Prepared,
     ) -> Result<View, String> {
+        let user = &prepared.user;
         let (directory, owner) = (&plan.directory, user.owner());
         // The same volume may be mounted read-only already, for another task.
         for volume in plan.volumes.iter().filter(|it| !self.read_only.contains(&it.source)) {
-            let template =
-                image.as_ref().zip(plan.absolute_path_of(volume)).map(|(image, path)| {
-                    let found =
-                        metadata_in_root(&image.rootfs, path).ok().filter(fs::Metadata::is_dir);
-                    found.as_ref().map_or((owner, OPEN), access_of)
-                });
+            let template = template(plan, volume, prepared);
             access::grant_access(volume, Recipient { template, ..self.recipient(user) })?;
         }
         let mounts = plan.volumes.iter().map(MountPlan::from).chain(plan.mounts.clone());
@@ -240,6 +293,19 @@ impl SandboxBuilder {
         }
         mounted.is_ok()
     }
+}
+
+/// Returns the owner and mode of a volume's mount point in the image of a process.
+fn template(plan: &ProcessPlan, volume: &VolumePlan, prepared: &Prepared) -> Option<(Owner, u32)> {
+    let (image, path) = prepared.image.as_ref().zip(plan.absolute_path_of(volume))?;
+    let found = metadata_in_root(&image.rootfs, path).ok().filter(fs::Metadata::is_dir);
+    Some(found.as_ref().map_or((prepared.user.owner(), OPEN), access_of))
+}
+
+/// Returns whether a path in a DEFAULT executor's sandbox belongs to the agent or to one task.
+fn is_private(path: &Path) -> bool {
+    let first = path.iter().find(|name| *name != "/").map(|name| name.to_string_lossy());
+    first.is_none_or(|name| name == TASKS || name.starts_with(ENDED_TASK))
 }
 
 /// Creates an instance's scratch directories. Its init steps and sidecars may have other users, so

@@ -2,7 +2,7 @@
 //!
 //! `ownership.rs` handles a volume with one user. A shared volume belongs to a group of its own
 //! with mode 2770, and each task that uses it gets that group as a supplementary group, like Mesos'
-//! `--volume_gid_range`.
+//! `--volume_gid_range`. The users of a task group share their directories in the same way.
 
 use std::fs;
 use std::io;
@@ -70,6 +70,18 @@ pub(crate) fn grant_access(plan: &VolumePlan, recipient: Recipient<'_>) -> Resul
         }
         Ok(()) | Err(_) => Ok(()),
     }
+}
+
+/// Opens a directory to the group `gid`, unless `user` owns it or all users have that access.
+pub(crate) fn share(directory: &Path, user: Owner, gid: u32, is_read_only: bool) -> io::Result<()> {
+    let found = fs::metadata(directory)?;
+    let (owner, mode) = ownership::access_of(&found);
+    // PostgreSQL accepts a data directory that a group can read, but not one that it can write.
+    let (needed, added) = if is_read_only { (0o5, 0o050) } else { (0o7, GROUP_ACCESS) };
+    if !found.is_dir() || owner.uid == user.uid || mode & needed == needed {
+        return Ok(());
+    }
+    set_access(directory, Owner { gid, ..owner }, mode | added)
 }
 
 /// Links a volume at its container path, unless something else is there.
