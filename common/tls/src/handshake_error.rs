@@ -10,6 +10,10 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use rustls::{AlertDescription, CertificateError, Error as TlsError};
 
+/// The setting that libmesos needs, because none of its default ciphers has ECDHE.
+pub const LIBMESOS_CIPHERS: &str =
+    "LIBPROCESS_SSL_CIPHERS=ECDHE-ECDSA-AES128-GCM-SHA256:ECDHE-RSA-AES128-GCM-SHA256";
+
 /// Minimum time between warnings about one address.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of addresses tracked for rate limiting.
@@ -72,6 +76,10 @@ pub(crate) fn describe(error: &TlsError) -> String {
             }
             other => format!("the peer rejected the handshake: {other:?}"),
         },
+        TlsError::PeerIncompatible(detail) => format!(
+            "it is incompatible ({detail:?}) and needs TLS 1.3, or TLS 1.2 with ECDHE and AES-GCM; \
+             for libmesos, set {LIBMESOS_CIPHERS}"
+        ),
         TlsError::InvalidMessage(_) => "it does not speak TLS".to_owned(),
         other => other.to_string(),
     }

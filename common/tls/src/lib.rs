@@ -39,7 +39,7 @@ use crate::handshake_error::RejectionLog;
 
 pub use crate::configs::ClientAuth;
 pub use crate::files::{FileKind, Files, LoadError};
-pub use crate::handshake_error::reason;
+pub use crate::handshake_error::{LIBMESOS_CIPHERS, reason};
 pub use crate::stream::{Parked, Stream};
 
 /// Timeout for a handshake.

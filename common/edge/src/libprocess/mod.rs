@@ -35,8 +35,9 @@ const PEEK_TIME_MAX: Duration = Duration::from_secs(3);
 const WARNINGS_MAX: u32 = 100;
 
 /// The reason for refusing a driver that does not use TLS.
-pub const TLS_REQUIRED: &str = "This port requires TLS; set LIBPROCESS_SSL_ENABLED=true and give \
-                                the driver a certificate for its IP address";
+pub const TLS_REQUIRED: &str = "This port requires TLS; set LIBPROCESS_SSL_ENABLED=true, name an \
+                                ECDHE cipher in LIBPROCESS_SSL_CIPHERS, and give the driver a \
+                                certificate for its IP address";
 
 /// The reason why a message was not accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -64,10 +64,16 @@ pub(super) async fn run(drivers: Arc<Drivers>, key: Key, inbox: mpsc::Receiver<I
         Ok(link) => link,
         Err(error) => {
             drivers.table.lock().remove(&key);
-            let reason = format!(
-                "Cannot connect to the driver: {error}; masters must be able to reach its \
-                 LIBPROCESS_IP and LIBPROCESS_PORT"
-            );
+            let reason = match tls::reason(&error) {
+                Some(reason) => format!(
+                    "Cannot connect to the driver: {reason}; it needs a certificate for its \
+                     LIBPROCESS_IP, as `holdfast init framework --hosts` writes"
+                ),
+                None => format!(
+                    "Cannot connect to the driver: {error}; masters must be able to reach its \
+                     LIBPROCESS_IP and LIBPROCESS_PORT"
+                ),
+            };
             return log_refusal(pid.address, &reason);
         }
     };
