@@ -5,9 +5,11 @@ use edge::auth::Action;
 use master::state::agents::tokens::AGENT_PREFIX;
 use rand::distr::{Alphanumeric, SampleString as _};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
-use super::inventory::{Host, Kind};
+use super::directory::Directory;
+use super::inventory::{Framework, FrameworkName, Host, Kind};
+use crate::exit::Failure;
 
 /// Administers the cluster and runs services.
 pub(super) const OPERATOR: &str = "operator";
@@ -79,4 +81,58 @@ pub(super) fn acls(kind: Kind) -> Value {
         acls[action.key()] = rules.into();
     }
     acls
+}
+
+fn framework_rules(name: &FrameworkName, framework: &Framework) -> [(Action, Value); 9] {
+    let (own, roles) = (json!({"values": [name]}), json!({"values": framework.roles}));
+    let (users, none) = (json!({"values": framework.users}), json!({"type": "NONE"}));
+    let objects = [
+        (Action::RegisterFramework, &roles),
+        (Action::RunTask, &users),
+        (Action::ReserveResources, &roles),
+        (Action::CreateVolume, &roles),
+        (Action::ResizeVolume, &roles),
+        (Action::ViewRole, &roles),
+        (Action::UnreserveResources, &own),
+        (Action::DestroyVolume, &own),
+        // Its certificate and secret would otherwise be enough to register an agent.
+        (Action::RegisterAgent, &none),
+    ];
+    objects.map(|(action, objects)| {
+        let key = action.object_key();
+        (action, json!({"principals": own, key: objects}))
+    })
+}
+
+/// Adds a framework's rules. Its permissions come last, so that the operator's denials still hold.
+pub(super) fn add_rules(acls: &mut Map<String, Value>, name: &FrameworkName, new: &Framework) {
+    for (action, rule) in framework_rules(name, new) {
+        if let Value::Array(rules) = acls.entry(action.key()).or_insert_with(|| json!([]))
+            && !rules.contains(&rule)
+        {
+            let place = if action == Action::RegisterAgent { 0 } else { rules.len() };
+            rules.insert(place, rule);
+        }
+    }
+}
+
+/// Removes the rules of [`add_rules`], except those that the operator has edited.
+pub(super) fn remove_rules(acls: &mut Map<String, Value>, name: &FrameworkName, old: &Framework) {
+    for (action, rule) in framework_rules(name, old) {
+        if let Some(Value::Array(rules)) = acls.get_mut(action.key()) {
+            rules.retain(|it| *it != rule);
+        }
+    }
+}
+
+pub(super) fn client_file(principal: &str) -> String {
+    format!("clients/{principal}.json")
+}
+
+pub(super) fn read_credential(dir: &Directory, file: &str) -> Result<Credential, Failure> {
+    dir.parse(file, |text| serde_json::from_str(text))
+}
+
+pub(super) fn pretty(value: &impl Serialize) -> String {
+    format!("{:#}\n", json!(value))
 }

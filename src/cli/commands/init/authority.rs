@@ -7,6 +7,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
 };
+use tls::join::Issued;
 use tls::{ClientAuth, Files, Tls};
 
 use super::directory::Directory;
@@ -16,6 +17,24 @@ use crate::exit::Failure;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// An authority is not renewed, so it is valid for the life of a cluster.
 const AUTHORITY_DAYS: u16 = 30 * 365;
+
+/// The treatment of existing certificates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Certificates {
+    Keep,
+    Renew,
+}
+
+impl Certificates {
+    /// Returns whether the certificate of this name must be issued.
+    pub(super) fn is_due(self, dir: &Directory, name: &str) -> bool {
+        let file = format!("{name}.pem");
+        let exists = dir.has(&file) && dir.has(&format!("{name}-key.pem"));
+        // An agent that has joined in this directory renews its own certificate.
+        let is_joined = dir.read(&file).is_ok_and(|it| Issued::from_pem(&it).is_some());
+        !exists || (self == Self::Renew && !is_joined)
+    }
+}
 
 /// A certificate authority with its key.
 pub(super) struct Authority {

@@ -1,6 +1,9 @@
-//! The TOML files of masters, agents and the operator.
+//! The configurations of masters, agents, drivers and the operator.
+
+use std::net::Ipv4Addr;
 
 use ::master::state::services::ports::fixable_ports;
+use edge::address::Address;
 use toml_edit::{Array, DocumentMut, Key, value};
 
 use super::access::{Credential, OPERATOR};
@@ -8,6 +11,8 @@ use super::inventory::{Host, Inventory, Kind, PEER_PORT_OFFSET, toml_error};
 
 /// A master's key file for secrets.
 pub(super) const SECRETS_KEY: &str = "secrets.key";
+/// The distance of `zk-listen` from the public port. A framework's own ZooKeeper may have 2181.
+const ZK_PORT_OFFSET: u16 = 2000;
 
 /// The directories of a process on its host.
 pub(super) struct Paths {
@@ -93,6 +98,43 @@ pub(super) fn with_replaces(text: &str, id: u32) -> Result<String, String> {
     Ok(config.to_string())
 }
 
+/// Adds `zk-listen` to a master's configuration unless it has its own. Also returns the port.
+pub(super) fn with_zk_listen(
+    text: &str,
+    inventory: &Inventory,
+    host: &Host,
+) -> Result<(String, u16), String> {
+    let config = text.parse::<DocumentMut>();
+    let mut config = config.map_err(|error| toml_error(text, error.span(), error.message()))?;
+    if let Some(own) = config.get("zk-listen").or_else(|| config.get("zk_listen")) {
+        let address = own.as_str().unwrap_or_default().parse::<Address>();
+        return Ok((text.to_owned(), address.map_err(|error| format!("zk-listen: {error}"))?.port));
+    }
+    let port = inventory.port.checked_add(ZK_PORT_OFFSET);
+    let port = port.ok_or("the default port of zk-listen would exceed 65535; set zk-listen")?;
+    config["zk-listen"] = value(listen_address(inventory, host, port));
+    Ok((config.to_string(), port))
+}
+
+/// Returns the environment of a scheduler on libmesos, which both systemd and a shell can read.
+pub(super) fn driver(host: Ipv4Addr, files: &str, zk_servers: &[String]) -> String {
+    format!(
+        "# Maintained by `holdfast init`.\n\
+         MASTER_URL=zk://{}/mesos\n\
+         LIBPROCESS_IP={host}\n\
+         LIBPROCESS_SSL_ENABLED=true\n\
+         LIBPROCESS_SSL_CERT_FILE=\"{files}/host.pem\"\n\
+         LIBPROCESS_SSL_KEY_FILE=\"{files}/host-key.pem\"\n\
+         LIBPROCESS_SSL_CA_FILE=\"{files}/ca.pem\"\n\
+         {}\n\
+         LIBPROCESS_SSL_VERIFY_SERVER_CERT=true\n\
+         LIBPROCESS_SSL_HOSTNAME_VALIDATION_SCHEME=openssl\n\
+         LIBPROCESS_SSL_VERIFY_IPADD=true\n",
+        zk_servers.join(","),
+        tls::LIBMESOS_CIPHERS
+    )
+}
+
 /// Returns the operator's context.
 pub(super) fn context(name: &str, inventory: &Inventory) -> String {
     let masters: Array = inventory.master_addresses().into_iter().collect();
@@ -107,13 +149,19 @@ pub(super) fn context(name: &str, inventory: &Inventory) -> String {
 }
 
 fn listen(config: &mut DocumentMut, inventory: &Inventory, host: &Host, port: u16) {
-    if host.is_literal() || inventory.in_place {
-        config["listen"] = value(host.address(port));
-    } else {
-        // Many distributions resolve a machine's own name to a loopback address.
-        config["listen"] = value(format!("0.0.0.0:{port}"));
+    let address = listen_address(inventory, host, port);
+    config["listen"] = value(&address);
+    if address != host.address(port) {
         config["advertise"] = value(host.address(port));
     }
+}
+
+fn listen_address(inventory: &Inventory, host: &Host, port: u16) -> String {
+    if host.is_literal() || inventory.in_place {
+        return host.address(port);
+    }
+    // Many distributions resolve a machine's own name to a loopback address.
+    format!("0.0.0.0:{port}")
 }
 
 /// Sets the paths that all processes have, those in `files`, and the `authenticate-` flags.

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use durable::Draft;
 
+use super::inventory::Host;
 use crate::exit::Failure;
 
 /// The file that is being written. Only an interrupted command leaves it behind.
@@ -114,6 +115,23 @@ impl Directory {
         if !self.written.iter().any(|file| file == to) {
             self.written.push(to.to_owned());
         }
+        Ok(())
+    }
+
+    /// Moves the files of a process to `removed/`, so that adding its host again starts afresh.
+    pub(super) fn archive(&mut self, kind: impl Display, host: &Host) -> Result<(), Failure> {
+        let mut number = 1;
+        while self.has(&format!("removed/{host}/{number}")) {
+            number += 1;
+        }
+        for suffix in [".toml", ""] {
+            let from = format!("hosts/{host}/{kind}{suffix}");
+            if self.has(&from) {
+                self.rename(&from, &format!("removed/{host}/{number}/{kind}{suffix}"))?;
+            }
+        }
+        // Fails, as intended, if the host still has another process.
+        let _ = fs::remove_dir(self.path(&format!("hosts/{host}")));
         Ok(())
     }
 

@@ -1,14 +1,13 @@
 //! Brings the output directory in line with the inventory. Keys and secrets are written once, and
 //! edits to configurations, ACLs and lists of credentials are kept.
 
-use serde::Serialize;
-use serde_json::json;
-use tls::join::{Authorities, Issued};
+use tls::join::Authorities;
 
-use super::access::{self, Credential, Credentials};
-use super::authority::{self, Authority};
+use super::access::{self, Credential, Credentials, client_file, pretty, read_credential};
+use super::authority::{self, Authority, Certificates};
 use super::configs::{self, Paths};
 use super::directory::Directory;
+use super::framework;
 use super::inventory::{Host, Inventory, Kind};
 use crate::exit::Failure;
 
@@ -18,13 +17,6 @@ const CLIENT_CA: &str = "authorities/ca";
 const CLIENT_CA_TITLE: &str = "Holdfast client CA";
 const ISSUER: &str = "authorities/issuer";
 const PEER_CA: &str = "authorities/peer-ca";
-
-/// The treatment of existing certificates.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Certificates {
-    Keep,
-    Renew,
-}
 
 /// Writes the hosts' files with a cluster's two authorities.
 pub(super) struct Generator {
@@ -73,18 +65,14 @@ impl Generator {
             for (authority, ca, name, aliases) in [public].into_iter().chain(peer) {
                 dir.write_once(&format!("{folder}/{ca}.pem"), |_| Ok(authority.pem.clone()))?;
                 let name = format!("{folder}/{name}");
-                let exists = dir.has(&format!("{name}.pem")) && dir.has(&format!("{name}-key.pem"));
-                // An agent that has joined in this directory renews its own certificate.
-                let is_joined = dir
-                    .read(&format!("{name}.pem"))
-                    .is_ok_and(|it| Issued::from_pem(&it).is_some());
-                if !exists || (certificates == Certificates::Renew && !is_joined) {
+                if certificates.is_due(dir, &name) {
                     authority.issue(dir, &name, host, &aliases, inventory.days)?;
                 }
             }
             write_access(dir, inventory, kind, host, &agents)?;
             write_config(dir, inventory, kind, host)?;
         }
+        framework::write_all(dir, inventory, &self.clients, certificates)?;
         dir.write_once("clients/ca.pem", |_| Ok(self.clients.pem.clone()))?;
         // A cluster that has no issuer gets one only with a renewal, which reaches all masters.
         if !dir.has(CONTEXT) || certificates == Certificates::Renew {
@@ -150,23 +138,6 @@ fn copy_access(
     dir.write_once(&format!("{folder}/credentials.json"), |dir| {
         existing(dir, "credentials.json").unwrap_or_else(|| hashed_clients(dir, kind))
     })
-}
-
-/// Moves the files of a process to `removed/`, so that adding its host again starts afresh.
-pub(super) fn archive(dir: &mut Directory, kind: Kind, host: &Host) -> Result<(), Failure> {
-    let mut number = 1;
-    while dir.has(&format!("removed/{host}/{number}")) {
-        number += 1;
-    }
-    for suffix in [".toml", ""] {
-        let from = format!("{}{suffix}", kind.folder(host));
-        if dir.has(&from) {
-            dir.rename(&from, &format!("removed/{host}/{number}/{kind}{suffix}"))?;
-        }
-    }
-    // Fails, as intended, if the host still has another process.
-    let _ = std::fs::remove_dir(dir.path(&format!("hosts/{host}")));
-    Ok(())
 }
 
 fn key_file(host: &Host) -> String {
@@ -246,16 +217,4 @@ fn hashed_clients(dir: &Directory, kind: Kind) -> Result<String, Failure> {
         credentials.push(Credential { secret: edge::auth::hash(&plain.secret), ..plain });
     }
     Ok(pretty(&Credentials { credentials }))
-}
-
-fn client_file(principal: &str) -> String {
-    format!("clients/{principal}.json")
-}
-
-fn read_credential(dir: &Directory, file: &str) -> Result<Credential, Failure> {
-    dir.parse(file, |text| serde_json::from_str(text))
-}
-
-fn pretty(value: &impl Serialize) -> String {
-    format!("{:#}\n", json!(value))
 }

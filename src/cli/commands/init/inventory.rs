@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
@@ -66,6 +66,12 @@ impl TryFrom<String> for Host {
     }
 }
 
+impl From<Ipv4Addr> for Host {
+    fn from(ip: Ipv4Addr) -> Self {
+        Self(ip.to_string())
+    }
+}
+
 impl From<Host> for String {
     fn from(host: Host) -> Self {
         host.0
@@ -110,6 +116,56 @@ impl fmt::Display for Kind {
     }
 }
 
+/// A framework's principal. It is safe as a file name, and cannot be that of an agent.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub(super) struct FrameworkName(String);
+
+impl FrameworkName {
+    pub(super) fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// The name of its credential and of its folder on a host.
+    pub(super) fn file_name(&self) -> String {
+        format!("framework-{self}")
+    }
+}
+
+impl TryFrom<String> for FrameworkName {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
+        if !(1..=63).contains(&text.len()) || !text.chars().all(is_allowed) {
+            return Err("expected 1 to 63 letters, digits, '-' or '_'");
+        }
+        Ok(Self(text))
+    }
+}
+
+impl From<FrameworkName> for String {
+    fn from(name: FrameworkName) -> Self {
+        name.0
+    }
+}
+
+impl fmt::Display for FrameworkName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// The permissions and hosts of a framework.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Framework {
+    pub(super) roles: BTreeSet<String>,
+    pub(super) users: BTreeSet<String>,
+    /// The hosts of its schedulers, if they use libmesos.
+    pub(super) hosts: BTreeSet<Ipv4Addr>,
+}
+
 /// The contents of `cluster.toml`.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
@@ -130,6 +186,8 @@ pub(super) struct Inventory {
     pub(super) agents: BTreeSet<Host>,
     /// The current masters and their ids.
     pub(super) masters: BTreeMap<Host, u32>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) frameworks: BTreeMap<FrameworkName, Framework>,
 }
 
 impl Inventory {

@@ -4,8 +4,9 @@
 //! outdated, so repeating an interrupted command completes it.
 //!
 //! - `inventory.rs`: the list of hosts, `cluster.toml`
-//! - `configs.rs`: the configurations of masters, agents and the operator
+//! - `configs.rs`: the configurations of masters, agents, drivers and the operator
 //! - `access.rs`: principals, their secrets and the ACLs
+//! - `framework.rs`: the principals of frameworks, and the files of their drivers
 //! - `authority.rs`: the certificate authorities
 //! - `generate.rs`: the layout of the output directory
 //! - `directory.rs`: atomic writes of private files
@@ -15,20 +16,25 @@ mod access;
 mod authority;
 mod configs;
 mod directory;
+mod framework;
 mod generate;
 mod inventory;
 pub(crate) mod join;
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Subcommand, value_parser};
+use edge::auth::user::UserSpec;
+use resources::types::role::Role;
 use serde_json::json;
 
+use self::authority::Certificates;
 use self::directory::Directory;
-use self::generate::{CONTEXT, Certificates, Generator};
-use self::inventory::{DAYS_MAX, Host, Inventory, Kind, PORT_MAX};
+use self::generate::{CONTEXT, Generator};
+use self::inventory::{DAYS_MAX, Framework, FrameworkName, Host, Inventory, Kind, PORT_MAX};
 use crate::cli::output::{Output, print, print_data, table};
 use crate::exit::Failure;
 
@@ -91,6 +97,10 @@ enum Command {
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
     },
+    /// Write a framework's secret and ACLs, and the certificate and settings that libmesos needs
+    #[command(after_help = "Example: holdfast init framework web --roles web --users nobody \
+                            --out production")]
+    Framework(FrameworkFlags),
     /// Issue new certificates for the existing keys of all hosts
     #[command(after_help = "Example: holdfast init renew --out production")]
     Renew {
@@ -120,6 +130,50 @@ struct Hosts {
     out: PathBuf,
 }
 
+#[derive(Debug, Args)]
+struct FrameworkFlags {
+    /// The framework's principal; a later command replaces its roles, users and hosts
+    #[arg(value_parser = parse_name)]
+    name: FrameworkName,
+    /// Roles in which it may subscribe, reserve and create volumes
+    #[arg(long, value_name = "ROLE,…", value_delimiter = ',', value_parser = parse_role)]
+    #[arg(required_unless_present = "remove")]
+    roles: Vec<String>,
+    /// Unix users as which it may run tasks
+    #[arg(long, value_name = "USER,…", value_delimiter = ',', value_parser = parse_user)]
+    #[arg(required_unless_present = "remove")]
+    users: Vec<String>,
+    /// IPv4 addresses of its schedulers, if they use libmesos as Marathon does
+    #[arg(long, value_name = "IP,…", value_delimiter = ',', value_parser = parse_driver_host)]
+    hosts: Vec<Ipv4Addr>,
+    /// Withdraw its secret and ACLs, and archive its files
+    #[arg(long, conflicts_with_all = ["roles", "users", "hosts"])]
+    remove: bool,
+    /// Output directory of the first `holdfast init`
+    #[arg(long, value_name = "DIR")]
+    out: PathBuf,
+}
+
+fn parse_name(text: &str) -> Result<FrameworkName, &'static str> {
+    if access::clients(Kind::Master).contains(&text) {
+        return Err("the cluster uses this principal; choose another name");
+    }
+    text.to_owned().try_into()
+}
+
+fn parse_role(text: &str) -> Result<String, String> {
+    Role::parse(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
+}
+
+fn parse_user(text: &str) -> Result<String, String> {
+    UserSpec::parse(text).map(|_| text.to_owned()).map_err(|error| format!("it {error}"))
+}
+
+fn parse_driver_host(text: &str) -> Result<Ipv4Addr, &'static str> {
+    let host = text.parse::<Host>()?.to_string();
+    host.parse().map_err(|_| "expected an IPv4 address, by which the masters verify a driver")
+}
+
 /// The directory that a command has written to, and the operator's next steps.
 type Outcome = (Directory, Vec<String>);
 
@@ -128,14 +182,16 @@ pub(crate) fn run(output: Output, init: Init, matches: &ArgMatches) -> Result<()
     if matches.value_source("master") == Some(ValueSource::CommandLine) {
         return Err(usage("--master does not apply; name the masters' hosts with --masters"));
     }
-    let (dir, steps) = match (init.command, init.create) {
+    let (dir, mut steps) = match (init.command, init.create) {
         (Some(Command::Add(hosts)), _) => add(&hosts),
         (Some(Command::Remove(hosts)), _) => remove(&hosts),
         (Some(Command::Replace { old, new, out }), _) => replace(&out, old, new),
         (Some(Command::Renew { out, days, api_name }), _) => renew(&out, days, api_name),
+        (Some(Command::Framework(flags)), _) => set_framework(flags),
         (None, Some(flags)) => create(&flags),
         (None, None) => Err(usage("--masters and --out are required")),
     }?;
+    steps.extend(framework::restart_steps(&dir, &read_inventory(&dir)?));
     if output.is_data() {
         return print_data(output, &json!({"written": dir.written(), "next": steps}));
     }
@@ -169,6 +225,7 @@ fn create(flags: &Create) -> Result<Outcome, Failure> {
     if dir.has(INVENTORY) {
         let existing = read_inventory(&dir)?;
         inventory.forward_to_leader = existing.forward_to_leader;
+        inventory.frameworks.clone_from(&existing.frameworks);
         if existing != inventory {
             let text = "has other hosts or settings; use `holdfast init add`, or another --out";
             return Err(dir.failure(INVENTORY, text));
@@ -201,7 +258,7 @@ fn remove(hosts: &Hosts) -> Result<Outcome, Failure> {
     let (mut dir, mut inventory, generator) = open(&hosts.out)?;
     let ids = inventory.remove(&hosts.masters, &hosts.agents).map_err(usage)?;
     for (kind, host) in Kind::label(&hosts.masters, &hosts.agents) {
-        generate::archive(&mut dir, kind, host)?;
+        dir.archive(kind, host)?;
     }
     generator.write(&mut dir, &inventory, Certificates::Keep)?;
     // Saved last, because a repeated command must still find the hosts.
@@ -219,7 +276,7 @@ fn replace(out: &Path, old: Host, new: Host) -> Result<Outcome, Failure> {
     let (old, new) = ([old], [new]);
     let id = inventory.remove(&old, &[]).map_err(usage)?[0];
     inventory.add(&new, &[]).map_err(usage)?;
-    generate::archive(&mut dir, Kind::Master, &old[0])?;
+    dir.archive(Kind::Master, &old[0])?;
     generator.write(&mut dir, &inventory, Certificates::Keep)?;
     let folder = Kind::Master.folder(&new[0]);
     let file = format!("{folder}.toml");
@@ -234,6 +291,31 @@ fn replace(out: &Path, old: Host, new: Host) -> Result<Outcome, Failure> {
     Ok((dir, steps))
 }
 
+fn set_framework(flags: FrameworkFlags) -> Result<Outcome, Failure> {
+    let FrameworkFlags { name, roles, users, hosts, remove, out } = flags;
+    let (mut dir, mut inventory, generator) = open(&out)?;
+    let new = (!remove).then(|| Framework {
+        roles: roles.into_iter().collect(),
+        users: users.into_iter().collect(),
+        hosts: hosts.into_iter().collect(),
+    });
+    let is_known = inventory.frameworks.contains_key(&name);
+    framework::redefine(&mut dir, &mut inventory, &name, new)?;
+    if remove && !is_known {
+        return Ok((dir, vec![format!("Nothing: {INVENTORY} lists no framework '{name}'.")]));
+    }
+    save_inventory(&mut dir, &inventory)?;
+    generator.write(&mut dir, &inventory, Certificates::Keep)?;
+    let mut steps = copy_steps(&dir, &inventory);
+    steps.push("If you have set ACLs at run time, repeat the changes to acls.json there.".into());
+    steps.push("Restart the masters one at a time, if their files have changed.".into());
+    if !remove {
+        let file = dir.path(&framework::credential_file(&name));
+        steps.push(format!("Give {name} the principal and secret in {file}"));
+    }
+    Ok((dir, steps))
+}
+
 fn renew(out: &Path, days: Option<u16>, api_names: Vec<Host>) -> Result<Outcome, Failure> {
     let (mut dir, mut inventory, generator) = open(out)?;
     inventory.days = days.unwrap_or(inventory.days);
@@ -243,7 +325,8 @@ fn renew(out: &Path, days: Option<u16>, api_names: Vec<Host>) -> Result<Outcome,
     save_inventory(&mut dir, &inventory)?;
     generator.write(&mut dir, &inventory, Certificates::Renew)?;
     let mut steps = copy_steps(&dir, &inventory);
-    steps.push(format!("Renew again within {} days. No restart is needed.", inventory.days));
+    let days = inventory.days;
+    steps.push(format!("Renew again within {days} days. Masters and agents need no restart."));
     Ok((dir, steps))
 }
 

@@ -10,6 +10,8 @@ use super::Workspace;
 
 const INIT: &str = "init --masters M1.example. --agents fd00::1 --out out";
 const MASTER: &str = "hosts/m1.example/master";
+const FRAMEWORK: &str = "init framework web --roles shop --users www --hosts 192.0.2.9 --out out";
+const DRIVER: &str = "hosts/192.0.2.9/framework-web";
 
 /// Reads all files below a folder of the output, and checks that they are private.
 fn contents(work: &Workspace, folder: &str) -> BTreeMap<String, String> {
@@ -182,6 +184,12 @@ fn bad_input_changes_nothing() {
         ("init add --agents a --master b:1 --out out", "--masters"),
         ("init remove --agents fd00::1,a --out out", "a is not an agent"),
         ("init remove --masters m1.example --out out", "last master"),
+        ("init framework m --users u --out out", "--roles"),
+        ("init framework ../m --roles r --users u --out out", "letters"),
+        ("init framework operator --remove --out out", "another name"),
+        ("init framework m --roles r,/ --users u --out out", "--roles"),
+        ("init framework m --roles r --users u: --out out", "USER:GROUP"),
+        ("init framework m --roles r --users u --hosts m.example --out out", "IPv4"),
         ("context import out/cluster.toml", "[context.NAME]"),
     ] {
         work.assert_fails(line, expected);
@@ -202,4 +210,73 @@ fn a_new_master_joins_through_all_others() {
     work.run("init --masters a,b,c --out out");
     work.run("init replace a d --out out");
     assert!(work.read("hosts/d/master.toml").contains("@b:5050,c:5050\""));
+}
+
+#[test]
+fn a_framework_is_repeated_changed_and_removed_without_touching_other_entries() {
+    let work = Workspace::new();
+    work.run(INIT);
+    let [acls, credentials] = ["acls", "credentials"].map(|it| format!("{MASTER}/{it}.json"));
+    edit(&work, &credentials, "monitor", "alice");
+    let before = contents(&work, "");
+    work.assert_fails(&FRAMEWORK.replace("web", "alice"), "'alice' is not from");
+    assert_eq!(contents(&work, ""), before);
+
+    work.run(FRAMEWORK);
+    assert!(names_host(&work, &format!("{DRIVER}/host"), "192.0.2.9"));
+    for line in [FRAMEWORK, INIT] {
+        assert_eq!(changed_by(&work, line), [""; 0]);
+    }
+    // As after an interruption between the rules and the credential.
+    fs::write(work.path(&credentials), &before[&credentials]).unwrap();
+    assert_eq!(changed_by(&work, FRAMEWORK), [credentials.as_str()]);
+    fs::remove_file(work.path("clients/framework-web.json")).unwrap();
+    assert_eq!(changed_by(&work, FRAMEWORK), [format!("{DRIVER}/secret"), credentials.clone()]);
+    assert_eq!(changed_by(&work, &FRAMEWORK.replace("shop", "ads")), ["cluster.toml", &acls]);
+    assert!(!work.read(&acls).contains("shop"));
+
+    for _ in 0..2 {
+        work.run("init framework web --remove --out out");
+    }
+    for file in ["cluster.toml", &acls, &credentials] {
+        assert_eq!(work.read(file), before[file]);
+    }
+    assert!(!work.path("hosts/192.0.2.9").exists());
+}
+
+#[test]
+fn a_framework_follows_renewals_and_new_masters() {
+    let work = Workspace::new();
+    work.run(INIT);
+    edit(&work, &format!("{MASTER}.toml"), "id = 1\n", "id = 1\nzk-listen = \"0.0.0.0:2181\"\n");
+    work.run(FRAMEWORK);
+    let environment = || work.read(&format!("{DRIVER}/driver.env"));
+    assert!(environment().contains("=zk://m1.example:2181/mesos\n"));
+    let acls = format!("{MASTER}/acls.json");
+    edit(&work, &acls, "www", "edited");
+    let renewed = changed_by(&work, "init renew --out out");
+    assert!(renewed.contains(&format!("{DRIVER}/host.pem")) && !renewed.contains(&acls));
+
+    // No other master is left to copy from.
+    assert!(work.run("init replace m1.example m2 --out out").contains("restart web"));
+    assert!(environment().contains("=zk://m2:7050/mesos\n"));
+    assert!(work.read("hosts/m2/master.toml").contains("zk-listen = \"0.0.0.0:7050\""));
+    assert!(work.read("hosts/m2/master/acls.json").contains("shop"));
+    let secret = format!("\"{}\"", work.read(&format!("{DRIVER}/secret")));
+    assert!(work.read("hosts/m2/master/credentials.json").contains(&secret));
+}
+
+#[test]
+fn the_compatibility_page_lists_each_setting_that_changes_an_agent() {
+    const PAGE: &str = include_str!("../../../../docs/compatibility.md");
+    let work = Workspace::new();
+    work.run(INIT);
+    let (_, section) = PAGE.split_once("### Agents from init\n").unwrap();
+    let section = section.split("\n#").next().unwrap();
+    let config = work.read("hosts/fd00::1/agent.toml");
+    for (key, value) in config.lines().filter_map(|line| line.split_once(" = ")) {
+        let is_location =
+            value.starts_with("\"/") || ["master", "hostname", "listen"].contains(&key);
+        assert!(is_location || section.contains(&format!("`--{key}")), "{key}");
+    }
 }

@@ -199,3 +199,41 @@ async fn a_refusal_of_plain_http_names_the_unused_context() {
     let text = String::from_utf8(output.unwrap().stderr).unwrap();
     assert!(text.contains("TLS") && text.contains("context 'out' is not in use"), "{text}");
 }
+
+#[tokio::test]
+async fn a_master_admits_a_framework_and_explains_the_ciphers_of_libmesos() {
+    let (work, port, host) = (Workspace::new(), free_port(), MASTERS[0]);
+    work.run(&format!("init --masters {host} --out out --in-place --port {port}"));
+    work.run(&format!("init framework web --roles shop --users www --hosts {host} --out out"));
+    work.run("context import out/clients/context.toml");
+    work.run("context use out");
+    let mut cluster = Secured { work, port, processes: BTreeMap::new() };
+    cluster.start("master", host);
+    cluster.wait_for("server list", " leader ", 1).await;
+    let ask = |it: &str| format!("auth can-i {it} --credential out/clients/framework-web.json");
+    for (action, own, other) in [
+        ("register_frameworks", "shop", "ads"),
+        ("run_tasks", "www", "root"),
+        ("reserve", "shop", "ads"),
+        ("create", "shop", "ads"),
+        ("resize", "shop", "ads"),
+        ("view_roles", "shop", "ads"),
+        ("unreserve", "web", "operator"),
+        ("destroy", "web", "operator"),
+    ] {
+        cluster.work.run(&ask(&format!("{action} {own}")));
+        cluster.work.assert_fails(&ask(&format!("{action} {other}")), "not allowed");
+    }
+    cluster.work.assert_fails(&ask("register_agents"), "not allowed");
+    TcpStream::connect((host, port + 2000)).await.unwrap();
+
+    // A ClientHello of TLS 1.2 with the cipher AES128-SHA and one signature algorithm.
+    let header = [22_u8, 3, 1, 0, 55, 1, 0, 0, 51, 3, 3];
+    let rest = [0, 0, 2, 0, 0x2f, 1, 0, 0, 8, 0, 13, 0, 4, 0, 2, 4, 3];
+    let hello = [&header[..], &[0; 32], &rest].concat();
+    let mut stream = TcpStream::connect((host, port)).await.unwrap();
+    stream.write_all(&hello).await.unwrap();
+    let environment = cluster.work.read(&format!("hosts/{host}/framework-web/driver.env"));
+    let setting = environment.lines().find(|it| it.starts_with("LIBPROCESS_SSL_CIPHERS=ECDHE"));
+    cluster.wait_for_log("master", host, setting.unwrap()).await;
+}
