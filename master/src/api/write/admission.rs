@@ -16,6 +16,7 @@ use crate::leader::Consistency;
 use crate::state::command::level;
 use crate::state::command::rejection::Rejection;
 use crate::state::operations::name;
+use crate::state::operations::transactions::extended_stack;
 use crate::state::{Code, StateSnapshot};
 
 /// An operation and its target agent.
@@ -29,7 +30,7 @@ pub(crate) async fn operation(
     target: &AgentOperation,
 ) -> Result<(), ApiError> {
     let state = state_for_authorization(app, request, std::slice::from_ref(target)).await?;
-    check(app, request, run_mode, target, state.as_deref())
+    check(app, request, run_mode, request.principal.as_ref(), target, state.as_deref())
 }
 
 /// Checks each operation of a transaction.
@@ -41,23 +42,27 @@ pub(crate) async fn transaction(
 ) -> Result<(), ApiError> {
     let state = state_for_authorization(app, request, operations).await?;
     for (position, target) in operations.iter().enumerate() {
-        check(app, request, run_mode, target, state.as_deref())
+        let extended = extended_stack(operations[position..].iter().map(|it| (&it.0, &it.1)));
+        let named = request.principal.as_ref().filter(|_| extended.is_none());
+        check(app, request, run_mode, named, target, state.as_deref())
             .map_err(|failure| ApiError::InTransaction { position, failure: Box::new(failure) })?;
     }
     Ok(())
 }
 
+/// `named` is the principal that new reservations and volumes must have, if any.
 fn check(
     app: &App,
     request: &ApiRequest,
     run_mode: RunMode,
+    named: Option<&Principal>,
     (agent_id, operation): &AgentOperation,
     state: Option<&StateSnapshot>,
 ) -> Result<(), ApiError> {
     let principal = request.principal.as_ref();
     // A dry run reports every failing check, and the state machine repeats this validation.
     if run_mode == RunMode::Real {
-        validate_operation(app, request, agent_id, operation)?;
+        validate_operation(app, request, named, agent_id, operation)?;
     }
     check_lease(app, operation)?;
     let creator = |volume: &Resource| -> Option<Option<Principal>> {
@@ -71,10 +76,10 @@ fn check(
 fn validate_operation(
     app: &App,
     request: &ApiRequest,
+    principal: Option<&Principal>,
     agent_id: &AgentId,
     operation: &Operation,
 ) -> Result<(), ApiError> {
-    let principal = request.principal.as_ref();
     let Err(invalid) = validate::operation(operation, principal) else { return Ok(()) };
     let rejection = Rejection::Invalid {
         agent_id: agent_id.clone(),

@@ -18,10 +18,11 @@ use clap::{Args, Subcommand};
 use proto::mesos::v1::value::Scalar;
 use resources::resource::Resource;
 use resources::resource::value::Value as Amount;
-use schema::{SafeguardChange, Volume, VolumeUsage, routes};
+use schema::{Operation, SafeguardChange, TransactionRequest, Volume, VolumeUsage, routes};
 
 use crate::cli::client::Client;
 use crate::cli::client::call::{agent_id, mesos_call};
+use crate::cli::commands::quota;
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{IfVersion, Mutation, duration};
 use crate::cli::output::{Output, cell, human, row};
@@ -75,9 +76,9 @@ pub(crate) enum Command {
     /// Allow a protected volume to be destroyed again
     #[command(after_help = "Example: holdfast volume unprotect v1")]
     Unprotect(SafeguardArgs),
-    /// Grow a volume with reserved disk; its data is kept
+    /// Grow a volume with disk of its reservation; its data is kept
     #[command(after_help = "Example: holdfast volume grow v1 --by 128")]
-    Grow(Resize),
+    Grow(Grow),
     /// Shrink a volume; its data is kept
     #[command(after_help = "Example: holdfast volume shrink v1 --by 128")]
     Shrink(Shrink),
@@ -116,6 +117,16 @@ pub(crate) struct Resize {
     version: IfVersion,
     #[command(flatten)]
     mutation: Mutation,
+}
+
+/// Flags of `volume grow`.
+#[derive(Debug, Args)]
+pub(crate) struct Grow {
+    #[command(flatten)]
+    resize: Resize,
+    /// Add the disk to the volume's reservation in the same transaction, whoever made that
+    #[arg(long)]
+    reserve: bool,
 }
 
 /// Flags of `volume shrink`.
@@ -171,16 +182,7 @@ pub(crate) async fn run(
                 .send(client, output, call.flag("force", force), version.if_version, &done)
                 .await
         }
-        Command::Grow(Resize { which, by, version, mutation }) => {
-            let entry = which.find(client).await?;
-            let (agent_id, disk) =
-                (Some(agent_id(&entry.agent_id)), resource::read(&entry.resource)?);
-            let [volume, addition] = [&disk, &addition(&disk, &by)?].map(resource::to_wire);
-            let call = mesos_call!(grow_volume, GrowVolume { agent_id, volume, addition });
-            let done = format!("volume {} grown", entry.id);
-            let sent = mutation.send(client, output, call, version.if_version, &done).await;
-            sent.map_err(|failure| name_service(failure, &entry))
-        }
+        Command::Grow(grow) => grow.run(client, output).await,
         Command::Shrink(Shrink { resize: Resize { which, by, version, mutation }, force }) => {
             let entry = which.find(client).await?;
             let value = megabytes("--by", &by)?.as_scalar().map_or(0.0, |it| it.to_f64());
@@ -194,6 +196,32 @@ pub(crate) async fn run(
             let sent = mutation.send(client, output, call, version.if_version, &done).await;
             sent.map_err(|failure| name_service(failure, &entry))
         }
+    }
+}
+
+impl Grow {
+    async fn run(&self, client: &mut Client, output: Output) -> Result<(), Failure> {
+        let Resize { which, by, version, mutation } = &self.resize;
+        let entry = which.find(client).await?;
+        let disk = resource::read(&entry.resource)?;
+        let more = addition(&disk, by)?;
+        let call = if self.reserve {
+            let [volume, more] = [&disk, &more].map(resource::to_schema);
+            let steps = [Operation::reserve([more.clone()]), Operation::grow(volume, more)];
+            let body = TransactionRequest::default().on(&entry.agent_id, steps);
+            routes::apply_transaction(&body).returning::<schema::Empty>()
+        } else {
+            let agent_id = Some(agent_id(&entry.agent_id));
+            let [volume, addition] = [&disk, &more].map(resource::to_wire);
+            mesos_call!(grow_volume, GrowVolume { agent_id, volume, addition })
+        };
+        let done = format!("volume {} grown", entry.id);
+        let sent = mutation.send(client, output, call, version.if_version, &done).await;
+        sent.map_err(|failure| name_service(failure, &entry))?;
+        if self.reserve && !mutation.is_dry_run() {
+            quota::warn_above_limits(client, &[entry.role.as_str()]).await;
+        }
+        Ok(())
     }
 }
 

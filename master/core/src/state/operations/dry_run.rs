@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use resources::operation::Operation;
 use resources::resource::Resource;
+use resources::resource::stack::Stack;
 use resources::set::Resources;
 use resources::types::id::{AgentId, LogIndex, Principal};
 use resources::types::shared_str::SharedStr;
 
 use super::OrderContext;
 use super::checks::check_form;
-use super::transactions::{Draft, check_size, member_rejection, placeholder_id};
+use super::transactions::{Draft, check_size, extended_stack, member_rejection, placeholder_id};
 use crate::state::command::audit::AuditDiff;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Command, CommandKind, Response, SourceAddr};
@@ -71,6 +72,10 @@ pub struct FailedCheck {
 }
 
 impl OperationRequest<'_> {
+    fn extended_at(&self, position: usize) -> Option<&Stack> {
+        extended_stack(self.operations[position..].iter().copied())
+    }
+
     /// Runs the validation that does not depend on the state.
     ///
     /// # Errors
@@ -80,11 +85,10 @@ impl OperationRequest<'_> {
             check_size(self.operations.len())?;
         }
         for (position, (agent_id, operation)) in self.operations.iter().enumerate() {
-            check_form(self.principal, agent_id, operation).map_err(|rejection| {
-                match self.kind {
-                    RequestKind::Single => rejection,
-                    RequestKind::Transaction => member_rejection(position, rejection),
-                }
+            let named = self.principal.filter(|_| self.extended_at(position).is_none());
+            check_form(named, agent_id, operation).map_err(|rejection| match self.kind {
+                RequestKind::Single => rejection,
+                RequestKind::Transaction => member_rejection(position, rejection),
             })?;
         }
         Ok(())
@@ -119,7 +123,7 @@ impl State {
         for (position, (agent_id, operation)) in request.operations.iter().enumerate() {
             let operation_id = placeholder_id(position);
             draft
-                .run(&context, agent_id, &operation_id, operation)
+                .run(&context, agent_id, &operation_id, operation, request.extended_at(position))
                 .map_err(|rejection| draft.wrap_rejection(position, rejection))?;
         }
         Ok(())
@@ -149,7 +153,8 @@ impl State {
         let context = self.dry_run_context(request.principal);
         for (position, (agent_id, operation)) in request.operations.iter().enumerate() {
             let operation_id = placeholder_id(position);
-            if let Err(rejection) = draft.run(&context, agent_id, &operation_id, operation) {
+            let stack = request.extended_at(position);
+            if let Err(rejection) = draft.run(&context, agent_id, &operation_id, operation, stack) {
                 let rejection = self.with_blocking_tasks(rejection);
                 failing.push(FailedCheck { position: Some(position), rejection });
             }

@@ -32,13 +32,15 @@ pub use crate::state::values::{OperationState, name};
 
 impl Agent {
     /// Checks an operation and issues it as an order. A rejection leaves the agent unchanged.
+    /// `named` is the principal that new reservations and volumes must have, if any.
     pub(super) fn accept(
         this: &mut Arc<Self>,
         context: &OrderContext<'_>,
+        named: Option<&Principal>,
         operation_id: &OperationId,
         operation: &Operation,
     ) -> Result<Arc<OperationRecord>, Rejection> {
-        let operation = this.prepare(context.principal, operation)?;
+        let operation = this.prepare(named, operation)?;
         if !this.used.is_empty() {
             let applies = this.check_applicable(&operation);
             applies.map_err(|error| this.rejection_for(&operation, error, context.now.index))?;
@@ -120,7 +122,7 @@ impl State {
             transaction_id: None,
             framework: None,
         };
-        let accepted = Agent::accept(agent, &context, operation_id, operation);
+        let accepted = Agent::accept(agent, &context, principal, operation_id, operation);
         let resource_version = agent.resource_version;
         let record = accepted.map_err(|rejection| self.with_blocking_tasks(rejection))?;
         let order = Effect::Order(Arc::clone(&record));

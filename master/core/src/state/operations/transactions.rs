@@ -7,6 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use resources::operation::Operation;
+use resources::resource::stack::Stack;
 use resources::types::id::{AgentId, LogIndex, OperationId, Principal};
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -14,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{OperationRecord, OperationState, OrderContext};
 use crate::state::agents::Agent;
 use crate::state::command::rejection::Rejection;
-use crate::state::command::{Change, Command, Effect, Response, limits};
+use crate::state::command::{Change, Command, Effect, Response, level, limits};
 pub use crate::state::values::{Member, TransactionId, TransactionState};
 use crate::state::{Moment, State};
 
@@ -77,6 +78,18 @@ impl fmt::Display for TransactionRecord {
     }
 }
 
+/// Returns the reservation that the first of these operations extends, if it reserves exactly the
+/// disk that the second adds to a volume. A volume grows only within its own reservation, so that
+/// RESERVE need not name the caller's principal.
+pub fn extended_stack<'a>(
+    mut operations: impl Iterator<Item = (&'a AgentId, &'a Operation)>,
+) -> Option<&'a Stack> {
+    let (first, Operation::Reserve { resources, source }) = operations.next()? else { return None };
+    let (second, Operation::Grow { addition, .. }) = operations.next()? else { return None };
+    let is_exact = source.is_empty() && matches!(&resources[..], [disk] if *disk == **addition);
+    (first == second && is_exact).then_some(&addition.reservations)
+}
+
 /// Copies of agents on which operations are tried.
 pub(crate) struct Draft<'a> {
     state: &'a State,
@@ -90,13 +103,15 @@ impl<'a> Draft<'a> {
         Self { state, agents: BTreeMap::new(), records: Vec::new(), operation_ids: BTreeSet::new() }
     }
 
-    /// Runs one operation on the draft. A rejected one has no effect.
+    /// Runs one operation on the draft. A rejected one has no effect. `extended` is the result of
+    /// [`extended_stack`].
     pub(crate) fn run(
         &mut self,
         context: &OrderContext<'_>,
         agent_id: &AgentId,
         operation_id: &OperationId,
         operation: &Operation,
+        extended: Option<&Stack>,
     ) -> Result<(), Rejection> {
         if self.operation_ids.contains(operation_id) || self.state.operation(operation_id).is_some()
         {
@@ -107,7 +122,14 @@ impl<'a> Draft<'a> {
             self.agents.insert(agent_id.clone(), Arc::clone(agent));
         }
         let agent = self.agents.get_mut(agent_id).expect("inserted above");
-        let record = Agent::accept(agent, context, operation_id, operation)?;
+        let extended = extended.filter(|_| context.level >= level::WHOLE_RESERVATIONS);
+        let reserver = extended.and_then(|it| Some((it.clone(), agent.reserver(it)?.clone())));
+        let named = context.principal.filter(|_| extended.is_none());
+        let record = Agent::accept(agent, context, named, operation_id, operation)?;
+        // The reservation stays its framework's, so that a purge of the framework finds it.
+        if let Some((stack, framework_id)) = reserver {
+            Arc::make_mut(agent).ownership.reservers.insert_mut(stack, framework_id);
+        }
         self.operation_ids.insert(operation_id.clone());
         self.records.push(record);
         Ok(())
@@ -177,9 +199,10 @@ impl State {
             framework: None,
         };
         let mut draft = Draft::new(self);
-        for (position, member) in members.iter().enumerate() {
+        for (position, Member { agent_id, operation_id, operation }) in members.iter().enumerate() {
+            let rest = members[position..].iter().map(|it| (&it.agent_id, &it.operation));
             draft
-                .run(&context, &member.agent_id, &member.operation_id, &member.operation)
+                .run(&context, agent_id, operation_id, operation, extended_stack(rest))
                 .map_err(|rejection| draft.wrap_rejection(position, rejection))?;
         }
         let Draft { agents, records, .. } = draft;

@@ -291,10 +291,18 @@ impl Rejection {
         let command =
             missing.as_scalar().and_then(|amount| reserve_command(agent_id, disk, amount));
         let command = command.map(|command| format!(" with `{command}`")).unwrap_or_default();
-        Some(format!(
-            "Reserve more disk{command} if this is for a volume; otherwise ask only for what is \
-             available"
-        ))
+        // Under another principal, the disk would be in another reservation.
+        let principal = disk.reservations.last().and_then(|top| top.principal.as_ref());
+        let principal = principal.map(|it| format!(" as principal '{it}'")).unwrap_or_default();
+        let advice = if volumes.is_empty() || !disk.is_dynamically_reserved() {
+            format!("Reserve more disk{principal}{command} if this is for a volume")
+        } else {
+            format!(
+                "To grow a volume, use `holdfast volume grow --reserve`; for a new one, reserve \
+                 more disk{principal}{command}"
+            )
+        };
+        Some(format!("{advice}; otherwise ask only for what is available"))
     }
 }
 
