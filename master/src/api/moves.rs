@@ -9,9 +9,12 @@ use axum::response::Response;
 use http::StatusCode;
 use resources::format::parse;
 use resources::resource::Resource;
+use resources::resource::stable_id::{ReservationId, reservation_id};
 use resources::types::id::{AgentId, CheckpointId, VolumeId};
 use resources::types::role::Role;
-use schema::{MovePreview, MoveState, MoveStatus, StartMove, VolumeName, filters};
+use schema::{
+    ExtendedMove, MovePreview, MoveReport, MoveState, MoveStatus, StartMove, VolumeName, filters,
+};
 
 use crate::api::app::App;
 use crate::api::render::selection::Selection;
@@ -29,24 +32,27 @@ use crate::state::command::service::Disruption;
 use crate::state::jobs::{Move, Phase};
 use crate::state::services::Service;
 use crate::state::services::holdings::owner;
-use crate::state::{self, CommandKind, State};
+use crate::state::{self, Agent, CommandKind, State};
 
 /// How long the source's copy stays in the trash, unless the request says otherwise.
 const GRACE_DEFAULT: Duration = Duration::from_secs(24 * 3_600);
 /// The lowest rate limit. Below it, a block would take longer than the agents wait for data.
 const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
+/// Resources that a warning names.
+const NAMED_MAX: usize = 8;
 
 /// Handles `POST /api/v1/moves`. Returns 202 with the move's status once it is committed.
 pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
     let options = Options::for_cluster(request)?;
-    let body: StartMove = negotiate::json_object(&request.bytes().await?)
-        .map_err(|error| ApiError::bad_request(format!("Invalid move: {error}")))?;
+    let ExtendedMove { base: body, reservation_id: reservation, .. } =
+        negotiate::json_object(&request.bytes().await?)
+            .map_err(|error| ApiError::bad_request(format!("Invalid move: {error}")))?;
     let to = body.to.as_ref().map(AgentId::parse).transpose();
     let to = to.map_err(|error| ApiError::invalid("to", error))?;
-    app.check_level(level::MOVES)?;
+    app.check_level(if reservation.is_some() { level::WHOLE_RESERVATIONS } else { level::MOVES })?;
     let request = &*request;
     let view = app.view(request, Consistency::Linearizable).await?;
-    let (subject, source) = subject(app, request, &view.state, &body)?;
+    let (subject, source) = subject(app, request, &view.state, &body, reservation.as_deref())?;
     let mut wanted = MoveRequest {
         subject,
         target: to.unwrap_or_else(|| source.clone()),
@@ -60,7 +66,10 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
     let rejected = |rejection| {
         ApiError::Rejected(Box::new(RejectionError::new(rejection, &app.viewer(request))))
     };
-    let running = body.instance.as_ref().and_then(|name| view.state.move_of_instance(name));
+    let running = match reservation {
+        Some(_) => earlier_move(&view.state, &wanted),
+        None => body.instance.as_ref().and_then(|name| view.state.move_of_instance(name)),
+    };
     if body.to.is_some() {
         scheme(&view, &wanted.target)?;
         let planner = Planner {
@@ -100,9 +109,46 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
     Ok(response)
 }
 
-/// Describes the ports that a move would renumber.
+/// Returns the move that is taking or has taken a reservation off its source.
+fn earlier_move<'a>(state: &'a State, wanted: &MoveRequest) -> Option<&'a Move> {
+    let has_left = state.agent(&wanted.source)?.resources_to_move(&wanted.subject).is_empty();
+    let moves = state.moves().filter(|job| job.request.subject == wanted.subject);
+    moves.max_by_key(|job| job.id).filter(|job| job.is_running() || has_left)
+}
+
+/// Describes the rest of a labelled reservation whose volume moves alone.
+fn describe_rest(source: &Agent, volume: &Resource, target: &AgentId) -> Option<String> {
+    let rest = Some(source.reserved_with(volume)).filter(|rest| !rest.is_empty())?;
+    let more = if rest.len() > NAMED_MAX { ", …" } else { "" };
+    let names = rest.iter().take(NAMED_MAX).map(|it| it.to_unreserved().human().to_string());
+    let (names, id) = (Vec::from_iter(names), reservation_id(&source.id, &volume.reservations));
+    Some(format!(
+        "the rest of the reservation of volume {} stays on agent {} ({}{more}), and a framework \
+         that needs all of it cannot start; move it with `holdfast reservation move {id} --to \
+         {target}`",
+        volume.volume_id()?,
+        source.id,
+        names.join(", ")
+    ))
+}
+
+/// Describes the rest of the reservation, for as long as a move keeps a volume apart from it.
+fn rest_of_move(state: &State, job: &Move) -> Option<String> {
+    let MoveSubject::Volume(role, id) = &job.request.subject else { return None };
+    let target = state.agent_by_checkpoint(&job.target)?;
+    let copy = target.total.find_volume(role, id).filter(|copy| {
+        job.is_running() || job.phase == Phase::Finished && !target.is_inactive_copy(copy)
+    })?;
+    describe_rest(state.agent_by_checkpoint(&job.source)?, copy, &target.id)
+}
+
+/// Describes the ports that a move would renumber, or the resources that it would leave.
 pub(super) fn warnings(state: &State, wanted: &MoveRequest) -> Vec<String> {
     let (instance, target) = (wanted.subject.name(), &wanted.target);
+    if let MoveSubject::Volume(role, id) = &wanted.subject {
+        let rest = |it: &Agent| describe_rest(it, it.total.find_volume(role, id)?, target);
+        return Vec::from_iter(state.agent(&wanted.source).and_then(rest));
+    }
     let describe = |(number, name)| {
         format!(
             "port '{name}' of {instance} would get another number, because {number} is not free \
@@ -192,9 +238,10 @@ fn subject(
     request: &ApiRequest,
     state: &State,
     body: &StartMove,
+    reservation: Option<&str>,
 ) -> Result<(MoveSubject, AgentId), ApiError> {
-    match (&body.volume, &body.instance) {
-        (Some(VolumeName { agent_id, role, id }), None) => {
+    match (&body.volume, &body.instance, reservation) {
+        (Some(VolumeName { agent_id, role, id }), None, None) => {
             let agent_id =
                 AgentId::parse(agent_id).map_err(|error| ApiError::invalid("agent_id", error))?;
             let id = VolumeId::parse(id).map_err(|error| ApiError::invalid("id", error))?;
@@ -212,9 +259,38 @@ fn subject(
             }
             Ok((MoveSubject::Volume(role, id), agent_id))
         }
-        (None, Some(name)) => find_instance(app, request, state, name),
-        _ => Err(ApiError::bad_request("Expecting either 'volume' or 'instance'")),
+        (None, Some(name), None) => find_instance(app, request, state, name),
+        (None, None, Some(id)) => find_reservation(app, request, state, id),
+        _ => {
+            Err(ApiError::bad_request("Expecting one of 'volume', 'instance' and 'reservation_id'"))
+        }
     }
+}
+
+/// Visits every reservation, because the id is a hash.
+fn find_reservation(
+    app: &App,
+    request: &ApiRequest,
+    state: &State,
+    id: &str,
+) -> Result<(MoveSubject, AgentId), ApiError> {
+    let id = ReservationId::parse(id).map_err(|it| ApiError::invalid("reservation_id", it))?;
+    let held = state.agents().flat_map(|agent| {
+        agent
+            .total
+            .iter()
+            .filter(|it| it.is_reserved())
+            .map(move |it| (&agent.id, &it.reservations))
+    });
+    // The retry of a request may arrive after its move has finished.
+    let moved =
+        state.moves().filter_map(|it| Some((&it.request.source, it.request.subject.stack()?)));
+    let found = held.chain(moved).find(|(agent_id, stack)| reservation_id(agent_id, stack) == id);
+    let unknown = || ApiError::NotFound(format!("No agent has a reservation '{id}'"));
+    let (agent_id, stack) = found.ok_or_else(unknown)?;
+    let top = stack.last().filter(|top| app.viewer(request).can_view_role(top.role.as_str()));
+    authorize(app, request, &top.ok_or_else(unknown)?.role)?;
+    Ok((MoveSubject::reservation(agent_id, stack), agent_id.clone()))
 }
 
 fn find_instance(
@@ -255,14 +331,15 @@ pub(super) fn scheme(view: &View, agent_id: &AgentId) -> Result<Scheme, ApiError
     Err(ApiError::bad_request(text))
 }
 
-fn entry<'a>(view: &'a View, job: &'a Move) -> MoveStatus {
+fn entry<'a>(view: &'a View, job: &'a Move) -> MoveReport {
     let current_id = |checkpoint_id: &CheckpointId, former: &'a AgentId| {
         view.state.agent_by_checkpoint(checkpoint_id).map_or(former, |agent| &agent.id)
     };
     let from = current_id(&job.source, &job.request.source);
     let to = current_id(&job.target, &job.request.target);
-    let report = progress(view, job);
-    MoveStatus {
+    let (report, subject) = (progress(view, job), &job.request.subject);
+    let stops_tasks = !matches!(subject, MoveSubject::Volume(..));
+    let mut status = MoveReport::from(MoveStatus {
         move_id: job.id.0,
         state: match job.phase {
             Phase::Preparing => MoveState::Preparing,
@@ -291,9 +368,12 @@ fn entry<'a>(view: &'a View, job: &'a Move) -> MoveStatus {
             _ => obstacle(view, job).map(|(_, reason)| reason),
         },
         started_at: unversioned::seconds(job.started_at),
-        stopped_at: job.stopped_at.filter(|_| job.instance().is_some()).map(unversioned::seconds),
+        stopped_at: job.stopped_at.filter(|_| stops_tasks).map(unversioned::seconds),
         ended_at: job.ended_at.map(unversioned::seconds),
-    }
+    });
+    status.reservation_id = subject.stack().map(|_| subject.name().to_owned());
+    status.warnings.extend(rest_of_move(&view.state, job));
+    status
 }
 
 /// Returns the target's latest report of the pass that it is copying.

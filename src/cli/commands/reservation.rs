@@ -1,15 +1,17 @@
-//! `holdfast reservation list|create|renew|delete`.
+//! `holdfast reservation list|create|renew|move|delete`.
 
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
 use resources::resource::lease::{TTL_LABEL, TTL_MIN};
+use resources::resource::stable_id::ReservationId;
 use resources::resource::{Label, Reservation, ReservationKind, Resource};
 use resources::types::id::Principal;
 use resources::types::role::Role;
-use schema::{OperatorCall, RenewReservations, routes};
+use schema::{ExtendedMove, OperatorCall, RenewReservations, StartMove, routes};
 
 use super::quota;
+use super::volume::moves;
 use crate::cli::client::Client;
 use crate::cli::client::call::{agent_id, mesos_call};
 use crate::cli::listing::ListFlags;
@@ -51,6 +53,9 @@ pub(crate) enum Command {
         #[command(flatten)]
         mutation: Mutation,
     },
+    /// Move an unused, labelled reservation with all its volumes to another agent
+    #[command(after_help = "Example: holdfast reservation move rsv-3fa4 --to S1 --wait")]
+    Move(Move),
     /// Unreserve resources
     #[command(after_help = "Example: holdfast reservation delete --agent S0 --role ads \
                             --resources cpus:1")]
@@ -116,6 +121,15 @@ impl ReservationSpec {
     }
 }
 
+/// Flags of `reservation move`.
+#[derive(Debug, Args)]
+pub(crate) struct Move {
+    /// Reservation id or id prefix (see: reservation list)
+    id: String,
+    #[command(flatten)]
+    start: moves::Start,
+}
+
 /// Flags of `reservation delete`.
 #[derive(Debug, Args)]
 pub(crate) struct Delete {
@@ -176,6 +190,14 @@ pub(crate) async fn run(
                 routes::operator_call(&OperatorCall::RenewReservations { renew_reservations });
             let done = format!("reservation {id} renewed");
             mutation.send(client, output, call, version.if_version, &done).await
+        }
+        Command::Move(Move { id, start }) => {
+            // A reservation that has moved may not be listed, but `--key` still finds its move.
+            let is_full = ReservationId::parse(id.as_str()).is_ok();
+            let id = if is_full { id } else { find(client, &id).await?.reservation_id };
+            let mut body = ExtendedMove::from(StartMove::default());
+            body.reservation_id = Some(id);
+            start.run(client, output, body, false).await
         }
         Command::Delete(delete) => {
             let (agent_id, reserved) = if let Some(id) = &delete.id {

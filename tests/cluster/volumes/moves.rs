@@ -1,4 +1,4 @@
-//! Tests moves of volumes and of the instances of services between real agents.
+//! Tests moves of volumes, reservations and the instances of services between real agents.
 
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, symlink};
@@ -15,7 +15,7 @@ use test_support::authority::{Authority, Validity};
 use super::naming::Cli;
 use crate::support::harness::{DEADLINE, DevCluster, ROLE, assert_success, holdfast, stderr_of};
 use crate::support::request::send_once;
-use crate::support::scheduler::Framework;
+use crate::support::scheduler::{Framework, launch};
 use crate::support::wait;
 
 const CREATE: &str =
@@ -300,6 +300,71 @@ async fn agents_copy_over_tls_and_a_move_needs_permission() {
     assert!(denied.contains("volumes of role 'ads' (403)"), "{denied}");
     assert_success(&run("ops", "volume move v1 --to S1 --wait"));
     assert_eq!(fs::read_to_string(&copies[1]).unwrap(), "data");
+
+    assert_success(&run("guest", &format!("{} --label app=a", CREATE.replace("v1", "v2"))));
+    let refusal = stderr_of(&run("ops", "volume grow v2 --by 8"));
+    assert!(refusal.contains("volume grow --reserve"), "{refusal}");
+    assert_success(&run("ops", "volume grow v2 --by 8 --reserve --wait"));
+    let listed = run("ops", "-o json reservation list --label app=a");
+    let listed: Value = serde_json::from_slice(&listed.stdout).unwrap();
+    assert_eq!(listed[0]["principal"], "guest");
+    assert_eq!(listed[0]["quantities"]["disk"], 72.0);
+    let whole = format!("reservation move {}", listed[0]["reservation_id"].as_str().unwrap());
+    for line in [whole.as_str(), "agent drain S0 --move-reservations --yes"] {
+        let denied = stderr_of(&run("guest", line));
+        assert!(denied.contains("volumes of role 'ads' (403)"), "{line}: {denied}");
+    }
+}
+
+/// Waits for an offer of the reserved CPU, memory and volume, and allows none with only a part.
+async fn whole_offer(framework: &mut Framework) -> (Value, Vec<Value>) {
+    loop {
+        for offer in framework.offers().await {
+            let mut reserved = offer["resources"].as_array().unwrap().clone();
+            reserved.retain(|it| it["reservations"][0].is_object());
+            if !reserved.is_empty() {
+                assert_eq!(reserved.len(), 3, "{offer}");
+                return (offer, reserved);
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_framework_finds_its_reservation_whole_after_a_drain_and_a_move() {
+    let dev = DevCluster::start(1, 2);
+    let cli = Cli::new(&dev);
+    cli.text("reservation create --agent S0 --role ads --label app=a --resources cpus:0.1;mem:32");
+    cli.text(&format!("{CREATE} --label app=a"));
+    let warnings = |line: &str| stderr_of(&cli.run(&format!("{line} --dry-run")));
+    let whole = || {
+        let volume = cli.json("volume inspect v1");
+        format!("reservation move {}", volume["reservation_id"].as_str().unwrap())
+    };
+    assert!(warnings("volume move v1").contains(&whole()));
+    assert!(warnings("agent drain S0 --move-volumes").contains("stays on agent S0"));
+    assert!(warnings("agent gone S0").contains("--move-reservations"));
+
+    let mut framework = Framework::subscribe(&dev, ROLE).await;
+    let (first, reserved) = whole_offer(&mut framework).await;
+    let command = "trap 'echo last > data/file; exit' TERM; while :; do sleep 0.05; done";
+    framework.accept(&[&first], &[launch("t1", &first, &reserved, command)]).await;
+    framework.wait_for_state("t1", "TASK_RUNNING").await;
+    cli.fails(&whole(), "is in use");
+    cli.text("agent drain S0 --move-reservations --detach --yes");
+    framework.wait_for_state("t1", "TASK_KILLED").await;
+    let (second, moved) = whole_offer(&mut framework).await;
+    assert!(second["agent_id"] != first["agent_id"] && moved == reserved, "{second}");
+    cli.text("agent drain S0 --move-reservations --wait --yes");
+    assert_eq!(warnings("agent gone S0"), "");
+
+    cli.text("agent reactivate S0");
+    let back = format!("{} --wait --key once", whole());
+    assert_eq!(cli.json(&back), cli.json(&back));
+    assert_eq!(whole_offer(&mut framework).await.0["agent_id"], first["agent_id"]);
+    let file = directory(&dev, index_of(&dev, "S0").await, ROLE, "v1").join("file");
+    assert_eq!(fs::read_to_string(file).unwrap(), "last\n");
+    dev.assert_no_errors();
 }
 
 #[tokio::test]

@@ -18,6 +18,9 @@ use crate::observations::Observations;
 
 /// The role of the one volume that is moved without a service.
 pub(crate) const ROLE: &str = "moved";
+/// The role of the one reservation that is moved whole, and the number of its resources.
+pub(crate) const WHOLE_ROLE: &str = "whole";
+const WHOLE_PARTS: usize = 4;
 
 /// A volume's directory: the machine, and `role/id`.
 pub(crate) type Directory = (u64, String);
@@ -133,6 +136,7 @@ pub(crate) fn check(masters: &Masters, seen: &mut Observations) -> Result<(), Vi
                     switch_keeps_the_data(state, job, seen)?;
                 }
             }
+            reservation_is_whole(state)?;
             one_copy_is_usable(state)
         })?;
     }
@@ -177,6 +181,24 @@ fn one_copy_is_usable(state: &State) -> Result<(), Violation> {
     } else {
         Err(format!("{current} copies of the moved volume are usable"))
     }
+}
+
+/// Checks that one agent may offer all of the labelled reservation, or none any while it moves.
+fn reservation_is_whole(state: &State) -> Result<(), Violation> {
+    let Some(job) = state.moves().find(|job| job.role.as_str() == WHOLE_ROLE) else {
+        return Ok(());
+    };
+    let usable = state.agents().map(|agent| {
+        let mut own = agent.total.reserved(&job.role);
+        own.subtract_all(&agent.withheld_by_moves());
+        own.iter().count()
+    });
+    let usable = Vec::from_iter(usable.filter(|parts| *parts > 0));
+    // A running move is listed first.
+    if usable == Vec::from_iter((!job.is_running()).then_some(WHOLE_PARTS)) {
+        return Ok(());
+    }
+    Err(format!("agents may offer {usable:?} parts of the labelled reservation"))
 }
 
 /// Returns whether all moves have ended and released everything but the current copy.

@@ -5,7 +5,7 @@
 //! - `operator.rs`, `operator_model.rs`: an operator, and its model of the expected state
 //! - `scheduler.rs`: a scheduler that runs short-lived frameworks
 //! - `services.rs`: an operator of services
-//! - `mover.rs`: an operator who moves volumes and instances
+//! - `mover.rs`: an operator who moves volumes, reservations and instances
 //! - `leadership_probe.rs`: looks for stale responses from a deposed leader
 //! - `probe.rs`: checks that the cluster serves requests
 

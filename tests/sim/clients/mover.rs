@@ -1,9 +1,10 @@
-//! An operator who moves one plain volume and the instances of the services between agents, and
-//! cancels some of the moves. The invariants are in `checks/moves.rs`.
+//! An operator who moves one plain volume, one labelled reservation and the instances of the
+//! services between agents, and cancels some of the moves. The invariants are in `checks/moves.rs`.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use hyper::Method;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt, SeedableRng};
@@ -11,11 +12,11 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::checks::Violation;
-use crate::checks::moves::ROLE;
+use crate::checks::moves::{ROLE, WHOLE_ROLE};
 use crate::clients::http::{HttpRequest, HttpResponse};
 use crate::clients::leader::LeaderClient;
 use crate::clients::operator::ClientContext;
-use crate::clients::operator_model::{call, reserved};
+use crate::clients::operator_model::{call, reserved, transaction};
 
 const PATH: &str = "/api/v1/moves";
 const INSTANCES: [&str; 4] = ["db-0", "db-0", "db-1", "web-0"];
@@ -42,9 +43,10 @@ impl Mover {
             let agents = self.list("/api/v1/agents").await?;
             let Some(agent) = agents.choose(&mut self.random) else { continue };
             let agent_id = agent["id"].as_str().unwrap();
-            match self.random.random_range(0..12) {
+            match self.random.random_range(0..16) {
                 0 => self.cancel().await?,
                 1..5 => self.move_volume(agent_id).await?,
+                5..9 => self.move_reservation(agent_id).await?,
                 _ => {
                     let instance = *INSTANCES.choose(&mut self.random).unwrap();
                     self.start(json!({"instance": instance}), agent_id).await?;
@@ -80,6 +82,26 @@ impl Mover {
         }
     }
 
+    /// Moves the labelled reservation, alone or by a drain, or creates it.
+    async fn move_reservation(&mut self, agent_id: &str) -> Result<(), Violation> {
+        let copies = self.list(&format!("/api/v1/reservations?role={WHOLE_ROLE}")).await?;
+        let Some(copy) = copies.choose(&mut self.random) else {
+            let create = HttpRequest::post("/api/v1/transactions", &whole_reservation(agent_id));
+            return self.send(create).await.map(drop);
+        };
+        if self.random.random_ratio(3, 4) {
+            return self.start(json!({"reservation_id": copy["reservation_id"]}), agent_id).await;
+        }
+        let source = copy["agent_id"].as_str().unwrap();
+        let drain = json!({"agent_id": source, "move_reservations": true, "grace": "500ms"});
+        self.send(HttpRequest::post("/api/v1/drains", &drain)).await?;
+        sleep(Duration::from_millis(self.random.random_range(1..1_500))).await;
+        let cancel = HttpRequest::post(&format!("/api/v1/drains/{source}"), &json!({}));
+        self.send(HttpRequest { method: Method::DELETE, ..cancel }).await?;
+        let reactivate = call(source, "REACTIVATE_AGENT", json!({}));
+        self.send(HttpRequest::post("/api/v1", &reactivate)).await.map(drop)
+    }
+
     /// Asks for a move. Many are refused, for example because the subject is moving already.
     async fn start(&mut self, mut body: Value, agent_id: &str) -> Result<(), Violation> {
         body["grace"] = json!(format!("{}ms", self.random.random_range(0..3_000)));
@@ -108,4 +130,24 @@ impl Mover {
     async fn send(&mut self, request: HttpRequest) -> Result<HttpResponse, Violation> {
         self.leader.send(request, &mut self.random).await
     }
+}
+
+/// Builds the transaction that reserves memory, spare disk and two volumes under one label.
+fn whole_reservation(agent_id: &str) -> Value {
+    let labelled = |name: &str, amount: u64| {
+        let mut resource = reserved(WHOLE_ROLE, name, amount);
+        resource["reservations"][0]["labels"] = json!({"labels": [{"key": "app", "value": "a"}]});
+        resource
+    };
+    let volumes = ["v1", "v2"].map(|id| {
+        let mut volume = labelled("disk", 8);
+        let mount = json!({"container_path": id, "mode": "RW"});
+        volume["disk"] = json!({"persistence": {"id": id}, "volume": mount});
+        volume
+    });
+    let amounts = [labelled("mem", 32), labelled("disk", 20)];
+    transaction(vec![
+        (agent_id, ("RESERVE", json!({"resources": amounts}))),
+        (agent_id, ("CREATE", json!({"volumes": volumes}))),
+    ])
 }

@@ -2,9 +2,11 @@
 //!
 //! - `backups.rs`: backups, and the jobs that write and read them
 //! - `proofs.rs`: the keys of backups that are newer than 0.3.0
+//! - `reservations.rs`: the keys of moves and drains that are newer than 0.4.0
 
 mod backups;
 mod proofs;
+mod reservations;
 
 use std::collections::BTreeMap;
 
@@ -13,9 +15,10 @@ use utoipa::ToSchema;
 
 pub use self::backups::*;
 pub use self::proofs::*;
+pub use self::reservations::*;
 use crate::resource::Resource;
 
-/// Moves either `volume` or `instance` to another agent.
+/// Moves a volume, an instance or a reservation to another agent.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StartMove {
@@ -59,7 +62,7 @@ pub struct MovePreview {
     pub from: String,
     /// The target agent.
     pub to: String,
-    /// The ports that would get other numbers.
+    /// The ports that would get other numbers, and the parts of a reservation that would stay.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -171,7 +174,7 @@ pub struct DrainStatus {
     pub blocked: bool,
     /// The ids of the moves that it has started.
     pub moves: Vec<u64>,
-    /// The instances and volumes that have yet to move or stop.
+    /// The instances, volumes and reservations that have yet to move or stop.
     pub remaining: Vec<String>,
     /// The start, in Unix seconds.
     pub started_at: f64,

@@ -13,8 +13,8 @@ use utoipa::ToSchema;
 use crate::routes::Route;
 use crate::{
     Backup, BackupHealth, BackupRecord, BackupStatus, Diagnostics, DiagnosticsReport,
-    ExtendedDefinition, RestoreReport, RestoreStatus, ServiceDefinition, ServiceReport,
-    ServiceStatus,
+    ExtendedDefinition, ExtendedDrain, ExtendedMove, MoveReport, MoveStatus, RestoreReport,
+    RestoreStatus, ServiceDefinition, ServiceReport, ServiceStatus, StartDrain, StartMove,
 };
 
 const DESCRIPTION: &str = "The routes that Holdfast adds to the HTTP APIs of a Mesos master. Each \
@@ -35,6 +35,9 @@ pub fn document() -> Value {
     tags.dedup();
     extend::<Diagnostics, DiagnosticsReport>(&mut schemas);
     extend::<RestoreStatus, RestoreReport>(&mut schemas);
+    extend::<StartMove, ExtendedMove>(&mut schemas);
+    extend::<MoveStatus, MoveReport>(&mut schemas);
+    extend::<StartDrain, ExtendedDrain>(&mut schemas);
     extend::<Backup, BackupRecord>(&mut schemas);
     extend::<BackupHealth, BackupStatus>(&mut schemas);
     extend::<ServiceStatus, ServiceReport>(&mut schemas);

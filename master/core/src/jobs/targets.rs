@@ -1,14 +1,15 @@
 //! Chooses the target of a move that names none, and the next move of a drain.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use agent_protocol::transfer::{Scheme, Secret};
 use resources::cluster::capability::Features;
-use resources::types::id::AgentId;
+use resources::types::id::{AgentId, CheckpointId};
 
 use crate::state::command::moves::{CopyOptions, MoveCommand, MoveRequest, MoveSubject};
 use crate::state::command::service::Disruption;
+use crate::state::jobs::Phase;
 use crate::state::jobs::drains::DrainJob;
 use crate::state::services::holdings::{Holdings, owner};
 use crate::state::{Agent, CommandKind, Message, Rejection, State};
@@ -59,7 +60,8 @@ impl Planner<'_> {
     }
 
     /// Returns the agent with the most unreserved disk that can take a move, if possible with the
-    /// same port numbers. Agents in `avoided` are the last resort.
+    /// same port numbers. A reservation prefers to join related ones. Agents in `avoided` are the
+    /// last resort.
     ///
     /// # Errors
     /// Returns the rejection for the most suitable agent.
@@ -81,6 +83,7 @@ impl Planner<'_> {
             let taken = state.taken_domains(service, &holdings, |other, _| other != index);
             (&service.definition.placement, taken)
         });
+        let [with_volumes, with_siblings] = self.related_targets(wanted);
         let mut candidates: Vec<&Agent> = state.agents().filter(is_candidate).collect();
         // Agents that break `spread` come last, so that it is blamed only if nothing else is left.
         candidates.sort_by_cached_key(|agent| {
@@ -89,7 +92,9 @@ impl Planner<'_> {
             let disks = agent.total.iter().filter(|it| it.name == "disk" && !it.is_reserved());
             let free = disks.map(|disk| disk.value.quantity()).max();
             let renumbered = state.renumbered_ports(wanted, &agent.id).len();
-            (is_taken, avoided.contains(&&agent.id), renumbered, Reverse(free))
+            let apart =
+                [&with_volumes, &with_siblings].map(|it| !it.contains(&agent.checkpoint_id));
+            (is_taken, avoided.contains(&&agent.id), apart, renumbered, Reverse(free))
         });
         let mut first_error = None;
         for agent in candidates.into_iter().take(CANDIDATES_MAX) {
@@ -105,6 +110,30 @@ impl Planner<'_> {
         Err(first_error.unwrap_or_else(|| {
             refusal(&wanted.source, format!("no other active agent can take {}", wanted.subject))
         }))
+    }
+
+    /// Returns the agents to which single volumes of a reservation have moved, and those to which
+    /// the source's drain has taken other reservations of its role. Some frameworks label each
+    /// resource of a task differently.
+    fn related_targets(self, wanted: &MoveRequest) -> [BTreeSet<CheckpointId>; 2] {
+        let (mut with_volumes, mut with_siblings) = (BTreeSet::new(), BTreeSet::new());
+        if let Some((stack, source)) = wanted.subject.stack().zip(self.state.agent(&wanted.source))
+        {
+            let drained = self.state.drain_of(source).map_or(&[][..], |job| &job.moves);
+            let moves = self.state.moves().filter(|job| job.source == source.checkpoint_id);
+            for job in moves.filter(|job| job.is_running() || job.phase == Phase::Finished) {
+                if job.request.subject.stack().is_none() {
+                    if job.volumes.iter().any(|it| it.reservations == *stack) {
+                        with_volumes.insert(job.target.clone());
+                    }
+                } else if stack.last().is_some_and(|top| top.role == job.role)
+                    && (job.is_running() || drained.contains(&job.id))
+                {
+                    with_siblings.insert(job.target.clone());
+                }
+            }
+        }
+        [with_volumes, with_siblings]
     }
 
     /// Returns whether a single volume of an instance would land beside another one for the same

@@ -151,6 +151,12 @@ impl Runner {
                 let trash = agent.trash();
                 return trash.map(|((role, id), until)| format!("{role}/{id} {until}")).collect();
             }
+            "usable" => {
+                let agent = self.state.agent(&AgentId::parse(line.words[1]).unwrap()).unwrap();
+                let reserved = agent.total.iter().filter(|it| it.is_reserved()).cloned();
+                let usable = agent.usable(&Vec::from_iter(reserved));
+                return vec![format!("{} may offer [{usable}]", agent.id)];
+            }
             "terms" => {
                 let agent = self.state.agent(&AgentId::parse(line.words[1]).unwrap());
                 return super::lines::ownership::describe_ownership(

@@ -114,7 +114,11 @@ fn an_instance_moves_to_the_agent_that_has_its_replaced_volume_in_the_trash() {
 #[test]
 fn a_failed_drain_is_dismissed_by_a_cancel_or_a_reactivation() {
     let drain = |action| CommandKind::Move(MoveCommand::Drain(agent(0), action));
-    let copy = Some(CopyOptions { bytes_per_second: None, grace: Duration::ZERO });
+    let copy = Some(CopyOptions {
+        bytes_per_second: None,
+        grace: Duration::ZERO,
+        moves_reservations: false,
+    });
     let request = DrainRequest { copy, max_grace: None, mark_gone: false, overrides_budget: false };
     let phase = |world: &World| world.state.drains().next().unwrap().1.phase.clone();
     for command in [drain(DrainAction::Cancel), CommandKind::Reactivate { agent_id: agent(0) }] {

@@ -8,7 +8,7 @@ use resources::format::parse;
 use resources::resource::Resource;
 use resources::types::id::AgentId;
 use resources::types::role::Role;
-use schema::{DrainList, DrainPreview, DrainState, DrainStatus, StartDrain};
+use schema::{DrainList, DrainPreview, DrainState, DrainStatus, ExtendedDrain};
 
 use super::draft::try_on;
 use crate::api::app::App;
@@ -21,7 +21,6 @@ use crate::api::write::admin::{self, agent_not_found};
 use crate::auth::{Action, Forbidden, Viewer};
 use crate::jobs::targets::Planner;
 use crate::leader::{Consistency, View};
-use crate::state::command::level;
 use crate::state::command::moves::{
     CopyOptions, DrainAction, DrainRequest, MoveCommand, MoveRequest,
 };
@@ -40,11 +39,11 @@ fn command(agent_id: &AgentId, action: DrainAction) -> CommandKind {
 /// Handles `POST /api/v1/drains`. Returns 202 with the drain's status once it is committed.
 pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
     let options = Options::for_cluster(request)?;
-    let body: StartDrain = negotiate::json_object(&request.bytes().await?)
+    let body: ExtendedDrain = negotiate::json_object(&request.bytes().await?)
         .map_err(|error| ApiError::bad_request(format!("Invalid drain: {error}")))?;
     let request = &*request;
     let agent_id =
-        AgentId::parse(&body.agent_id).map_err(|it| ApiError::invalid("agent_id", it))?;
+        AgentId::parse(&body.base.agent_id).map_err(|it| ApiError::invalid("agent_id", it))?;
     let wanted = parameters(&body, request.flag("force")?)?;
     let kind = command(&agent_id, DrainAction::Start(wanted));
     request.set_command(&kind);
@@ -52,11 +51,11 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
     if wanted.mark_gone {
         authorize(app, request, Action::MarkAgentGone, "mark gone")?;
     }
-    app.check_level(level::DISRUPTION_BUDGET)?;
+    app.check_level(kind.required_level())?;
     let view = app.view(request, Consistency::Linearizable).await?;
     let agent = view.state.agent(&agent_id).ok_or_else(agent_not_found)?;
-    if wanted.copy.is_some() && roles(agent).next().is_some() {
-        roles(agent).try_for_each(|role| moves::authorize(app, request, role))?;
+    if wanted.copy.is_some() && roles(agent, &wanted).next().is_some() {
+        roles(agent, &wanted).try_for_each(|role| moves::authorize(app, request, role))?;
         moves::scheme(&view, &agent_id)?;
     }
     // A running drain takes new parameters even while it has no target.
@@ -77,14 +76,19 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
     Ok(response)
 }
 
-fn parameters(body: &StartDrain, is_forced: bool) -> Result<DrainRequest, ApiError> {
+fn parameters(body: &ExtendedDrain, is_forced: bool) -> Result<DrainRequest, ApiError> {
+    let (moves_reservations, body) = (body.move_reservations, &body.base);
     let has_moves = body.move_volumes.unwrap_or(true);
+    if !has_moves && moves_reservations {
+        return Err(ApiError::bad_request("'move_reservations' applies only with 'move_volumes'"));
+    }
     if !has_moves && (body.bytes_per_second.is_some() || body.grace.is_some()) {
         let text = "'bytes_per_second' and 'grace' apply only with 'move_volumes'";
         return Err(ApiError::bad_request(text));
     }
     let bytes_per_second = moves::check_rate(body.bytes_per_second)?;
-    let copy = CopyOptions { bytes_per_second, grace: moves::grace(body.grace.as_deref())? };
+    let grace = moves::grace(body.grace.as_deref())?;
+    let copy = CopyOptions { bytes_per_second, grace, moves_reservations };
     let max_grace = body.max_grace_period.as_deref().map(parse::duration).transpose();
     let malformed = |error| ApiError::bad_request(format!("Malformed 'max_grace_period': {error}"));
     Ok(DrainRequest {
@@ -111,7 +115,7 @@ fn preview(
     let mut plan = DrainPreview { dry_run: true, targets: BTreeMap::new(), warnings: Vec::new() };
     apply(&mut draft, command(&agent.id, DrainAction::Start(wanted)))?;
     let Some(copy) = wanted.copy else { return Ok(plan) };
-    for subject in view.state.subjects_on(agent).into_iter().take(PREVIEWED_MOVES_MAX) {
+    for subject in draft.subjects_on(agent).into_iter().take(PREVIEWED_MOVES_MAX) {
         let name = subject.name().to_owned();
         if let Some(job) = view.state.running_moves().find(|it| it.request.subject == subject) {
             plan.targets.insert(name, job.request.target.to_string());
@@ -159,9 +163,12 @@ fn authorize(
     if is_allowed { Ok(()) } else { Err(Forbidden::of(principal, verb, "agents")) }
 }
 
-/// Returns the roles in which services have reserved on an agent, with repeats.
-fn roles(agent: &Agent) -> impl Iterator<Item = &Role> {
-    agent.total.iter().filter(|it| owner(it).is_some()).filter_map(Resource::reservation_role)
+/// Returns the roles of the services and reservations that a drain concerns, with repeats.
+fn roles<'a>(agent: &'a Agent, drain: &DrainRequest) -> impl Iterator<Item = &'a Role> {
+    let stacks = drain.moves_reservations().then(|| agent.movable_reservations());
+    let others = stacks.into_iter().flatten().filter_map(|stack| Some(&stack.last()?.role));
+    let of_services = agent.total.iter().filter(|it| owner(it).is_some());
+    of_services.filter_map(Resource::reservation_role).chain(others)
 }
 
 /// Handles `GET /api/v1/drains`.
@@ -214,7 +221,7 @@ fn entry(view: &View, viewer: &Viewer<'_>, agent: &Agent, job: &DrainJob) -> Dra
 /// Returns whether a caller may view all roles that the reason of a drain can name.
 pub(crate) fn is_visible(view: &View, viewer: &Viewer<'_>, agent: &Agent, job: &DrainJob) -> bool {
     let moved = job.moves.last().and_then(|id| view.state.find_move(*id)).map(|it| &it.role);
-    roles(agent).chain(moved).all(|role| viewer.can_view_role(role.as_str()))
+    roles(agent, &job.request).chain(moved).all(|role| viewer.can_view_role(role.as_str()))
 }
 
 /// The reason that a drain has not finished. It has a cause only while the drain is blocked.

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use proto::mesos::v1::master::call::drain_agent;
-use schema::{Agent, AgentActivation, DrainState, MoveState, StartDrain, routes};
+use schema::{Agent, AgentActivation, DrainState, ExtendedDrain, MoveState, StartDrain, routes};
 
-use super::lifecycle::{Change, describe_loss, show};
+use super::lifecycle::{Change, Fate, describe_loss, show, warn_of_reservations};
 use crate::cli::client::Client;
 use crate::cli::client::call::{agent_id, mesos_call};
-use crate::cli::commands::volume::moves::{CopyFlags, route};
+use crate::cli::commands::volume::moves::{CopyFlags, get_move, route};
 use crate::cli::mutation::{duration, millis};
 use crate::cli::output::{Output, cell, human, print_line, print_warnings};
 use crate::cli::resolve::agent;
@@ -26,10 +26,12 @@ use crate::progress::Progress;
 }))]
 #[command(mut_arg("timeout", |timeout| {
     timeout
-        .help("Maximum time to wait, 24h with --move-volumes; the drain continues afterwards")
+        .help("Maximum time to wait, 24h with moves; the drain continues afterwards")
         .default_value("10mins")
         .default_value_if("move_volumes", "true", "24h")
+        .default_value_if("move_reservations", "true", "24h")
 }))]
+#[command(group(ArgGroup::new("moves").multiple(true)))]
 pub(crate) struct Drain {
     #[command(flatten)]
     change: Change,
@@ -37,12 +39,15 @@ pub(crate) struct Drain {
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     max_grace_period: Option<Duration>,
     /// First move the instances of services to other agents, one at a time, with their volumes
-    #[arg(long)]
+    #[arg(long, group = "moves")]
     move_volumes: bool,
+    /// Like --move-volumes, and also move the labelled reservations of other frameworks, each whole
+    #[arg(long, group = "moves")]
+    move_reservations: bool,
     #[command(flatten)]
     copy: CopyFlags,
     /// Return without waiting for the moves
-    #[arg(long, requires = "move_volumes", conflicts_with = "wait")]
+    #[arg(long, requires = "moves", conflicts_with = "wait")]
     detach: bool,
     /// Permanently remove the agent once it is drained
     #[arg(long)]
@@ -51,7 +56,7 @@ pub(crate) struct Drain {
     #[arg(long)]
     force: bool,
     /// Cancel the running drain or dismiss a failed one; moved instances stay where they are
-    #[arg(long, conflicts_with_all = ["move_volumes", "mark_gone", "force", "max_grace_period"])]
+    #[arg(long, conflicts_with_all = ["moves", "mark_gone", "force", "max_grace_period"])]
     cancel: bool,
     /// Skip the confirmation prompt
     #[arg(long)]
@@ -59,10 +64,12 @@ pub(crate) struct Drain {
 }
 
 impl Drain {
-    pub(super) async fn run(self, client: &mut Client, output: Output) -> Result<(), Failure> {
+    pub(super) async fn run(mut self, client: &mut Client, output: Output) -> Result<(), Failure> {
+        self.move_volumes |= self.move_reservations;
         if (self.copy.rate_limit.is_some() || self.copy.keep_source.is_some()) && !self.move_volumes
         {
-            let text = "--rate-limit and --keep-source apply only with --move-volumes";
+            let text = "--rate-limit and --keep-source apply only with --move-volumes or \
+                        --move-reservations";
             return Err(Failure::Usage(text.to_owned()));
         }
         let (agent, mutation) =
@@ -71,7 +78,14 @@ impl Drain {
         if self.cancel {
             return self.cancel(client, output, id).await;
         }
-        let question = if self.mark_gone {
+        if self.mark_gone || self.move_volumes {
+            let fate = if self.mark_gone { Fate::Lost } else { Fate::Stays };
+            warn_of_reservations(client, &agent, fate, self.move_reservations).await;
+        }
+        let question = if self.move_reservations {
+            let then = if self.mark_gone { "permanently remove" } else { "drain" };
+            format!("Move the services and labelled reservations off agent {id}, then {then} it?")
+        } else if self.mark_gone {
             format!("Drain agent {id} and permanently remove it, {}?", describe_loss(&agent))
         } else if self.move_volumes {
             format!("Move the services off agent {id}, then drain it and kill its other tasks?")
@@ -113,7 +127,7 @@ impl Drain {
         output: Output,
         id: &str,
     ) -> Result<(), Failure> {
-        let start = routes::start_drain(&StartDrain {
+        let mut body = ExtendedDrain::from(StartDrain {
             agent_id: id.to_owned(),
             move_volumes: Some(self.move_volumes),
             bytes_per_second: self.copy.rate_limit,
@@ -122,6 +136,8 @@ impl Drain {
             mark_gone: self.mark_gone,
             force: self.force,
         });
+        body.move_reservations = self.move_reservations;
+        let start = body.start();
         if !self.change.mutation.is_dry_run() {
             return self.change.mutation.submit(client, start).await.map(drop);
         }
@@ -158,12 +174,13 @@ async fn follow_moves(
             if output.is_data() || ended.contains(&number) {
                 continue;
             }
-            let found = client.poll(routes::get_move(number), deadline).await?;
+            let found = client.poll(get_move(number), deadline).await?;
             if found.as_ref().is_none_or(|it| it.ended_at.is_some()) {
                 ended.insert(number);
             }
             if let Some(it) = found.filter(|it| it.state == MoveState::Finished) {
-                let name = it.instance.as_ref().or(it.volumes.first());
+                let name =
+                    it.instance.as_ref().or(it.reservation_id.as_ref()).or(it.volumes.first());
                 print_line(&format!("moved {} {}", cell(&name), route(&it.from, &it.to)))?;
             }
         }

@@ -1,18 +1,24 @@
 //! `holdfast agent deactivate|reactivate|gone|set-principal`: commands about a whole agent.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use schema::routes::{self, Endpoint};
-use schema::{Agent, AgentPrincipal, DryRun, Empty};
+use schema::{Agent, AgentPrincipal, DryRun, Empty, Reservation, ReservationType};
 use serde_json::json;
 
 use crate::cli::client::call::{agent_id, mesos_call};
 use crate::cli::client::{Client, decode};
 use crate::cli::mutation::{Mutation, show_dry_run};
+use crate::cli::output::abbreviate::shorten;
 use crate::cli::output::human::count;
-use crate::cli::output::{Output, print_line, print_result};
+use crate::cli::output::{Output, print_line, print_result, print_warnings};
 use crate::cli::resolve::agent;
 use crate::cli::resource;
 use crate::exit::Failure;
+
+/// Reservations that get a warning each.
+const WARNINGS_MAX: usize = 10;
 
 /// Flags of every command about an agent.
 #[derive(Debug, Args)]
@@ -74,6 +80,7 @@ pub(super) async fn set_principal(
 impl Gone {
     pub(super) async fn run(&self, client: &mut Client, output: Output) -> Result<(), Failure> {
         let agent = agent::entry(client, &self.change.agent).await?;
+        warn_of_reservations(client, &agent, Fate::Lost, false).await;
         let question = format!("Permanently remove agent {}, {}?", agent.id, describe_loss(&agent));
         self.change.mutation.confirm(self.yes, &question)?;
         let call = mesos_call!(mark_agent_gone, MarkAgentGone { agent_id: agent_id(&agent.id) });
@@ -122,4 +129,59 @@ pub(super) fn describe_loss(agent: &Agent) -> String {
     let reserved = agent.total.iter().filter(|it| !it.reservations.is_empty()).count() - volumes;
     let (tasks, reserved) = (count(agent.tasks, "task"), count(reserved, "reservation"));
     format!("with {tasks}, {reserved} and {}", count(volumes, "volume"))
+}
+
+/// The effect of a command on the reservations that it does not move.
+#[derive(Clone, Copy)]
+pub(super) enum Fate {
+    Stays,
+    Lost,
+}
+
+/// Warns of an agent's reservations outside services, whose frameworks may wait for them for ever.
+pub(super) async fn warn_of_reservations(
+    client: &mut Client,
+    agent: &Agent,
+    fate: Fate,
+    moves_labelled: bool,
+) {
+    let on_agent = [("agent_id", agent.id.as_str())];
+    let volumes = client.list(routes::list_volumes().query(on_agent)).await;
+    let reservations = client.list(routes::list_reservations().query(on_agent)).await;
+    let (Ok(volumes), Ok(reservations)) = (volumes, reservations) else {
+        print_warnings(&["the agent's reservations could not be listed".to_owned()]);
+        return;
+    };
+    let current = volumes.iter().filter(|it| it.restorable_for.is_none() && !it.incoming);
+    let with_data: BTreeSet<_> = current.map(|it| &it.reservation_id).collect();
+    let verb = match fate {
+        Fate::Stays => "stays on",
+        Fate::Lost => "is lost with",
+    };
+    let describe = |it: &Reservation| {
+        let is_movable = it.kind == ReservationType::Dynamic && !it.labels.is_empty();
+        // A finished move leaves only disk.
+        let is_needed = with_data.contains(&it.reservation_id)
+            || is_movable && it.resources.iter().any(|part| part.name != "disk");
+        let is_service = it.labels.iter().any(|label| label.key == "holdfast.service");
+        if !is_needed || is_service || is_movable && moves_labelled {
+            return None;
+        }
+        let (id, amounts) = (shorten(&it.reservation_id), resource::summary(&it.quantities));
+        let (role, host) = (&it.role, shorten(&agent.id));
+        let advice = if !agent.connected {
+            "its framework must replace the tasks that need it".to_owned()
+        } else if is_movable {
+            format!("`holdfast agent drain {host} --move-reservations` moves it")
+        } else {
+            "`holdfast volume move` moves its volumes".to_owned()
+        };
+        Some(format!("reservation {id} of role {role} ({amounts}) {verb} agent {host}; {advice}"))
+    };
+    let mut warnings = Vec::from_iter(reservations.iter().filter_map(describe));
+    if let more @ 1.. = warnings.len().saturating_sub(WARNINGS_MAX) {
+        warnings.truncate(WARNINGS_MAX);
+        warnings.push(format!("and {more} more; see: holdfast reservation list"));
+    }
+    print_warnings(&warnings);
 }

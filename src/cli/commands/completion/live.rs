@@ -40,7 +40,7 @@ enum Noun {
 }
 
 /// Completable arguments as (command, argument, kind). An empty command matches all.
-const COMPLETABLE: [(&str, &str, Noun); 17] = [
+const COMPLETABLE: [(&str, &str, Noun); 18] = [
     ("", "agent", Noun::Agent),
     ("", "context", Noun::Context),
     ("", "framework", Noun::Framework),
@@ -50,6 +50,7 @@ const COMPLETABLE: [(&str, &str, Noun); 17] = [
     ("context", "name", Noun::Context),
     ("operation", "id", Noun::Operation),
     ("reservation delete", "id", Noun::Reservation),
+    ("reservation move", "id", Noun::Reservation),
     ("server promote", "id", Noun::Server),
     ("server remove", "id", Noun::Server),
     ("server replace", "old", Noun::Server),

@@ -1,4 +1,4 @@
-//! `holdfast volume move`, `holdfast service move` and `holdfast move list|inspect|cancel`.
+//! `holdfast volume|reservation|service move` and `holdfast move list|inspect|cancel`.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use client::Reply;
 use edge::input::size;
 use schema::mesos::Raw;
-use schema::{MoveState, MoveStatus, StartMove, VolumeName, routes};
+use schema::{ExtendedMove, MoveReport, MoveState, MoveStatus, StartMove, VolumeName, routes};
 
 use crate::cli::client::Client;
 use crate::cli::commands::jobs::{Status, check, follow, wait_until_healthy};
@@ -73,7 +73,7 @@ pub(crate) struct MoveInstance {
 #[command(mut_arg("timeout", |timeout| {
     timeout.default_value("24h").help("Maximum time to wait; the move continues afterwards")
 }))]
-struct Start {
+pub(crate) struct Start {
     /// Target agent (id, id suffix or hostname) [default: the one with the most free disk]
     #[arg(long, value_name = "AGENT")]
     to: Option<String>,
@@ -108,11 +108,13 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     match command {
         Command::List(view) => {
-            view.show_list(client, output, routes::list_moves(), COLUMNS, cells).await
+            view.show_list(client, output, routes::list_moves().returning(), COLUMNS, cells).await
         }
-        Command::Inspect { number } => show(&client.get(routes::get_move(number)).await?, output),
+        Command::Inspect { number } => show(&client.get(get_move(number)).await?, output),
         Command::Cancel { number, mutation } => {
-            let job = mutation.execute(client, routes::cancel_move(number)).await?;
+            let job = mutation
+                .execute(client, routes::cancel_move(number).extended::<MoveReport>())
+                .await?;
             show(&job, output)?;
             if job.state == MoveState::Finished {
                 let text = format!("move {number} has finished already; move it back instead");
@@ -127,31 +129,32 @@ impl MoveVolume {
     pub(crate) async fn run(&self, client: &mut Client, output: Output) -> Result<(), Failure> {
         let schema::Volume { agent_id, role, id, .. } = self.which.find(client).await?.value;
         let volume = Some(VolumeName { agent_id, role, id });
-        self.start.run(client, output, StartMove { volume, ..StartMove::default() }, false).await
+        let body = StartMove { volume, ..StartMove::default() };
+        self.start.run(client, output, body.into(), false).await
     }
 }
 
 impl MoveInstance {
     pub(crate) async fn run(&self, client: &mut Client, output: Output) -> Result<(), Failure> {
         let body = StartMove { instance: Some(self.instance.clone()), ..StartMove::default() };
-        self.start.run(client, output, body, self.force).await
+        self.start.run(client, output, body.into(), self.force).await
     }
 }
 
 impl Start {
-    async fn run(
+    pub(crate) async fn run(
         &self,
         client: &mut Client,
         output: Output,
-        mut body: StartMove,
+        mut body: ExtendedMove,
         force: bool,
     ) -> Result<(), Failure> {
-        body.bytes_per_second = self.copy.rate_limit;
-        body.grace = self.copy.keep_source.map(mutation::millis);
+        body.base.bytes_per_second = self.copy.rate_limit;
+        body.base.grace = self.copy.keep_source.map(mutation::millis);
         if let Some(name) = &self.to {
-            body.to = Some(agent::resolve(client, name).await?);
+            body.base.to = Some(agent::resolve(client, name).await?);
         }
-        let start = routes::start_move(&body).flag("force", force);
+        let start = body.start().flag("force", force);
         if self.mutation.is_dry_run() {
             let plan = client.preview(start).await?;
             print_warnings(&plan.warnings);
@@ -161,6 +164,7 @@ impl Start {
         }
         let job = self.mutation.execute(client, start).await?;
         let Some(timeout) = self.mutation.wait_timeout() else { return show(&job, output) };
+        print_warnings(&job.warnings);
         let deadline = Instant::now() + timeout;
         let mut job = Raw { json: job.json(), value: job.value };
         follow(client, &mut job, MoveState::Finished, deadline).await?;
@@ -173,7 +177,7 @@ impl Start {
     }
 }
 
-impl Status for MoveStatus {
+impl Status for MoveReport {
     type State = MoveState;
     const FINISHED: MoveState = MoveState::Finished;
     const CANCELLED: MoveState = MoveState::Cancelled;
@@ -192,7 +196,7 @@ impl Status for MoveStatus {
     }
 
     fn endpoint(&self) -> routes::Endpoint<Self> {
-        routes::get_move(self.move_id)
+        get_move(self.move_id)
     }
 
     fn progress(&self, _: Duration) -> String {
@@ -202,20 +206,26 @@ impl Status for MoveStatus {
     }
 }
 
+pub(crate) fn get_move(number: u64) -> routes::Endpoint<MoveReport> {
+    routes::get_move(number).returning()
+}
+
 /// Describes the agents of a move.
 pub(crate) fn route(from: &str, to: &str) -> String {
     format!("from {} to {}", shorten(from), shorten(to))
 }
 
-fn show(job: &Reply<MoveStatus>, output: Output) -> Result<(), Failure> {
+fn show(job: &Reply<MoveReport>, output: Output) -> Result<(), Failure> {
+    print_warnings(&job.warnings);
     Listing::new(COLUMNS, [cells(job)], job.json()).print(output)
 }
 
-fn cells(job: &MoveStatus) -> Vec<String> {
-    let MoveStatus { move_id, from, to, state, reason, role, principal, .. } = job;
-    let subject = match &job.instance {
-        Some(name) => format!("instance {name}"),
-        None => format!("volume {}", cell(&job.volumes.first())),
+fn cells(job: &MoveReport) -> Vec<String> {
+    let MoveStatus { move_id, from, to, state, reason, role, principal, .. } = &job.base;
+    let subject = match (&job.instance, &job.reservation_id) {
+        (Some(name), _) => format!("instance {name}"),
+        (None, Some(id)) => format!("reservation {}", shorten(id)),
+        (None, None) => format!("volume {}", cell(&job.volumes.first())),
     };
     let (copied, started) = (human::size(job.copied_bytes), time::date(job.started_at));
     let note = human::list(reason);

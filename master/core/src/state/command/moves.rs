@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use agent_protocol::transfer::{MoveId, Scheme, Secret};
 use resources::resource::Label;
+use resources::resource::stable_id::{ReservationId, reservation_id};
+use resources::resource::stack::Stack;
 use resources::types::id::{AgentId, VolumeId};
 use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
@@ -78,6 +80,17 @@ pub struct CopyOptions {
     pub bytes_per_second: Option<u64>,
     /// How long the source's volumes stay in the trash.
     pub grace: Duration,
+    /// Whether the labelled reservations outside services move too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub moves_reservations: bool,
+}
+
+impl DrainRequest {
+    /// Returns whether labelled reservations move.
+    #[must_use]
+    pub fn moves_reservations(&self) -> bool {
+        self.copy.is_some_and(|copy| copy.moves_reservations)
+    }
 }
 
 /// The parameters of a move.
@@ -114,6 +127,8 @@ pub enum MoveSubject {
         /// The labels of its reservations.
         labels: Vec<Label>,
     },
+    /// All resources and volumes of a labelled reservation, with its id on the source.
+    Reservation(ReservationId, Stack),
 }
 
 impl MoveCommand {
@@ -131,7 +146,15 @@ impl MoveCommand {
     /// Returns the feature level that introduced everything in this command.
     pub(super) fn required_level(&self) -> u32 {
         let is_forced = matches!(self, Self::Start(request) if request.overrides_budget);
-        if is_forced || matches!(self, Self::Drain(..)) {
+        let has_reservations =
+            if let Self::Start(request) | Self::Drain(_, DrainAction::Move(request)) = self {
+                request.subject.stack().is_some()
+            } else {
+                matches!(self, Self::Drain(_, DrainAction::Start(it)) if it.moves_reservations())
+            };
+        if has_reservations {
+            level::WHOLE_RESERVATIONS
+        } else if is_forced || matches!(self, Self::Drain(..)) {
             level::DISRUPTION_BUDGET
         } else {
             level::MOVES
@@ -140,12 +163,25 @@ impl MoveCommand {
 }
 
 impl MoveSubject {
-    /// Returns the name of the instance or the id of the volume.
+    /// Returns the subject for a reservation of an agent.
+    #[must_use]
+    pub fn reservation(agent_id: &AgentId, stack: &Stack) -> Self {
+        Self::Reservation(reservation_id(agent_id, stack), stack.clone())
+    }
+
+    /// Returns the stack, if the subject is a reservation.
+    #[must_use]
+    pub const fn stack(&self) -> Option<&Stack> {
+        if let Self::Reservation(_, stack) = self { Some(stack) } else { None }
+    }
+
+    /// Returns the name of the instance, or the id of the volume or reservation.
     #[must_use]
     pub fn name(&self) -> &str {
         match self {
             Self::Volume(_, id) => id.as_str(),
             Self::Instance { name, .. } => name,
+            Self::Reservation(id, _) => id.as_str(),
         }
     }
 }
@@ -155,6 +191,7 @@ impl fmt::Display for MoveSubject {
         match self {
             Self::Volume(role, id) => write!(f, "volume {role}/{id}"),
             Self::Instance { name, .. } => write!(f, "instance {name}"),
+            Self::Reservation(id, _) => write!(f, "reservation {id}"),
         }
     }
 }
@@ -170,8 +207,10 @@ impl fmt::Display for MoveCommand {
             }
             Self::Drain(agent_id, DrainAction::Start(request)) => {
                 let moves = flag(request.copy.is_some(), " with moves");
+                let all = flag(request.moves_reservations(), " of reservations");
                 let force = flag(request.overrides_budget, " by force");
-                write!(f, "drain {agent_id}{moves}{force}{}", flag(request.mark_gone, " then gone"))
+                let gone = flag(request.mark_gone, " then gone");
+                write!(f, "drain {agent_id}{moves}{all}{force}{gone}")
             }
             Self::Drain(agent_id, DrainAction::Cancel) => write!(f, "cancel-drain {agent_id}"),
             Self::Drain(agent_id, DrainAction::Advance) => write!(f, "advance-drain {agent_id}"),

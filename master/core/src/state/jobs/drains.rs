@@ -1,4 +1,5 @@
-//! The job that takes the instances of services off an agent, within their disruption budgets.
+//! The job that takes the instances of services off an agent, within their disruption budgets, and
+//! on request the labelled reservations of other frameworks.
 //!
 //! ```text
 //! Moving ──► Stopping ──► the agent is drained
@@ -97,6 +98,12 @@ impl State {
         self.drain_of(agent).is_some_and(|job| job.phase == DrainPhase::Moving)
     }
 
+    /// Returns whether a drain is moving the labelled reservations of an agent.
+    pub(super) fn moves_reservations_off(&self, agent: &Agent) -> bool {
+        self.is_evacuating(agent)
+            && self.drain_of(agent).is_some_and(|job| job.request.moves_reservations())
+    }
+
     /// Returns the instances that the drain of an agent has yet to stop. One that was replaced,
     /// moved or scaled away since no longer counts.
     pub fn spared_instances<'a>(
@@ -132,8 +139,9 @@ impl State {
         agent.is_some_and(|it| self.restarts_in_place(it, &task.framework_id, task.name.as_str()))
     }
 
-    /// Returns what a drain moves: the instances that belong on an agent, and the volumes that it
-    /// keeps of instances that run elsewhere. Scans the cluster's resources for each service.
+    /// Returns what a drain moves: the instances that belong on an agent, the volumes that it keeps
+    /// of instances that run elsewhere, and on request its labelled reservations. Scans the
+    /// cluster's resources for each service.
     #[must_use]
     pub fn subjects_on(&self, agent: &Agent) -> Vec<MoveSubject> {
         let names: BTreeSet<&str> =
@@ -153,6 +161,10 @@ impl State {
                     subjects.extend(names.map(|(role, id)| MoveSubject::Volume(role, id)));
                 }
             }
+        }
+        if self.moves_reservations_off(agent) {
+            let stacks = agent.movable_reservations().into_iter();
+            subjects.extend(stacks.map(|stack| MoveSubject::reservation(&agent.id, stack)));
         }
         subjects
     }

@@ -45,6 +45,11 @@ impl Lock {
         matches!(self.kind, LockKind::Discarded) || self.keeps_volumes()
     }
 
+    /// Returns whether its copy is not the current one.
+    pub(super) const fn is_inactive(&self) -> bool {
+        self.is_leftover() || matches!(self.kind, LockKind::Incoming)
+    }
+
     /// Returns whether its volumes stay until the trash or an operator destroys them.
     pub(super) const fn keeps_volumes(&self) -> bool {
         matches!(self.kind, LockKind::LeftBehind(_) | LockKind::Superseded)
@@ -61,10 +66,7 @@ impl Agent {
     /// an ended move.
     #[must_use]
     pub fn is_inactive_copy(&self, resource: &Resource) -> bool {
-        let mut locks = self.ownership.locks.values();
-        locks.any(|lock| {
-            (lock.is_leftover() || lock.kind == LockKind::Incoming) && lock.covers(resource)
-        })
+        self.ownership.locks.values().any(|lock| lock.is_inactive() && lock.covers(resource))
     }
 
     /// Returns the move that has locked a volume or left it behind.

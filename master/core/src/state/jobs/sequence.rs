@@ -1,12 +1,12 @@
 //! The step loop of all jobs. Each step follows from the state or from an agent's report, so a new
 //! leader continues where the last one stopped.
 
-use resources::types::id::CheckpointId;
+use resources::types::id::{AgentId, CheckpointId};
 use resources::types::time::Timestamp;
 
 use crate::state::command::Effect;
 use crate::state::command::backup::JobId;
-use crate::state::frameworks::tasks::{TaskName, dedup_capacity_changes};
+use crate::state::frameworks::tasks::{Process, Stopping, TaskName, dedup_capacity_changes};
 use crate::state::reservations::ownership::locks::LockKind;
 use crate::state::{Moment, State};
 
@@ -15,6 +15,8 @@ pub(super) enum Step<P> {
     Enter(P),
     /// Stop the users of the old copy.
     Kill(Vec<TaskName>),
+    /// Stop the executors that have outlived them.
+    ShutDown(AgentId, Vec<(Process, Stopping)>),
 }
 
 /// The stored record of a job. An error is the phase with which the job must end.
@@ -62,6 +64,7 @@ impl State {
                 let kill = |it: &TaskName| self.kill(&it.framework_id, &it.task_id, None).1;
                 Ok(users.iter().flat_map(kill).collect())
             }
+            Step::ShutDown(agent_id, executors) => Ok(self.stop_processes(&agent_id, executors)),
         });
         taken.unwrap_or_else(|phase| self.abandon::<J>(now, id, phase))
     }

@@ -65,6 +65,7 @@ impl State {
         let order = |(prefix, it)| self.order_for_move(now, (prefix, id), agent_id, &it, effects);
         let ids = operations.into_iter().map(order).collect::<Result<_, _>>()?;
 
+        let may_extend = self.level >= level::WHOLE_RESERVATIONS;
         let agent = self.agent_mut(agent_id).expect("found above");
         for (position, Part { resource, .. }) in parts.iter().enumerate() {
             let stack = &resource.reservations;
@@ -74,7 +75,9 @@ impl State {
                     (Some(it), (is_new || before.reserver(stack) == Some(it)).then_some(it))
                 }
                 Owners::AsOn(source, originals) => {
-                    (source.owner(&originals[position]), source.reserver(stack).filter(|_| is_new))
+                    let reserver = source.reserver(stack);
+                    let is_sole = is_new || may_extend && before.reserver(stack) == reserver;
+                    (source.owner(&originals[position]), reserver.filter(|_| is_sole))
                 }
             };
             if let Some((name, creator)) = volume_name(resource).zip(creator) {

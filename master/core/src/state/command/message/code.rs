@@ -142,6 +142,7 @@ pub enum Code {
     TargetInactive,
     TargetUnreachable,
     MoveFailed(MoveId, MoveSubject, AgentId, AgentId, Message),
+    NotMovable(MoveSubject),
     // Secrets
     UnknownSecret(Role, String),
     BinarySecret(String),

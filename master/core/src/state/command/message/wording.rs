@@ -50,6 +50,11 @@ pub(super) fn sentence(code: &Code) -> String {
         MoveFailed(id, subject, source, target, reason) => {
             format!("move {id} of {subject} from {source} to {target} FAILED: {reason}")
         }
+        NotMovable(subject) => format!(
+            "{subject} cannot move whole, because it is static, has no label or belongs to a \
+             service; use `holdfast volume move` or `holdfast service move`"
+        ),
+        TargetUnreachable => "the target became unreachable while the source was locked".into(),
         UnknownSecret(role, name) => format!(
             "role '{role}' has no secret '{name}', and a service cannot use one of another role; \
              create it with `holdfast secret set {name} --role {role} --from-file FILE`"

@@ -80,7 +80,11 @@ impl State {
     /// disruption budget's to kill.
     pub(super) fn may_stop(&self, job: &Move) -> bool {
         let found = self.service_of_subject(&job.request.subject).filter(|_| self.has_budget());
-        let Some((service, index)) = found else { return true };
+        let Some((service, index)) = found else {
+            // No task is killed while the final pass could not follow.
+            let is_live = job.request.subject.stack().is_some() && job.phase == Phase::Copying;
+            return !is_live || self.awaits_stop(job);
+        };
         let is_stopped = || self.live_task(service, index).is_none_or(|it| it.kill.is_some());
         self.awaits_stop(job) && (job.request.overrides_budget || is_stopped())
     }

@@ -1,17 +1,19 @@
-//! Moves take a volume, or everything of a service's instance, to another agent (see
+//! Moves take a volume, a labelled reservation or a service's instance to another agent (see
 //! docs/moving-volumes.md). The source fills the new copy, at last with its tasks stopped.
 //!
 //! ```text
 //! Preparing ──► Copying ──► Stopping ──► Syncing ──► Finished
-//!     └── for an unused volume ──┘
+//!     └── if no task may run ────┘
 //! ```
 //!
 //! - `start.rs`: checks a request, and lists what the target needs
 //! - `progress.rs`: the phases
 //! - `instances.rs`: what a service requires of a move
+//! - `reservations.rs`: the parts of a reservation, and the executors that use them
 
 mod instances;
 mod progress;
+mod reservations;
 mod start;
 
 use std::fmt;
@@ -116,7 +118,7 @@ impl Move {
     #[must_use]
     pub fn instance(&self) -> Option<&str> {
         match &self.request.subject {
-            MoveSubject::Volume(..) => None,
+            MoveSubject::Volume(..) | MoveSubject::Reservation(..) => None,
             MoveSubject::Instance { name, .. } => Some(name),
         }
     }

@@ -62,16 +62,19 @@ impl State {
         if !target.agent.activation.is_active() {
             return Err(Code::TargetInactive);
         }
-        if job.stops_instance() && !target.agent.is_counted() {
+        let keeps_down = job.stops_instance() || job.request.subject.stack().is_some();
+        if keeps_down && !target.agent.is_counted() {
             return Err(Code::TargetUnreachable);
         }
         Ok(source)
     }
 
     fn next_step(&self, job: &Move, source: &Side<'_>) -> Option<Step<Phase>> {
+        let may_run = job.instance().is_some()
+            || job.request.subject.stack().is_some() && !source.is_unused();
         match job.phase {
             Phase::Preparing => {
-                let is_live = job.instance().is_some() && !job.volumes.is_empty();
+                let is_live = may_run && !job.volumes.is_empty();
                 let next = if is_live { Phase::Copying } else { Phase::Stopping };
                 let is_due =
                     self.is_prepared(&job.operation_ids) && (is_live || self.may_stop(job));
@@ -84,17 +87,7 @@ impl State {
             Phase::Stopping if source.is_unused() => {
                 source.agent.accepts_operations().ok().map(|()| Step::Enter(Phase::Syncing))
             }
-            Phase::Stopping if job.instance().is_some() => {
-                let needs_kill = |name: &&TaskName| {
-                    self.task(&name.framework_id, &name.task_id).is_some_and(|task| {
-                        !task.is_ended()
-                            && task.kill.is_none()
-                            && task.resources.iter().any(|it| source.lock.covers(it))
-                    })
-                };
-                let users: Vec<_> = source.agent.tasks.keys().filter(needs_kill).cloned().collect();
-                (!users.is_empty()).then_some(Step::Kill(users))
-            }
+            Phase::Stopping if may_run => self.stop_users_of_source(job, source),
             // The source registered a process that the log did not know. The pass is void.
             Phase::Syncing if !source.is_unused() => Some(Step::Enter(Phase::Stopping)),
             Phase::Copying
@@ -104,6 +97,24 @@ impl State {
             | Phase::Cancelled
             | Phase::Failed(_) => None,
         }
+    }
+
+    fn stop_users_of_source(&self, job: &Move, source: &Side<'_>) -> Option<Step<Phase>> {
+        let Side { agent, lock } = *source;
+        let executors = agent.executors_on(&job.request.subject, lock);
+        let needs_kill = |name: &&TaskName| {
+            self.task(&name.framework_id, &name.task_id).is_some_and(|task| {
+                let is_user = task.resources.iter().any(|it| lock.covers(it))
+                    || executors.contains(&task.executor_name());
+                is_user && !task.is_ended() && task.kill.is_none()
+            })
+        };
+        let users: Vec<_> = agent.tasks.keys().filter(needs_kill).cloned().collect();
+        if !users.is_empty() {
+            return Some(Step::Kill(users));
+        }
+        let idle = Vec::from_iter(executors.iter().filter_map(|it| self.idle_executor(agent, it)));
+        (!idle.is_empty()).then(|| Step::ShutDown(agent.id.clone(), idle))
     }
 
     /// Handles the target's report of a pass. A report from before its last restart is ignored,

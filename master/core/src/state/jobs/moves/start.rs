@@ -9,6 +9,7 @@ use resources::resource::value::{Range, Ranges, Value};
 use resources::resource::{Disk, ReservationKind, Resource};
 use resources::types::id::{AgentId, Principal, VolumeId};
 
+use super::reservations::is_movable;
 use super::{Move, Phase, RUNNING_MOVES_MAX};
 use crate::state::agents::Agent;
 use crate::state::command::backup::JobError;
@@ -49,6 +50,7 @@ impl Agent {
                 let all = self.in_scope(&scope);
                 all.filter(|it| !self.is_inactive_copy(it) && !is_trashed(it)).cloned().collect()
             }
+            MoveSubject::Reservation(_, stack) => self.parts_of(stack),
         }
     }
 
@@ -100,7 +102,11 @@ impl State {
         };
         let volumes = Vec::from_iter(wanted.iter().filter(|it| it.is_persistent_volume()).cloned());
         self.check_agents_of_move(request)?;
-        self.check_subject_of_move(&source, request, &volumes)?;
+        if request.subject.stack().is_some() {
+            self.check_reservation_of_move(&source, request, &wanted)?;
+        } else {
+            self.check_subject_of_move(&source, request, &volumes)?;
+        }
         self.check_service_keeps(&request.subject, [&source.checkpoint_id, &target], &volumes)
             .and_then(|()| self.check_placement(&request.subject, target_agent))
             .map_err(|reason| refusal(&request.target, reason))?;
@@ -116,7 +122,7 @@ impl State {
         }
 
         let kind = match request.subject {
-            MoveSubject::Volume(..) => LockKind::Stopped,
+            MoveSubject::Volume(..) | MoveSubject::Reservation(..) => LockKind::Stopped,
             MoveSubject::Instance { .. } => LockKind::Original,
         };
         let parts = wanted.into_iter().zip(&placed);
@@ -204,6 +210,33 @@ impl State {
         Ok(())
     }
 
+    fn check_reservation_of_move(
+        &self,
+        source: &Agent,
+        request: &MoveRequest,
+        parts: &[Resource],
+    ) -> Result<(), Rejection> {
+        let subject = &request.subject;
+        let refuse = |code| Err(refusal(&source.id, code));
+        if !parts.iter().all(is_movable) {
+            return refuse(Code::NotMovable(subject.clone()));
+        }
+        if let Some(job) = self.running_moves().find(|job| job.request.subject == *subject) {
+            return refuse(Code::AlreadyMoving(subject.clone(), job.id));
+        }
+        self.check_subject_of_move(source, request, parts)?;
+        let is_used = source.has_unknown_processes()
+            || parts.iter().any(|it| source.used.counterpart(it).is_some());
+        // Only a drain may kill the tasks of a framework.
+        if is_used && !self.moves_reservations_off(source) {
+            let (agent_id, volumes) = (source.id.clone(), parts.to_vec());
+            let in_use = Rejection::VolumesInUse { agent_id, volumes, tasks: Vec::new() };
+            let tasks = self.with_blocking_tasks(in_use).tasks().to_vec();
+            return refuse(Code::InUse(subject.clone(), tasks));
+        }
+        Ok(())
+    }
+
     fn place_move(
         &self,
         target: &Agent,
@@ -216,7 +249,16 @@ impl State {
         if instance.is_some() {
             copies.iter_mut().for_each(|it| _ = avoid_trashed_ids(target, it));
         }
-        place(Room::offered(target), target, &copies, instance, self.level).map_err(|code| {
+        let mut free = Room::offered(target);
+        if request.subject.stack().is_some() {
+            // The target's labelled reservations must stay whole too.
+            free.0 = free.0.filter(|it| !is_movable(it));
+            // A framework may have recorded its port numbers.
+            if let Some(number) = wanted.iter().find_map(|it| taken_port(&free, it)) {
+                return Err(refusal(&target.id, Code::FixedPortMissing(number)));
+            }
+        }
+        place(free, target, &copies, instance, self.level).map_err(|code| {
             match instance.and_then(|it| Some((it.0, self.obstacle_on(target, it, &copies)?))) {
                 Some((service, error)) => error.for_service(service.name()),
                 None => refusal(&target.id, code),
@@ -284,7 +326,10 @@ fn place(
     let all = Ranges::from_unsorted(vec![Range { begin: 0, end: u16::MAX.into() }]);
     let fixable =
         (level >= level::MEMBER_KEYS).then(|| unusual.union(&all.difference(&default_ports())));
-    let avoided: Vec<Ranges> = fixable.into_iter().chain([unusual, avoided]).collect();
+    // Only the ports of a service get other numbers.
+    let renumbers = level < level::WHOLE_RESERVATIONS || !wanted.iter().any(is_movable);
+    let avoided = fixable.into_iter().chain([unusual, avoided]).filter(|_| renumbers);
+    let avoided: Vec<Ranges> = avoided.collect();
     let volume = |it: &Resource| defined_volume(instance?.0, it).filter(|it| it.disk.is_some());
     let mut order: Vec<_> = wanted.iter().enumerate().collect();
     order.sort_by_key(|(_, it)| volume(it).map_or(u8::MAX, Volume::placement_rank));
@@ -315,6 +360,13 @@ fn missing_ports(free: &Room, wanted: &[Resource]) -> BTreeMap<u64, String> {
     let is_free =
         |port: &Resource| free.candidates(port, None).any(|it| it.value.contains(&port.value));
     labeled_ports(ports.filter(|port| !is_free(port)))
+}
+
+/// Returns a number of a range resource that is not free.
+fn taken_port(free: &Room, wanted: &Resource) -> Option<u64> {
+    let rests = free.candidates(wanted, None).map(|it| wanted.value.subtract(&it.value));
+    let Value::Ranges(missing) = rests.min_by_key(Value::quantity)? else { return None };
+    missing.iter().next().map(|range| range.begin)
 }
 
 fn shortage(free: &Room, wanted: &Resource, volume: Option<&Volume>) -> Code {

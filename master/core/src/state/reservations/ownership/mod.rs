@@ -83,7 +83,10 @@ impl Agent {
     }
 
     /// Returns the resources of a reservation and its refinements, volumes last.
-    fn resources_under<'a>(&'a self, stack: &'a Stack) -> impl Iterator<Item = &'a Resource> {
+    pub(crate) fn resources_under<'a>(
+        &'a self,
+        stack: &'a Stack,
+    ) -> impl Iterator<Item = &'a Resource> {
         let mut seen = BTreeSet::new();
         let kinds = self.base.iter().filter(move |declared| seen.insert(&declared.name));
         let volumes = std::iter::once(stack).flat_map(|stack| self.volumes_under(stack));
