@@ -102,6 +102,12 @@ pub enum Kind {
     TeamUnconfined,
     /// A role consumes more than its quota limit.
     QuotaExceeded,
+    /// A framework repeats an operation that is refused.
+    OperationRefused,
+    /// A framework has not answered an offer for long.
+    OffersHeld,
+    /// The move of a volume has left the rest of its reservation behind.
+    ReservationSplit,
 }
 
 /// The part of the cluster that a finding is about.
@@ -120,6 +126,8 @@ pub enum Subject {
     Services,
     /// The service with this name.
     Service(String),
+    /// The framework with this id.
+    Framework(String),
 }
 
 /// An observation, with advice.

@@ -16,5 +16,6 @@ mod tests;
 
 pub use crate::checks::backups::{of_instance as examine_backups, summary as proven_backup};
 pub use crate::checks::examine;
+pub use crate::checks::frameworks::finding as examine_framework;
 pub use crate::finding::{Finding, Kind, Severity, Subject};
 pub use crate::survey::{Master, ReadError, Source, Survey};

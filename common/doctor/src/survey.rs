@@ -8,8 +8,9 @@ use schema::mesos::Raw;
 use schema::routes::{self, Endpoint};
 use schema::{
     AgentPresence, AgentRow, BackupJob, BackupStatus, Certificate, Diagnostics, DiagnosticsReport,
-    DrainStatus, FailedDisk, Fitness, Found, InstanceCause, Leader, Member, MoveStatus, Remedy,
-    RemedyTopic, Row, SecretKeys, Server, ServiceReportList, ServiceStatus, Steps, VolumeRow,
+    DrainStatus, FailedDisk, Fitness, Found, FrameworkFault, InstanceCause, Leader, Member,
+    MoveReport, Remedy, RemedyTopic, Row, SecretKeys, Server, ServiceReportList, ServiceStatus,
+    Steps, VolumeRow,
 };
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -99,6 +100,7 @@ pub struct Survey {
     pub(crate) fitness: BTreeMap<u64, Fitness>,
     pub(crate) diagnostics: Diagnostics,
     pub(crate) failed_disks: Vec<FailedDisk>,
+    pub(crate) frameworks: Vec<FrameworkFault>,
     /// `None` if the leader's release has neither these nor `causes`.
     pub(crate) remedies: Option<Vec<Remedy>>,
     pub(crate) causes: BTreeMap<String, InstanceCause>,
@@ -106,7 +108,7 @@ pub struct Survey {
     pub(crate) services: Option<Vec<ServiceStatus>>,
     /// The instances that pass the `primary` check of each service that has one.
     pub(crate) primaries: BTreeMap<String, Vec<String>>,
-    pub(crate) moves: Vec<MoveStatus>,
+    pub(crate) moves: Vec<MoveReport>,
     pub(crate) drains: Vec<DrainStatus>,
     pub(crate) backups: Vec<BackupStatus>,
     pub(crate) backup_jobs: Vec<BackupJob>,
@@ -189,7 +191,7 @@ impl Survey {
                 routes::get_diagnostics().flag("guarded", true).returning::<DiagnosticsReport>()
             ),
             get(source, None, routes::list_services().returning::<ServiceReportList>()),
-            get(source, None, routes::list_moves()),
+            get(source, None, routes::list_moves().returning::<Vec<MoveReport>>()),
             get(source, None, routes::list_drains()),
         );
         if let Some((count, page)) = self.take(Subject::Agents, "the agents", agents) {
@@ -202,7 +204,7 @@ impl Survey {
         let report = self.take(Subject::Agents, what, diagnostics).unwrap_or_default();
         (self.diagnostics, self.remedies, self.causes) =
             (report.basic, report.remedies, report.causes);
-        self.failed_disks = report.failed_disks;
+        (self.failed_disks, self.frameworks) = (report.failed_disks, report.frameworks);
         let services = or_none(services.map(|list| list.services));
         let reports = self.take(Subject::Services, "the services", services);
         let primaries = reports.iter().flatten();

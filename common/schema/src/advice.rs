@@ -61,6 +61,15 @@ pub enum Action {
         role: String,
         volume: String,
     },
+    /// Lets a framework that keeps trying destroy a volume.
+    UnprotectVolume {
+        agent: String,
+        role: String,
+        volume: String,
+    },
+    DeleteReservation {
+        id: String,
+    },
     /// Destroys an unavailable volume.
     ForgetVolume {
         agent: String,
@@ -170,6 +179,10 @@ impl Action {
             Self::TrashVolume { agent, role, volume } => {
                 run("volume destroy _ --grace 24h --yes", &[&format!("{agent}/{role}/{volume}")])
             }
+            Self::UnprotectVolume { agent, role, volume } => {
+                run("volume unprotect _", &[&format!("{agent}/{role}/{volume}")])
+            }
+            Self::DeleteReservation { id } => run("reservation delete _", &[id]),
             Self::ForgetVolume { agent, role, volume } => {
                 run("volume destroy _ --force --yes", &[&format!("{agent}/{role}/{volume}")])
             }
@@ -206,6 +219,7 @@ impl Action {
             | Self::MarkGone { .. }
             | Self::KeepCopy { .. }
             | Self::TrashVolume { .. }
+            | Self::UnprotectVolume { .. }
             | Self::ForgetVolume { .. }
             | Self::Restore { .. }
             | Self::Recover { .. }
@@ -228,6 +242,7 @@ impl Action {
             | Self::CreateBackup { .. }
             | Self::ScanBackups { .. }
             | Self::VerifyBackup { .. }
+            | Self::DeleteReservation { .. }
             | Self::CancelJob { .. }
             | Self::CancelMove { .. }
             | Self::Wait

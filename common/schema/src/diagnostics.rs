@@ -93,6 +93,44 @@ pub struct DiagnosticsReport {
     /// The disks that return errors or are read-only.
     #[serde(default)]
     pub failed_disks: Vec<FailedDisk>,
+    /// The signs that frameworks are stuck.
+    #[serde(default)]
+    pub frameworks: Vec<FrameworkFault>,
+}
+
+/// A sign that a framework is stuck.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct FrameworkFault {
+    /// The framework's id.
+    pub framework_id: String,
+    /// The framework's name.
+    pub name: String,
+    /// The kind of fault.
+    pub kind: FrameworkFaultKind,
+    /// The evidence, for people.
+    pub detail: String,
+    /// The ways to end it.
+    pub steps: Vec<Step>,
+}
+
+impl FrameworkFault {
+    /// Creates a fault that names no framework yet.
+    #[must_use]
+    pub const fn new(kind: FrameworkFaultKind, detail: String, steps: Vec<Step>) -> Self {
+        Self { framework_id: String::new(), name: String::new(), kind, detail, steps }
+    }
+}
+
+string_enum! {
+    /// The way in which a framework is stuck.
+    FrameworkFaultKind {
+        /// It repeats an operation that is refused.
+        Refused = "refused",
+        /// It has not answered an offer for long.
+        OffersHeld = "offers_held",
+        Other = "other",
+    } else Other
 }
 
 /// A disk of an agent on which writes fail.

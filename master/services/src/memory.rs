@@ -15,7 +15,7 @@ use resources::task::restart_policy::{
 use resources::task::restarts::Restarts;
 use resources::task::sidecars::SidecarFault;
 use resources::task::{StatusSource, TaskState, TaskStatus};
-use resources::types::id::TaskId;
+use resources::types::id::{AgentId, TaskId};
 use resources::types::time::Timestamp;
 
 use super::status::ServiceCounts;
@@ -46,6 +46,11 @@ pub struct Memory {
     /// The time at which the demand last grew or was partly met.
     pub(super) demand_since: Timestamp,
     pub(super) revived_at: Timestamp,
+    /// Whether the service may take resources from other frameworks' offers, which the driver sets.
+    pub may_demand: bool,
+    pub(super) demanded_at: Timestamp,
+    /// The agents whose resources were demanded in vain, so that others are tried next.
+    pub(super) demanded: BTreeSet<AgentId>,
     /// The last time that no agent had room for an unplaced instance.
     pub(super) no_room_at: Option<Timestamp>,
     /// The services in `after` that the principal may not view, which the driver sets.

@@ -5,10 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use master_core::leader::types::scheduler::Offer;
+use master_core::leader::types::scheduler::{Demand, Offer};
 use master_core::state::Agent;
 use master_core::state::codec::encoded_bytes;
 use master_core::state::command::limits::COMMAND_BYTES_MAX;
+use master_core::state::jobs::room::Room;
 use master_core::state::services::Scope;
 use master_core::state::services::cycle::DataState;
 use master_core::state::services::definition::{Definition, PEERS_MAX, port_variable};
@@ -32,6 +33,8 @@ const PEER_BYTES: u64 = 128;
 /// as equally crowded. A few services thus share an agent, and leave others free for large ones.
 /// Hundreds must not, because each change on an agent costs time linear in its reservations.
 const CROWD_STEP: usize = 16;
+/// Maximum number of demands in one call. Each makes the allocator count an agent again.
+const DEMANDS_MAX: usize = 32;
 
 /// One ACCEPT call.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -102,6 +105,8 @@ struct Matcher<'a, 'c> {
     number: u64,
     /// The number of launches that have templates.
     renderings: usize,
+    /// The resources that each served instance took, if the pools are not real offers.
+    demands: Option<Vec<Demand>>,
 }
 
 /// Returns the ACCEPT calls and the offers to decline. `number` makes the task ids unique.
@@ -133,7 +138,7 @@ pub(super) fn assign<'a>(
     } else {
         context.addresses_of(instances.iter().map(|it| &it.facts))
     };
-    let mut matcher = Matcher { context, pools, addresses, number, renderings: 0 };
+    let mut matcher = Matcher { context, pools, addresses, number, renderings: 0, demands: None };
     let mut unserved = Vec::new();
     // Instances that have a home go first, because they can use only one agent.
     for (instance, site) in wanting().filter_map(|it| Some((it, it.home.site()?))) {
@@ -176,6 +181,40 @@ pub(super) fn assign<'a>(
         if call.indexes.is_empty() { declined.extend(call.offer_ids) } else { calls.push(call) }
     }
     (calls, declined)
+}
+
+/// Returns the resources that these instances would take if all that is unused were offered to
+/// them, except on the `skipped` agents.
+pub(super) fn demands<'a>(
+    context: &Context<'a>,
+    waiting: &[&Instance<'a>],
+    skipped: &BTreeSet<AgentId>,
+) -> Vec<Demand> {
+    let (pools, addresses) = Default::default();
+    let mut matcher =
+        Matcher { context, pools, addresses, number: 0, renderings: 0, demands: Some(Vec::new()) };
+    let is_usable = |it: &Agent| context.obstacle(it).is_none() && !skipped.contains(&it.id);
+    let unused = |agent: &'a Agent, role: &Role| Pool {
+        remaining: Room::unreserved(agent).0,
+        ..Pool::new(agent, role)
+    };
+    let placed = waiting.iter().filter_map(|it| Some((*it, it.home.site()?, it.agent?)));
+    for (instance, site, agent) in placed.filter(|it| is_usable(it.2)).take(DEMANDS_MAX) {
+        let key = (agent.id.clone(), site.role.clone());
+        let pool = matcher.pools.entry(key.clone()).or_insert_with(|| unused(agent, &site.role));
+        instance.held.iter().for_each(|(_, resource)| pool.remaining.add(resource));
+        matcher.serve(instance, &key);
+    }
+    let new = || waiting.iter().copied().filter(|it| it.home.site().is_none());
+    if let Some(first) = new().next() {
+        let role = &first.tenant.definition.role;
+        for agent in context.state.agents().filter(|it| is_usable(it)) {
+            let key = (agent.id.clone(), role.clone());
+            matcher.pools.entry(key).or_insert_with(|| unused(agent, role));
+        }
+        matcher.place(new().take(DEMANDS_MAX));
+    }
+    matcher.demands.into_iter().flatten().take(DEMANDS_MAX).collect()
 }
 
 impl<'a> Matcher<'a, '_> {
@@ -282,6 +321,10 @@ impl<'a> Matcher<'a, '_> {
             self.renderings += usize::from(has_templates(tenant.definition));
             let ports = layout.ports.clone();
             pool.call.launches.push(launch(instance, resources, ports, address, self.number));
+        }
+        if let Some(demands) = &mut self.demands {
+            pool.remaining.subtract_all(&remaining);
+            demands.push((key.0.clone(), key.1.clone(), std::mem::take(&mut pool.remaining)));
         }
         pool.remaining = remaining;
         pool.call.operations.extend(operations);

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use master_core::leader::types::scheduler::Offer;
+use master_core::leader::types::scheduler::{Demand, Offer};
 use master_core::state::command::service::ServiceAction;
 use master_core::state::{Agent, Task};
 use resources::resource::Resource;
@@ -15,7 +15,7 @@ use super::agenda::{POLL_INTERVAL, next_pass, unsettled};
 use super::decision::{Decision, Instance, StopCause, Want};
 use super::instance::Context;
 use super::memory::Memory;
-use super::offers::{Acceptance, assign};
+use super::offers::{Acceptance, assign, demands};
 use super::reason::Reason;
 use super::status::count;
 
@@ -23,6 +23,8 @@ use super::status::count;
 /// starts an allocation cycle, so services that need the same agent do not wait an interval each.
 const EAGER_FOR: Duration = Duration::from_secs(2);
 const REVIVE_INTERVAL: Duration = Duration::from_millis(200);
+/// The time that instances wait for an ordinary offer before each demand.
+const DEMAND_DELAY: Duration = Duration::from_secs(2);
 /// The time between searches of all agents for room, while none has any.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
 /// The delay after a failed release.
@@ -56,12 +58,14 @@ impl Plan {
 }
 
 /// A change to the flow of offers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Flow {
     /// Clear the filters and resume offers.
     Revive,
     /// Stop offers.
     Suppress,
+    /// Ask for these resources, even if other frameworks have them on offer.
+    Demand(Vec<Demand>),
 }
 
 /// Plans one pass, and leaves the service's counts and the time of its next pass in the memory.
@@ -106,7 +110,8 @@ pub fn plan(context: &Context<'_>, memory: &mut Memory, offers: &[Offer], number
         let is_resize = instance.want() == Want::Start && !instance.layout.resizes.is_empty();
         memory.record_attempt(instance.tenant.index, is_resize, now);
     }
-    plan.flow = flow(context, memory, &instances, &served);
+    plan.flow =
+        flow(context, memory, &instances, &served).or_else(|| insist(context, memory, &instances));
     // A call may fail without a trace in the state, so another pass follows each one.
     memory.next_pass = if has_surplus || plan.has_work() {
         Some(now + POLL_INTERVAL)
@@ -238,6 +243,7 @@ fn flow(
     }
     if has_changed {
         memory.demand_since = now;
+        memory.demanded.clear();
     }
     let is_eager = now.since(memory.demand_since) < EAGER_FOR
         && now.since(memory.revived_at) >= REVIVE_INTERVAL;
@@ -245,4 +251,27 @@ fn flow(
         memory.revived_at = now;
         Flow::Revive
     })
+}
+
+/// Demands resources for the instances that fit an agent and still have no offer.
+fn insist<'a>(
+    context: &Context<'a>,
+    memory: &mut Memory,
+    instances: &[Instance<'a>],
+) -> Option<Flow> {
+    let waited = context.now.since(memory.demand_since.max(memory.demanded_at));
+    if !memory.may_demand || memory.demand.is_empty() || waited < DEMAND_DELAY {
+        return None;
+    }
+    memory.demanded_at = context.now;
+    let waits =
+        |it: &&Instance<'a>| memory.demand.contains(&(it.index(), it.want() == Want::Start));
+    let waiting: Vec<&Instance<'a>> = instances.iter().filter(waits).collect();
+    let mut all = demands(context, &waiting, &memory.demanded);
+    if all.is_empty() && !memory.demanded.is_empty() {
+        memory.demanded.clear();
+        all = demands(context, &waiting, &memory.demanded);
+    }
+    memory.demanded.extend(all.iter().map(|(agent_id, ..)| agent_id.clone()));
+    (!all.is_empty()).then_some(Flow::Demand(all))
 }

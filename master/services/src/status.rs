@@ -17,6 +17,7 @@ use schema::{InstanceExit, InstanceStatus, KeptVolume, ServiceReport, ServiceSta
 use super::decision::{Instance, Want};
 use super::diagnosis::{diagnose, restarting};
 use super::instance::{Context, Phase, host};
+use super::layout::Need;
 use super::memory::{Memory, was_unhealthy};
 use super::names::{instance_name, service_name};
 use super::reason::{Reason, StepProgress};
@@ -386,8 +387,11 @@ impl Explainer<'_, '_> {
             finding.role == *role && finding.agent_id.as_ref().is_none_or(|id| *id == agent.id)
         })?;
         let explained = |it: Obstacle| Some(format!("is not offered: {it}. {}", it.hint()));
-        let has_quota = context.state.quotas().next().is_some();
-        let is_short = tenant.reserve(&instance.layout.missing, &finding.free).is_err();
+        let lack = tenant.reserve(&instance.layout.missing, &finding.free).err();
+        // Quota never withholds ports.
+        let has_quota =
+            context.state.quotas().next().is_some() && !matches!(lack, Some(Need::Port(_)));
+        let is_short = lack.is_some();
         match (finding.obstacle, &finding.evidence) {
             (Some(Obstacle::Resources), Evidence::Resources { taken, .. }) => {
                 let own = Holder::Offer(context.service.framework_id.clone());

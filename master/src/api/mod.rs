@@ -210,7 +210,10 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
             all.extend(join::issuer::describe(&app.config.identities).await);
             respond::json(request, &all)
         }
-        Route::GetDiagnostics => reader.state(&|it| diagnostics::read(app, it, request)).await,
+        Route::GetDiagnostics => {
+            let stalls = app.handle.stalls().await;
+            reader.state(&|it| diagnostics::read(app, it, request, &stalls)).await
+        }
         Route::ListElections => respond::json(request, &app.elections.list()),
         Route::GetFitness => servers::fitness(app, request).await,
         Route::ListServers => servers::list(app, request),

@@ -3,13 +3,14 @@
 use clap::{Args, Subcommand};
 use proto::mesos::v1::FrameworkId;
 use schema::mesos::{Framework, Frameworks, Raw};
+use schema::{DiagnosticsReport, FrameworkFault, routes};
 use serde_json::json;
 
 use crate::cli::client::Client;
 use crate::cli::client::call::mesos_call;
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::Mutation;
-use crate::cli::output::human::count;
+use crate::cli::output::human::{count, translate};
 use crate::cli::output::{Output, join, print_result, row, text, time};
 use crate::cli::{resolve, resource};
 use crate::exit::Failure;
@@ -26,7 +27,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         view: ListFlags,
     },
-    /// Show one framework with its offers and executors
+    /// Show one framework with its offers, its executors and the reasons why it is stuck
     #[command(after_help = "Example: holdfast framework inspect 0001")]
     Inspect {
         /// Framework id, id suffix or name
@@ -64,7 +65,12 @@ pub(crate) async fn run(
             view.show(client, output, fetch).await
         }
         Command::Inspect { framework } => {
-            inspect(find(&all(client, true).await?, &framework)?, output)
+            let frameworks = all(client, true).await?;
+            let framework = find(&frameworks, &framework)?;
+            let read = routes::get_diagnostics().query([("framework_id", framework.id.as_str())]);
+            // Masters of early releases lack the route.
+            let report = client.get(read.returning::<DiagnosticsReport>()).await.ok();
+            inspect(framework, report.map(|it| it.value.frameworks).as_deref(), output)
         }
         Command::Teardown(Teardown { framework, yes, mutation }) => {
             let frameworks = all(client, false).await?;
@@ -118,7 +124,11 @@ fn cells(it: &Raw<Framework>) -> Vec<String> {
     row![id, name, state, roles(it), tasks.len(), used, offered, user, principal, hostname, since]
 }
 
-fn inspect(framework: &Raw<Framework>, output: Output) -> Result<(), Failure> {
+fn inspect(
+    framework: &Raw<Framework>,
+    faults: Option<&[FrameworkFault]>,
+    output: Output,
+) -> Result<(), Failure> {
     let mut more = vec![
         ["capabilities".to_owned(), framework.capabilities.join(" ")],
         ["failover timeout".to_owned(), format!("{} s", json!(framework.failover_timeout))],
@@ -129,7 +139,13 @@ fn inspect(framework: &Raw<Framework>, output: Output) -> Result<(), Failure> {
     for it in &framework.offers {
         more.push(["offer".to_owned(), format!("{} {}", it.id, resource::summary(&it.resources))]);
     }
-    Listing::new(COLUMNS, [cells(framework)], json!(framework)).print_fields(output, &more)
+    for fault in faults.unwrap_or_default() {
+        more.push(["warning".to_owned(), translate(&fault.detail)]);
+        more.extend(fault.steps.iter().map(|step| ["advice".to_owned(), step.to_string()]));
+    }
+    let mut data = json!(framework);
+    data["faults"] = json!(faults);
+    Listing::new(COLUMNS, [cells(framework)], data).print_fields(output, &more)
 }
 
 #[cfg(test)]

@@ -231,7 +231,8 @@ fn confirmation(action: Action, params: &Params) -> Form {
         (Action::Evacuate, _) => "Tasks that belong to no service will be stopped.".into(),
         (Action::Move, _) => decode(&answer).map_or(String::new(), |it: MovePreview| {
             let (from, to) = (cell::suffix(&it.from), cell::suffix(&it.to));
-            format!("The volume moves from agent {from} to agent {to}.")
+            let text = format!("The volume moves from agent {from} to agent {to}.");
+            it.warnings.iter().fold(text, |text, warning| format!("{text} Warning: {warning}."))
         }),
         (Action::New, _) => format!("The service {} is created.", service.map(|it| it.name).text()),
         _ if service.is_some_and(|it| it.change == ServiceChange::Unchanged) => {

@@ -92,6 +92,7 @@ fn notice(finding: &Finding) -> Notice {
         (Subject::Agents, _) => ("View agents", url::page(&["agents"])),
         (Subject::Agent(id), _) => ("View agent", url::page(&["agents", id])),
         (Subject::Volumes, _) => ("View volumes", "/ui/volumes?sort=-used_percent".into()),
+        (Subject::Framework(id), _) => ("View framework", url::page(&["frameworks", id])),
         (Subject::Services, _) => ("View services", url::page(&["services"])),
         (Subject::Service(name), _) => ("View service", url::page(&["services", name])),
     };

@@ -3,9 +3,11 @@
 use client::Request;
 use futures::future::try_join_all;
 use schema::{
-    AgentRow, Explain, ExplainResponse, Finding, Found, FrameworkRow, OperatorCall, routes,
+    AgentRow, DiagnosticsReport, Explain, ExplainResponse, Finding, Found, FrameworkRow,
+    OperatorCall, routes,
 };
 
+use super::doctor::unlinked;
 use super::list::List;
 use super::lists::{OPERATIONS, RESERVATIONS, TASKS};
 use crate::api::Error;
@@ -62,6 +64,13 @@ pub(super) async fn detail(cx: &Context, id: &str) -> Result<Page, Error> {
     if framework.state != "removed" {
         let link = Link::new("Why no offer?", url::page(&["frameworks", id, "offers"]));
         page.buttons.push(Button { link, class: "", is_post: false, obstacle: "" });
+    }
+    // The rest of the page is useful without a leader, too.
+    let report = cx.api.optional::<DiagnosticsReport>(routes::get_diagnostics().query(own).into());
+    let faults = report.await.unwrap_or_default().frameworks;
+    if !faults.is_empty() {
+        let notices = faults.iter().map(|it| unlinked(&doctor::examine_framework(it)));
+        page = page.section("", Body::Notices(notices.collect()));
     }
     Ok(page.section("", Body::facts(facts)).with(tasks).with(reservations).with(operations))
 }

@@ -7,6 +7,7 @@
 //! - `agents.rs`: agents, their disks and their drains
 //! - `volumes.rs`: volumes, their resizes and their moves
 //! - `services.rs`: services and their instances
+//! - `frameworks.rs`: frameworks that are stuck
 //! - `backups.rs`: the backups of instances
 //! - `teams.rs`: the confinement of teams, and quota
 
@@ -14,6 +15,7 @@ mod agents;
 pub(crate) mod backups;
 mod certificates;
 mod fitness;
+pub(crate) mod frameworks;
 mod masters;
 mod secrets;
 mod services;
@@ -38,6 +40,7 @@ pub fn examine(survey: &Survey, now: f64) -> Vec<Finding> {
     findings.extend(agents::all(survey));
     findings.extend(volumes::all(survey));
     findings.extend(services::all(survey));
+    findings.extend(survey.frameworks.iter().map(frameworks::finding));
     findings.extend(backups::all(survey, now));
     findings.extend(teams::all(survey));
     findings.extend(survey.diagnostics.restore_open.then(|| unfinished_restore(survey)));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use schema::{Action, FailedResize, MoveStatus, RemedyTopic, VolumeRow};
+use schema::{Action, FailedResize, MoveReport, RemedyTopic, VolumeRow};
 
 use super::{NAMED_MAX, fullness, listed, manual, short};
 use crate::finding::{Finding, Kind, Severity, Subject};
@@ -19,6 +19,14 @@ pub(super) fn all(survey: &Survey) -> Vec<Finding> {
         let message = format!("the current copy of {} is in doubt: {}", it.subject, it.detail);
         let steps = it.steps.clone();
         Finding::new(Severity::Problem, Kind::VolumeInDoubt, Subject::Volumes, message, steps)
+    }));
+    let ended = survey.moves.iter().filter(|job| job.ended_at.is_some());
+    let split = ended.filter(|job| !job.warnings.is_empty()).take(NAMED_MAX);
+    findings.extend(split.map(|job| {
+        let (id, volumes) = (job.move_id, job.volumes.join(", "));
+        let message = format!("move {id} has separated {volumes} from the rest of its reservation");
+        let (subject, step) = (Subject::Agent(job.from.clone()), manual(job.warnings.join("; ")));
+        Finding::new(Severity::Warning, Kind::ReservationSplit, subject, message, step)
     }));
     findings.extend(duplicates(survey));
     findings
@@ -60,8 +68,8 @@ fn full(volumes: &[VolumeRow]) -> Vec<Finding> {
                 "raise the volume's size in the file of service {name} and apply it, which \
                  restarts the instances in turn and keeps their data: holdfast service apply"
             ),
-            None => "delete data that you no longer need, or stop their tasks, add disk to their \
-                     reservations and grow them: holdfast volume grow"
+            None => "delete data that you no longer need, or stop their tasks and grow them: \
+                     holdfast volume grow --reserve"
                 .to_owned(),
         };
         let subject = service.map_or(Subject::Volumes, |name| Subject::Service(name.to_owned()));
@@ -79,9 +87,10 @@ fn failed_resize(FailedResize { agent_id, role, id, reason }: &FailedResize) -> 
     Finding::new(Severity::Warning, Kind::ResizeFailed, subject, message, manual(advice))
 }
 
-fn blocked_move(survey: &Survey, job: &MoveStatus) -> Option<Finding> {
+fn blocked_move(survey: &Survey, job: &MoveReport) -> Option<Finding> {
     let reason = job.reason.as_ref().filter(|_| job.ended_at.is_none())?;
-    let (id, what) = (job.move_id, job.instance.clone().unwrap_or_else(|| job.volumes.join(", ")));
+    let name = job.instance.clone().or_else(|| job.reservation_id.clone());
+    let (id, what) = (job.move_id, name.unwrap_or_else(|| job.volumes.join(", ")));
     let message = format!("move {id} of {what} to agent {} is blocked: {reason}", short(&job.to));
     let steps = survey.steps(RemedyTopic::Job, &[&id.to_string()]).unwrap_or_else(|| {
         vec![manual("remove the cause"), Action::CancelMove { id }.step("cancel it")].into()

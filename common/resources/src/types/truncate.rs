@@ -21,6 +21,11 @@ pub fn resource(resource: &Resource) -> impl fmt::Display {
     Truncated { value: resource, chars_max: RESOURCE_CHARS_MAX, bytes: None }
 }
 
+/// Quotes a message that may list resources.
+pub fn message(value: impl fmt::Display) -> impl fmt::Display {
+    Truncated { value, chars_max: 2 * RESOURCE_CHARS_MAX, bytes: None }
+}
+
 /// Formats a float compactly: `1e300` instead of 301 digits.
 pub fn number(number: f64) -> impl fmt::Display {
     Number(number)

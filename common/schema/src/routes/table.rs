@@ -64,7 +64,8 @@ routes! {
         /// Read the leader's knowledge of faults
         GetDiagnostics: GET "/api/v1/diagnostics", ReadOnly, LeaderOrStale,
             get_diagnostics() -> Diagnostics
-            .query::<bool>("guarded", "Gives commands that are safe to run late or twice.");
+            .query::<bool>("guarded", "Gives commands that are safe to run late or twice.")
+            .query::<String>("framework_id", "Reports only the faults of this framework.");
         /// List the last 100 elections that this master saw, newest first
         ListElections: GET "/api/v1/elections", ReadOnly, AnyMaster,
             list_elections() -> Vec<Election>;

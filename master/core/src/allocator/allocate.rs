@@ -369,7 +369,11 @@ fn usable_part(
 }
 
 /// Checks that an agent may be offered to a client, regardless of its free resources.
-fn check_pair(settings: &Settings, agent: &Agent, client: &Client) -> Result<(), Obstacle> {
+pub(super) fn check_pair(
+    settings: &Settings,
+    agent: &Agent,
+    client: &Client,
+) -> Result<(), Obstacle> {
     let capabilities = client.capabilities;
     let has_gpus = agent.has_gpus && settings.filter_gpu_resources;
     let is_remote = match (&settings.region, &agent.profile.region) {

@@ -12,6 +12,7 @@
 //! - `fairness/`: DRF order and quota
 //! - `cycle.rs`, `allocate.rs`: one cycle, and the allocation of one agent
 //! - `explain.rs`: runs the same checks without allocating
+//! - `grant.rs`: allocates given resources outside a cycle
 //! - `amounts.rs`, `vec_map.rs`: compact containers
 #![deny(
     clippy::disallowed_types,
@@ -28,6 +29,7 @@ mod cycle;
 mod explain;
 mod fairness;
 pub mod frameworks;
+mod grant;
 pub mod obstacle;
 pub mod types;
 mod vec_map;

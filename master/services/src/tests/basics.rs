@@ -34,6 +34,34 @@ fn offers_are_wanted_only_while_an_instance_is_pending() {
     assert_eq!(world.plan().flow, Some(Flow::Suppress));
 }
 
+/// Returns the demands of the pass that follows a wait, each as its agent and amounts.
+fn next_demands(world: &mut World) -> Vec<String> {
+    world.now = world.now + Duration::from_secs(2);
+    let Some(Flow::Demand(demands)) = world.plan().flow else { return Vec::new() };
+    let lines = demands.iter().map(|(agent_id, _, all)| {
+        let names: Vec<&str> = all.iter().map(|it| it.name.as_str()).collect();
+        format!("{agent_id} {} with cpus:{}", names.join(" "), all.scalar("cpus").unwrap())
+    });
+    lines.collect()
+}
+
+#[test]
+fn an_instance_without_an_offer_demands_its_resources_on_each_agent_in_turn() {
+    let mut world = World::new(&["rack:a", "rack:b", "rack:c"]);
+    world.deploy(&json!({"instances": 1, "resources": {"cpus": 3, "mem": 64}}));
+    world.has_offers = false;
+    world.request(ServiceAction::Scale { instances: 2 }).unwrap();
+    let framework_id = world.state.service("db").unwrap().framework_id.clone();
+    world.apply(CommandKind::SetSuppressed { framework_id, suppressed: BTreeSet::new() });
+    assert_eq!(world.plan().flow, Some(Flow::Revive));
+    assert!(next_demands(&mut world).is_empty(), "there is no other framework");
+    world.memory.may_demand = true;
+    for agent in ["c-S1", "c-S2", "c-S1"] {
+        assert_eq!(next_demands(&mut world), [format!("{agent} cpus disk mem ports with cpus:3")]);
+        assert_eq!(world.plan().flow, None);
+    }
+}
+
 #[test]
 fn a_new_leader_continues_at_any_point() {
     let mut world = World::new(&["rack:a", "rack:b"]);

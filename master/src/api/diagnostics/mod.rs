@@ -1,13 +1,16 @@
 //! `GET /api/v1/diagnostics`: the faults that only the leader sees, and the steps against those
 //! that concern data. Those for instances and copies come from `advice/`.
 //!
+//! - `frameworks.rs`: repeated refusals, and offers that are held for long
 //! - `jobs.rs`: late backups, and jobs that wait
 //! - `teams.rs`: teams that are not confined, and roles above their quota
 
+mod frameworks;
 mod jobs;
 mod teams;
 
 use axum::response::Response;
+use resources::types::id::FrameworkId;
 use schema::{Diagnostics, DiagnosticsReport, Step};
 
 use crate::api::advice::{Adviser, copies, instances, is_leader};
@@ -17,6 +20,7 @@ use crate::api::render::respond;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::diagnostics;
+use crate::leader::types::stalls::Stall;
 use crate::services::strays::stray_reservations;
 
 /// Maximum number of instances whose causes are listed.
@@ -26,12 +30,18 @@ pub(crate) fn read(
     app: &App,
     context: &ReadContext<'_>,
     request: &ApiRequest,
+    stalls: &[(FrameworkId, Stall)],
 ) -> Result<Response, ApiError> {
     let (view, viewer) = (context.view, context.viewer);
+    let mut report = DiagnosticsReport::default();
+    let only = request.query()?.get("framework_id").map(String::as_str);
+    report.frameworks = frameworks::all(&view.state, &viewer, stalls, only);
+    if only.is_some() {
+        return respond::json(request, &report);
+    }
     let services_down = app.services.counts.lock().down;
     let (undefined_services, ambiguous_instances) =
         stray_reservations(&view.state, |it| viewer.can_view(it));
-    let mut report = DiagnosticsReport::default();
     report.basic = Diagnostics {
         undefined_services,
         ambiguous_instances,

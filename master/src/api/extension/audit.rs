@@ -18,7 +18,9 @@ use crate::api::request::audit_buffer::{TRANSACTION, command_name};
 use crate::api::request::error::ApiError;
 use crate::auth::Action;
 use crate::state::Response as Outcome;
+use crate::state::command::accept::{Accept, parts};
 use crate::state::command::audit::AuditDiff;
+use crate::state::command::refusal::Refusal;
 use crate::state::command::{Command, CommandKind, EdgeOutcome, EdgeRequest};
 use crate::state::operations::name;
 use crate::state::reservations::ownership::ReclaimOrder;
@@ -132,6 +134,11 @@ pub(crate) fn entries_of(recorded: &AppliedBatch) -> Vec<AuditRecord> {
                 let listed = requests.iter().map(|request| from_edge_request(index, slot, request));
                 listed.chain((*omitted > 0).then(|| for_omitted(entry(), *omitted))).collect()
             }
+            (CommandKind::Accept { accept, .. }, Outcome::AcceptApplied { refused, .. })
+                if !refused.is_empty() =>
+            {
+                for_accept(entry(), accept, refused)
+            }
             (_, Outcome::Reclaimed(orders)) => {
                 orders.iter().map(|it| for_order(entry(), it)).collect()
             }
@@ -193,6 +200,28 @@ fn from_command(
         },
         times: 1,
     }
+}
+
+/// Splits an ACCEPT into one record of all that ran, and one for each refusal.
+fn for_accept(command: AuditRecord, accept: &Accept, refused: &[Refusal]) -> Vec<AuditRecord> {
+    let Accept { framework_id, agent_id, role, steps, .. } = accept;
+    let command = AuditRecord { detail: String::new(), ..command };
+    let record = |outcome, text: String| AuditRecord {
+        outcome,
+        detail: format!("accept {framework_id} {agent_id} as {role} {text}"),
+        ..command.clone()
+    };
+    let (mut ran, mut records, mut refused) = (Vec::new(), Vec::new(), refused.iter().peekable());
+    for (position, part) in parts(steps).iter().enumerate() {
+        match refused.next_if(|it| it.position == position) {
+            Some(it) => {
+                records.push(record(AuditOutcome::Refused, format!("[{part}]: {}", it.cause)))
+            }
+            None => ran.push(format!("[{part}]")),
+        }
+    }
+    let accepted = (!ran.is_empty()).then(|| record(AuditOutcome::Accepted, ran.join(" ")));
+    accepted.into_iter().chain(records).collect()
 }
 
 /// Describes one order issued by a lease expiry or purge, in place of the command that issued

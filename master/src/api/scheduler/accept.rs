@@ -30,7 +30,7 @@ use crate::leader::Consistency;
 use crate::leader::types::scheduler::{Offer, SchedulerRequest};
 use crate::metrics::Counters;
 use crate::state::StateSnapshot;
-use crate::state::command::accept::{LaunchedTask, Step, TaskRefusal};
+use crate::state::command::accept::{LaunchedTask, RejectedOperation, Step, TaskRefusal};
 use crate::state::command::level;
 use crate::state::reservations::safeguards::{VolumeName, volume_name};
 use crate::state::services::holdings::owner;
@@ -157,6 +157,16 @@ impl AcceptValidator<'_> {
                 let converted = convert::operation::from_wire(wire);
                 let operation = converted.map_err(|error| malformed(&error));
                 let operation = operation.and_then(|operation| self.check_operation(operation));
+                let mut rejected = RejectedOperation::Invalid(name.to_owned());
+                let operation = operation.and_then(|operation| match self.authorize(&operation) {
+                    Ok(()) => Ok(self.admit(operation)),
+                    Err(forbidden) => {
+                        rejected = RejectedOperation::Denied(operation.unallocated());
+                        Err(forbidden)
+                    }
+                });
+                let is_kept = operation.is_err() && self.state.level() >= level::REFUSALS;
+                let rejected = is_kept.then(|| Box::new(rejected));
                 // A retry finds its offers used, but is answered with the operation's status.
                 let is_retry = framework_operation_id.as_ref().is_some_and(|id| {
                     !self.target.is_known
@@ -165,12 +175,12 @@ impl AcceptValidator<'_> {
                 if operation.is_err() && !is_retry {
                     self.counters.invalid_operation(name);
                 }
-                Ok(Some(Step::Operate { framework_operation_id, operation }))
+                Ok(Some(Step::Operate { framework_operation_id, operation, rejected }))
             }
         }
     }
 
-    fn check_operation(&mut self, operation: Operation) -> Result<Operation, String> {
+    fn check_operation(&self, operation: Operation) -> Result<Operation, String> {
         if !self.target.is_known {
             return Err(UNKNOWN_OFFERS.to_owned());
         }
@@ -186,9 +196,17 @@ impl AcceptValidator<'_> {
         if has_ttl && self.state.level() < level::OWNERSHIP {
             return Err("not all masters support leases yet".to_owned());
         }
+        Ok(operation)
+    }
+
+    fn authorize(&self, operation: &Operation) -> Result<(), String> {
         self.authorizer
-            .operation(self.info.principal.as_ref(), &operation, |volume| self.creator(volume))
-            .map_err(|forbidden| forbidden.to_string())?;
+            .operation(self.info.principal.as_ref(), operation, |volume| self.creator(volume))
+            .map_err(|forbidden| forbidden.to_string())
+    }
+
+    /// Returns an operation as the log has it, and notes the volumes that it creates.
+    fn admit(&mut self, operation: Operation) -> Operation {
         let operation = operation.unallocated();
         if let Operation::Create { volumes } = &operation {
             for volume in volumes {
@@ -197,7 +215,7 @@ impl AcceptValidator<'_> {
                 }
             }
         }
-        Ok(operation)
+        operation
     }
 
     /// Returns whether a service names other principals in a RESERVE only to add disk to its own

@@ -45,6 +45,7 @@ use super::types::scheduler::{
     ExplainRequest, Findings, InverseOfferResponse, Offer, SchedulerCall, SchedulerError,
     SchedulerEvent, SubscribeRequest,
 };
+use super::types::stalls::Stall;
 use super::types::view::{Leadership, MasterIdentity};
 use crate::machine::Replica;
 use crate::state::command::{Response, SourceAddr};
@@ -175,6 +176,11 @@ impl Handle {
     /// Returns all outstanding offers, oldest first. A follower has none.
     pub async fn outstanding_offers(&self) -> Vec<Offer> {
         self.send_to_leader(Inbox::AllOffers).await.unwrap_or_default()
+    }
+
+    /// Returns the signs that frameworks are stuck. A follower has none.
+    pub async fn stalls(&self) -> Vec<(FrameworkId, Stall)> {
+        self.send_to_leader(Inbox::Stalls).await.unwrap_or_default()
     }
 
     /// Returns the frameworks' responses to inverse offers. A follower has none.

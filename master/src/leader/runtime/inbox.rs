@@ -5,7 +5,7 @@ use agent_protocol::message::AgentMessage;
 use futures::channel::mpsc::Sender;
 use raft::AppliedBatch;
 use resources::operation::Operation;
-use resources::types::id::{OfferId, OperationId, Principal, StreamId, Term};
+use resources::types::id::{FrameworkId, OfferId, OperationId, Principal, StreamId, Term};
 use tokio::sync::oneshot;
 use tokio::task::JoinError;
 
@@ -17,6 +17,7 @@ use super::waiters::SchedulerReply;
 use crate::leader::types::event::{Event, SessionId};
 use crate::leader::types::request::WaitError;
 use crate::leader::types::scheduler::{ExplainRequest, Findings, InverseOfferResponse, Offer};
+use crate::leader::types::stalls::Stall;
 use crate::machine::Replica;
 use crate::state::command::{Change, Effect, SourceAddr};
 use crate::state::operations::OperationRecord;
@@ -31,6 +32,7 @@ pub(crate) enum Inbox {
     Offers(Vec<OfferId>, oneshot::Sender<Vec<Option<Offer>>>),
     AllOffers(oneshot::Sender<Vec<Offer>>),
     InverseOfferResponses(oneshot::Sender<Vec<InverseOfferResponse>>),
+    Stalls(oneshot::Sender<Vec<(FrameworkId, Stall)>>),
     OpenSession(Box<NewSession>),
     AgentMessage(SessionId, Box<AgentMessage>),
     SessionEnded(SessionId),
@@ -81,6 +83,7 @@ impl Leader {
                 drop(reply.send(self.core.inverse_offer_responses()))
             }
             Inbox::AllOffers(reply) => drop(reply.send(self.core.outstanding_offers())),
+            Inbox::Stalls(reply) => drop(reply.send(self.core.stalls(self.proposer.now()))),
             Inbox::OpenSession(session) => {
                 let NewSession { session_id, principal, address, sender, stream } = *session;
                 self.outboxes.open(session_id, sender, self.agent_reader.open(session_id, stream));

@@ -102,6 +102,7 @@ impl Leader {
                 }
             }
             Action::EndStream(stream_id) => self.streams.end(&stream_id),
+            Action::Warn(text) => tracing::warn!("{text}"),
             Action::StartBarrier => {
                 let node = self.node.clone();
                 self.jobs.spawn(async move { Job::Barrier(node.read_barrier().await.map(|_| ())) });

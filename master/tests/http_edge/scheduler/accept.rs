@@ -164,6 +164,41 @@ async fn operations_are_validated_individually() {
     await_operation_counts(&leader, &counts).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn refusals_are_audited_and_shown_to_those_who_may_view_the_role() {
+    for (roles, faults) in [("ANY", 1), ("NONE", 0)] {
+        let acls = json!({"view_roles": [{"principals": {"type": "ANY"}, "roles": {"type": roles}}],
+            "unreserve_resources": [
+                {"principals": {"type": "ANY"}, "reserver_principals": {"type": "NONE"}}]});
+        let acls = format!("--acls={acls}");
+        let flags = [acls.as_str(), "--audit-trail-mb=8", "--allocation-interval=50ms"];
+        let cluster = Cluster::start(1, 1, &flags).await;
+        let leader = cluster.leader().await;
+        let _agent = Agent::register(&leader, "a1", "cpus:8;mem:1024").await;
+        let mut framework = Framework::subscribe(&leader).await;
+        let own = [reserved_cpus("ads", 1.0)];
+        let unreserve = json!({"type": "UNRESERVE", "unreserve": {"resources": own}});
+        for call in [json!([reserve("r", &own), unreserve]), json!([unreserve]), json!([unreserve])]
+        {
+            let offer = framework.offer().await;
+            assert_eq!(framework.accept(&offer, &call).await, 202);
+        }
+        let read = async |path: &str| crate::support::json(&leader, path).await.unwrap();
+        let audit = read("/api/v1/audit").await;
+        let mut records = audit.as_array().unwrap().iter().filter(|it| it["call"] == "ACCEPT");
+        for (outcome, text) in [("accepted", "[r RESERVE cpus"), ("refused", "[UNRESERVE cpus")] {
+            let record = records.next().unwrap();
+            let detail = record["detail"].as_str().unwrap();
+            assert!(record["outcome"] == outcome && detail.contains(text), "{record}");
+            assert_eq!(detail.contains("may not unreserve"), outcome == "refused", "{record}");
+        }
+        let report = read("/api/v1/diagnostics").await;
+        let found = report["frameworks"].as_array().unwrap();
+        assert_eq!(found.len(), faults, "{report}");
+        assert!(found.iter().all(|it| it["steps"][2]["action"]["type"] == "delete_reservation"));
+    }
+}
+
 async fn await_operation_counts(leader: &str, counts: &[(&str, u32)]) {
     until("each operation is counted once", async || {
         let metrics = crate::support::json(leader, "/metrics/snapshot").await.unwrap();

@@ -278,7 +278,7 @@ impl SchedulerRequest {
             Self::Update(_) => "UPDATE_FRAMEWORK",
             Self::RespondToInverseOffers { is_accepted: true, .. } => "ACCEPT_INVERSE_OFFERS",
             Self::RespondToInverseOffers { is_accepted: false, .. } => "DECLINE_INVERSE_OFFERS",
-            Self::Request => "REQUEST",
+            Self::Request | Self::Demand(_) => "REQUEST",
         }
     }
 }

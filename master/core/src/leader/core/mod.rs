@@ -11,6 +11,7 @@
 //! - `offers/`, `inverse_offers.rs`: outstanding offers and inverse offers
 //! - `tasks.rs`, `status_retries.rs`: task status updates and retries of operation statuses
 //! - `agent_gc.rs`, `reclaimer.rs`: periodic cleanup of agents and resources
+//! - `refusals.rs`: counts and reports the refused operations of frameworks
 //! - `order_batches.rs`: splits orders into messages
 //! - `counters.rs`: counters for metrics
 #![deny(
@@ -30,6 +31,7 @@ mod liveness;
 mod offers;
 mod order_batches;
 mod reclaimer;
+mod refusals;
 mod sessions;
 mod status_retries;
 mod tasks;
@@ -52,13 +54,15 @@ use self::liveness::Liveness;
 pub use self::liveness::{Rate, RemovalPolicy, Share};
 use self::offers::Offers;
 use self::reclaimer::Reclaimer;
+use self::refusals::Refusals;
 pub use self::sessions::Pings;
 use self::sessions::Sessions;
 use self::status_retries::StatusRetries;
 use self::tasks::Tasks;
 use super::types::event::{Action, Event, Origin, Proposal, SessionId, SessionViews, WaiterId};
 use super::types::request::WaitError;
-use super::types::scheduler::{InverseOfferResponse, Offer, SchedulerEvent};
+use super::types::scheduler::{Demand, InverseOfferResponse, Offer, SchedulerEvent};
+use super::types::stalls::Stall;
 use crate::jobs::Mover;
 use crate::jobs::backups::Coordinator;
 use crate::state::State;
@@ -100,6 +104,7 @@ pub struct Core {
     pub(super) unregistering: BTreeMap<AgentId, SessionId>,
     pub(super) frameworks: Frameworks,
     pub(super) offers: Offers,
+    refusals: Refusals,
     pub(super) tasks: Tasks,
     pub(super) status_retries: StatusRetries,
     pub(super) parked: ParkedCalls,
@@ -155,6 +160,7 @@ impl Core {
             unregistering: BTreeMap::new(),
             frameworks: Frameworks::new(settings.agent_reregister_timeout),
             offers: Offers::new(settings.allocator, settings.offer_timeout),
+            refusals: Refusals::default(),
             tasks: Tasks::default(),
             status_retries: StatusRetries::default(),
             parked: ParkedCalls::new(),
@@ -190,6 +196,11 @@ impl Core {
     #[must_use]
     pub fn outstanding_offers(&self) -> Vec<Offer> {
         self.offers.all()
+    }
+    /// Returns the signs that frameworks are stuck.
+    #[must_use]
+    pub fn stalls(&self, now: Timestamp) -> Vec<(FrameworkId, Stall)> {
+        [self.offers.stalls(now), self.refusals.stalls(now)].concat()
     }
     /// Returns the frameworks' responses to inverse offers.
     #[must_use]
@@ -309,6 +320,7 @@ impl Core {
         self.backups = Coordinator::default();
         actions.extend(self.frameworks.reset());
         self.offers.reset();
+        self.refusals = Refusals::default();
         self.tasks = Tasks::default();
         self.status_retries = StatusRetries::default();
         self.inverse_offers = InverseOffers::default();
@@ -372,6 +384,7 @@ impl Core {
         actions.extend(self.tick_backups(state, now));
         actions.extend(self.frameworks.send_heartbeats(state, now));
         actions.extend(self.frameworks.tick(state, now));
+        actions.extend(self.refusals.tick(state, now, self.wall(now)));
         let expired = self.offers.withdraw_expired(now);
         actions.extend(self.notify_rescinded(expired));
         if self.offers.is_cycle_due(now) {
@@ -395,18 +408,34 @@ impl Core {
     }
 
     fn make_offers(&mut self, state: &State, now: Timestamp) -> Vec<Action> {
-        let mut actions = Vec::new();
-        for (framework_id, offers) in self.offers.run_cycle(state, now) {
-            let Some(stream) = self.frameworks.stream(&framework_id) else {
-                self.offers.withdraw_for_framework(&framework_id);
-                continue;
-            };
-            let sent = offers.len() as u64;
-            self.counts.offers.sent += sent;
-            self.counts.of_framework(&framework_id).sent += sent;
-            actions.push(stream.send(SchedulerEvent::Offers(offers)));
+        let created = self.offers.run_cycle(state, now).into_iter();
+        created.filter_map(|(id, offers)| self.send_offers(&id, offers)).collect()
+    }
+
+    fn meet_demands(
+        &mut self,
+        state: &State,
+        framework_id: &FrameworkId,
+        demands: Vec<Demand>,
+        now: Timestamp,
+    ) -> Vec<Action> {
+        let (rescinded, offers) = self.offers.meet_demands(state, framework_id, demands, now);
+        let mut actions = self.notify_rescinded(rescinded);
+        if !offers.is_empty() {
+            actions.extend(self.send_offers(framework_id, offers));
         }
         actions
+    }
+
+    fn send_offers(&mut self, framework_id: &FrameworkId, offers: Vec<Offer>) -> Option<Action> {
+        let Some(stream) = self.frameworks.stream(framework_id) else {
+            self.offers.withdraw_for_framework(framework_id);
+            return None;
+        };
+        let sent = offers.len() as u64;
+        self.counts.offers.sent += sent;
+        self.counts.of_framework(framework_id).sent += sent;
+        Some(stream.send(SchedulerEvent::Offers(offers)))
     }
 
     /// Notifies frameworks of rescinded offers.

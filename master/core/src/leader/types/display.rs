@@ -40,6 +40,7 @@ impl fmt::Display for Action {
                 write!(f, "answer {request_id} {failure}")
             }
             Self::SendEvent(stream_id, event) => write!(f, "event {stream_id} {event}"),
+            Self::Warn(text) => write!(f, "warn {text}"),
             Self::EndStream(stream_id) => write!(f, "end {stream_id}"),
         }
     }

@@ -310,6 +310,8 @@ pub enum Action {
     SendEvent(StreamId, Box<SchedulerEvent>),
     /// Close a scheduler stream after its queued events.
     EndStream(StreamId),
+    /// Write a warning to the master's log.
+    Warn(String),
 }
 
 /// An agent's live session, as readers see it.

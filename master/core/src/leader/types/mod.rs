@@ -3,6 +3,7 @@
 //! - `event.rs`: the core's events, actions and proposals
 //! - `request.rs`: operator requests and their errors
 //! - `scheduler.rs`: scheduler calls, events and offers
+//! - `stalls.rs`: the signs that a framework is stuck
 //! - `view.rs`: the leadership and the results of reads
 //! - `confirmation.rs`: whether agents confirm the health of their instances
 //! - `display.rs`: one-line formatting for logs and golden scripts
@@ -19,4 +20,5 @@ mod display;
 pub mod event;
 pub mod request;
 pub mod scheduler;
+pub mod stalls;
 pub mod view;

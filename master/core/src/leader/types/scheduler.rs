@@ -70,6 +70,9 @@ pub enum SchedulerRequest {
     /// Use reserved resources without an offer. Only the scheduler of services makes this call, for
     /// the reservations of an instance.
     UseReserved(Box<Accept>),
+    /// Ask for offers of exactly these resources, at the cost of other frameworks' offers. Only the
+    /// scheduler of services makes this call.
+    Demand(Vec<Demand>),
     /// Decline offers.
     Decline {
         /// The offers to decline.
@@ -140,6 +143,9 @@ pub enum SchedulerRequest {
     /// REQUEST, which is ignored as in Mesos.
     Request,
 }
+
+/// The agent, role and resources that one instance of a service needs in an offer.
+pub type Demand = (AgentId, Role, Resources);
 
 /// The reason why a scheduler call failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]

@@ -10,6 +10,8 @@ use resources::types::id::{AgentId, FrameworkId, OperationId};
 use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
 
+use crate::state::values::{describe, name};
+
 /// An ACCEPT whose offers the leader has validated and consumed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Accept {
@@ -37,6 +39,9 @@ pub enum Step {
         framework_operation_id: Option<OperationId>,
         /// The operation, or the error with which the API layer rejected it.
         operation: Result<Operation, String>,
+        /// The request that the error is about. Absent below `level::REFUSALS`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        rejected: Option<Box<RejectedOperation>>,
     },
     /// LAUNCH: each task succeeds or fails independently.
     Launch {
@@ -53,6 +58,15 @@ pub enum Step {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         refused: Option<TaskRefusal>,
     },
+}
+
+/// An operation that the API layer rejected.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RejectedOperation {
+    /// It is invalid, so only the name of its type is kept.
+    Invalid(String),
+    /// The ACLs deny it.
+    Denied(Operation),
 }
 
 /// One task of a LAUNCH.
@@ -101,13 +115,74 @@ impl Step {
     }
 }
 
+/// A part of an ACCEPT that has an outcome of its own: an operation, a task or a task group.
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct Part<'a> {
+    /// The Mesos name of the operation's type.
+    pub kind: &'a str,
+    /// The framework-assigned operation id.
+    pub id: Option<&'a OperationId>,
+    /// The operation, unless it is invalid or a launch.
+    pub operation: Option<&'a Operation>,
+    /// The tasks of a launch.
+    pub tasks: &'a [TaskInfo],
+    /// Whether the framework's principal lacks the permission.
+    pub is_denied: bool,
+}
+
+impl<'a> Part<'a> {
+    fn launch(kind: &'a str, tasks: &'a [TaskInfo], refused: Option<&TaskRefusal>) -> Self {
+        let is_denied = refused.is_some_and(|it| {
+            matches!(
+                it.reason,
+                StatusReason::TaskUnauthorized | StatusReason::TaskGroupUnauthorized
+            )
+        });
+        Self { kind, tasks, is_denied, ..Self::default() }
+    }
+}
+
+/// Splits steps into their parts, in the order in which they run.
+#[must_use]
+pub fn parts(steps: &[Step]) -> Vec<Part<'_>> {
+    let mut parts = Vec::new();
+    for step in steps {
+        match step {
+            Step::Operate { framework_operation_id: id, operation, rejected } => {
+                let (kind, operation, is_denied) = match (operation, rejected.as_deref()) {
+                    (Ok(it), _) => (name(it), Some(it), false),
+                    (_, Some(RejectedOperation::Denied(it))) => (name(it), Some(it), true),
+                    (_, Some(RejectedOperation::Invalid(kind))) => (kind.as_str(), None, false),
+                    (_, None) => ("UNKNOWN", None, false),
+                };
+                parts.push(Part { kind, id: id.as_ref(), operation, tasks: &[], is_denied });
+            }
+            Step::Launch { tasks } => parts.extend(tasks.iter().map(|it| {
+                Part::launch("LAUNCH", std::slice::from_ref(&it.task), it.refused.as_ref())
+            })),
+            Step::LaunchGroup { tasks, refused, .. } => {
+                parts.push(Part::launch("LAUNCH_GROUP", tasks, refused.as_ref()));
+            }
+        }
+    }
+    parts
+}
+
+impl fmt::Display for Part<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.id.iter().try_for_each(|id| write!(f, "{id} "))?;
+        f.write_str(&self.operation.map_or_else(|| self.kind.to_owned(), describe))?;
+        self.tasks.iter().try_for_each(|task| write!(f, " {}", task.task_id))
+    }
+}
+
 impl fmt::Display for Accept {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        use crate::state::values::describe;
         write!(f, "accept {} {} as {}", self.framework_id, self.agent_id, self.role)?;
         for step in &self.steps {
             match step {
-                Step::Operate { framework_operation_id, operation } => {
+                Step::Operate { framework_operation_id, operation, .. } => {
                     let own = framework_operation_id.as_ref().map_or("", |id| id.as_str());
                     match operation {
                         Ok(operation) => write!(f, " [{own} {}]", describe(operation))?,

@@ -46,6 +46,8 @@ pub const COMMAND_BYTES_MAX: u64 = 768 << 10;
 pub const ACL_BYTES_MAX: u64 = 512 << 10;
 /// Denied requests and dry runs that one command records.
 pub const EDGE_REQUESTS_MAX: usize = 256;
+/// Refusals of one ACCEPT whose causes its response has.
+pub const REFUSAL_CAUSES_MAX: usize = 64;
 /// Completed tasks retained per framework.
 pub const COMPLETED_TASKS_MAX: usize = 1_000;
 /// Removed frameworks retained with their details. Older ids still cannot be reused.

@@ -2,6 +2,7 @@
 //! log, so fields may only be added, with `#[serde(default)]`, and serialized names never change.
 //!
 //! - `accept.rs`: the body of an ACCEPT command
+//! - `refusal.rs`: the parts of an ACCEPT that did not run, and their causes
 //! - `service/`: commands on services
 //! - `moves.rs`: the commands of moves
 //! - `backup/`: the commands of backups, restores and recoveries of instances
@@ -25,6 +26,7 @@ pub mod message;
 pub mod moves;
 pub mod notice;
 pub mod records;
+pub mod refusal;
 pub mod rejection;
 mod response;
 pub mod restore;

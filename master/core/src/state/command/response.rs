@@ -10,6 +10,7 @@ use resources::types::id::{AgentId, FrameworkId, OperationId};
 use serde::{Deserialize, Serialize};
 
 use super::audit::AuditDiff;
+use super::refusal::Refusal;
 use super::rejection::{Rejection, list};
 use super::service::ServiceOutcome;
 use crate::state::values::{ChangeId, PurgeId, ReclaimOrder, TransactionId};
@@ -57,7 +58,7 @@ pub enum Response {
         /// Sequence number of this subscription.
         epoch: u64,
     },
-    /// The ACCEPT was applied. The effects carry the outcome of each operation.
+    /// The ACCEPT was applied.
     #[serde(rename = "Judged")]
     AcceptApplied {
         /// Offered resources that no operation used.
@@ -65,6 +66,9 @@ pub enum Response {
         /// Resources that operations produced and no later one used.
         #[serde(rename = "made")]
         produced: Vec<Resource>,
+        /// The parts that did not run, in order. Empty below `level::REFUSALS`.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        refused: Vec<Refusal>,
     },
     /// The rule was set. Also replaces `Amended` in the response to a retry.
     #[serde(rename = "Ruled")]
@@ -111,7 +115,7 @@ impl fmt::Display for Response {
             Self::Subscribed { framework_id, epoch } => {
                 write!(f, "subscribed {framework_id}@{epoch}")
             }
-            Self::AcceptApplied { unused, produced } => {
+            Self::AcceptApplied { unused, produced, .. } => {
                 write!(f, "judged, unused {}, made {}", list(unused), list(produced))
             }
             Self::Reclaimed(orders) => write!(f, "reclaimed by {} orders", orders.len()),

@@ -203,7 +203,7 @@ fn step(line: &Line<'_>) -> Step {
     match line.words[0] {
         "refuse" => {
             let reason = line.words[1].replace('_', " ");
-            Step::Operate { framework_operation_id, operation: Err(reason) }
+            Step::Operate { framework_operation_id, operation: Err(reason), rejected: None }
         }
         "launch" => Step::Launch {
             tasks: vec![LaunchedTask {
@@ -222,7 +222,7 @@ fn step(line: &Line<'_>) -> Step {
         }
         verb => {
             let operation = Ok(operation(verb, line.words[1], line));
-            Step::Operate { framework_operation_id, operation }
+            Step::Operate { framework_operation_id, operation, rejected: None }
         }
     }
 }

@@ -24,8 +24,8 @@ use tokio::time::{Instant, sleep};
 
 use self::session::{Executor, Failure, Session, Wakeups};
 use crate::api::app::App;
-use crate::auth::Viewer;
-use crate::diagnostics::hidden_dependencies;
+use crate::auth::{Action, Viewer};
+use crate::diagnostics::{hidden_dependencies, unauthorized};
 use crate::keyring::Keyring;
 use crate::leader::{Consistency, Leadership, View};
 use crate::services::agenda::{Agenda, POLL_INTERVAL};
@@ -42,6 +42,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 /// The delay after a failed subscription.
 const SUBSCRIBE_RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The time between searches for frameworks that compete with the services.
+const RIVALS_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of subscriptions that one pass opens.
 const SUBSCRIPTIONS_PER_PASS_MAX: usize = 256;
 
@@ -56,6 +58,9 @@ struct Driver {
     /// The sum of the counts in all entries, and the failures that are not published yet.
     counts: ServiceCounts,
     pause: Duration,
+    /// Whether a framework that is no service is subscribed, and when to look again.
+    has_rivals: bool,
+    rivals_at: Timestamp,
 }
 
 /// The scheduler's state for one service.
@@ -156,6 +161,11 @@ impl Driver {
             self.agenda.wake_at(&name, view.now);
         }
         let started = Instant::now();
+        if view.now >= self.rivals_at {
+            let mut subscribed = view.state.frameworks().filter(|it| it.is_subscribed());
+            self.has_rivals = subscribed.any(|it| view.state.service_of(&it.id).is_none());
+            self.rivals_at = view.now + RIVALS_INTERVAL;
+        }
         let plans: Vec<_> =
             due.iter().filter_map(|name| self.plan(app, &view, &keys, name)).collect();
         self.pause = started.elapsed();
@@ -256,6 +266,7 @@ impl Driver {
             .chain([&service.definition])
             .flat_map(|it| hidden_dependencies(&viewer, &view.state, it));
         memory.hidden_services = hidden.cloned().collect();
+        memory.may_demand = self.has_rivals && could_accept(app, &viewer, service);
         statuses.iter().for_each(|status| memory.record_status(service, status));
         let key_errors = service.active_revisions().filter_map(|revision| {
             let secrets = view.state.secrets_of_revision(service, revision, None);
@@ -280,6 +291,17 @@ impl Driver {
         self.counts.failures += std::mem::take(&mut memory.new_failures);
         Some((service, plan, statuses))
     }
+}
+
+/// Returns whether the ACCEPT of a new instance would be permitted. If not, rescinding the offers
+/// of others cannot help.
+fn could_accept(app: &App, viewer: &Viewer<'_>, service: &Service) -> bool {
+    let role = &service.definition.role;
+    let may = |action| viewer.may_in(action, Some(role.as_str()), Some(role));
+    may(Action::ReserveResources)
+        && (service.definition.volumes.is_empty() || may(Action::CreateVolume))
+        && unauthorized(&app.config.authorizer, service).is_none()
+        && !app.handle.is_disk_full()
 }
 
 type Planned<'a> = (&'a Service, Plan, Vec<TaskStatus>);

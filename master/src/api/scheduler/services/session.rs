@@ -190,6 +190,7 @@ impl<'a> Executor<'a> {
         if let Some(flow) = flow {
             let request = match flow {
                 Flow::Revive => SchedulerRequest::Revive(Default::default()),
+                Flow::Demand(demands) => SchedulerRequest::Demand(demands),
                 Flow::Suppress => SchedulerRequest::Suppress(Default::default()),
             };
             results.push(self.call(request).await);

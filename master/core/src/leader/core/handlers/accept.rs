@@ -1,6 +1,6 @@
 //! Handles ACCEPT: holds its offers, proposes it, and returns unused resources to the allocator. An
 //! ACCEPT with invalid offers may be a retry, so it is answered from the current state of its tasks
-//! and operations, without a proposal.
+//! and operations, without a proposal. So is one without effect that follows a refusal.
 
 use resources::types::id::{AgentId, FrameworkId};
 use resources::types::time::Timestamp;
@@ -8,12 +8,14 @@ use resources::types::time::Timestamp;
 use super::reconciliation::{AcceptFailure, failed_accept_notices};
 use crate::leader::core::Core;
 use crate::leader::core::offers::{Hold, TakeResult, TakenOffers};
+use crate::leader::core::refusals::Verdict;
 use crate::leader::types::event::{Action, Origin, Proposal, RequestId};
 use crate::leader::types::request::ProposeFailure;
 use crate::leader::types::scheduler::{SchedulerCall, SchedulerError, SchedulerRequest};
 use crate::state::State;
 use crate::state::command::accept::{Accept, Step};
-use crate::state::command::{FeedbackState, Response};
+use crate::state::command::refusal::Cause;
+use crate::state::command::{FeedbackState, Response, SourceAddr};
 use crate::state::frameworks::Framework;
 
 impl Core {
@@ -28,6 +30,7 @@ impl Core {
         let SchedulerRequest::Accept { offer_ids, steps, refuse } = &call.request else {
             return Vec::new();
         };
+        let request = (steps.as_slice(), &call.source);
         match self.offers.take(&framework.id, offer_ids) {
             TakeResult::Held(holder) => {
                 self.offers.queue_retry(holder, (request_id, call));
@@ -36,7 +39,7 @@ impl Core {
             TakeResult::Invalid { reason, discarded } => {
                 self.count_declined(&framework.id, discarded);
                 let reason = AcceptFailure::InvalidOffers(&reason);
-                let mut actions = self.fail_accept(state, framework, None, steps, reason, now);
+                let mut actions = self.fail_accept(state, framework, None, request, reason, now);
                 actions.push(Action::AnswerScheduler(request_id, Ok(())));
                 actions
             }
@@ -52,7 +55,7 @@ impl Core {
                     state,
                     framework,
                     agent_id,
-                    steps,
+                    request,
                     AcceptFailure::AgentDisconnected,
                     now,
                 );
@@ -79,21 +82,36 @@ impl Core {
             return Vec::new();
         };
         self.count_accepted(&framework.id, taken.offers.len());
-        let rescinded = self.offers.rescind_for_accept(state, &taken, &steps, now);
-        let mut actions = self.notify_rescinded(rescinded);
         let proposed = taken.needed_for(&steps);
         let accept = Accept {
             framework_id: framework.id.clone(),
-            agent_id: taken.agent_id,
-            role: taken.role,
+            agent_id: taken.agent_id.clone(),
+            role: taken.role.clone(),
             offered: proposed.iter_with_shares().cloned().collect(),
             steps: steps.clone(),
         };
+        // The trial repeats the work of `apply`, so only frameworks with refusals pay for it.
+        let is_tried = self.refusals.has(&framework.id);
+        let futile = is_tried.then(|| state.futile_accept(&accept, now, self.wall(now))).flatten();
+        let rescinded = match futile {
+            Some(_) => Vec::new(),
+            None => self.offers.rescind_for_accept(state, &taken, &steps, now),
+        };
+        let mut actions = self.notify_rescinded(rescinded);
         let (offers, retries, arrived_at) = (taken.offers, Vec::new(), now);
-        self.offers.hold(
-            request_id,
-            Hold { offers, proposed, steps, refuse, stream_id, retries, arrived_at },
-        );
+        let hold = Hold { offers, proposed, steps, refuse, stream_id, retries, arrived_at };
+        if let Some((refused, effects)) = futile {
+            self.offers.settle(state, &hold, &accept.offered, now);
+            // Settling clears this mark, without which no other offer is checked against the state.
+            self.offers.capacity_changed(&accept.agent_id);
+            let (agent_id, unlogged) = (Some(&accept.agent_id), Some(&source));
+            let verdict = Verdict { agent_id, steps: &hold.steps, refused, unlogged };
+            self.refusals.record(state, framework, verdict, now);
+            actions.push(Action::AnswerScheduler(request_id, Ok(())));
+            actions.extend(self.applied(state, effects, now));
+            return actions;
+        }
+        self.offers.hold(request_id, hold);
         let proposal = Proposal::Accept { principal, source, accept: Box::new(accept) };
         actions.push(Action::Propose(Origin::Accept(request_id), proposal));
         actions
@@ -111,14 +129,19 @@ impl Core {
         // A missing hold means that the term has ended. The framework reconciles with the next
         // leader.
         let Some(hold) = self.offers.remove_hold(request_id) else { return actions };
+        let first = hold.offers.first().map(|(_, offer)| offer);
+        let framework = first.and_then(|offer| state.framework(&offer.framework_id));
+        let (agent_id, steps) = (first.map(|offer| &offer.agent_id), hold.steps.as_slice());
         match response {
-            Response::AcceptApplied { unused, produced: _ } => {
+            Response::AcceptApplied { unused, produced: _, refused } => {
                 self.offers.settle(state, &hold, &unused, now);
+                if let Some(framework) = framework {
+                    let verdict = Verdict { agent_id, steps, refused, unlogged: None };
+                    self.refusals.record(state, framework, verdict, now);
+                }
             }
             Response::Rejected(rejection) => {
                 self.offers.discard(&hold.offers);
-                let first = hold.offers.first().map(|(_, offer)| offer);
-                let framework = first.and_then(|offer| state.framework(&offer.framework_id));
                 if let Some(framework) = framework {
                     let message = rejection.to_string();
                     // A service's operations have no ids, so no status would give it the reason.
@@ -126,10 +149,11 @@ impl Core {
                         let refusal = Err(SchedulerError::Invalid(message.clone()));
                         actions = vec![Action::AnswerScheduler(request_id, refusal)];
                     }
-                    let (agent_id, steps) = (first.map(|offer| &offer.agent_id), &hold.steps);
+                    let source = SourceAddr(format!("framework {}", framework.id).into());
+                    let request = (steps, &source);
                     let reason = AcceptFailure::InvalidOffers(&message);
                     actions
-                        .extend(self.fail_accept(state, framework, agent_id, steps, reason, now));
+                        .extend(self.fail_accept(state, framework, agent_id, request, reason, now));
                 }
             }
             Response::Done
@@ -194,14 +218,19 @@ impl Core {
         state: &State,
         framework: &Framework,
         agent_id: Option<&AgentId>,
-        steps: &[Step],
+        (steps, source): (&[Step], &SourceAddr),
         reason: AcceptFailure<'_>,
         now: Timestamp,
     ) -> Vec<Action> {
-        let outcome = match reason {
-            AcceptFailure::InvalidOffers(_) => FeedbackState::Error,
-            AcceptFailure::AgentDisconnected => FeedbackState::Dropped,
+        let (outcome, text) = match reason {
+            AcceptFailure::InvalidOffers(text) => (FeedbackState::Error, text),
+            AcceptFailure::AgentDisconnected => {
+                (FeedbackState::Dropped, "the agent is disconnected")
+            }
         };
+        let refused = state.refuse_all(&framework.id, steps, &Cause::Call(text.to_owned()));
+        let verdict = Verdict { agent_id, steps, refused, unlogged: Some(source) };
+        self.refusals.record(state, framework, verdict, now);
         for name in state.new_operations(&framework.id, steps) {
             self.counts.record_refusal(name, outcome);
         }

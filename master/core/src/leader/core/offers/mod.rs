@@ -5,11 +5,13 @@
 //! responsive.
 //!
 //! - `allocator_input.rs`: feeds agents and frameworks to the allocator
+//! - `demands.rs`: takes what a service needs from the offers of other frameworks
 //! - `holds.rs`: offers held by an ACCEPT in flight
 //! - `quota.rs`: rescinds offers when quota, weights or guards change
 //! - `rescind.rs`: rescinds offers that an operator call or a DESTROY needs
 
 mod allocator_input;
+mod demands;
 mod holds;
 mod quota;
 mod rescind;
@@ -30,12 +32,15 @@ use crate::allocator::types::REFUSE_DEFAULT;
 use crate::allocator::{Allocation, Allocator, Part, Settings};
 use crate::leader::types::event::{CallId, RequestId};
 use crate::leader::types::scheduler::Offer;
+use crate::leader::types::stalls::Stall;
 use crate::state::{Agent, State};
 
 /// Number of agents that a new leader loads into the allocator per slice, about 2 ms of work.
 const AGENTS_PER_SLICE: usize = 500;
 /// Maximum number of offers created per tick, about 10 ms of work.
 const OFFERS_PER_SLICE: usize = 2_000;
+/// Age from which an unanswered offer is reported to operators.
+const HELD_LONG: Duration = Duration::from_secs(60);
 
 /// The offers of the current term.
 #[derive(Debug)]
@@ -373,6 +378,17 @@ impl Offers {
             number.map(|number| self.outstanding[&number].offer.clone())
         };
         ids.iter().map(find).collect()
+    }
+    /// Returns the frameworks that have held offers for long.
+    pub(super) fn stalls(&self, now: Timestamp) -> Vec<(FrameworkId, Stall)> {
+        let stalls = self.by_framework.iter().filter_map(|(id, numbers)| {
+            let all = numbers.iter().map(|number| &self.outstanding[number]);
+            let mut old = all.filter(|it| now.since(it.created_at) >= HELD_LONG);
+            let Outstanding { offer, created_at } = old.next()?;
+            let (agent_id, age) = (offer.agent_id.clone(), now.since(*created_at));
+            Some((id.clone(), Stall::Holding { agent_id, age, count: 1 + old.count() }))
+        });
+        stalls.collect()
     }
     /// Returns all outstanding offers, oldest first.
     pub(super) fn all(&self) -> Vec<Offer> {

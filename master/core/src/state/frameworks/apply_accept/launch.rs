@@ -14,6 +14,7 @@ use resources::types::truncate;
 use super::AcceptApplier;
 use crate::state::agents::Agent;
 use crate::state::command::accept::{LaunchedTask, TaskRefusal};
+use crate::state::command::refusal::Cause;
 use crate::state::command::rejection::{Rejection, list};
 use crate::state::command::{Change, Effect, Notice, level, limits};
 use crate::state::frameworks::tasks::{Executor, TaskRow, launched_processes, master_status};
@@ -24,6 +25,7 @@ impl AcceptApplier<'_> {
         let LaunchedTask { task, executor, refused } = launched;
         let tasks = std::slice::from_ref(task);
         if let Some(refusal) = refused {
+            self.record_refusal(Cause::Verbatim(refusal.message.clone()));
             self.refuse_tasks(tasks, executor.as_ref(), refusal);
             return Ok(());
         }
@@ -43,6 +45,7 @@ impl AcceptApplier<'_> {
         refused: Option<&TaskRefusal>,
     ) -> Result<(), Rejection> {
         if let Some(refusal) = refused {
+            self.record_refusal(Cause::Verbatim(refusal.message.clone()));
             self.refuse_tasks(tasks, Some(executor), refusal);
             return Ok(());
         }
@@ -100,12 +103,14 @@ impl AcceptApplier<'_> {
     }
 
     fn try_launch(&mut self, launch: Launch, reason: StatusReason) -> Result<(), Rejection> {
-        if let Err(message) = self.check(&launch) {
+        if let Err((cause, message)) = self.check(&launch) {
+            self.record_refusal(cause);
             let refusal = TaskRefusal { reason, message };
             self.refuse_tasks(&launch.tasks, launch.executor.as_ref(), &refusal);
             return Ok(());
         }
-        if let Some(message) = self.blocking_reason(&launch) {
+        if let Some((cause, message)) = self.blocking_reason(&launch) {
+            self.record_refusal(cause);
             let executor = launch.executor.as_ref();
             let state = self.framework.lost_as(TaskState::Dropped);
             for task in &launch.tasks {
@@ -126,19 +131,22 @@ impl AcceptApplier<'_> {
     }
 
     /// Returns the reason that the agent cannot take a valid launch now, if any.
-    fn blocking_reason(&self, launch: &Launch) -> Option<String> {
+    fn blocking_reason(&self, launch: &Launch) -> Option<(Cause, String)> {
         if let Err(overloaded) = self.agent.check_pending_limit() {
-            return Some(overloaded.to_string());
+            let message = overloaded.to_string();
+            return Some((Cause::Rejected(Box::new(overloaded)), message));
         }
         if let Some(reason) = self.unusable_volume(launch) {
-            return Some(reason);
+            return Some((Cause::VolumeUnusable, reason));
         }
         if self.agent.stopping.is_empty() {
             return None;
         }
         // The agent's reports for two processes with the same id would be ambiguous.
         let process = launched_processes(launch).find(|process| self.agent.is_stopping(process))?;
-        Some(format!("{process} is still stopping on this agent; launch again when it has ended"))
+        let message =
+            format!("{process} is still stopping on this agent; launch again when it has ended");
+        Some((Cause::StillStopping, message))
     }
 
     /// Describes a volume of a launch that has ceased to be current since it was offered.
@@ -156,21 +164,23 @@ impl AcceptApplier<'_> {
     }
 
     /// Checks task ids, the executor, and that the remaining offers cover the launch.
-    fn check(&self, launch: &Launch) -> Result<(), String> {
+    fn check(&self, launch: &Launch) -> Result<(), (Cause, String)> {
         let mut ids: BTreeSet<&TaskId> = BTreeSet::new();
         for task in &launch.tasks {
             if self.framework.tasks.contains_key(&task.task_id) || !ids.insert(&task.task_id) {
-                return Err(format!("task has the duplicate ID '{}'", task.task_id));
+                let message = format!("task has the duplicate ID '{}'", task.task_id);
+                return Err((Cause::TaskIdInUse, message));
             }
         }
-        self.check_executor(launch)?;
+        self.check_executor(launch).map_err(|message| (Cause::ExecutorIdInUse, message))?;
         let needed = launch.needed();
         if self.remaining.contains(&needed) {
             return Ok(());
         }
         let (wanted, available) =
             (self.format_resources(&needed), self.format_resources(&self.remaining));
-        Err(format!("task wants more resources ({wanted}) than available ({available})"))
+        let message = format!("task wants more resources ({wanted}) than available ({available})");
+        Err((Cause::ExceedsOffers, message))
     }
 
     /// Formats a set for a status message. Every rejected task gets a copy, so it must stay short.

@@ -17,15 +17,17 @@ use std::sync::Arc;
 use resources::resource::Resource;
 use resources::set::Resources;
 use resources::task::{StatusReason, TaskState};
-use resources::types::id::OperationId;
+use resources::types::id::{LogIndex, OperationId};
 use resources::types::raw_message::RawMessage;
+use resources::types::time::Timestamp;
 
 use super::Framework;
 use crate::state::agents::Agent;
 use crate::state::agents::activation::Activation;
 use crate::state::command::accept::{Accept, Step};
+use crate::state::command::refusal::{Cause, Refusal};
 use crate::state::command::rejection::Rejection;
-use crate::state::command::{Effect, FeedbackState, Response, level};
+use crate::state::command::{Effect, FeedbackState, Response, level, limits};
 use crate::state::operations::{OperationRecord, OrderContext};
 use crate::state::{Moment, State};
 
@@ -54,6 +56,9 @@ struct AcceptApplier<'a> {
     named_records: BTreeMap<OperationId, Arc<OperationRecord>>,
     /// Number of orders that this ACCEPT has issued.
     order_count: u64,
+    /// Number of parts that have run or were refused.
+    position: usize,
+    refused: Vec<Refusal>,
     effects: Vec<Effect>,
 }
 
@@ -65,28 +70,77 @@ impl State {
         accept: &Accept,
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let framework = Arc::clone(self.known_framework(&accept.framework_id)?);
-        let void = |void: VoidAccept| {
-            let effects = self.void_accept_effects(now.wall, accept, void);
-            let (unused, produced) = (accept.offered.clone(), Vec::new());
-            Ok((Response::AcceptApplied { unused, produced }, effects))
+        let mut applier = match self.begin_accept(now, id_prefix, accept, framework) {
+            Ok(applier) => applier,
+            Err(void) => {
+                let (refused, effects) = self.void_accept(now.wall, accept, &void);
+                let (unused, refused) = (accept.offered.clone(), self.replicated(refused));
+                let response = Response::AcceptApplied { unused, produced: Vec::new(), refused };
+                return Ok((response, effects));
+            }
         };
+        let offered = applier.remaining.clone();
+        for step in &accept.steps {
+            applier.step(step)?;
+        }
+        let outcome = applier.finish();
+        Ok(self.install(accept, &offered, outcome))
+    }
+
+    /// Returns the refusals and effects of an ACCEPT if applying it would change nothing.
+    pub(crate) fn futile_accept(
+        &self,
+        accept: &Accept,
+        clock: Timestamp,
+        wall: Timestamp,
+    ) -> Option<(Vec<Refusal>, Vec<Effect>)> {
+        let framework = Arc::clone(self.known_framework(&accept.framework_id).ok()?);
+        // Only orders would carry the index and the id.
+        let now = Moment { index: LogIndex(0), clock, wall };
+        let id_prefix = OperationId::parse("trial").expect("a constant of the form of an id");
+        let mut applier = match self.begin_accept(now, &id_prefix, accept, framework) {
+            Ok(applier) => applier,
+            Err(void) => return Some(self.void_accept(wall, accept, &void)),
+        };
+        let is_futile =
+            accept.steps.iter().all(|step| applier.step(step).is_ok() && applier.order_count == 0);
+        is_futile.then_some((applier.refused, applier.effects))
+    }
+
+    /// Returns refusals as a response has them. A cause can be much larger than its request.
+    fn replicated(&self, mut refused: Vec<Refusal>) -> Vec<Refusal> {
+        refused
+            .iter_mut()
+            .skip(limits::REFUSAL_CAUSES_MAX)
+            .for_each(|it| it.cause = Cause::Omitted);
+        if self.level >= level::REFUSALS { refused } else { Vec::new() }
+    }
+
+    /// Checks the agent and the offers.
+    fn begin_accept<'a>(
+        &'a self,
+        now: Moment,
+        id_prefix: &'a OperationId,
+        accept: &'a Accept,
+        framework: Arc<Framework>,
+    ) -> Result<AcceptApplier<'a>, VoidAccept> {
         let Some(agent) = self.agents.get(&accept.agent_id).cloned() else {
-            return void(VoidAccept::AGENT_REMOVED);
+            return Err(VoidAccept::AGENT_REMOVED);
         };
         if !agent.is_counted() {
-            return void(VoidAccept::AGENT_REMOVED);
+            return Err(VoidAccept::AGENT_REMOVED);
         }
         match agent.activation {
             Activation::Active => {}
             _ if self.is_restart_during_drain(&agent, accept) => {}
-            Activation::Deactivated => return void(VoidAccept::AGENT_DEACTIVATED),
+            Activation::Deactivated => return Err(VoidAccept::AGENT_DEACTIVATED),
             Activation::Draining(_) | Activation::Drained(_) => {
-                return void(VoidAccept::AGENT_DRAINING);
+                return Err(VoidAccept::AGENT_DRAINING);
             }
         }
         let offered = sum_offers(&accept.offered);
         if agent.accepts_operations().is_err() {
-            return void(VoidAccept::AGENT_OUT_OF_SYNC);
+            return Err(VoidAccept::AGENT_OUT_OF_SYNC);
         }
         // Since the offers were made, resources may have been trashed, claimed by a purge, or
         // guarded for another principal.
@@ -100,9 +154,9 @@ impl State {
             self.level >= level::HARDENING && leases.any(|lease| lease.has_run_out(now.clock));
         drop(leases);
         if !free.contains(&offered) || !is_permitted || is_expired {
-            return void(VoidAccept::OFFERS_GONE);
+            return Err(VoidAccept::OFFERS_GONE);
         }
-        let mut applier = AcceptApplier {
+        Ok(AcceptApplier {
             state: self,
             now,
             id_prefix,
@@ -110,18 +164,16 @@ impl State {
             agent,
             framework_info: framework.info.encode_with_id(&framework.id),
             framework,
-            remaining: offered.clone(),
+            remaining: offered,
             resized: Resources::new(),
             shared: Resources::new(),
             records: Vec::new(),
             named_records: BTreeMap::new(),
             order_count: 0,
+            position: 0,
+            refused: Vec::new(),
             effects: Vec::new(),
-        };
-        for step in &accept.steps {
-            applier.step(step)?;
-        }
-        Ok(self.install(accept, &offered, applier.finish()))
+        })
     }
 
     /// Returns whether an ACCEPT only restarts instances whose turn in a drain has not come.
@@ -141,8 +193,8 @@ impl State {
         offered: &Resources,
         outcome: AcceptOutcome,
     ) -> (Response, Vec<Effect>) {
-        let AcceptOutcome { agent, framework, remaining, resized, shared, records, mut effects } =
-            outcome;
+        let AcceptOutcome { agent, framework, remaining, resized, shared, records, .. } = outcome;
+        let (refused, mut effects) = (self.replicated(outcome.refused), outcome.effects);
         for record in records {
             self.operations.insert(record.operation_id.clone(), record);
         }
@@ -158,7 +210,8 @@ impl State {
         produced.subtract_all(&shared);
         produced.add_all(&resized);
         let list = |set: &Resources| set.iter().cloned().collect();
-        (Response::AcceptApplied { unused: list(&unused), produced: list(&produced) }, effects)
+        let (unused, produced) = (list(&unused), list(&produced));
+        (Response::AcceptApplied { unused, produced, refused }, effects)
     }
 }
 
@@ -170,25 +223,40 @@ struct AcceptOutcome {
     resized: Resources,
     shared: Resources,
     records: Vec<Arc<OperationRecord>>,
+    refused: Vec<Refusal>,
     effects: Vec<Effect>,
 }
 
 impl AcceptApplier<'_> {
     fn step(&mut self, step: &Step) -> Result<(), Rejection> {
         match step {
-            Step::Operate { framework_operation_id, operation } => {
-                self.operate(framework_operation_id.as_ref(), operation)
+            Step::Operate { framework_operation_id, operation, .. } => {
+                self.operate(framework_operation_id.as_ref(), operation)?;
+                self.position += 1;
             }
-            Step::Launch { tasks } => tasks.iter().try_for_each(|task| self.launch(task)),
+            Step::Launch { tasks } => {
+                for task in tasks {
+                    self.launch(task)?;
+                    self.position += 1;
+                }
+            }
             Step::LaunchGroup { executor, tasks, refused } => {
-                self.launch_group(executor, tasks, refused.as_ref())
+                self.launch_group(executor, tasks, refused.as_ref())?;
+                self.position += 1;
             }
         }
+        Ok(())
+    }
+
+    fn record_refusal(&mut self, cause: Cause) {
+        self.refused.push(Refusal { position: self.position, cause });
     }
 
     fn finish(self) -> AcceptOutcome {
-        let Self { agent, framework, remaining, resized, shared, records, effects, .. } = self;
-        AcceptOutcome { agent, framework, remaining, resized, shared, records, effects }
+        let Self {
+            agent, framework, remaining, resized, shared, records, refused, effects, ..
+        } = self;
+        AcceptOutcome { agent, framework, remaining, resized, shared, records, refused, effects }
     }
 
     /// Returns the id of the next order.
@@ -216,34 +284,34 @@ impl VoidAccept {
         reason: StatusReason::InvalidOffers,
         state: TaskState::Dropped,
         feedback: FeedbackState::Error,
-        message: "the offers are no longer valid",
+        cause: Cause::OffersGone,
     };
     /// The agent is unknown, unreachable or unregistered.
     pub const AGENT_REMOVED: Self = Self {
         reason: StatusReason::AgentRemoved,
         state: TaskState::Dropped,
         feedback: FeedbackState::Dropped,
-        message: "the agent of the offers is gone",
+        cause: Cause::AgentRemoved,
     };
     /// The agent is deactivated.
     const AGENT_DEACTIVATED: Self = Self {
         reason: StatusReason::InvalidOffers,
         state: TaskState::Dropped,
         feedback: FeedbackState::Dropped,
-        message: "the agent of the offers is deactivated",
+        cause: Cause::AgentDeactivated,
     };
     /// The agent is draining or drained.
     const AGENT_DRAINING: Self = Self {
         reason: StatusReason::AgentDraining,
         state: TaskState::Dropped,
         feedback: FeedbackState::Dropped,
-        message: "the agent of the offers is being drained",
+        cause: Cause::AgentDraining,
     };
     /// The agent's disk disagrees with the log.
     const AGENT_OUT_OF_SYNC: Self = Self {
         reason: StatusReason::InvalidOffers,
         state: TaskState::Dropped,
         feedback: FeedbackState::Dropped,
-        message: "the agent of the offers holds other resources than the log says",
+        cause: Cause::AgentOutOfSync,
     };
 }

@@ -10,6 +10,7 @@ use resources::types::id::OperationId;
 
 use super::{AcceptApplier, OrderContext};
 use crate::state::agents::Agent;
+use crate::state::command::refusal::Cause;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Code, Effect, FeedbackState, Notice, OperationStatus, limits};
 use crate::state::operations::{OperationRecord, describe, name};
@@ -24,20 +25,18 @@ impl AcceptApplier<'_> {
         let requested = match requested {
             Ok(operation) => operation.clone().unallocated(),
             Err(reason) => {
-                self.refuse(framework_operation_id, reason.clone());
+                self.refuse(framework_operation_id, Cause::Verbatim(reason.clone()));
                 return Ok(());
             }
         };
         let count = Effect::CountRefusal(name(&requested), FeedbackState::Error);
-        if let Some(known) = framework_operation_id
-            .and_then(|framework_operation_id| self.known_operation(framework_operation_id))
+        if let Some(id) = framework_operation_id
+            && let Some(known) = self.known_operation(id)
         {
             if is_equivalent(&known.operation, &requested) {
                 self.send_operation_status(known.status());
             } else {
-                let text =
-                    format!("another operation has the id '{}'", framework_assigned_id(&known));
-                self.refuse(framework_operation_id, text);
+                self.refuse(Some(id), Cause::OperationIdInUse(id.clone()));
                 self.effects.push(count);
             }
             return Ok(());
@@ -65,18 +64,17 @@ impl AcceptApplier<'_> {
         &mut self,
         framework_operation_id: Option<&OperationId>,
         requested: &Operation,
-    ) -> Result<Operation, String> {
+    ) -> Result<Operation, Cause> {
         if framework_operation_id.is_some()
             && self.framework.operations.size() >= limits::NAMED_OPERATIONS_MAX
         {
-            let limit = limits::NAMED_OPERATIONS_MAX;
-            return Err(format!("{limit} operations with an id are not acknowledged yet"));
+            return Err(Cause::TooManyUnacknowledged);
         }
         let checked =
             self.agent.check_pending_limit().and_then(|()| self.agent.as_stored(requested));
-        let operation = checked.map_err(|rejection| rejection.to_string())?;
+        let operation = checked.map_err(|rejection| Cause::Rejected(Box::new(rejection)))?;
         self.check_owner(&operation)?;
-        self.remaining.apply(&operation).map_err(|error| error.to_string())?;
+        self.remaining.apply(&operation).map_err(|error| Cause::Conversion(Box::new(error)))?;
         let resized: Vec<Resource> = match &operation {
             Operation::Grow { .. } | Operation::Shrink { .. } => {
                 let produced = operation.converted();
@@ -98,12 +96,12 @@ impl AcceptApplier<'_> {
 
     /// Enforces the role guard. An offer can contain another principal's resources: a shared
     /// volume, or a reservation that one of the framework's own refined.
-    fn check_owner(&self, operation: &Operation) -> Result<(), String> {
+    fn check_owner(&self, operation: &Operation) -> Result<(), Cause> {
         let principal = self.framework.info.principal.as_ref();
         let is_foreign =
             |resource: &Resource| self.state.guarded_roles.is_owned_by_other(resource, principal);
         match operation.consumed().into_iter().find(is_foreign) {
-            Some(resource) => Err(format!("{resource} is another principal's in a guarded role")),
+            Some(resource) => Err(Cause::Guarded(Box::new(resource))),
             None => Ok(()),
         }
     }
@@ -156,8 +154,10 @@ impl AcceptApplier<'_> {
         Ok(record)
     }
 
-    /// Sends OPERATION_ERROR, but only if the framework gave the operation an id.
-    fn refuse(&mut self, framework_operation_id: Option<&OperationId>, message: String) {
+    /// Records a refusal, and sends OPERATION_ERROR if the framework gave the operation an id.
+    fn refuse(&mut self, framework_operation_id: Option<&OperationId>, cause: Cause) {
+        let message = cause.to_string();
+        self.record_refusal(cause);
         let Some(framework_operation_id) = framework_operation_id else { return };
         self.send_operation_status(Some(OperationStatus {
             framework_operation_id: framework_operation_id.clone(),
@@ -174,13 +174,6 @@ impl AcceptApplier<'_> {
         let id = &self.accept.framework_id;
         self.effects.extend(notices.map(|notice| Effect::Notify(id.clone(), Box::new(notice))));
     }
-}
-
-fn framework_assigned_id(known: &OperationRecord) -> &str {
-    known
-        .framework_operation_id
-        .as_ref()
-        .map_or("", |framework_operation_id| framework_operation_id.as_str())
 }
 
 /// Returns whether two operations are equivalent. A record has its volumes in stored form, so their

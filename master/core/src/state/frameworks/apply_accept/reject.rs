@@ -7,36 +7,53 @@ use resources::types::id::{AgentId, FrameworkId, OperationId};
 use resources::types::time::Timestamp;
 
 use crate::state::State;
-use crate::state::command::accept::{Accept, Step};
+use crate::state::command::accept::{Accept, Part, Step, parts};
+use crate::state::command::refusal::{Cause, Refusal};
 use crate::state::command::{Effect, FeedbackState, Notice, OperationStatus};
 use crate::state::frameworks::Framework;
 use crate::state::frameworks::tasks::master_status;
 use crate::state::operations::name;
 
 /// The reason that a whole ACCEPT is void, and the statuses to send for it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VoidAccept {
     pub(super) reason: StatusReason,
     /// The task state for partition-aware frameworks. Others get TASK_LOST.
     pub(super) state: TaskState,
     /// The state for operations that have a framework-assigned id.
     pub(super) feedback: FeedbackState,
-    pub(super) message: &'static str,
+    pub(super) cause: Cause,
 }
 
 impl State {
-    pub(super) fn void_accept_effects(
+    pub(super) fn void_accept(
         &self,
         wall: Timestamp,
         accept: &Accept,
-        void: VoidAccept,
-    ) -> Vec<Effect> {
+        void: &VoidAccept,
+    ) -> (Vec<Refusal>, Vec<Effect>) {
         let (id, agent_id) = (&accept.framework_id, Some(&accept.agent_id));
         let notices = self.void_accept_notices(wall, id, agent_id, &accept.steps, void);
         let notify = |notice| Effect::Notify(id.clone(), Box::new(notice));
         let refused = self.new_operations(id, &accept.steps);
         let counts = refused.map(|name| Effect::CountRefusal(name, void.feedback));
-        notices.into_iter().map(notify).chain(counts).collect()
+        let effects = notices.into_iter().map(notify).chain(counts).collect();
+        (self.refuse_all(id, &accept.steps, &void.cause), effects)
+    }
+
+    /// Returns a refusal for each part of a void ACCEPT that is not a retry.
+    pub(crate) fn refuse_all(
+        &self,
+        id: &FrameworkId,
+        steps: &[Step],
+        cause: &Cause,
+    ) -> Vec<Refusal> {
+        let is_retry = |part: &Part<'_>| {
+            part.id.is_some_and(|own| self.framework_operation(id, own).is_some())
+                || part.tasks.iter().any(|task| self.task(id, &task.task_id).is_some())
+        };
+        let new = parts(steps).into_iter().enumerate().filter(|(_, part)| !is_retry(part));
+        new.map(|(position, _)| Refusal { position, cause: cause.clone() }).collect()
     }
 
     /// Returns the types of the operations to count for a void ACCEPT. It leaves out retries, and
@@ -47,32 +64,30 @@ impl State {
         steps: &[Step],
     ) -> impl Iterator<Item = &'static str> {
         steps.iter().filter_map(move |step| {
-            let Step::Operate { framework_operation_id: id, operation } = step else { return None };
+            let Step::Operate { framework_operation_id: id, operation, .. } = step else {
+                return None;
+            };
             let known = id.as_ref().and_then(|id| self.framework_operation(framework_id, id));
             operation.as_ref().ok().filter(|_| known.is_none()).map(name)
         })
     }
 
     /// Returns the status updates for every step of a void ACCEPT.
-    #[must_use]
-    pub fn void_accept_notices(
+    fn void_accept_notices(
         &self,
         wall: Timestamp,
         framework_id: &FrameworkId,
         agent_id: Option<&AgentId>,
         steps: &[Step],
-        void: VoidAccept,
+        void: &VoidAccept,
     ) -> Vec<Notice> {
         let Some(framework) = self.framework(framework_id) else { return Vec::new() };
         let builder = NoticeBuilder { state: self, framework, agent_id, wall, void };
         let mut notices = Vec::new();
         for step in steps {
             match step {
-                Step::Operate { framework_operation_id: None, operation: _ } => {}
-                Step::Operate {
-                    framework_operation_id: Some(framework_operation_id),
-                    operation: _,
-                } => {
+                Step::Operate { framework_operation_id: None, .. } => {}
+                Step::Operate { framework_operation_id: Some(framework_operation_id), .. } => {
                     notices.push(builder.operation(framework_operation_id));
                 }
                 Step::Launch { tasks } => {
@@ -92,7 +107,7 @@ struct NoticeBuilder<'a> {
     framework: &'a Framework,
     agent_id: Option<&'a AgentId>,
     wall: Timestamp,
-    void: VoidAccept,
+    void: &'a VoidAccept,
 }
 
 impl NoticeBuilder<'_> {
@@ -101,7 +116,7 @@ impl NoticeBuilder<'_> {
         let status = known.and_then(|record| record.status()).unwrap_or_else(|| OperationStatus {
             framework_operation_id: framework_operation_id.clone(),
             state: self.void.feedback,
-            message: Some(self.void.message.to_owned()),
+            message: Some(self.void.cause.to_string()),
             converted: Vec::new(),
             agent_id: self.agent_id.cloned(),
             uuid: None,
@@ -117,7 +132,7 @@ impl NoticeBuilder<'_> {
             info.task_id.clone(),
             self.framework.lost_as(self.void.state),
             self.void.reason,
-            self.void.message.to_owned(),
+            self.void.cause.to_string(),
             self.wall,
         );
         status.agent_id = self.agent_id.cloned();
