@@ -215,6 +215,11 @@ class Database:
                 self.take(step)
             if step["gives_up_data"] and step not in self.postponed:
                 self.postponed.append(step)
+        elif after.works() and (host := after.voters.get(after.primary, {}).get("host")) in self.silent:
+            # No step can safely replace a primary that still works, so its agent has to return.
+            starts = [step for it in found for step in it["steps"] if step["action"]["type"] == "start_agent"]
+            if host in map(self.host_in, starts):
+                self.repair(host)
         return [it["what"] for it in found]
 
     def heal(self) -> list[str]:
