@@ -146,7 +146,7 @@ def main():
         for view in views + [f"service inspect {service}" for service in [*SIZES, NAME]]:
             subprocess.run(["./holdfast", *view.split()], check=False)
         if options.logs:
-            others = shutil.ignore_patterns("cluster", "holdfast", "keeper", "repositories")
+            others = shutil.ignore_patterns("cluster", "holdfast", "keeper", "repositories", "*.img")
             shutil.copytree(".", options.logs, ignore=others, dirs_exist_ok=True)
         raise SystemExit(f"seed {options.seed} failed: {error}") from error
     log(f"seed {options.seed} passed")
