@@ -29,6 +29,9 @@ pub const EXPLAINED_AGENTS_MAX: usize = 256;
 const EXPLAINED_INSTANCES_MAX: usize = 16;
 /// Maximum number of different causes in one reason.
 const CAUSES_MAX: usize = 4;
+/// The leader rescinds such an offer whenever that helps, so it is never the lasting cause.
+const HELD: &str = "has resources on offer to another framework; if this lasts, the service lacks \
+                    the quota or the permission to take them";
 
 /// Services and instances by state, for metrics.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -397,14 +400,12 @@ impl Explainer<'_, '_> {
                 let own = Holder::Offer(context.service.framework_id.clone());
                 let mut holders = taken.iter().map(|(holder, _)| holder);
                 let is_held = holders.any(|it| matches!(it, Holder::Offer(_)) && *it != own);
-                is_held.then(|| "is on offer to another framework, which has not answered".into())
+                is_held.then(|| HELD.to_owned())
             }
             // Offers that quota has trimmed are too small, so the service declines them.
             (Some(Obstacle::Refused), _) if has_quota && !is_short => explained(Obstacle::Quota),
             (None, _) if has_quota && is_short => explained(Obstacle::Quota),
-            (None | Some(Obstacle::Refused), _) if is_short => {
-                Some("is partly on offer to another framework, which has not answered".to_owned())
-            }
+            (None | Some(Obstacle::Refused), _) if is_short => Some(HELD.to_owned()),
             (None | Some(Obstacle::Refused | Obstacle::Suppressed | Obstacle::Offered), _) => None,
             (Some(obstacle), _) => explained(obstacle),
         }
