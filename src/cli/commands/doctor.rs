@@ -224,8 +224,9 @@ mod tests {
         let mut all = Vec::new();
         for name in names.captures_iter(body) {
             let tag = boundary.replace_all(&name[1], "${1}_$2").to_lowercase();
+            let id = if tag == "delete_reservation" { json!("rsv-7") } else { json!(7) };
             for flag in [false, true] {
-                let fields = json!({"type": tag, "agent": "c-S0", "role": "ads/dev", "id": 7,
+                let fields = json!({"type": tag, "agent": "c-S0", "role": "ads/dev", "id": id,
                     "volume": "it's $x", "service": "db", "instance": "db-0",
                     "task": "db-0.1", "force": flag, "accept": flag});
                 let action: schema::Action = serde_json::from_value(fields).unwrap();
