@@ -60,7 +60,13 @@ async fn each_user_of_a_pod_writes_to_the_parent_paths_that_it_mounts() {
         let searchable = fs::Permissions::from_mode(0o711);
         fs::set_permissions(agent.dev.dir().parent().unwrap(), searchable).unwrap();
         let volume = agent.volume("v", 8.0).await;
-        let paths = [("all", "data"), ("part", "data/part"), ("box", "box"), ("top", ".")];
+        let paths = [
+            ("all", "data"),
+            ("part", "data/part"),
+            ("box", "box"),
+            ("top", "."),
+            ("tasks", "tasks"),
+        ];
         let volumes = paths.map(|(target, path)| sandbox_volume(target, "PARENT", path));
         // The second pod finds the files of the first, and its users start in the other order.
         for (pod, users) in [("a", ["nobody", "daemon"]), ("b", ["daemon", "nobody"])] {
@@ -69,8 +75,7 @@ async fn each_user_of_a_pod_writes_to_the_parent_paths_that_it_mounts() {
                     "echo {pod} | tee -a all/{user} part/{user} box/{user} \
                      && ! touch top/new && ! touch tasks/new"
                 );
-                let all = [&volumes[..], &[sandbox_volume("tasks", "PARENT", "/tasks")]].concat();
-                let mut task = with_volumes(task(&format!("{pod}-{user}"), &line, 32.0), &all);
+                let mut task = with_volumes(task(&format!("{pod}-{user}"), &line, 32.0), &volumes);
                 task["command"]["user"] = json!(user);
                 task
             });

@@ -257,11 +257,11 @@ fn a_framework_follows_renewals_and_new_masters() {
     let renewed = changed_by(&work, "init renew --out out");
     assert!(renewed.contains(&format!("{DRIVER}/host.pem")) && !renewed.contains(&acls));
 
-    // No other master is left to copy from.
+    work.run("init add --masters m3 --out out");
     assert!(work.run("init replace m1.example m2 --out out").contains("restart web"));
-    assert!(environment().contains("=zk://m2:7050/mesos\n"));
+    assert!(environment().contains("=zk://m2:7050,m3:7050/mesos\n"));
     assert!(work.read("hosts/m2/master.toml").contains("zk-listen = \"0.0.0.0:7050\""));
-    assert!(work.read("hosts/m2/master/acls.json").contains("shop"));
+    assert!(work.read("hosts/m2/master/acls.json").contains("edited"));
     let secret = format!("\"{}\"", work.read(&format!("{DRIVER}/secret")));
     assert!(work.read("hosts/m2/master/credentials.json").contains(&secret));
 }
