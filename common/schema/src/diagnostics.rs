@@ -129,6 +129,8 @@ string_enum! {
         Refused = "refused",
         /// It has not answered an offer for long.
         OffersHeld = "offers_held",
+        /// Its volume is on one agent, and the rest of that reservation on another.
+        ReservationSplit = "reservation_split",
         Other = "other",
     } else Other
 }

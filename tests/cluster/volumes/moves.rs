@@ -316,6 +316,27 @@ async fn agents_copy_over_tls_and_a_move_needs_permission() {
     }
 }
 
+#[tokio::test]
+async fn doctor_reports_a_split_reservation_until_its_advice_is_followed() {
+    let dev = DevCluster::start(1, 2);
+    let (cli, _framework) = (Cli::new(&dev), Framework::subscribe(&dev, ROLE).await);
+    // A restore of the masters can leave this: the CPUs beside an outdated copy in the trash.
+    cli.text("reservation create --agent S1 --role ads --label app=a --resources cpus:0.1");
+    for agent in ["S0", "S1"] {
+        cli.text(&format!("{} --label app=a", CREATE.replace("S0", agent)));
+    }
+    cli.text("volume destroy v1 --agent S1 --grace 1h");
+    let report = || String::from_utf8(cli.run("-o json doctor").stdout).unwrap();
+    let found = report();
+    for command in ["volume destroy", "reservation move"] {
+        let (_, rest) = found.split_once(&format!("holdfast {command}")).expect(&found);
+        let arguments = rest.split(['`', '"']).next().unwrap();
+        let yes = if command == "volume destroy" { "--yes" } else { "" };
+        cli.text(&format!("{command}{arguments} {yes} --wait"));
+    }
+    assert!(found.contains("reservation_split") && !report().contains("reservation_split"));
+}
+
 /// Waits for an offer of the reserved CPU, memory and volume, and allows none with only a part.
 async fn whole_offer(framework: &mut Framework) -> (Value, Vec<Value>) {
     loop {

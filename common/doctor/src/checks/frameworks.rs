@@ -12,6 +12,7 @@ pub fn finding(fault: &FrameworkFault) -> Finding {
     let kind = match fault.kind {
         FrameworkFaultKind::Refused => Kind::OperationRefused,
         FrameworkFaultKind::OffersHeld => Kind::OffersHeld,
+        FrameworkFaultKind::ReservationSplit => Kind::ReservationSplit,
         _ => Kind::Unchecked,
     };
     let message = format!("framework {} '{name}': {detail}", short(id));

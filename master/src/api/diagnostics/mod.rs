@@ -3,10 +3,12 @@
 //!
 //! - `frameworks.rs`: repeated refusals, and offers that are held for long
 //! - `jobs.rs`: late backups, and jobs that wait
+//! - `splits.rs`: reservations that are split between two agents
 //! - `teams.rs`: teams that are not confined, and roles above their quota
 
 mod frameworks;
 mod jobs;
+mod splits;
 mod teams;
 
 use axum::response::Response;
@@ -36,6 +38,7 @@ pub(crate) fn read(
     let mut report = DiagnosticsReport::default();
     let only = request.query()?.get("framework_id").map(String::as_str);
     report.frameworks = frameworks::all(&view.state, &viewer, stalls, only);
+    report.frameworks.extend(splits::all(&view.state, &viewer, only));
     if only.is_some() {
         return respond::json(request, &report);
     }
