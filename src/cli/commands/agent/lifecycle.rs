@@ -168,9 +168,14 @@ pub(super) async fn warn_of_reservations(
             return None;
         }
         let (id, amounts) = (shorten(&it.reservation_id), resource::summary(&it.quantities));
+        let own = volumes.iter().filter(|volume| volume.reservation_id == it.reservation_id);
+        let amounts = own.take(WARNINGS_MAX).fold(amounts, |text, volume| {
+            let mark = if volume.protected { "protected " } else { "" };
+            format!("{text}, {mark}volume {}", volume.id)
+        });
         let (role, host) = (&it.role, shorten(&agent.id));
         let advice = if !agent.connected {
-            "its framework must replace the tasks that need it".to_owned()
+            "if it was moved here, `holdfast volume list` may show a copy in the trash".to_owned()
         } else if is_movable {
             format!("`holdfast agent drain {host} --move-reservations` moves it")
         } else {

@@ -9,7 +9,7 @@ use resources::types::id::{AgentId, CheckpointId};
 
 use crate::state::State;
 use crate::state::agents::Agent;
-use crate::state::command::Rejection;
+use crate::state::command::{Code, Rejection, level};
 use crate::state::reservations::ownership::locks::{Lock, LockKind};
 use crate::state::reservations::safeguards::{
     SafeguardAction, SafeguardKind, VolumeName, volume_name,
@@ -131,7 +131,7 @@ impl Agent {
 
 impl State {
     /// Checks that moves allow a change of safeguards. A volume that was left behind can be
-    /// restored only if its current copy no longer exists.
+    /// restored only if its current copy no longer exists, and no later move has left one.
     pub(crate) fn check_safeguard_of_moved(
         &self,
         agent_id: &AgentId,
@@ -156,7 +156,31 @@ impl State {
                 })
         };
         let moved = volumes.iter().filter(has_current_copy).cloned().collect();
-        agent.reject_guarded(SafeguardKind::Moved, moved)
+        agent.reject_guarded(SafeguardKind::Moved, moved)?;
+        let mut names = volumes.iter().filter_map(volume_name);
+        match names.find_map(|name| Some((self.newest_left_behind(agent, &name)?, name))) {
+            Some((holder, (role, id))) if self.level >= level::WHOLE_RESERVATIONS => {
+                let reason = Code::NewerCopyLeft(role, id, holder.clone()).into();
+                let (agent_id, operation) = (agent_id.clone(), "RESTORE".to_owned());
+                Err(Rejection::Invalid { agent_id, operation, reason })
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Returns the agent with the newest copy that moves have left of a volume, if that is newer
+    /// than the one that they left on `agent`. Visits every agent in that case.
+    fn newest_left_behind(&self, agent: &Agent, name: &VolumeName) -> Option<&AgentId> {
+        let left_on = |holder: &Agent| {
+            let mut locks = holder.ownership.locks.iter().filter(|(_, it)| it.has_volume(name));
+            locks.find_map(|(id, lock)| Some((*id, lock.moved_to()?.clone())))
+        };
+        let (own, lost) = left_on(agent)?;
+        let newer = self.agents().filter_map(|other| {
+            let (id, current) = left_on(other)?;
+            (id > own && current == lost).then_some((id, &other.id))
+        });
+        newer.max_by_key(|(id, _)| *id).map(|(_, holder)| holder)
     }
 
     /// Makes restored volumes that moves left behind the current copies.

@@ -143,6 +143,7 @@ pub enum Code {
     TargetUnreachable,
     MoveFailed(MoveId, MoveSubject, AgentId, AgentId, Message),
     NotMovable(MoveSubject),
+    NewerCopyLeft(Role, VolumeId, AgentId),
     // Secrets
     UnknownSecret(Role, String),
     BinarySecret(String),

@@ -54,6 +54,10 @@ pub(super) fn sentence(code: &Code) -> String {
             "{subject} cannot move whole, because it is static, has no label or belongs to a \
              service; use `holdfast volume move` or `holdfast service move`"
         ),
+        NewerCopyLeft(role, id, agent) => format!(
+            "a later move left a newer copy of {role}/{id} on agent {agent}; use `holdfast volume \
+             restore {agent}/{role}/{id}`, or destroy that copy first"
+        ),
         TargetUnreachable => "the target became unreachable while the source was locked".into(),
         UnknownSecret(role, name) => format!(
             "role '{role}' has no secret '{name}', and a service cannot use one of another role; \

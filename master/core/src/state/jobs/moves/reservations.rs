@@ -12,7 +12,7 @@ use resources::task::kill_policy::is_default_executor;
 use crate::state::State;
 use crate::state::agents::Agent;
 use crate::state::command::moves::MoveSubject;
-use crate::state::frameworks::tasks::{Hold, Process, Stopping};
+use crate::state::frameworks::tasks::{Hold, Process, Stopping, Task, TaskName};
 use crate::state::reservations::ownership::locks::Lock;
 use crate::state::reservations::safeguards::volume_name;
 use crate::state::services::holdings::owner;
@@ -75,6 +75,21 @@ impl Agent {
 }
 
 impl State {
+    /// Returns a live task whose executor has a part of a reservation.
+    pub(super) fn task_of_executor_on(
+        &self,
+        agent: &Agent,
+        subject: &MoveSubject,
+    ) -> Option<TaskName> {
+        let is_part = |it: &Resource| Some(&it.reservations) == subject.stack();
+        let tasks = agent.tasks.keys().filter_map(|it| self.task(&it.framework_id, &it.task_id));
+        let found = tasks.filter(|task| !task.is_ended()).find(|task| {
+            let executor = agent.executors.get(&task.executor_name());
+            executor.is_some_and(|it| it.info.resources.iter().any(is_part))
+        });
+        found.map(Task::full_name)
+    }
+
     /// Returns the entry that shuts down a custom executor once it has no task. It need not exit by
     /// itself, and the move would wait for ever.
     pub(super) fn idle_executor(

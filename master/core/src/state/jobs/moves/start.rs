@@ -231,7 +231,10 @@ impl State {
         if is_used && !self.moves_reservations_off(source) {
             let (agent_id, volumes) = (source.id.clone(), parts.to_vec());
             let in_use = Rejection::VolumesInUse { agent_id, volumes, tasks: Vec::new() };
-            let tasks = self.with_blocking_tasks(in_use).tasks().to_vec();
+            let mut tasks = self.with_blocking_tasks(in_use).tasks().to_vec();
+            if tasks.is_empty() {
+                tasks.extend(self.task_of_executor_on(source, subject));
+            }
             return refuse(Code::InUse(subject.clone(), tasks));
         }
         Ok(())

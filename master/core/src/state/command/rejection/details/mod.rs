@@ -374,7 +374,7 @@ const fn safeguard_hint(guard: SafeguardKind) -> &'static str {
         SafeguardKind::Protected => "Remove the protection first, with `holdfast volume unprotect`",
         SafeguardKind::Moving => "Wait for the move or cancel it; see `holdfast move list`",
         SafeguardKind::Moved => {
-            "Move the current copy back, or destroy it before you restore this one"
+            "Use the current copy; moving it back to this agent destroys the copy here"
         }
         SafeguardKind::Trashed => "Take it out of the trash first, with `holdfast volume restore`",
     }
