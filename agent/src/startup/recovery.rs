@@ -342,8 +342,7 @@ fn probe_isolation(
     let disks = info.resources.iter().filter_map(|resource| Some(root_of(work_dir, resource)?.1));
     let stores = [&config.images.store_dir, &config.fetcher.cache_dir].into_iter();
     let stores = stores.filter_map(|directory| std::path::absolute(directory).ok());
-    Isolation::probe(&config.isolation, disks.chain(stores).chain([work_dir.to_owned()]))
-        .map_err(RunError::Isolation)
+    Isolation::probe(&config.isolation, work_dir, disks.chain(stores)).map_err(RunError::Isolation)
 }
 
 /// Builds the core's executor settings. `nonce` makes the ids of this run unique.

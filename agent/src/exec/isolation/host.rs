@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -40,16 +41,18 @@ pub(crate) struct Isolation {
 
 impl Isolation {
     /// Checks the isolators that the flags name, and under `auto` adds those that work.
-    /// `agent_directories` hold the agent's state and volumes.
+    /// `work_dir` and `other_directories` hold the agent's state and volumes.
     pub(crate) fn probe(
         config: &IsolationConfig,
-        agent_directories: impl IntoIterator<Item = PathBuf>,
+        work_dir: &Path,
+        other_directories: impl Iterator<Item = PathBuf>,
     ) -> Result<Self, String> {
         let wants = |isolator| config.is_auto || config.has(isolator);
         let root = Cgroup::new(&config.cgroups_hierarchy, &config.cgroups_root);
         let wants_cgroups =
             [Isolator::Cpu, Isolator::Memory, Isolator::Pids].into_iter().any(wants);
-        let offered = if wants_cgroups { probe_cgroups(&root) } else { Ok(Policy::default()) };
+        let offered =
+            if wants_cgroups { probe_cgroups(&root, work_dir) } else { Ok(Policy::default()) };
         let offered = offered.map_err(|error| error.to_string());
         let controller = |has: fn(&Policy) -> bool, name: &str| match &offered {
             Ok(offered) if has(offered) => Ok(()),
@@ -104,7 +107,7 @@ impl Isolation {
             cgroups: (cpu || memory || tracks).then_some(root),
             policy,
             disk: measures.then_some(DiskWatch { interval, is_enforced }),
-            hidden: may_mount.then(|| outermost(agent_directories)),
+            hidden: may_mount.then(|| outermost(other_directories.chain([work_dir.to_owned()]))),
             runtime,
             host_paths: config.host_paths.clone(),
             resolver: None,
@@ -151,9 +154,16 @@ pub(crate) fn needs(feature: &str, isolator: Isolator) -> String {
     format!("{feature} needs the isolator {name}, which this agent lacks; see its --isolation flag")
 }
 
+/// Returns an agent's trial cgroup. Its name lasts, so that the next start removes one that a
+/// killed agent has left.
+fn trial_cgroup(root: &Cgroup, work_dir: &Path) -> io::Result<Cgroup> {
+    let found = fs::metadata(work_dir).map_err(context("find", work_dir))?;
+    Ok(root.child(format!("probe-{:x}-{:x}", found.dev(), found.ino())))
+}
+
 /// Moves a process into a trial cgroup. Returns the limits that the cgroup offers.
-fn probe_cgroups(root: &Cgroup) -> io::Result<Policy> {
-    let trial = root.child(format!("probe-{:016x}", rand::random::<u64>()));
+fn probe_cgroups(root: &Cgroup, work_dir: &Path) -> io::Result<Policy> {
+    let trial = trial_cgroup(root, work_dir)?;
     let leaf = trial.child("leaf");
     let offered = leaf.create().and_then(|()| {
         for file in leaf.join_files() {
@@ -186,4 +196,25 @@ fn outermost(directories: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {
     real.sort();
     real.dedup_by(|inner, outer| inner.starts_with(outer));
     real
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[ignore = "system: needs root"]
+    fn a_probe_removes_the_cgroup_of_an_interrupted_one() {
+        test_support::require::root();
+        let work_dir = tempfile::tempdir().unwrap();
+        let name = PathBuf::from(format!("holdfast-test-probe-{}", std::process::id()));
+        let root = Cgroup::new(Path::new("/sys/fs/cgroup"), &name);
+        let leftover = trial_cgroup(&root, work_dir.path()).unwrap().child("leaf");
+        let exists = || leftover.join_files().into_iter().any(|file| file.exists());
+        leftover.create().unwrap();
+        let (before, probed, after) = (exists(), probe_cgroups(&root, work_dir.path()), exists());
+        root.destroy();
+        probed.unwrap();
+        assert_eq!((before, after), (true, false));
+    }
 }
