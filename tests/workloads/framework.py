@@ -4,6 +4,7 @@ Each copy has only the rights of a team. After each step, both must write again 
 """
 
 import os
+import signal
 import statistics
 import sys
 import time
@@ -80,6 +81,16 @@ def grow(keepers: list[Keeper]) -> None:
         keeper.grow()
 
 
+def split(keepers: list[Keeper]) -> None:
+    """Moves each volume without its CPUs and memory, while its framework cannot launch."""
+    for keeper in keepers:
+        keeper.process.send_signal(signal.SIGSTOP)
+        keeper.kill_task()
+        until(lambda it=keeper: holdfast(f"volume move {it.name} --dry-run"))
+        holdfast(f"volume move {keeper.name} --keep-source 0s {WAIT}")
+        keeper.process.send_signal(signal.SIGCONT)
+
+
 def retire(keepers: list[Keeper]) -> None:
     for host in used_hosts(keepers):
         holdfast(f"agent drain {host} --move-reservations --yes {WAIT}")
@@ -130,7 +141,7 @@ def release(keepers: list[Keeper]) -> None:
     until(lambda: require(not any(any(it.glob("*/*")) for it in folders), "data is left"))
 
 
-STEPS = [benchmark, failover, restart, reboot, unreachable, grow, retire, masters]
+STEPS = [benchmark, failover, restart, reboot, unreachable, grow, split, retire, masters]
 
 
 def main(folder: str, _workload: str, *names: str) -> None:

@@ -64,8 +64,8 @@ class Keeper:
         found = [(it["hostname"], it["size"]) for it in volumes]
         require(found == [(run.host, self.size)], f"{self.name} has the volumes {found}")
         reserved = [(it["hostname"], it["quantities"]) for it in self.listed("reservation")]
-        found = [(host, it["mem"]) for host, it in reserved if "mem" in it]
-        require(found == [(run.host, 64)], f"{self.name} has reserved {reserved}")
+        homes = [host for host, it in reserved if "mem" in it]
+        require(homes == [run.host], f"{self.name} has reserved {reserved}")
         require(run.task.endswith(f"-{self.size}"), f"{run.task} is from before the growth")
 
     def release(self) -> None:

@@ -12,6 +12,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Parser;
 use client::Client;
+use client::schema::{Reservation, Volume};
 use client::tls::{ClientAuth, Files, Tls};
 use proto::mesos::v1::TaskState::{TaskRunning, TaskStaging, TaskStarting};
 use proto::mesos::v1::framework_info::{Capability, capability};
@@ -185,6 +186,7 @@ impl Keeper {
         let has_compute = COMPUTE.iter().all(|&(name, needed)| reserved(name) >= needed);
         if !is_new && has_compute != volume.is_some() {
             eprintln!("{} offers only a part of the reservation", offer.hostname);
+            return Ok(Vec::from_iter(self.reunite(&offer.agent_id.value, own).await));
         }
         if !has_compute {
             let needs = COMPUTE.into_iter().chain([("disk", size)]);
@@ -230,23 +232,40 @@ impl Keeper {
             && size.is_some_and(|size| self.growth(size, offer).is_some())
     }
 
-    /// Asks the masters, because no offer can show that a reservation does not exist.
+    /// Brings the CPUs and memory to the volume, as after a restore of the masters during a move.
+    async fn reunite(&self, agent: &str, own: Vec<Resource>) -> Option<Operation> {
+        let (mut compute, mut volumes) = self.inventory().await?;
+        compute.retain(|it| it.quantities.contains_key("cpus"));
+        volumes.retain(|it| it.restorable_for.is_none());
+        let [volume] = &volumes[..] else { return None };
+        if compute.iter().any(|it| it.agent_id == volume.agent_id) {
+            return (volume.agent_id != agent).then(|| operations::unreserve(own));
+        }
+        // If no known agent has them, they may be beside a newer copy on an unknown one.
+        let needs = COMPUTE.map(|(name, amount)| self.own(name, amount)).to_vec();
+        (volume.agent_id == agent && !compute.is_empty()).then(|| operations::reserve(needs))
+    }
+
     async fn holds_nothing(&self) -> bool {
+        let Some((reservations, volumes)) = self.inventory().await else { return false };
+        let total: f64 = reservations.iter().flat_map(|it| it.quantities.values()).sum();
+        // A move leaves its source in the trash, which releases that disk later.
+        let trash = volumes.iter().filter(|it| it.restorable_for.and(it.move_id).is_some());
+        total <= trash.map(|it| it.size).sum::<f64>()
+    }
+
+    /// Asks the masters, because no offer can show that a reservation does not exist.
+    async fn inventory(&self) -> Option<(Vec<Reservation>, Vec<Volume>)> {
         let label = format!("keeper={}", self.flags.name);
         let filters = [("role", self.flags.role.as_str()), ("label", label.as_str())];
         let answer = Box::pin(async {
             // The lists are also empty for a principal that may not view the role.
             if !self.client.may("view_roles", Some(self.flags.role.as_str())).await? {
-                return Result::<bool>::Err("the ACLs deny view_roles".into());
+                return Result::<_>::Err("the ACLs deny view_roles".into());
             }
-            let reservations = self.client.reservations(&filters).await?;
-            let total: f64 = reservations.iter().flat_map(|it| it.quantities.values()).sum();
-            // A move leaves its source in the trash, which releases that disk later.
-            let volumes = self.client.volumes(&filters).await?;
-            let trash = volumes.iter().filter(|it| it.restorable_for.and(it.move_id).is_some());
-            Ok(total <= trash.map(|it| it.size).sum::<f64>())
+            Ok((self.client.reservations(&filters).await?, self.client.volumes(&filters).await?))
         });
-        answer.await.inspect_err(|it| eprintln!("cannot list reservations: {it}")).unwrap_or(false)
+        answer.await.inspect_err(|it| eprintln!("cannot list reservations: {it}")).ok()
     }
 
     fn own(&self, name: &str, amount: f64) -> Resource {
