@@ -37,6 +37,8 @@ async fn followers_refuse_and_name_the_leader() {
     let cluster = Cluster::start(3, Limits::default()).await;
     let follower = &cluster.nodes[&cluster.follower().await];
     let (leader, _) = cluster.leader().await;
+    // A quorum does not need this follower, so it may not have heard from the leader yet.
+    cluster.converge().await;
     let expected = ProposeError::NotLeader { leader: Some(leader.status().id) };
     assert_eq!(follower.propose(put(1, 1)).await.unwrap_err(), expected);
     assert_eq!(follower.read_barrier().await.unwrap_err(), expected);
