@@ -330,7 +330,7 @@ async fn doctor_reports_a_split_reservation_until_its_advice_is_followed() {
     let found = report();
     for command in ["volume destroy", "reservation move"] {
         let (_, rest) = found.split_once(&format!("holdfast {command}")).expect(&found);
-        let arguments = rest.split(['`', '"']).next().unwrap();
+        let arguments = rest.split(['`', '"', '(']).next().unwrap();
         let yes = if command == "volume destroy" { "--yes" } else { "" };
         cli.text(&format!("{command}{arguments} {yes} --wait"));
     }

@@ -37,7 +37,7 @@ fn stalls(runner: &Runner) -> Vec<Stall> {
 
 #[test]
 fn a_day_of_refusals_is_counted_in_few_entries() {
-    const CALLS: u32 = 24 * 15;
+    const CALLS: u32 = 24 * 60;
     for (steps, status) in [
         ("destroy disk:60@ads#v1", "answer a2 done"),
         ("destroy disk:60@ads#v1 id=dN", "OPERATION_ERROR (persistent volumes protected"),
@@ -47,14 +47,14 @@ fn a_day_of_refusals_is_counted_in_few_entries() {
     ] {
         let mut runner = offered(PROTECTED);
         let (start, mut lines, mut audited) = (runner.index, 0, 1);
-        for call in 0..CALLS + 16 {
-            if call < CALLS {
-                let output = accept(&mut runner, &steps.replace('N', &call.to_string()));
+        for minute in 0..CALLS + 61 {
+            if minute < CALLS {
+                let output = accept(&mut runner, &steps.replace('N', &minute.to_string()));
                 assert!(output.contains(status), "{output}");
-            } else if call == CALLS {
-                assert!(matches!(stalls(&runner)[..], [Stall::Refused { times: 340.., .. }]));
+            } else if minute == CALLS {
+                assert!(matches!(stalls(&runner)[..], [Stall::Refused { times: 1_400.., .. }]));
             }
-            lines += run(&mut runner, "tick 240\npong s1").matches("warn ").count();
+            lines += run(&mut runner, "tick 60\npong s1").matches("warn ").count();
             for (_, proposal) in &runner.proposed {
                 if let Proposal::Command { kind, .. } = proposal
                     && let CommandKind::RecordRequests { requests, .. } = &**kind
