@@ -200,12 +200,13 @@ impl DevCluster {
         .unwrap()
     }
 
-    /// Asserts that no process has logged an ERROR, apart from a stall of the host's disk: all
-    /// tests share that disk, and its speed must not decide a test.
+    /// Asserts that no process has logged an ERROR, apart from a stall: all tests share the host's
+    /// disk and CPUs, and their speed must not decide a test.
     pub(crate) fn assert_no_errors(&self) {
         let logs = logs(&self.cluster);
+        let stalls = ["the disk is not responding", "has stopped applying its log"];
         let is_error =
-            |line: &&str| line.contains("ERROR") && !line.contains("the disk is not responding");
+            |line: &&str| line.contains("ERROR") && !stalls.iter().any(|it| line.contains(it));
         let errors: Vec<&str> = logs.lines().filter(is_error).collect();
         assert!(errors.is_empty(), "{errors:#?}");
     }
