@@ -1,0 +1,294 @@
+"""Finds the leader and retries.
+
+A master that loses power closes no connection. So a late response is raced against the news of a
+later term, and the loser is cancelled. That is the reason for asyncio.
+"""
+
+import asyncio
+import base64
+import json
+import socket
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, NamedTuple, NoReturn, TypeVar
+from urllib.parse import urlsplit
+
+import aiohttp
+
+from ._config import Config
+from .errors import ConfigError, OutcomeUnknown, Refused, Unavailable
+
+T = TypeVar("T")
+
+# All times are in seconds.
+# A call without a response asks for a new leader after this time.
+SILENCE = 0.15
+PROBE_INTERVAL = 1.0
+PROBE_TIMEOUT = 3.0
+# Each failure at an address delays the call's next attempt there, so the others get their turn.
+BACKOFF = 0.05
+# In a search, the leader gets these head starts over a follower, and over a master without leader.
+FOLLOWER_DELAY, LEADERLESS_DELAY = 0.02, 0.2
+# The masters keep a key for at least 5 minutes. A later repeat could execute the call again.
+KEY_RETRY_MAX = 270.0
+ADDRESSES_MAX = 32
+NETWORK_ERRORS = (aiohttp.ClientError, OSError)
+
+
+class Endpoint(NamedTuple):
+    """A `host:port`, which the certificate must match, and one of the host's addresses."""
+
+    master: str
+    ip: str
+
+
+class Contact(NamedTuple):
+    """An endpoint that has answered, and the term of its leader, or 0."""
+
+    endpoint: Endpoint
+    term: int
+
+
+class Replaced(ConnectionError):
+    def __init__(self, contact: Contact) -> None:
+        super().__init__("no response, and another master leads")
+        self.contact = contact
+
+
+@dataclass(frozen=True)
+class Request:
+    method: str
+    target: str
+    headers: Mapping[str, str]
+    body: bytes | None = None
+    is_write: bool = False
+    key: str | None = None
+    is_stream: bool = False
+
+
+class Reply(NamedTuple):
+    contact: Contact
+    response: aiohttp.ClientResponse
+    body: bytes
+
+    def refusal(self) -> Refused:
+        with suppress(ValueError):
+            if isinstance(body := json.loads(self.body), dict):
+                return Refused(self.response.status, body)
+        return Refused(self.response.status, {"message": self.body.decode(errors="replace")})
+
+
+@dataclass
+class Progress:
+    """The part of a call's history that decides its error."""
+
+    cause: str = "no master has responded"
+    # The attempts that may have been executed, including one in flight.
+    unsettled: int = 0
+
+
+def term_of(response: aiohttp.ClientResponse) -> int:
+    return int(response.headers.get("Holdfast-Term", 0))
+
+
+def leader_of(response: aiohttp.ClientResponse) -> str:
+    return urlsplit(response.headers.get("Location", "")).netloc
+
+
+async def race(*jobs: Awaitable[T]) -> T:
+    """Returns or raises the first outcome, and cancels the other jobs."""
+    tasks = [asyncio.ensure_future(it) for it in jobs]
+    try:
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        return next(it for it in tasks if it.done()).result()
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+
+async def first_success(job: Callable[[str], Awaitable[T]], items: Iterable[str]) -> T:
+    """Runs `job` on all items at once, and fails only if it fails on each."""
+    distinct = dict.fromkeys(items)
+    errors: list[Exception] = []
+
+    async def run(item: str) -> T:
+        try:
+            return await job(item)
+        except (*NETWORK_ERRORS, ConfigError) as error:
+            errors.append(error)
+        if len(errors) < len(distinct):
+            await asyncio.Future()
+        is_final = all(isinstance(it, ConfigError) for it in errors)
+        raise (ConfigError if is_final else ConnectionError)("; ".join(map(str, errors)))
+
+    return await race(*map(run, distinct))
+
+
+class Leader:
+    """Sends requests to whichever master leads. Used only on its event loop."""
+
+    def __init__(self, config: Config) -> None:
+        self.config = config
+        self.contact: Contact | None = None
+        self.addresses: dict[str, list[str]] = {}
+        self.lookups: dict[str, asyncio.Task[None]] = {}
+        self.headers = {"Holdfast-Errors": "json"}
+        if config.login:
+            token = base64.b64encode(":".join(config.login).encode()).decode()
+            self.headers["Authorization"] = f"Basic {token}"
+        # A limit on connections would let stalled calls keep the search for a leader from running.
+        connector = aiohttp.TCPConnector(limit=0, ssl=config.tls or True)
+        self.session = aiohttp.ClientSession(connector=connector, timeout=aiohttp.ClientTimeout())
+
+    async def send(self, request: Request, timeout: float) -> Reply:
+        progress = Progress()
+        timeout = min(timeout, KEY_RETRY_MAX) if request.key else timeout
+        try:
+            async with asyncio.timeout(timeout):
+                return await self.retry(request, progress)
+        except TimeoutError:
+            error: Exception = Unavailable(f"gave up after {timeout:g} s: {progress.cause}")
+        except (ConfigError, Unavailable) as final:
+            error = final
+        except Refused as refusal:
+            # The masters check these before the key, so they say nothing about a lost attempt.
+            if refusal.status not in (401, 403, 429, 507):
+                raise
+            error = refusal
+        if request.is_write and progress.unsettled:
+            raise OutcomeUnknown(str(error), request.key)
+        raise error
+
+    async def retry(self, request: Request, progress: Progress) -> Reply:
+        failures: Counter[Endpoint] = Counter()
+        is_repeatable = not request.is_write or request.key is not None
+        # A call with a single attempt goes only to a master that has just answered.
+        contact = self.contact if is_repeatable else None
+        while is_repeatable or not progress.unsettled:
+            try:
+                contact = contact or await self.find(self.config.masters, failures)
+                failures[contact.endpoint] += 1
+                sending = self.attempt(contact.endpoint, request, progress)
+                reply = await (race(sending, self.monitor(contact)) if is_repeatable else sending)
+                status = reply.response.status
+                if status == 307 and (leader := leader_of(reply.response)):
+                    progress.cause = f"{contact.endpoint.master} redirects to {leader}"
+                    contact = await race(self.find([leader], failures), self.monitor(reply.contact))
+                    continue
+            except Replaced as replaced:
+                contact = replaced.contact
+                continue
+            except NETWORK_ERRORS as error:
+                contact, self.contact, progress.cause = None, None, str(error)
+                await asyncio.sleep(BACKOFF)
+                continue
+            if status in (502, 503, 504):
+                contact, progress.cause = None, str(reply.refusal())
+                continue
+            self.contact = reply.contact
+            if status < 300:
+                return reply
+            raise Unavailable(str(reply.refusal())) if status == 500 else reply.refusal()
+        raise Unavailable(progress.cause)
+
+    async def attempt(self, endpoint: Endpoint, request: Request, progress: Progress) -> Reply:
+        headers = {**self.headers, **request.headers}
+        if request.key:
+            headers["Idempotency-Key"] = request.key
+        progress.unsettled += 1
+        try:
+            response = await self.open(
+                endpoint, request.method, request.target, headers, request.body
+            )
+        except aiohttp.ClientConnectorError:
+            progress.unsettled -= 1
+            raise
+        body = b"" if request.is_stream and response.status == 200 else await response.read()
+        if response.status not in (500, 502, 504):
+            progress.unsettled -= 1
+        return Reply(Contact(endpoint, term_of(response)), response, body)
+
+    async def open(
+        self, to: Endpoint, method: str, target: str, headers: dict[str, str], body: bytes | None
+    ) -> aiohttp.ClientResponse:
+        name, ip = urlsplit(f"//{to.master}"), f"[{to.ip}]" if ":" in to.ip else to.ip
+        return await self.session.request(
+            method,
+            f"{'https' if self.config.tls else 'http'}://{ip}:{name.port}{target}",
+            headers={"Host": to.master, **headers},
+            data=body,
+            allow_redirects=False,
+            server_hostname=name.hostname if self.config.tls else None,
+        )
+
+    async def probe(self, to: Endpoint, target: str, timeout: float) -> aiohttp.ClientResponse:
+        try:
+            async with asyncio.timeout(timeout):
+                response = await self.open(to, "GET", target, {}, None)
+                await response.read()
+                return response
+        except TimeoutError:
+            raise ConnectionError(f"{to.master}: no response in {timeout:g} s") from None
+
+    async def find(self, masters: list[str], failures: Counter[Endpoint]) -> Contact:
+        """Asks all addresses at once. Any master will do, because some calls need no leader."""
+
+        async def ask(endpoint: Endpoint) -> Contact:
+            await asyncio.sleep(BACKOFF * failures[endpoint])
+            try:
+                response = await self.probe(endpoint, "/redirect", PROBE_TIMEOUT)
+            except aiohttp.ClientConnectorCertificateError as error:
+                raise ConfigError(f"{endpoint.master}: {error.certificate_error}") from None
+            if (leader := leader_of(response)) != endpoint.master:
+                await asyncio.sleep(FOLLOWER_DELAY if leader else LEADERLESS_DELAY)
+            return Contact(endpoint, term_of(response))
+
+        return await self.at_any(masters, ask)
+
+    async def monitor(self, contact: Contact) -> NoReturn:
+        """Raises a network error once a response from `contact` is no longer worth waiting for."""
+
+        async def later_term(endpoint: Endpoint) -> Contact:
+            while True:
+                with suppress(*NETWORK_ERRORS):
+                    # The timeout replaces a connection that has died silently.
+                    target = f"/redirect?after_term={contact.term}"
+                    if (term := term_of(await self.probe(endpoint, target, 60))) > contact.term:
+                        return Contact(endpoint, term)
+                await asyncio.sleep(PROBE_INTERVAL)
+
+        async def silence() -> Any:
+            # No election follows the loss of a follower that forwards the call.
+            while True:
+                await asyncio.sleep(PROBE_INTERVAL)
+                await self.probe(contact.endpoint, "/health", PROBE_TIMEOUT)
+
+        await asyncio.sleep(SILENCE)
+        raise Replaced(await race(self.at_any(self.config.masters, later_term), silence()))
+
+    async def at_any(self, masters: list[str], job: Callable[[Endpoint], Awaitable[T]]) -> T:
+        async def at(master: str) -> T:
+            addresses = await self.resolve(master)
+            return await first_success(lambda ip: job(Endpoint(master, ip)), addresses)
+
+        return await first_success(at, masters)
+
+    async def resolve(self, master: str) -> list[str]:
+        """Returns the last addresses and refreshes them, so no failover waits for a name server."""
+
+        async def look_up() -> None:
+            loop, host = asyncio.get_running_loop(), urlsplit(f"//{master}").hostname
+            with suppress(OSError):
+                found = await loop.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+                self.addresses[master] = [str(it[4][0]) for it in found[:ADDRESSES_MAX]]
+
+        if master not in self.lookups or self.lookups[master].done():
+            self.lookups[master] = asyncio.create_task(look_up())
+        if master not in self.addresses:
+            await asyncio.shield(self.lookups[master])
+        if master not in self.addresses:
+            raise ConnectionError(f"{master}: cannot resolve the name")
+        return self.addresses[master]

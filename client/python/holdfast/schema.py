@@ -1,0 +1,170 @@
+"""The JSON bodies, named as in the OpenAPI document, which describes each key.
+
+They are plain dictionaries, so they keep the keys and states of newer masters.
+"""
+
+from collections.abc import Mapping
+from typing import Any, NotRequired, Required, TypedDict
+
+# In the JSON form of Mesos.
+Resource = dict[str, Any]
+
+
+class Agent(TypedDict):
+    id: str
+    checkpoint_id: str
+    principal: str | None
+    hostname: str
+    address: str
+    version: str
+    status: str
+    connected: bool
+    presence: str
+    unreachable_in: float | None
+    absent_since: float | None
+    activation: str
+    drain: Any
+    tasks: int
+    resource_version: int
+    confirmed_seq: int
+    last_seq: int
+    pending: int
+    unavailable: list[Any]
+    total: list[Resource]
+    discrepancy: dict[str, Any] | None
+
+
+class _Placed(TypedDict):
+    reservation_id: str
+    agent_id: str
+    hostname: str
+    agent_state: str
+    role: str
+    framework_id: str | None
+    labels: list[dict[str, Any]]
+    confirmed: bool
+
+
+class Reservation(_Placed):
+    type: str
+    principal: str | None
+    expires_in: float | None
+    quantities: dict[str, float]
+    volumes: list[str]
+    resources: list[Resource]
+
+
+class Volume(_Placed):
+    """`size` is in MiB."""
+
+    volume: str
+    id: str
+    creator: str | None
+    size: float
+    used_mb: float | None
+    used_inodes: int | None
+    used_percent: int | None
+    available_mb: float | None
+    available_inodes: int | None
+    enforcement: str | None
+    usage_partial: bool | None
+    shared: bool
+    container_path: str | None
+    disk_type: str
+    unavailable: bool
+    protected: bool
+    restorable_for: float | None
+    resource: Resource
+    incoming: NotRequired[bool]
+    superseded: NotRequired[bool]
+    move_id: NotRequired[int | None]
+
+
+class _Desired(TypedDict, total=False):
+    role: Required[str]
+    agent: str
+    attributes: Mapping[str, str]
+    absent: bool
+
+
+class DesiredVolume(_Desired, total=False):
+    id: Required[str]
+    size: str | float
+    path: str
+    protected: bool
+
+
+class DesiredReservation(_Desired, total=False):
+    name: Required[str]
+    resources: Mapping[str, str | float]
+
+
+class DesiredState(TypedDict, total=False):
+    volumes: list[DesiredVolume]
+    reservations: list[DesiredReservation]
+
+
+class AppliedItem(TypedDict):
+    """`change` is created, changed, removed or unchanged."""
+
+    name: str
+    role: str
+    change: str
+    agent_id: str | None
+    differences: list[str]
+    warning: str | None
+
+
+class ApplyResult(TypedDict):
+    dry_run: bool
+    transaction_id: str | None
+    volumes: list[AppliedItem]
+    reservations: list[AppliedItem]
+
+
+class _Submitted(TypedDict):
+    state: str
+    principal: str | None
+    submitted_at: float
+    settled_at: float | None
+
+
+class OperationStatus(_Submitted):
+    operation_id: str
+    agent_id: str | None
+    seq: int | None
+    type: str
+    message: str | None
+    transaction_id: str | None
+    framework_id: str | None
+    framework_operation_id: str | None
+    resources: list[Resource]
+
+
+class TransactionStatus(_Submitted):
+    transaction_id: str
+    pending: int
+    failed: list[Any]
+    operation_ids: list[str]
+    operations: list[OperationStatus]
+
+
+class Event(TypedDict, total=False):
+    """Keys that do not apply to the `type` are absent, and so are empty lists."""
+
+    type: Required[str]
+    cursor: Required[str]
+    time: float
+    agent_id: str
+    framework_id: str
+    task_id: str
+    operation_id: str
+    reservation_id: str
+    role: str
+    operation: str
+    state: str
+    message: str
+    expires_in: float
+    volumes: list[str]
+    removed: list[Resource]
+    added: list[Resource]
