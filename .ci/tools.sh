@@ -72,6 +72,12 @@ install_python() {
   pip install --quiet --disable-pip-version-check --no-cache-dir "${missing[@]}"
 }
 
+# Installs what the Python client needs to build and to run.
+install_client_libraries() {
+  install_packages python3-venv
+  install_python aiohttp==3.14.5 flit_core==3.12.0
+}
+
 # Installs everything that the system tests use besides cargo.
 install_test_tools() {
   local base=(bsdutils curl gcc iproute2 jq libc6-dev libnss-wrapper nftables openssl python3-venv)
@@ -101,6 +107,7 @@ install_tools() {
   install_packages chromium git shellcheck
   command -v npm >/dev/null || install_packages npm
   install_python ruff==0.17.8 mypy==2.5.0
+  install_client_libraries
   # A third-party client that cannot run then fails instead of being skipped.
   export REQUIRE_ALL_TESTS=1
 }

@@ -88,10 +88,10 @@ def resolve_through(agents: list[str]) -> None:
     Path("client.conf").write_text("".join(f"nameserver {it}\n" for it in agents[:3]) + "options timeout:1\n")
 
 
-def create(prepare=lambda host: None):
+def create(prepare=lambda host: None, init_flags=""):
     """Writes the configuration, and starts all hosts. `prepare` runs before each one boots."""
     masters, agents = (",".join(map(name, group)) for group in (MASTERS, AGENTS))
-    holdfast(f"init --in-place --out cluster --masters {masters} --agents {agents}")
+    holdfast(f"init --in-place --out cluster --masters {masters} --agents {agents} {init_flags}")
     os.environ.update(
         HOLDFAST_MASTER=",".join(f"{name(host)}:5050" for host in MASTERS),
         HOLDFAST_CREDENTIAL="cluster/clients/operator.json",
