@@ -15,20 +15,27 @@ pub(crate) fn text(path: &Path) -> Result<String, String> {
 
 /// Reads and parses a document. Its extension gives the format, or else its first line does.
 pub(crate) fn read(path: &Path) -> Result<Value, String> {
-    let extension = path.extension().unwrap_or_default().to_string_lossy().to_lowercase();
-    parse(&text(path)?, &extension)
+    parse(&text(path)?, &extension(path))
 }
 
-fn parse(text: &str, extension: &str) -> Result<Value, String> {
+pub(crate) fn extension(path: &Path) -> String {
+    path.extension().unwrap_or_default().to_string_lossy().to_lowercase()
+}
+
+/// Returns the extension that stands for a document's format.
+pub(crate) fn format<'a>(text: &str, extension: &'a str) -> Result<&'a str, String> {
     let first_line = input::lines(text).next().ok_or("the input is empty")?;
     let is_assignment = first_line.split(':').next().is_some_and(|key| key.contains('='));
-    let format = match extension {
+    Ok(match extension {
         "json" | "toml" | "yaml" | "yml" => extension,
         _ if first_line.starts_with('{') || first_line == "null" => "json",
         _ if first_line.starts_with("[[") || is_assignment => "toml",
         _ => "yaml",
-    };
-    match format {
+    })
+}
+
+pub(crate) fn parse(text: &str, extension: &str) -> Result<Value, String> {
+    match format(text, extension)? {
         "json" => {
             input::unique_keys::check(text.as_bytes())?;
             serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"))

@@ -26,6 +26,7 @@ pub(crate) struct ClusterSize {
     pub(crate) has_services: bool,
     /// Whether an operator moves volumes and instances.
     pub(crate) has_moves: bool,
+    pub(crate) has_declarers: bool,
 }
 
 /// A kind of fault. Master faults usually hit the leader.
@@ -186,6 +187,7 @@ impl FaultProfile {
                 schedulers: 0,
                 has_services: false,
                 has_moves: false,
+                has_declarers: false,
             },
             duration: Duration::from_secs(6),
             fault_interval_ms: interval_ms..interval_ms * 2,
@@ -218,6 +220,9 @@ impl FaultProfile {
             let size = &mut profile.size;
             (size.has_services, size.has_moves, size.agents) = (true, true, size.agents.max(2));
         }
+        // The drains of a mover would take their reservations along.
+        let wants_declarers = seed % 10 == 3 || std::env::var_os("SIM_DESIRED").is_some();
+        profile.size.has_declarers = wants_declarers && !profile.size.has_moves;
         profile
     }
 
@@ -248,6 +253,7 @@ impl FaultProfile {
                 schedulers: 0,
                 has_services: false,
                 has_moves: false,
+                has_declarers: false,
             },
             duration: Duration::ZERO,
             fault_interval_ms: 500..7_000,

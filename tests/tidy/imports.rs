@@ -20,13 +20,13 @@ const LAYERS: [(&str, &str); 15] = [
     (
         "master/src/api",
         "dns request render app write join drills scheduler unversioned extension moves advice \
-         services diagnostics operator search grpc zk server",
+         services repeat diagnostics operator search grpc zk server",
     ),
     ("master/src/leader", "runtime handle"),
     (
         "master/core/src/state",
         "table values command agents operations frameworks reservations cluster services jobs \
-         restore events queries codec",
+         restore desired events queries codec",
     ),
     (
         "raft/src",

@@ -2,12 +2,15 @@
 //! the OpenAPI document is derived from them, with their doc comments as its descriptions.
 //!
 //! - `outcome.rs`: errors and dry runs, which many routes share
+//! - `events.rs`: the lines of the event stream
+//! - `desired.rs`: the desired state of volumes and reservations
 //! - `advice.rs`: the steps that end a fault
 //! - `servers/`, `agents/`, `inventory.rs`, `operations.rs`, `jobs/`, `services/`,
 //!   `security.rs`, `overview.rs`, `search.rs`, `diagnostics.rs`: one group of routes each
 //! - `mesos/`: the responses of Mesos' endpoints, as far as clients read them
 //! - `calls.rs`: Holdfast's calls on `POST /api/v1`
 //! - `routes/`: the declaration of each route
+//! - `versioned.rs`, `released/`: the earlier forms of types that have gained keys
 //! - `openapi/`: the document
 
 #[macro_use]
@@ -33,10 +36,54 @@ macro_rules! views {
     )+};
 }
 
+#[macro_use]
+mod versioned;
+
+/// Defines an enum of strings to which new versions add.
+macro_rules! open_enum {
+    ($(#[$meta:meta])+ $name:ident { $($variant:ident = $text:literal: $about:literal,)+ }) => {
+        $(#[$meta])+
+        #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+        #[non_exhaustive]
+        pub enum $name {
+            $(#[doc = $about] #[serde(rename = $text)] $variant,)+
+            /// The master sent none, or one that is newer than this crate.
+            #[default]
+            #[serde(other, rename = "UNKNOWN")]
+            Unknown,
+        }
+
+        impl $name {
+            /// The known values, each with its meaning.
+            pub const ALL: &[(Self, &str)] = &[$((Self::$variant, $about),)+];
+
+            /// Returns the value as it is written in JSON.
+            #[must_use]
+            pub const fn as_str(self) -> &'static str {
+                match self { $(Self::$variant => $text,)+ Self::Unknown => "UNKNOWN" }
+            }
+        }
+
+        impl From<&str> for $name {
+            fn from(text: &str) -> Self {
+                match text { $($text => Self::$variant,)+ _ => Self::Unknown }
+            }
+        }
+
+        impl std::fmt::Display for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.pad(self.as_str())
+            }
+        }
+    };
+}
+
 mod advice;
 mod agents;
 mod calls;
+mod desired;
 mod diagnostics;
+mod events;
 mod inventory;
 mod jobs;
 pub mod mesos;
@@ -44,6 +91,7 @@ pub mod openapi;
 mod operations;
 mod outcome;
 mod overview;
+pub mod released;
 pub mod routes;
 mod search;
 mod security;
@@ -55,14 +103,15 @@ use forms::resource;
 pub use crate::advice::*;
 pub use crate::agents::*;
 pub use crate::calls::*;
+pub use crate::desired::*;
 pub use crate::diagnostics::*;
+pub use crate::events::*;
 pub use crate::inventory::*;
 pub use crate::jobs::*;
 pub use crate::operations::*;
 pub use crate::outcome::*;
 pub use crate::overview::*;
 pub use crate::resource::*;
-pub use crate::routes::basic;
 pub use crate::routes::filters;
 pub use crate::search::*;
 pub use crate::security::*;

@@ -29,6 +29,7 @@ use crate::leader::{Consistency, Handle, ReadFailure, View};
 use crate::metrics::Counters;
 use crate::services::memory::Memory;
 use crate::services::status::ServiceCounts;
+use crate::state::desired::Catalog;
 
 /// The state shared by all request handlers.
 pub(crate) struct App {
@@ -44,6 +45,7 @@ pub(crate) struct App {
     pub(super) feed: Feed,
     pub(super) services: ServiceReports,
     pub(super) audit_buffer: Arc<AuditBuffer>,
+    pub(super) catalog: tokio::sync::Mutex<Catalog>,
     pub(super) tickets: Tickets,
     pub(super) snapshots: Arc<Mutex<SnapshotReport>>,
     pub(super) started: Instant,
@@ -83,6 +85,7 @@ impl App {
             counters: Counters::default(),
             services: ServiceReports::default(),
             audit_buffer: Arc::default(),
+            catalog: tokio::sync::Mutex::default(),
             tickets: Tickets::default(),
             snapshots: Arc::default(),
             started: Instant::now(),

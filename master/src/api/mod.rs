@@ -12,6 +12,7 @@
 //! - `services/`: the endpoints of services and drains
 //! - `moves.rs`: moves of volumes and of the instances of services
 //! - `advice/`: the steps against faults of instances and their copies
+//! - `repeat.rs`: the first result of a call that is repeated with its key
 //! - `diagnostics/`: faults and their remedies, for `holdfast doctor`
 //! - `join/`: join tokens, and the certificates of joined agents
 //! - `drills.rs`: the lease and the faults of a live drill
@@ -39,6 +40,7 @@ mod join;
 mod moves;
 mod operator;
 mod render;
+mod repeat;
 mod request;
 mod scheduler;
 mod search;
@@ -143,7 +145,7 @@ async fn dispatch_or_forward(app: &App, request: &mut ApiRequest) -> Outcome {
 async fn dispatch(app: &App, request: &mut ApiRequest) -> Outcome {
     let path = request.head.uri.path();
     let Some((entry, id)) = route::resolve(&request.head.method, path) else {
-        return Err(ApiError::NotFound(format!("Not found: {path}")));
+        return Err(ApiError::unknown_route(path));
     };
     authenticate(app, request, entry.realm).await?;
     // These two do their own admission, because it depends on the type of the call.
@@ -151,7 +153,15 @@ async fn dispatch(app: &App, request: &mut ApiRequest) -> Outcome {
         admit(app, request, entry).await?;
     }
     match entry.target {
-        Target::Own(route) => serve(app, request, route, &id).await,
+        Target::Own(route) => {
+            repeat::prepare(app, request, route).await?;
+            match serve(app, request, route, &id).await {
+                Err(failure) => {
+                    Box::pin(repeat::first_result(app, request, route, &id, failure)).await
+                }
+                done => done,
+            }
+        }
         Target::Mesos(endpoint) => serve_mesos(app, request, endpoint).await,
     }
 }
@@ -199,6 +209,7 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::GetOpenApi => Ok(respond::openapi()),
         Route::GetOverview => reader.state(&|it| overview::read(app, it, request)).await,
         Route::Search => Box::pin(search::call(app, request, id)).await,
+        Route::WatchEvents => operator::events::watch(app, request).await,
         Route::GetSnapshot => snapshot::save(app, request).await,
         Route::GetRestore => {
             reader.state(&|it| snapshot::restore_status(app, &it.view.state, request)).await
@@ -244,11 +255,13 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::IssueVolumeTicket => write::volume_tickets::issue(app, request).await,
         Route::RedeemVolumeTicket => write::volume_tickets::redeem(app, request).await,
         Route::ApplyTransaction => transaction::call(app, request).await,
+        Route::ApplyState => Box::pin(extension::desired::call(app, request)).await,
         Route::GetTransaction => {
             reader.state(&|it| transaction::get(app, it.view, request, id)).await
         }
         Route::ListOperations => reader.state(&|it| operations::list(app, it.view, request)).await,
         Route::GetOperation => reader.state(&|it| operations::get(app, it.view, request, id)).await,
+        Route::GetKey => reader.state(&|it| repeat::show(it.view, request)).await,
         Route::OperatorCall => operator::call(app, request).await,
         Route::ListMoves => reader.state(&|it| moves::list(app, it.view, request)).await,
         Route::StartMove => moves::start(app, request).await,

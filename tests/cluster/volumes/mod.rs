@@ -1,5 +1,6 @@
 //! End-to-end tests of volumes in daily use.
 //!
+//! - `desired.rs`: the desired state of volumes and reservations
 //! - `usage.rs`: bytes and inodes in use
 //! - `hard_sizes.rs`: volumes on ext4 images
 //! - `project_quotas.rs`: volumes with XFS project quotas
@@ -8,6 +9,7 @@
 //! - `moves.rs`: moves between agents
 
 mod backup;
+mod desired;
 mod hard_sizes;
 mod moves;
 mod naming;

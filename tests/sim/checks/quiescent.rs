@@ -9,6 +9,7 @@ use resources::operation::Operation;
 use resources::set::Resources;
 
 use super::Violation;
+use crate::clients::declarer;
 use crate::clients::operator_model::{RoleModel, RoleResources};
 use crate::fault_profile::ClusterSize;
 use crate::nodes::agent::volume_name;
@@ -77,6 +78,7 @@ pub(crate) fn check_final_state(run: &FinalState<'_>) -> Result<(), Violation> {
     }
     removals_have_a_destroy(run)?;
     purges_are_unique(run.state)?;
+    declarer::items_exist_once(run.state)?;
     super::services::volumes_are_made_once(run.state, &run.observations.services)?;
     reservations_match_the_models(run)
 }

@@ -6,9 +6,11 @@
 //! - `scheduler.rs`: a scheduler that runs short-lived frameworks
 //! - `services.rs`: an operator of services
 //! - `mover.rs`: an operator who moves volumes, reservations and instances
+//! - `declarer.rs`: operators who apply the same desired states
 //! - `leadership_probe.rs`: looks for stale responses from a deposed leader
 //! - `probe.rs`: checks that the cluster serves requests
 
+pub(crate) mod declarer;
 pub(crate) mod http;
 pub(crate) mod leader;
 pub(crate) mod leadership_probe;

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::{try_join_all, try_join4};
+use futures::future::{try_join_all, try_join5};
 use parking_lot::Mutex;
 use raft::adapter::runtime::SeedGuard;
 use raft_test_support::disk::SimDisk;
@@ -42,6 +42,7 @@ use self::members::Replacement;
 use self::restored::DiskSwaps;
 use self::triggered_faults::PreviousStep;
 use crate::checks::{self, FinalState, InvariantChecker, Violation};
+use crate::clients::declarer;
 use crate::clients::mover::Mover;
 use crate::clients::operator::{ClientContext, Operator};
 use crate::clients::scheduler::Scheduler;
@@ -376,9 +377,16 @@ fn clients(sim: &mut Sim<'static>, random: &mut StdRng, size: ClusterSize, share
     let schedulers = try_join_all(schedulers);
     let services = size.has_services.then(|| ServiceOperator::new(random.random(), shared.clone()));
     let mover = size.has_moves.then(|| Mover::new(random.random(), shared.clone()).run());
-    let mover = try_join_all(mover);
-    let all =
-        try_join4(operators, schedulers, try_join_all(services.map(ServiceOperator::run)), mover);
+    let names = declarer::NAMES.into_iter().filter(|_| size.has_declarers);
+    let declarers = names.map(|name| declarer::run(name, random.random(), shared.clone()));
+    let (mover, declarers) = (try_join_all(mover), try_join_all(declarers));
+    let all = try_join5(
+        operators,
+        schedulers,
+        try_join_all(services.map(ServiceOperator::run)),
+        mover,
+        declarers,
+    );
     sim.client(operator::MACHINE, async { all.await.map(drop) });
     let probe_context = shared.clone();
     sim.host(leadership_probe::MACHINE, move || leadership_probe::run(probe_context.clone()));

@@ -8,7 +8,8 @@
 //! ```
 //!
 //! A route with a dry run is documented with the options and errors of all writes. Further options
-//! are the methods of `openapi/operation.rs`.
+//! are the methods of `openapi/operation.rs`. `with "flag"` before the arrow makes the function set
+//! that query parameter.
 //!
 //! Reads of services, jobs and ACLs are in the read-write realm. Clusters that authenticate only
 //! that realm rely on it: service definitions contain passwords, and ACLs need a principal.
@@ -46,6 +47,13 @@ routes! {
             .query::<u32>("limit", "The page size: 50 by default, at most 1,000.")
             .query::<String>("sum", "Fields to add up, separated by commas.")
             .query::<String>("from", "For the audit log, the `next` of the previous page.");
+        /// Watch changes
+        WatchEvents: GET "/api/v1/events", ReadWrite, Leader, watch_events() -> Raw
+            .lines::<Event>()
+            .errors(&[410])
+            .query::<String>("after", "The cursor of the last line received. By default, `now`.")
+            .query::<String>("heartbeat", "The interval of heartbeats, from `50ms` to `15s`.")
+            .query::<String>("timeout", "Ends the stream after this time, such as `30s`.");
         /// Download a backup
         GetSnapshot: GET "/api/v1/snapshot", Either, Leader, get_snapshot() -> Raw
             .file("application/octet-stream", "The committed state.");
@@ -107,7 +115,6 @@ routes! {
         ReconcileAgent: POST "/api/v1/agents/{agent_id}/reconcile", ReadWrite, Leader,
             reconcile_agent(id: &str, body: ReconcileRequest)
             -> ReconcileResponse | ReconcileResponse
-            .describe("A repeat is rejected, even with the same idempotency key.")
             .versioned();
         /// Bind an agent to a principal
         SetAgentPrincipal: POST "/api/v1/agents/{agent_id}/principal", ReadWrite, Leader,
@@ -161,6 +168,12 @@ routes! {
             .status(204, "The ticket was valid.");
     }
     "operations" {
+        /// Bring volumes and reservations to a desired state
+        ApplyState: POST "/api/v1/apply", ReadWrite, Leader,
+            apply_state(body: DesiredState) -> ApplyResult | ApplyResult
+            .describe("The body may also be YAML. A dry run fails as the real call would.")
+            .query::<bool>("allow_data_loss", "Confirms a smaller volume, or a removal.")
+            .waits();
         /// Change reservations and volumes
         ApplyTransaction: POST "/api/v1/transaction", ReadWrite, Leader,
             apply_transaction(body: TransactionRequest) -> TransactionResponse | DryRun
@@ -178,6 +191,10 @@ routes! {
         /// Read an operation
         GetOperation: GET "/api/v1/operations/{operation_id}", ReadOnly, LeaderOrStale,
             get_operation(id: &str) -> OperationStatus;
+        /// Read one of the caller's idempotency keys
+        GetKey: GET "/api/v1/keys", ReadWrite, Leader, get_key() -> StoredKey
+            .errors(&[404])
+            .requires::<String>("query", "key", "The `Idempotency-Key` of an earlier call.");
         /// Send one of Holdfast's operator calls
         OperatorCall: POST "/api/v1", ReadWrite, Leader,
             operator_call(body: OperatorCall) -> Empty | DryRun
@@ -263,8 +280,10 @@ routes! {
             list_services() -> ServiceList;
         /// Create or update a service
         ApplyService: POST "/api/v1/services", ReadWrite, Leader,
-            apply_service(body: ServiceDefinition) -> ServiceResponse | ServiceResponse
-            .returns(Builder::register::<ServiceResponseList>, "For several services, a list.")
+            apply_service(body: ServiceDefinition) with "complete"
+            -> ServiceResponse | ServiceResponse
+            .describe("A file of several services gets their results as the list `services`.")
+            .query::<bool>("complete", "Confirms that the client has dropped no unknown key.")
             .query::<bool>("basic", "Refuses to update a service that has keys newer than 0.2.0.")
             .query::<bool>("allow_data_loss", "Confirms an update that gives up volume data.")
             .query::<bool>("force", FORCE_STOP);

@@ -18,6 +18,7 @@
 //! - `services/`: definitions of services
 //! - `jobs/`: jobs that move volumes between agents, and to and from backups
 //! - `restore/`: what waits after a restore or recovery of the masters
+//! - `desired/`: plans and applies the desired state of volumes and reservations
 //! - `events/`: the recent events of services
 //! - `codec/`: snapshot encoding
 #![deny(
@@ -32,6 +33,7 @@ pub mod agents;
 pub mod cluster;
 pub mod codec;
 pub mod command;
+pub mod desired;
 pub mod events;
 pub mod frameworks;
 pub mod jobs;
@@ -171,6 +173,8 @@ pub struct State {
     member_operations: PersistentMap<ChangeId, MemberOperation>,
     member_change_count: u64,
     drill: Option<Drill>,
+    /// The number of declarations that have changed anything.
+    declarations: u64,
 }
 
 /// The record that a leader writes at the start of its term.
@@ -252,6 +256,7 @@ impl Default for State {
             member_operations: PersistentMap::default(),
             member_change_count: 0,
             drill: None,
+            declarations: 0,
         }
     }
 }
@@ -293,7 +298,8 @@ impl State {
             Ok(KeyLookup::Repeat(response)) => (response, Vec::new()),
             Ok(KeyLookup::Fresh(digest)) => {
                 let (response, effects) = self.execute(now, command);
-                self.keys.store(now, name, digest, &response);
+                let details = command.details.clone().filter(|_| self.level >= level::KEY_DETAILS);
+                self.keys.store(now, name, digest, details, &response);
                 (response, effects)
             }
             Err(rejection) => (Response::Rejected(rejection), Vec::new()),
@@ -355,7 +361,10 @@ impl State {
             CommandKind::Move(change) => self.apply_move(now, command.principal.as_ref(), change),
             CommandKind::Backup(job) => self.apply_backup(now, command.principal.as_ref(), job),
             CommandKind::Transact { transaction_id, members } => {
-                self.transact(now, command, transaction_id, members)
+                self.transact(now, command.principal.as_ref(), transaction_id, members)
+            }
+            CommandKind::Declare { transaction_id, members, declaration } => {
+                self.declare(now, command.principal.as_ref(), transaction_id, members, declaration)
             }
             CommandKind::Confirm { agent_id, upto, exceptions } => {
                 self.confirm(now, agent_id, *upto, exceptions)

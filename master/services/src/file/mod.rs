@@ -10,12 +10,14 @@
 //! - `canonical.rs`: the additional keys of the API's form
 //! - `check.rs`: the rules between keys
 //! - `documents.rs`: several services in one file, and errors of templates
+//! - `desired.rs`: the file of volumes and reservations, which shares the tree and the units
 //! - `compare.rs`: the differences between two definitions
 
 mod backup;
 mod canonical;
 mod check;
 mod compare;
+pub mod desired;
 mod documents;
 mod fields;
 mod keys;

@@ -10,6 +10,7 @@ use resources::operation::Operation;
 use resources::types::id::{LogIndex, OperationId};
 use schema::{AuditOutcome, AuditRecord, VerifiedRange};
 
+use super::desired::APPLY;
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::render::unversioned;
@@ -284,9 +285,11 @@ fn call_and_operations(kind: &CommandKind) -> (String, Vec<(&OperationId, &Opera
         CommandKind::Operate { operation_id, operation, .. } => {
             (name(operation).to_owned(), vec![(operation_id, operation)])
         }
-        CommandKind::Transact { members, .. } => {
+        CommandKind::Transact { members, .. } | CommandKind::Declare { members, .. } => {
             let operations = members.iter().map(|one| (&one.operation_id, &one.operation));
-            (TRANSACTION.to_owned(), operations.collect())
+            let call =
+                if matches!(kind, CommandKind::Transact { .. }) { TRANSACTION } else { APPLY };
+            (call.to_owned(), operations.collect())
         }
         CommandKind::Accept { .. } => ("ACCEPT".to_owned(), Vec::new()),
         other => (command_name(other), Vec::new()),

@@ -7,6 +7,8 @@ use axum::response::Response;
 use resources::resource::Resource;
 use resources::types::id::AgentId;
 use schema::{CheckFailure, DryRun, ResourceChange};
+use serde::Serialize;
+use serde_json::json;
 
 use super::admin;
 use crate::api::app::App;
@@ -44,20 +46,20 @@ pub(crate) async fn answer(
         && let Some(next) = failed.next()
     {
         let next = check_failure(next, proposed, &viewer);
-        bytes += encoded_bytes(&next);
+        bytes += encoded_bytes(&CheckFailure::from(&next));
         failing.push(next);
     }
     let changes = outcome.changes.iter().map(|it| resource_change(it, &viewer)).collect();
     let failing_omitted = Some(failed.len()).filter(|count| *count > 0);
-    let answer = DryRun { failing_omitted, ..result(changes, failing) };
+    let answer = DryRun { failing_omitted, ..result(changes, &failing) };
     match &proposed.kind {
         Mutation::SetRule(rule) if may_view_rule(&viewer, rule) => {
             // A stale read suffices: the dry run has passed a read barrier.
             let view = app.view(request, Consistency::Stale).await?;
             let amendment = view.state.dry_run_rule(rule);
-            respond::json(request, &with_diff(answer, amendment))
+            with_reasons(request, &with_diff(answer, amendment), &failing)
         }
-        _ => respond::json(request, &answer),
+        _ => with_reasons(request, &answer, &failing),
     }
 }
 
@@ -82,11 +84,30 @@ pub(crate) fn verdict(
     request: &ApiRequest,
     error: Option<&ApiError>,
 ) -> Result<Response, ApiError> {
-    respond::json(request, &result(Vec::new(), error.into_iter().map(CheckFailure::from).collect()))
+    let failing = error.map(std::slice::from_ref).unwrap_or_default();
+    with_reasons(request, &result(Vec::new(), failing), failing)
 }
 
-fn result(changes: Vec<ResourceChange>, failing: Vec<CheckFailure>) -> DryRun {
+/// Responds with a reason in each element of `failing`. The released `CheckFailure` cannot get
+/// another field.
+pub(crate) fn with_reasons(
+    request: &ApiRequest,
+    answer: &impl Serialize,
+    failing: &[ApiError],
+) -> Result<Response, ApiError> {
+    if failing.is_empty() {
+        return respond::json(request, answer);
+    }
+    let mut answer = json!(answer);
+    for (check, failure) in answer["failing"].as_array_mut().into_iter().flatten().zip(failing) {
+        check["reason"] = json!(failure.reason());
+    }
+    respond::json(request, &answer)
+}
+
+fn result(changes: Vec<ResourceChange>, failing: &[ApiError]) -> DryRun {
     let would_be_accepted = failing.is_empty();
+    let failing = failing.iter().map(CheckFailure::from).collect();
     DryRun { dry_run: true, would_be_accepted, changes, failing, ..DryRun::default() }
 }
 
@@ -109,7 +130,7 @@ pub(crate) fn command(
         Ok(changed) => (changed, Vec::new()),
         Err(rejection) => {
             let rejected = ApiError::Rejected(Box::new(RejectionError::new(rejection, &viewer)));
-            (Default::default(), vec![CheckFailure::from(&admin::to_mesos_error(kind, rejected))])
+            (Default::default(), vec![admin::to_mesos_error(kind, rejected)])
         }
     };
     let tasks = match kind {
@@ -122,8 +143,8 @@ pub(crate) fn command(
         _ => 0,
     };
     let changes = change.iter().map(|change| resource_change(change, &viewer)).collect();
-    let answer = DryRun { tasks: Some(tasks), ..result(changes, failing) };
-    respond::json(request, &with_diff(answer, amendment))
+    let answer = DryRun { tasks: Some(tasks), ..result(changes, &failing) };
+    with_reasons(request, &with_diff(answer, amendment), &failing)
 }
 
 fn resource_change(change: &AgentChange, viewer: &Viewer<'_>) -> ResourceChange {
@@ -138,19 +159,21 @@ fn resource_change(change: &AgentChange, viewer: &Viewer<'_>) -> ResourceChange 
     }
 }
 
-fn check_failure(failed: FailedCheck, proposed: &Request, viewer: &Viewer<'_>) -> CheckFailure {
+fn check_failure(failed: FailedCheck, proposed: &Request, viewer: &Viewer<'_>) -> ApiError {
     let mut rejected = RejectionError::new(failed.rejection, viewer);
     // For a single operation, the invalid element's index is parsed from the reason instead.
     rejected.index = match proposed.kind {
         Mutation::Operate(..) | Mutation::SetRule(_) | Mutation::Admin(_) => None,
-        Mutation::Transact(_) => failed.position,
+        Mutation::Transact(_) | Mutation::Declare(..) => failed.position,
     };
     match &proposed.kind {
         Mutation::Operate(_, operation) => rejected.name_operation([operation]),
-        Mutation::Transact(members) => rejected.name_operation(members.iter().map(|it| &it.1)),
+        Mutation::Transact(members) | Mutation::Declare(members, _) => {
+            rejected.name_operation(members.iter().map(|it| &it.1))
+        }
         Mutation::SetRule(_) | Mutation::Admin(_) => {}
     }
-    CheckFailure::from(&ApiError::Rejected(Box::new(rejected)))
+    ApiError::Rejected(Box::new(rejected))
 }
 
 impl From<&ApiError> for CheckFailure {

@@ -17,12 +17,13 @@ use super::admission::AgentOperation;
 use super::{admission, disk_full, dry_run, force_destroy};
 use crate::api::app::App;
 use crate::api::render::respond;
+use crate::api::render::unversioned::stored_info;
 use crate::api::request::ApiRequest;
 use crate::api::request::audit_buffer::{AuditMode, TRANSACTION};
 use crate::api::request::error::{ApiError, OPERATION_ID, RejectionError};
 use crate::api::request::options::{Options, RunMode, Wait};
 use crate::api::request::redirect::{LEADER_WAIT_MAX, LeaderLocation};
-use crate::leader::{Mutation, ProposeFailure, Request, RequestError, WaitError};
+use crate::leader::{Consistency, Mutation, ProposeFailure, Request, RequestError, WaitError};
 use crate::state;
 use crate::state::codec::encoded_bytes;
 use crate::state::command::limits::COMMAND_BYTES_MAX;
@@ -169,16 +170,17 @@ pub(crate) async fn transact(
     outcome
 }
 
-async fn execute_transaction(
+/// Makes the checks of a transaction that the state does not. `rest` completes its command.
+pub(crate) async fn admit_transaction(
     app: &App,
     request: &ApiRequest,
-    options: Options,
-    if_versions: BTreeMap<AgentId, u64>,
+    run_mode: RunMode,
     operations: &[AgentOperation],
-) -> Result<Outcome, ApiError> {
-    admission::transaction(app, request, options.run_mode, operations).await?;
+    rest: &(impl serde::Serialize + Sync),
+) -> Result<(), ApiError> {
+    admission::transaction(app, request, run_mode, operations).await?;
     // The leader would find this out only after trying every operation on its own thread.
-    let bytes = encoded_bytes(&(operations, &if_versions));
+    let bytes = encoded_bytes(&(operations, rest));
     if bytes > COMMAND_BYTES_MAX {
         return Err(ApiError::OverLimit(format!(
             "The transaction takes {bytes} bytes in the log; the limit is {COMMAND_BYTES_MAX}. \
@@ -186,7 +188,17 @@ async fn execute_transaction(
         )));
     }
     force_destroy::check(app, request, operations).await?;
-    disk_full::check(app, operations.iter().map(|(_, operation)| operation))?;
+    disk_full::check(app, operations.iter().map(|(_, operation)| operation))
+}
+
+async fn execute_transaction(
+    app: &App,
+    request: &ApiRequest,
+    options: Options,
+    if_versions: BTreeMap<AgentId, u64>,
+    operations: &[AgentOperation],
+) -> Result<Outcome, ApiError> {
+    admit_transaction(app, request, options.run_mode, operations, &if_versions).await?;
     let proposed = || Request {
         caller: request.caller(options.key.clone()),
         if_versions: if_versions.clone(),
@@ -204,6 +216,25 @@ async fn execute_transaction(
         future::try_join_all(waits).await?;
     }
     Ok(Outcome::Applied(applied))
+}
+
+/// Wraps a rejection. Its tasks are looked up, because the caller may view only some tasks.
+pub(crate) async fn redact(
+    app: &App,
+    request: &ApiRequest,
+    rejection: state::Rejection,
+) -> RejectionError {
+    let viewer = app.viewer(request);
+    if rejection.tasks().is_empty() || viewer.can_view_all_tasks() {
+        return RejectionError::new(rejection, &viewer);
+    }
+    let view = app.view(request, Consistency::Stale).await.ok();
+    let can_view = |name: &state::TaskName| {
+        let state = &view.as_ref()?.state;
+        let task = stored_info::task(state.task(&name.framework_id, &name.task_id)?);
+        Some(viewer.can_view_task(&state.framework(&name.framework_id)?.info, task.user()))
+    };
+    RejectionError::with_tasks(rejection, &viewer, &|name| can_view(name) == Some(true))
 }
 
 pub(crate) fn set_header(headers: &mut HeaderMap, name: HeaderName, text: &str) {
@@ -229,7 +260,7 @@ pub(crate) async fn call_leader<T, F: Future<Output = Result<T, RequestError>>>(
         match execute().await {
             Ok(done) => return Ok(done),
             Err(RequestError::Rejected(rejection)) => {
-                let rejected = RejectionError::new(rejection, &app.viewer(request));
+                let rejected = Box::pin(redact(app, request, rejection)).await;
                 return Err(ApiError::Rejected(Box::new(RejectionError {
                     is_from_leader: true,
                     ..rejected
@@ -245,7 +276,7 @@ pub(crate) async fn call_leader<T, F: Future<Output = Result<T, RequestError>>>(
     }
 }
 
-async fn wait_for_checkpoint(
+pub(crate) async fn wait_for_checkpoint(
     app: &App,
     operation_id: &OperationId,
     agent_id: Option<&AgentId>,

@@ -73,7 +73,9 @@ impl Call {
         let count = match self {
             Self::Operator(request, _) => match &request.kind {
                 Mutation::Operate(_, operation) => resource_count(operation),
-                Mutation::Transact(all) => all.iter().map(|(_, it)| resource_count(it)).sum(),
+                Mutation::Transact(all) | Mutation::Declare(all, _) => {
+                    all.iter().map(|(_, it)| resource_count(it)).sum()
+                }
                 Mutation::SetRule(_) | Mutation::Admin(_) => 1,
             },
             Self::Scheduler(call, _) => match &call.request {
@@ -227,7 +229,7 @@ mod tests {
 
     fn call(principal: Option<&str>, source: &str) -> Call {
         let (principal, source) = (principal.map(Principal::new), SourceAddr(source.into()));
-        let caller = Caller { principal, source, key: None };
+        let caller = Caller { principal, source, key: None, details: None };
         let request = Request::new(caller, Mutation::Transact(Vec::new()));
         Call::Operator(Box::new(request), oneshot::channel().0)
     }

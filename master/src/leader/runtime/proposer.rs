@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use raft::adapter::runtime::random;
 use raft::{Batch, Committed, Node, ProposeError};
-use resources::types::id::{ClusterId, MasterId, OperationId, Term};
+use resources::operation::Operation;
+use resources::types::id::{AgentId, ClusterId, MasterId, OperationId, Term};
 use resources::types::time::Timestamp;
 
 use super::clock::{Clock, WallClock};
@@ -243,7 +244,10 @@ fn build_command(
             let name = next_operation_id(active_term);
             let kind = CommandKind::Accept { name: name.clone(), accept };
             let if_versions = BTreeMap::new();
-            return (Command { principal, source, key: None, if_versions, kind }, Some(name));
+            return (
+                Command { principal, source, key: None, if_versions, kind, details: None },
+                Some(name),
+            );
         }
         Proposal::EmptyTrash { agent_id, volume, until } => {
             let operation_id = next_operation_id(active_term);
@@ -276,7 +280,10 @@ fn build_command(
             (None, own_source.clone(), CommandKind::RaiseAlarm { agent_id, text })
         }
     };
-    (Command { principal, source, key: None, if_versions: BTreeMap::new(), kind }, None)
+    (
+        Command { principal, source, key: None, if_versions: BTreeMap::new(), kind, details: None },
+        None,
+    )
 }
 
 /// Builds the command for a request. A transaction gets an operation id, and its members get that
@@ -295,14 +302,13 @@ fn build_request_command(
         }
         Mutation::Transact(operations) => {
             let operation_id = next_operation_id(active_term);
-            let numbered = operations.into_iter().zip(1u32..);
-            let members = numbered.map(|((agent_id, operation), number)| {
-                let operation_id = id(format!("{operation_id}.{number}"));
-                Member { agent_id, operation_id, operation }
-            });
-            let transaction_id = TransactionId::from(operation_id.clone());
-            let kind = CommandKind::Transact { transaction_id, members: members.collect() };
-            (kind, Some(operation_id))
+            let (transaction_id, members) = transaction(&operation_id, operations);
+            (CommandKind::Transact { transaction_id, members }, Some(operation_id))
+        }
+        Mutation::Declare(operations, declaration) => {
+            let (transaction_id, members) =
+                transaction(&next_operation_id(active_term), operations);
+            (CommandKind::Declare { transaction_id, members, declaration }, None)
         }
         Mutation::SetRule(rule) => {
             // A rule uses up a number, although it has no operation record.
@@ -312,6 +318,16 @@ fn build_request_command(
         Mutation::Admin(kind) => (kind, None),
     };
     (caller.command(if_versions, kind), operation_id)
+}
+
+fn transaction(
+    name: &OperationId,
+    operations: Vec<(AgentId, Operation)>,
+) -> (TransactionId, Vec<Member>) {
+    let members = operations.into_iter().zip(1u32..).map(|((agent_id, operation), number)| {
+        Member { agent_id, operation_id: id(format!("{name}.{number}")), operation }
+    });
+    (TransactionId::from(name.clone()), members.collect())
 }
 
 /// Returns a new operation id. It contains the term, so it is unique across leaders.

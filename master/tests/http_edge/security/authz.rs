@@ -286,6 +286,33 @@ async fn z03_secrets_of_unseen_roles_leak_nowhere() {
     assert_eq!(slaves["slaves"][0]["resources"]["disk"], 2000.0);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_desired_state_needs_the_permissions_of_its_operations() {
+    let (_cluster, leader, agent) = secured_cluster().await;
+    let create = json!({"type": "CREATE_VOLUMES", "create_volumes": {
+        "agent_id": {"value": agent.id.as_str()}, "volumes": [{
+            "name": "disk", "type": "SCALAR", "scalar": {"value": 64}, "role": "web",
+            "disk": {"persistence": {"id": "v", "principal": "other"},
+                "volume": {"container_path": "v", "mode": "RW"}}}]}});
+    assert_eq!(call_as(&leader, "other", &create).await.status, 202);
+    for (name, file, status) in [
+        ("denied", "volumes: [{id: v, role: ads, absent: true}]", 403),
+        ("denied", "volumes: [{id: v, role: web, size: 64}]", 200),
+        ("ops", "volumes: [{id: v, role: web, size: 96}]", 403),
+        ("ops", "volumes: [{id: v, role: web, size: 64, protected: true}]", 403),
+        ("ops", "volumes: [{id: v, role: web, absent: true}]", 403),
+        ("ops", "reservations: [{name: r, role: web, resources: {cpus: 1}}]", 403),
+        ("ops", "reservations: [{name: r, role: ads, resources: {cpus: 1}}]", 200),
+    ] {
+        for dry_run in [true, false] {
+            let url =
+                format!("http://{leader}/api/v1/apply?allow_data_loss=true&dry_run={dry_run}");
+            let request = client().post(url).body(file).basic_auth(name, Some(name));
+            assert_eq!(send(request).await.status, status, "{name}: {file}");
+        }
+    }
+}
+
 /// Posts an operator call as `principal`.
 async fn call_as(leader: &str, principal: &'static str, body: &Value) -> HttpResponse {
     let request = client().post(format!("http://{leader}/api/v1")).json(body);

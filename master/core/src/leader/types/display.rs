@@ -181,7 +181,7 @@ impl fmt::Display for Request {
             Mutation::Operate(agent_id, operation) => {
                 write!(f, "operate {agent_id} {}", describe(operation))?
             }
-            Mutation::Transact(members) => {
+            Mutation::Transact(members) | Mutation::Declare(members, _) => {
                 f.write_str("transact")?;
                 for (agent_id, operation) in members {
                     write!(f, " [{agent_id} {}]", describe(operation))?;
@@ -213,6 +213,7 @@ fn response_line(f: &mut fmt::Formatter<'_>, response: &Response) -> fmt::Result
         | Response::Subscribed { .. }
         | Response::AcceptApplied { .. }
         | Response::Reclaimed(_)
+        | Response::Declared(_)
         | Response::Service(_)
         | Response::Rejected(_) => write!(f, "{response}"),
     }

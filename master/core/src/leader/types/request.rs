@@ -11,7 +11,9 @@ use crate::state::State;
 use crate::state::cluster::rules::Rule;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Command, CommandKind, IdempotencyKey, SourceAddr};
+use crate::state::desired::Declaration;
 use crate::state::operations::dry_run::{DryRun, FailedCheck, OperationRequest, RequestKind};
+use crate::state::values::KeyDetails;
 
 /// The sender of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,6 +24,8 @@ pub struct Caller {
     pub source: SourceAddr,
     /// Idempotency key: a retry gets the stored outcome and is not executed again.
     pub key: Option<IdempotencyKey>,
+    /// The data to store with the key.
+    pub details: Option<Box<KeyDetails>>,
 }
 
 /// A validated and authorized request to change the state. It becomes one command.
@@ -42,6 +46,8 @@ pub enum Mutation {
     Operate(AgentId, Operation),
     /// Apply several operations atomically, in order.
     Transact(Vec<(AgentId, Operation)>),
+    /// Apply the plan for a desired state, which has passed all checks on a snapshot.
+    Declare(Vec<(AgentId, Operation)>, Box<Declaration>),
     /// Set a cluster-wide rule.
     SetRule(Rule),
     /// Apply an idempotent administrative command. It needs no operation id, and only `apply`
@@ -67,7 +73,7 @@ impl Request {
     pub fn operations(&self) -> OperationRequest<'_> {
         let (operations, kind) = match &self.kind {
             Mutation::Operate(id, operation) => (vec![(id, operation)], RequestKind::Single),
-            Mutation::Transact(members) => {
+            Mutation::Transact(members) | Mutation::Declare(members, _) => {
                 let operations = members.iter().map(|(id, operation)| (id, operation));
                 (operations.collect(), RequestKind::Transaction)
             }
@@ -85,7 +91,7 @@ impl Request {
         match &self.kind {
             Mutation::Operate(..) | Mutation::Transact(_) => self.operations().check_form(),
             Mutation::SetRule(rule) => rule.check_form(),
-            Mutation::Admin(_) => Ok(()),
+            Mutation::Admin(_) | Mutation::Declare(..) => Ok(()),
         }
     }
 
@@ -96,6 +102,11 @@ impl Request {
     pub(crate) fn check(&self, state: &State) -> Result<(), Rejection> {
         match &self.kind {
             Mutation::Operate(..) | Mutation::Transact(_) => state.check(&self.operations()),
+            Mutation::Declare(operations, declaration) => {
+                state.check_declaration(declaration)?;
+                let applies = operations.is_empty() || state.check(&self.operations()).is_ok();
+                if applies { Ok(()) } else { Err(Rejection::PlanOutdated) }
+            }
             Mutation::SetRule(rule) => state.check_rule(rule),
             Mutation::Admin(_) => Ok(()),
         }
@@ -104,7 +115,7 @@ impl Request {
     /// Returns the changes that the request would make, or all checks that it fails.
     pub fn dry_run(&self, state: &State) -> DryRun {
         let changes = match &self.kind {
-            Mutation::Operate(..) | Mutation::Transact(_) => {
+            Mutation::Operate(..) | Mutation::Transact(_) | Mutation::Declare(..) => {
                 return state.dry_run(&self.operations());
             }
             Mutation::SetRule(rule) => state.check_rule(rule).map(|()| None),
@@ -126,14 +137,14 @@ impl Caller {
     /// Returns this master as the sender of its own requests.
     #[must_use]
     pub fn internal() -> Self {
-        Self { principal: None, source: SourceAddr("master".into()), key: None }
+        Self { principal: None, source: SourceAddr("master".into()), key: None, details: None }
     }
 
     /// Builds a command from this caller.
     #[must_use]
     pub fn command(self, if_versions: BTreeMap<AgentId, u64>, kind: CommandKind) -> Command {
-        let Self { principal, source, key } = self;
-        Command { principal, source, key, if_versions, kind }
+        let Self { principal, source, key, details } = self;
+        Command { principal, source, key, if_versions, kind, details }
     }
 }
 

@@ -276,6 +276,7 @@ impl Reader {
             settled_next: head.settled_next,
             next_framework_number: head.frameworks_made,
             member_change_count: head.member_changes_made,
+            declarations: head.declarations,
             alarms: VecDeque::new(),
             ..State::default()
         };

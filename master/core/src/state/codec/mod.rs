@@ -236,6 +236,8 @@ struct Head {
     frameworks_made: u64,
     #[serde(default, skip_serializing_if = "is_zero")]
     member_changes_made: u64,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    declarations: u64,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
@@ -350,6 +352,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         keys_next: state.keys.next_number(),
         frameworks_made: state.next_framework_number,
         member_changes_made: state.member_change_count,
+        declarations: state.declarations,
     };
     let settled = state.settled.iter().filter_map(|(number, id)| {
         let record = Arc::clone(state.operations.get(id)?);

@@ -94,7 +94,7 @@ impl CommandKind {
             | Self::Move(super::moves::MoveCommand::Drain(agent_id, _))
             | Self::Drain { agent_id, .. } => Some(agent_id),
             Self::Accept { accept, .. } => Some(&accept.agent_id),
-            Self::Transact { members, .. } => {
+            Self::Transact { members, .. } | Self::Declare { members, .. } => {
                 let first = &members.first()?.agent_id;
                 members.iter().all(|member| member.agent_id == *first).then_some(first)
             }
@@ -118,6 +118,7 @@ impl CommandKind {
             | Self::CancelPurge { .. }
             | Self::ChangeMembers(_)
             | Self::Transact { .. }
+            | Self::Declare { .. }
             | Self::Reconcile { .. }
             | Self::Restore(_)
             | Self::Subscribe { .. }

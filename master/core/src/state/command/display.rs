@@ -50,6 +50,7 @@ impl fmt::Display for CommandKind {
             Self::Reclaim { agent_id, name } => write!(f, "reclaim {agent_id} {name}"),
             Self::Move(command) => command.fmt(f),
             Self::Backup(command) => command.fmt(f),
+            Self::Declare { declaration, .. } => declaration.report.fmt(f),
             Self::Transact { transaction_id, members } => {
                 write!(f, "transact {transaction_id}")?;
                 members.iter().try_for_each(|Member { agent_id, operation_id, operation }| {

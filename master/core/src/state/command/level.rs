@@ -105,5 +105,11 @@ pub const ONE_VIEW: u32 = FAILED_DISKS;
 pub const TASK_STATUSES: u32 = FAILED_DISKS;
 /// Moves of whole reservations, and growth within the reservation of another principal.
 pub const WHOLE_RESERVATIONS: u32 = FAILED_DISKS;
+/// A protected volume that a move has left in the trash is protected again once it is restored.
+pub const TRASHED_PROTECTION: u32 = FAILED_DISKS;
+/// Idempotency keys are stored with their `KeyDetails`.
+pub const KEY_DETAILS: u32 = FAILED_DISKS;
 /// The response to an ACCEPT lists the operations and tasks that were refused.
 pub const REFUSALS: u32 = FAILED_DISKS;
+/// The desired state of volumes and reservations.
+pub const DESIRED_STATE: u32 = FAILED_DISKS;

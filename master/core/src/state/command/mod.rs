@@ -64,9 +64,9 @@ pub use self::response::{Response, SyncStatus};
 use self::restore::RestoreCommand;
 use self::service::ServiceCommand;
 use self::service::secret::SecretCommand;
-pub use super::values::IdempotencyKey;
+pub use super::values::{IdempotencyKey, KeyDetails};
 use crate::state::values::{
-    Away, ChangeId, Choice, DiskState, DrillCommand, Member, Outcome, PurgeId, Rule,
+    Away, ChangeId, Choice, Declaration, DiskState, DrillCommand, Member, Outcome, PurgeId, Rule,
     SafeguardAction, Scope, TokenCommand, TransactionId, VolumeName,
 };
 
@@ -97,6 +97,9 @@ pub struct Command {
     pub if_versions: BTreeMap<AgentId, u64>,
     /// The requested change.
     pub kind: CommandKind,
+    /// The data that is stored with the key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub details: Option<Box<KeyDetails>>,
 }
 
 /// The change that a command requests.
@@ -183,6 +186,15 @@ pub enum CommandKind {
         transaction_id: TransactionId,
         /// The operations, in order.
         members: Vec<Member>,
+    },
+    /// Apply the plan for a desired state, unless it is outdated.
+    Declare {
+        /// A new, unique id for its transaction.
+        transaction_id: TransactionId,
+        /// The operations, if any.
+        members: Vec<Member>,
+        /// The rest of the plan.
+        declaration: Box<Declaration>,
     },
     /// Record that an agent has executed its orders through `upto`.
     Confirm {
@@ -453,6 +465,7 @@ impl CommandKind {
             | Self::CancelPurge { .. }
             | Self::Reclaim { .. } => level::OWNERSHIP,
             Self::ChangeMembers(_) | Self::EndMemberChange { .. } => level::MEMBERS,
+            Self::Declare { .. } => level::DESIRED_STATE,
             Self::Secret(_) => level::SECRETS,
             Self::Drill(_) => level::LIVE_DRILLS,
             Self::Restore(_) => level::RESTORE_HOLDS,

@@ -13,7 +13,7 @@ use super::audit::AuditDiff;
 use super::refusal::Refusal;
 use super::rejection::{Rejection, list};
 use super::service::ServiceOutcome;
-use crate::state::values::{ChangeId, PurgeId, ReclaimOrder, TransactionId};
+use crate::state::values::{ChangeId, PurgeId, ReclaimOrder, Report, TransactionId};
 
 /// The result of a command. Every master computes the same one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +46,8 @@ pub enum Response {
         /// Each agent's resource version after the transaction.
         versions: BTreeMap<AgentId, u64>,
     },
+    /// The plan for a desired state is committed.
+    Declared(Box<Report>),
     /// The move started.
     MoveStarted {
         /// The move's id.
@@ -111,6 +113,7 @@ impl fmt::Display for Response {
                 operation_ids.iter().try_for_each(|id| write!(f, " {id}"))?;
                 versions.iter().try_for_each(|(id, version)| write!(f, " {id} version {version}"))
             }
+            Self::Declared(report) => report.fmt(f),
             Self::MoveStarted { move_id } => write!(f, "move {move_id} started"),
             Self::Subscribed { framework_id, epoch } => {
                 write!(f, "subscribed {framework_id}@{epoch}")

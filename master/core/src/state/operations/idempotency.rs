@@ -15,7 +15,7 @@ use crate::state::command::rejection::Rejection;
 use crate::state::command::service::secret::SecretCommand;
 use crate::state::command::{Command, CommandKind, Response, level, limits};
 pub use crate::state::values::{IdempotencyKey, InvalidKey, KeyLimits, KeyQuota, KeyUsage};
-use crate::state::values::{digest, encoded_bytes};
+use crate::state::values::{KeyDetails, digest, encoded_bytes};
 
 /// An idempotency key with the principal that it is scoped to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -42,6 +42,18 @@ pub struct KeyEntry {
     pub index: LogIndex,
     /// Cluster time of that entry.
     pub clock: Timestamp,
+    /// The data that is stored with the key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub details: Option<Box<KeyDetails>>,
+}
+
+impl KeyEntry {
+    /// Returns whether the key was first used for the API request with these details.
+    #[must_use]
+    pub fn has_request(&self, details: Option<&KeyDetails>) -> bool {
+        let own = self.details.as_ref().and_then(|it| it.request);
+        own.is_some() && own == details.and_then(|it| it.request)
+    }
 }
 
 /// The table of stored idempotency keys.
@@ -75,11 +87,7 @@ impl KeyTable {
     pub(crate) fn expire(&mut self, clock: Timestamp, key_limits: &KeyLimits) {
         for _ in 0..limits::KEYS_EXPIRED_AT_ONCE_MAX {
             let Some((number, entry)) = self.by_age.first() else { return };
-            let is_crowded =
-                key_limits.crowded.is_some_and(|crowded| !self.total_usage.is_below(crowded));
-            let retention =
-                if is_crowded { limits::KEY_RETENTION_MIN } else { limits::KEY_RETENTION };
-            if clock.since(entry.clock) <= retention {
+            if self.is_retained(entry, clock, key_limits) {
                 return;
             }
             let (number, entry) = (*number, Arc::clone(entry));
@@ -97,6 +105,25 @@ impl KeyTable {
         }
     }
 
+    fn is_retained(&self, entry: &KeyEntry, clock: Timestamp, key_limits: &KeyLimits) -> bool {
+        let is_crowded = key_limits.crowded.is_some_and(|it| !self.total_usage.is_below(it));
+        let retention = if is_crowded { limits::KEY_RETENTION_MIN } else { limits::KEY_RETENTION };
+        clock.since(entry.clock) <= retention
+    }
+
+    /// Returns a key's entry unless it is due to expire. An idle cluster keeps such entries until
+    /// its next command.
+    #[must_use]
+    pub fn get(
+        &self,
+        principal: Option<Principal>,
+        key: IdempotencyKey,
+        clock: Timestamp,
+    ) -> Option<&KeyEntry> {
+        let entry: &KeyEntry = self.entries.get(&KeyName { principal, key })?;
+        self.is_retained(entry, clock, &limits::KEYS).then_some(entry)
+    }
+
     /// Looks up a key. Fails if it was used for another command, or if it is new and the table is
     /// full.
     pub(crate) fn look_up(
@@ -107,7 +134,7 @@ impl KeyTable {
     ) -> Result<KeyLookup, Rejection> {
         let digest = body_digest(command);
         if let Some(entry) = self.entries.get(name) {
-            if entry.digest == digest {
+            if entry.digest == digest || entry.has_request(command.details.as_deref()) {
                 return Ok(KeyLookup::Repeat(entry.response.clone()));
             }
             return Err(Rejection::KeyReused { key: name.key.clone(), index: entry.index });
@@ -125,19 +152,23 @@ impl KeyTable {
         now: Moment,
         name: KeyName,
         digest: [u8; 32],
+        details: Option<Box<KeyDetails>>,
         response: &Response,
     ) {
         let is_kept = match response {
             Response::Accepted { .. }
             | Response::MoveStarted { .. }
             | Response::Transacted { .. }
+            | Response::Declared(_)
             | Response::RuleSet
             | Response::Service(_)
             | Response::PurgeStarted { .. }
             | Response::MemberChangeAccepted { .. }
             | Response::Done => true,
             // A retry changes nothing, so it must not repeat the audit diff.
-            Response::Amended(_) => return self.store(now, name, digest, &Response::RuleSet),
+            Response::Amended(_) => {
+                return self.store(now, name, digest, details, &Response::RuleSet);
+            }
             Response::Rejected(rejection) => rejection.is_stored_under_key(),
             Response::Registered { .. }
             | Response::Subscribed { .. }
@@ -147,7 +178,8 @@ impl KeyTable {
         if is_kept {
             let (number, response, index) = (self.next_number, response.clone(), now.index);
             self.next_number += 1;
-            self.insert(KeyEntry { number, name, digest, response, index, clock: now.clock });
+            let clock = now.clock;
+            self.insert(KeyEntry { number, name, digest, response, index, clock, details });
         }
     }
 
@@ -248,6 +280,7 @@ fn body_digest(command: &Command) -> [u8; 32] {
             let operations: Vec<_> = members.iter().map(|m| (&m.agent_id, &m.operation)).collect();
             digest(&("transact", versions, operations.as_slice()))
         }
+        CommandKind::Declare { declaration, .. } => declaration.file,
         CommandKind::Move(MoveCommand::Start(request)) => {
             let MoveRequest { subject, target, bytes_per_second, grace, .. } = &**request;
             digest(&("move", subject, target, bytes_per_second, grace))
@@ -339,6 +372,7 @@ mod tests {
             principal: None,
             source: SourceAddr("test".into()),
             key: None,
+            details: None,
             if_versions: BTreeMap::new(),
             kind: CommandKind::RaiseLevel { level: 1 },
         };
@@ -350,6 +384,7 @@ mod tests {
             Moment { index: LogIndex(1), clock, wall: clock },
             name,
             digest,
+            None,
             &Response::Done,
         );
         Ok(false)
@@ -370,6 +405,17 @@ mod tests {
         let mut table = KeyTable::default();
         let repeats = [0, 3_600, 3_601].map(|second| call(&mut table, 0, second).unwrap());
         assert_eq!(repeats, [false, true, false]);
+    }
+
+    #[test]
+    fn an_expired_key_is_not_read_although_no_command_has_removed_it() {
+        let mut table = KeyTable::default();
+        call(&mut table, 0, 0).unwrap();
+        let key = &table.iter().next().unwrap().name.key;
+        let at = |second| Timestamp::default() + Duration::from_secs(second);
+        assert!(table.get(None, key.clone(), at(3_600)).is_some());
+        assert!(table.get(None, key.clone(), at(3_601)).is_none());
+        assert!(table.get(Some(Principal::new("other")), key.clone(), at(0)).is_none());
     }
 
     #[test]

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{OperationRecord, OperationState, OrderContext};
 use crate::state::agents::Agent;
 use crate::state::command::rejection::Rejection;
-use crate::state::command::{Change, Command, Effect, Response, level, limits};
+use crate::state::command::{Change, Effect, Response, level, limits};
 pub use crate::state::values::{Member, TransactionId, TransactionState};
 use crate::state::{Moment, State};
 
@@ -161,7 +161,7 @@ pub(crate) fn member_rejection(position: usize, rejection: Rejection) -> Rejecti
 }
 
 /// Returns the placeholder id `operations[<position>]`.
-pub(super) fn placeholder_id(position: usize) -> OperationId {
+pub(crate) fn placeholder_id(position: usize) -> OperationId {
     OperationId::parse(format!("operations[{position}]"))
         .expect("letters, digits and brackets are an id")
 }
@@ -179,7 +179,7 @@ impl State {
     pub(crate) fn transact(
         &mut self,
         now: Moment,
-        command: &Command,
+        principal: Option<&Principal>,
         transaction_id: &TransactionId,
         members: &[Member],
     ) -> Result<(Response, Vec<Effect>), Rejection> {
@@ -188,7 +188,6 @@ impl State {
             let operation_id = transaction_id.0.clone();
             return Err(Rejection::DuplicateOperation { operation_id });
         }
-        let principal = command.principal.as_ref();
         self.check_team_quota(principal, members.iter().map(|it| &it.operation))?;
         let transaction = Some(transaction_id);
         let context = OrderContext {
@@ -222,7 +221,7 @@ impl State {
         let count = operation_ids.len() as u64;
         let record = TransactionRecord {
             transaction_id: transaction_id.clone(),
-            principal: command.principal.clone(),
+            principal: principal.cloned(),
             index: now.index,
             submitted_at: now.wall,
             settled_at: None,

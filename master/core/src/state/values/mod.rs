@@ -3,6 +3,7 @@
 //!
 //! - `agents.rs`: presence, activation and reconciliation
 //! - `operations.rs`: operations, transactions, membership changes and tasks
+//! - `desired.rs`: planned changes to a desired state
 //! - `drills.rs`: the steps of live drills
 //! - `keys.rs`: idempotency keys
 //! - `principals.rs`: changes to principals
@@ -12,6 +13,7 @@
 //! - `tokens.rs`: join tokens
 
 mod agents;
+mod desired;
 mod drills;
 mod keys;
 mod operations;
@@ -22,6 +24,7 @@ mod teams;
 mod tokens;
 
 pub use self::agents::*;
+pub use self::desired::*;
 pub use self::drills::*;
 pub use self::keys::*;
 pub use self::operations::*;

@@ -242,6 +242,7 @@ impl Runner {
             Proposal::Register { registration, .. } => CommandKind::RegisterAgent(registration),
             Proposal::Request(request) => match request.kind {
                 Mutation::Admin(kind) => kind,
+                Mutation::Declare(..) => unreachable!("no script declares a state"),
                 _ => {
                     self.operations += 1;
                     let name = format!("{}-{}", self.term, self.operations);
@@ -275,7 +276,14 @@ impl Runner {
             Proposal::RaiseAlarm { agent_id, text } => CommandKind::RaiseAlarm { agent_id, text },
         };
         let source = SourceAddr("script".into());
-        Command { principal: None, source, key: None, if_versions: BTreeMap::new(), kind }
+        Command {
+            principal: None,
+            source,
+            key: None,
+            if_versions: BTreeMap::new(),
+            kind,
+            details: None,
+        }
     }
 
     fn apply(
@@ -293,7 +301,7 @@ fn administer(text: &str, line: &Line<'_>) -> Event {
     let command = text.splitn(3, ' ').nth(2).unwrap();
     let Command { principal, source, kind, .. } = super::lines::command(command);
     let call_id = CallId(line.words[1][1..].parse().unwrap());
-    let caller = Caller { principal, source, key: None };
+    let caller = Caller { principal, source, key: None, details: None };
     Event::CallArrived { call_id, request: Box::new(Request::new(caller, Mutation::Admin(kind))) }
 }
 
@@ -353,7 +361,7 @@ fn removal(line: &Line<'_>) -> RemovalPolicy {
 /// Builds the arrival of a request with the line's call id, principal and key.
 fn call(line: &Line<'_>, if_versions: BTreeMap<AgentId, u64>, kind: Mutation) -> Event {
     let source = SourceAddr("script".into());
-    let caller = Caller { principal: line.principal(), source, key: line.key() };
+    let caller = Caller { principal: line.principal(), source, key: line.key(), details: None };
     let call_id = CallId(line.words[1][1..].parse().unwrap());
     Event::CallArrived { call_id, request: Box::new(Request { caller, if_versions, kind }) }
 }
@@ -383,6 +391,7 @@ fn request_command(request: Request, name: &str) -> Command {
         }
         Mutation::SetRule(rule) => CommandKind::SetRule(Box::new(rule)),
         Mutation::Admin(kind) => kind,
+        Mutation::Declare(..) => unreachable!("scripts have no desired states"),
     };
     request.caller.command(request.if_versions, kind)
 }

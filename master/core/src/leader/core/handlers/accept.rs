@@ -161,6 +161,7 @@ impl Core {
             | Response::Service(_)
             | Response::Amended(_)
             | Response::Reclaimed(_)
+            | Response::Declared(_)
             | Response::PurgeStarted { .. }
             | Response::MemberChangeAccepted { .. }
             | Response::Registered { .. }

@@ -386,6 +386,7 @@ pub(crate) fn answer(request_id: RequestId, response: &Response) -> Action {
         | Response::Service(_)
         | Response::Amended(_)
         | Response::Reclaimed(_)
+        | Response::Declared(_)
         | Response::PurgeStarted { .. }
         | Response::MemberChangeAccepted { .. }
         | Response::Registered { .. }

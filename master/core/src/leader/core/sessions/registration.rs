@@ -169,6 +169,7 @@ impl Sessions {
             | Response::Service(_)
             | Response::Amended(_)
             | Response::Reclaimed(_)
+            | Response::Declared(_)
             | Response::PurgeStarted { .. }
             | Response::MemberChangeAccepted { .. }
             | Response::Accepted { .. }

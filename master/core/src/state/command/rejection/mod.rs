@@ -223,6 +223,9 @@ pub enum Rejection {
         /// The operation's rejection.
         rejection: Box<Self>,
     },
+    /// The state has changed since a desired state was planned. The leader plans it again.
+    #[error("the plan is outdated")]
+    PlanOutdated,
     /// The cluster already has an id.
     #[error("cluster is '{cluster_id}' already")]
     ClusterFormed {

@@ -41,7 +41,7 @@ impl Rejection {
             Self::KeyReused { key, .. } => format!("key {key}"),
             Self::KeyTableFull { quota, .. } => quota.to_string(),
             Self::TooLarge { .. } => "command".to_owned(),
-            Self::TransactionSize { .. } => "transaction".to_owned(),
+            Self::PlanOutdated | Self::TransactionSize { .. } => "transaction".to_owned(),
             Self::ClusterFormed { cluster_id } => format!("cluster {cluster_id}"),
             Self::Registration(_) => "registration".to_owned(),
             Self::Fault { index, .. } => format!("log entry {index}"),
@@ -74,7 +74,7 @@ impl Rejection {
             Self::Framework { refusal, .. } => vec![refusal.wanted().to_owned()],
             Self::Quota { refusal, .. } => vec![refusal.wanted()],
             Self::Drill { .. } => vec!["one drill on a healthy cluster".to_owned()],
-            Self::Token { .. } | Self::Team { .. } => Vec::new(),
+            Self::PlanOutdated | Self::Token { .. } | Self::Team { .. } => Vec::new(),
             Self::Principal { refusal, .. } => vec![refusal.wanted().to_owned()],
             Self::Secret { refusal, .. } => vec![refusal.wanted().to_owned()],
             Self::Service { refusal, .. } => vec![refusal.wanted().to_owned()],
@@ -144,6 +144,7 @@ impl Rejection {
             | Self::Diverged { .. }
             | Self::DuplicateOperation { .. }
             | Self::Member { .. }
+            | Self::PlanOutdated
             | Self::Fault { .. } => Vec::new(),
         }
     }
@@ -187,6 +188,7 @@ impl Rejection {
             | Self::ClusterFormed { .. }
             | Self::NeverIssued { .. }
             | Self::Registration(_)
+            | Self::PlanOutdated
             | Self::Fault { .. } => Vec::new(),
         }
     }
@@ -245,11 +247,13 @@ impl Rejection {
             Self::Regressed { .. } | Self::Diverged { .. } => {
                 "Inspect the agent, then repair it with `holdfast agent reconcile`"
             }
-            Self::VersionMismatch { .. } => {
+            Self::PlanOutdated | Self::VersionMismatch { .. } => {
                 "Read the agent again and repeat the call with its current version"
             }
             Self::DuplicateOperation { .. } => "Look up the existing operation with this id",
-            Self::KeyReused { .. } => "Use a new key for a new command",
+            Self::KeyReused { .. } => {
+                "Nothing was done now; check what the first call with this key has changed"
+            }
             Self::KeyTableFull { .. } => {
                 "Try again later, and make fewer keyed calls a second: old keys expire"
             }

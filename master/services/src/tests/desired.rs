@@ -1,0 +1,257 @@
+//! The desired state of volumes and reservations, from the file to the state.
+
+use agent_protocol::transfer::Scheme;
+use master_core::state::command::moves::{MoveCommand, MoveSubject};
+use master_core::state::desired::{self, Catalog};
+use master_core::state::operations::transactions::Member;
+
+use super::*;
+use crate::file::desired::parse;
+
+fn volume(keys: &str) -> String {
+    format!("volumes: [{{id: v, role: data, {keys}}}]\n")
+}
+
+fn reservation(keys: &str) -> String {
+    format!("reservations: [{{name: r, role: data, {keys}}}]\n")
+}
+
+struct Rig {
+    world: World,
+    catalog: Catalog,
+    allows_data_loss: bool,
+}
+
+impl Rig {
+    fn new() -> Self {
+        let world = World::new(&["rack:a", "rack:b"]);
+        Self { world, catalog: Catalog::default(), allows_data_loss: false }
+    }
+
+    /// Also checks that the catalog, which has seen other states, plans like a new one.
+    fn plan(&mut self, text: &str) -> Result<desired::Plan, String> {
+        let (items, world) = (parse(text).map_err(|it| it.to_string())?, &self.world);
+        let context = desired::Context {
+            principal: world.principal.as_ref(),
+            allows_data_loss: self.allows_data_loss,
+            can_view: &|_| true,
+            is_connected: &|id| !world.disconnected.contains(id),
+        };
+        let plan = self.catalog.plan(&world.state, &items, context);
+        assert_eq!(plan, Catalog::default().plan(&world.state, &items, context));
+        plan.map_err(|(item, refusal)| format!("{item} {refusal}"))
+    }
+
+    fn commit(&mut self, plan: desired::Plan) -> Result<(), String> {
+        let id = self.world.fresh_id();
+        let members = plan.operations.into_iter().enumerate().map(|(at, (agent_id, operation))| {
+            Member { agent_id, operation_id: format!("{id}.{at}").parse().unwrap(), operation }
+        });
+        let (members, declaration) = (members.collect(), Box::new(plan.declaration));
+        self.world.try_apply(CommandKind::Declare {
+            transaction_id: id.into(),
+            members,
+            declaration,
+        })
+    }
+
+    /// Applies a file, which must then be unchanged. `expected` is part of the report or refusal.
+    #[track_caller]
+    fn check(&mut self, text: &str, expected: &str) {
+        let found = self.plan(text).map(|plan| {
+            let lines = Vec::from_iter(plan.declaration.report.items.iter().map(|it| {
+                let agent = it.agent_id.as_ref().map_or("-", AgentId::as_str);
+                let details = Vec::from_iter(it.differences.iter().chain(&it.warning).cloned());
+                format!("{:?} {agent} {}", it.change, details.join(", "))
+            }));
+            self.commit(plan).unwrap();
+            assert!(!self.plan(text).unwrap().declaration.has_changes(), "{text}");
+            lines.join("; ")
+        });
+        let (Ok(found) | Err(found)) = found;
+        assert!(found.contains(expected), "{text}: {found}");
+    }
+
+    fn start_move(&mut self) {
+        self.world.obey();
+        let subject = MoveSubject::Volume(Role::parse("data").unwrap(), "v".parse().unwrap());
+        let request = json!({
+            "subject": subject, "source": agent(0), "target": agent(1), "secret": "",
+            "grace": Duration::from_secs(3_600), "scheme": Scheme::Http,
+        });
+        let request = serde_json::from_value(request).unwrap();
+        self.world.apply(CommandKind::Move(MoveCommand::Start(request)));
+    }
+}
+
+#[test]
+fn a_volume_is_created_resized_and_removed_with_its_disk() {
+    let mut rig = Rig::new();
+    for (keys, allows_data_loss, expected) in [
+        ("absent: true", false, "Unchanged -"),
+        ("size: 2GiB", false, "needs disk 2GiB, which no active agent has"),
+        ("size: 64, agent: h1", false, "matches both c-S0 and c-S1"),
+        ("size: 64, agent: S7", false, "'S7', which does not exist"),
+        ("size: 64, attributes: {rack: b}, protected: true", false, "Created c-S1"),
+        ("size: 64, agent: S0", true, "volume data/v is on agent c-S1, but the file has `agent"),
+        ("size: 64, attributes: {rack: a}", true, "has `attributes: {rack: a}`"),
+        ("size: 64, path: other", true, "has the path 'v'"),
+        ("size: 1GiB, agent: S1", false, "Changed c-S1 size: 64MiB -> 1GiB"),
+        ("size: 2GiB", false, "needs disk 1GiB on agent c-S1, which has none"),
+        ("size: 32", false, "would shrink (size: 1GiB -> 32MiB); confirm"),
+        ("size: 32", true, "Changed"),
+        ("absent: true, protected: false", true, "volumes protected"),
+        ("size: 32, protected: false", false, "protected: true -> false"),
+        ("absent: true", false, "would be removed"),
+        ("absent: true", true, "Removed c-S1"),
+    ] {
+        rig.allows_data_loss = allows_data_loss;
+        rig.check(&volume(keys), expected);
+    }
+    assert_eq!(rig.world.reserved(1), "");
+    assert!(!rig.plan(&volume("absent: true")).unwrap().declaration.report.awaited.is_empty());
+}
+
+#[test]
+fn a_reservation_has_exactly_its_amounts() {
+    let mut rig = Rig::new();
+    rig.check(&reservation("resources: {cpus: 4, mem: 64, ports: [100-101, 105]}"), "Created c-S0");
+    // The first item fits only after the second has shrunk.
+    let both = "reservations:\n- {name: s, role: ads, agent: S0, resources: {cpus: 3}}\n\
+                - {name: r, role: data, resources: {cpus: 1, mem: 64}}";
+    rig.check(both, "Created c-S0 cpus: none -> 3; Changed c-S0 cpus: 4 -> 1, ports:");
+    rig.check(&reservation("absent: yes"), "--allow-data-loss");
+    rig.allows_data_loss = true;
+    rig.check(&reservation("absent: yes"), "Removed");
+    assert_eq!(rig.world.reserved(0), "ads/cpus:3");
+}
+
+#[test]
+fn another_principal_finds_the_same_items() {
+    let mut rig = Rig::new();
+    rig.world.principal = Some(Principal::new("alice"));
+    rig.check(&(volume("size: 64") + &reservation("resources: {cpus: 1}")), "Created");
+    rig.world.principal = Some(Principal::new("bob"));
+    rig.check(&volume("size: 96"), "Changed");
+    rig.check(&reservation("resources: {cpus: 1}"), "Unchanged");
+    rig.check(&reservation("resources: {cpus: 2}"), "another principal");
+}
+
+#[test]
+fn only_one_of_two_plans_from_one_state_is_applied() {
+    let (mut rig, outdated) = (Rig::new(), Err("the plan is outdated".to_owned()));
+    let first = rig.plan(&volume("size: 64")).unwrap();
+    rig.world.disconnected.insert(agent(0));
+    let second = rig.plan(&volume("size: 64")).unwrap();
+    assert_ne!(first.operations[0].0, second.operations[0].0);
+    rig.commit(first).unwrap();
+    rig.world.state = codec::from_chunks(codec::chunks(&rig.world.state.snapshot())).unwrap();
+    assert_eq!(rig.commit(second), outdated);
+    assert_eq!(rig.plan(&volume("size: 64")).unwrap().declaration.report.awaited.len(), 2);
+
+    let late = rig.plan(&reservation("agent: S1, resources: {cpus: 1}")).unwrap();
+    rig.world.apply(CommandKind::Deactivate { agent_id: agent(1) });
+    assert_eq!(rig.commit(late), outdated);
+    rig.check(&reservation("agent: S1, resources: {cpus: 1}"), "deactivated or draining");
+
+    rig.allows_data_loss = true;
+    let late = rig.plan(&(volume("absent: true") + &reservation("resources: {cpus: 1}"))).unwrap();
+    rig.world.safeguard(0, SafeguardAction::Protect);
+    assert_eq!(rig.commit(late), outdated);
+    assert_eq!([rig.world.reserved(0), rig.world.reserved(1)], ["data/v:64", ""]);
+}
+
+#[test]
+fn a_volume_that_cannot_be_used_is_not_created_again() {
+    let (mut rig, file) = (Rig::new(), volume("size: 64"));
+    let backup = rig.world.state.clone();
+    rig.check(&file, "Created c-S0");
+    rig.world.obey();
+    rig.world.safeguard(0, SafeguardAction::Trash { grace: Duration::from_secs(60) });
+    rig.check(&file, "volume data/v is on agent c-S0, in the trash");
+    rig.world.safeguard(0, SafeguardAction::Restore);
+    rig.world.apply(CommandKind::Unregister { agent_id: agent(0) });
+    rig.check(&file, "Unchanged c-S0 is on agent c-S0, which is unreachable");
+    rig.check(&volume("size: 96"), "volume data/v is on agent c-S0, which is unreachable");
+    rig.world.apply(CommandKind::MarkGone { agent_id: agent(0) });
+    rig.check(&file, "which is gone, and would start empty; confirm");
+    rig.allows_data_loss = true;
+    rig.check(&file, "Created c-S1");
+    rig.world.restore(backup);
+    rig.check(&file, "the masters were restored");
+}
+
+#[test]
+fn the_copies_of_a_move_are_one_volume() {
+    let (mut rig, file) = (Rig::new(), volume("size: 64"));
+    rig.check(&file, "Created c-S0");
+    rig.start_move();
+    rig.check(&file, "Unchanged c-S0");
+    rig.check(&volume("size: 96"), "volume data/v is on agent c-S0, where a move has locked it");
+    rig.world.obey();
+    let move_id = rig.world.state.running_moves().next().unwrap().id;
+    rig.world.apply(CommandKind::Move(MoveCommand::Advance(move_id)));
+    rig.world.complete_move();
+    rig.check(&volume("size: 96"), "Changed c-S1");
+    rig.world.apply(CommandKind::MarkGone { agent_id: agent(1) });
+    rig.allows_data_loss = true;
+    rig.check(&file, "volume data/v is on agent c-S0, in the trash");
+}
+
+#[test]
+fn a_failed_operation_leaks_no_disk() {
+    let mut rig = Rig::new();
+    for (keys, expected) in [("size: 64", "data/v:64"), ("size: 96", "data/v:96")] {
+        rig.check(&volume(keys), "c-S0");
+        let upto = rig.world.state.agent(&agent(0)).unwrap().last_issued();
+        let exceptions = BTreeMap::from([(upto, "no space".to_owned())]);
+        rig.world.apply(CommandKind::Confirm { agent_id: agent(0), upto, exceptions });
+        rig.check(&volume(keys), "size: ");
+        assert_eq!([rig.world.reserved(0), rig.world.reserved(1)], [expected, ""]);
+    }
+}
+
+#[test]
+fn duplicates_and_the_volumes_of_services_are_refused() {
+    let mut rig = Rig::new();
+    let by_hand = rig.plan(&volume("size: 64, agent: S1")).unwrap();
+    rig.check(&volume("size: 64"), "Created c-S0");
+    for (agent_id, operation) in by_hand.operations {
+        let operation_id = rig.world.fresh_id();
+        rig.world.apply(CommandKind::Operate { agent_id, operation_id, operation });
+    }
+    rig.check(&volume("size: 64, agent: S0"), "more than once, on agents c-S0 and c-S1");
+    rig.world.deploy(&json!({}));
+    for id in ["db-0-data", "db-7-data"] {
+        let file = format!("volumes: [{{id: {id}, role: data, size: 64}}]");
+        rig.check(&file, &format!("volume data/{id} belongs to service 'db'"));
+    }
+}
+
+#[test]
+fn a_file_is_read_as_it_was_saved_or_refused_with_its_line() {
+    let plain = parse("volumes: [{id: '007', role: db, size: 1024}]").unwrap();
+    for text in [
+        "\u{feff}---\r\nvolumes:\r\n- id: 007 # old\r\n  role: db\r\n  size: 1 GB\r\nreservations:",
+        "x-db: &db {role: db}\nvolumes: [{<<: *db, id: 007, size: 1Gi, absent: no}]\n---\n",
+        "{\n\t\"volumes\": [{\"id\": \"007\", \"role\": \"db\", \"size\": 1024, \"path\": null}]}",
+    ] {
+        assert_eq!(parse(text).as_ref(), Ok(&plain), "{text}");
+    }
+    for (text, expected) in [
+        (volume("size: 64, protectd: true"), "line 1: unknown key 'protectd' in a volume; did you"),
+        (volume("size: 10"), "needs a unit"),
+        (volume("size: 1,5GiB"), "decimals with a point"),
+        (volume("size: 64, agent: "), "agent: expected"),
+        (volume("path: data"), "has no size"),
+        (volume("size: 64, path: /data"), "one directory name"),
+        (volume("size: 64").replace("id: v", "id: v\u{200b}"), "\\u{200b}"),
+        (volume("size: 64") + "---\n" + &volume("absent: true"), "already on line 1"),
+        (reservation("resources: {cpu: 1}"), "did you mean 'cpus'"),
+        (reservation("resources: {}"), "absent: true"),
+        (file(&json!({})), "holdfast service apply"),
+    ] {
+        let error = parse(&text).unwrap_err().to_string();
+        assert!(error.contains(expected), "{text}: {error}");
+    }
+}

@@ -1,0 +1,94 @@
+//! Tests `holdfast apply` with a desired state, and many callers of it through failovers.
+
+use chaos::cluster::Member;
+use chaos::cluster::process::Signal;
+use futures::future::{join, join_all};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use crate::support::harness::{DEADLINE, DevCluster, holdfast, stderr_of};
+use crate::support::scheduler::Framework;
+use crate::support::wait;
+
+/// Sends a file to one master after the other, until the agents have confirmed all of it.
+async fn apply(http: &reqwest::Client, masters: &[String], key: &str, file: &Value) -> Value {
+    let mut masters = masters.iter().cycle();
+    let applied = wait::until("the file to be applied", DEADLINE, async || {
+        let url = format!("http://{}/api/v1/apply?wait=checkpointed", masters.next().unwrap());
+        let request = http.post(url).header("idempotency-key", key).body(file.to_string());
+        let response = request.send().await.map_err(|it| it.to_string())?;
+        let status = response.status().as_u16();
+        let text = response.text().await.map_err(|it| it.to_string())?;
+        assert!(matches!(status, 200 | 503 | 504), "{status} {text}");
+        if status == 200 { Ok(serde_json::from_str(&text).unwrap()) } else { Err(text) }
+    });
+    applied.await.unwrap()
+}
+
+/// The file gains two items in each round, so that every failover meets their creation.
+#[tokio::test]
+async fn twenty_callers_and_five_failovers_create_each_item_once() {
+    let mut dev = DevCluster::start(3, 2);
+    let http = reqwest::Client::builder().no_proxy().timeout(DEADLINE).build().unwrap();
+    let (masters, mut volumes, mut reservations) = (dev.cluster.masters(), Vec::new(), Vec::new());
+    for round in 0..5 {
+        let name = format!("n{round}");
+        volumes.push(json!({"id": name, "role": "db", "size": 16}));
+        reservations.push(json!({"name": name, "role": "ads", "resources": {"mem": 16}}));
+        let file = json!({"volumes": volumes, "reservations": reservations});
+        let (leader, answered) = (Member::Master(dev.leader().await), watch::Sender::new(0));
+        let call = async |key: String| {
+            let result = apply(&http, &masters, &key, &file).await;
+            answered.send_modify(|count| *count += 1);
+            result
+        };
+        // The leader dies before the first answer, or after a few.
+        let kill = async {
+            answered.subscribe().wait_for(|count| *count >= round).await.unwrap();
+            dev.cluster.signal(leader, Signal::KILL).unwrap();
+        };
+        let (results, ()) =
+            join(join_all((0..20).map(|it| call(format!("{round}-{it}")))), kill).await;
+        for list in ["volumes", "reservations"] {
+            let items = results.iter().flat_map(|it| it[list].as_array().unwrap());
+            let changed = items.filter(|it| it["change"] != "unchanged");
+            let changed: Value = changed.map(|it| json!([it["name"], it["change"]])).collect();
+            assert_eq!(changed, json!([[name, "created"]]));
+        }
+        dev.cluster.wait_for_exit(&[leader], DEADLINE).await.unwrap();
+        dev.cluster.start(leader).unwrap();
+    }
+    assert_eq!(dev.read("/api/v1/volumes").await.as_array().unwrap().len(), 5);
+    let agents = [dev.slave(0).await, dev.slave(1).await];
+    for (role, name) in [("db", "disk"), ("ads", "mem")] {
+        let amounts = agents.iter().filter_map(|it| it["reserved_resources"][role][name].as_f64());
+        assert_eq!(amounts.sum::<f64>(), 80.0, "{role}");
+    }
+}
+
+#[tokio::test]
+async fn the_command_takes_offered_resources_and_repeats_its_first_result() {
+    let dev = DevCluster::start(1, 1);
+    let mut scheduler = Framework::subscribe(&dev, "other").await;
+    scheduler.offers().await;
+    let (master, path) = (dev.leader_address().await, dev.dir().join("state.yaml"));
+    for (size, flags, code, expected) in [
+        (64, "--dry-run", 0, "volume db/v would be created on agent"),
+        (64, "--wait --key one", 0, "volume db/v created on agent"),
+        (64, "--key two", 0, "unchanged"),
+        (96, "--wait", 0, "size: 64MiB -> 96MiB"),
+        (64, "--wait --key one", 0, "volume db/v created on agent"),
+        (64, "--key two --allow-data-loss", 0, "unchanged"),
+        (32, "--key one", 5, "'one' was used"),
+        (32, "--dry-run", 5, "db/v would shrink (size: 96MiB -> 32MiB)"),
+        (32, "--allow-data-loss --wait", 0, "size: 96MiB -> 32MiB"),
+    ] {
+        std::fs::write(&path, format!("volumes:\n- {{id: v, role: db, size: {size}}}")).unwrap();
+        let mut arguments = vec!["--master", &master, "apply", "-f", path.to_str().unwrap()];
+        arguments.extend(flags.split(' '));
+        let output = holdfast(&arguments);
+        let text = stderr_of(&output) + &String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.code() == Some(code) && text.contains(expected), "{flags}: {text}");
+    }
+    assert_eq!(dev.slave(0).await["reserved_resources"]["db"]["disk"], 32.0);
+}
