@@ -86,7 +86,7 @@ impl Mover {
     async fn move_reservation(&mut self, agent_id: &str) -> Result<(), Violation> {
         let copies = self.list(&format!("/api/v1/reservations?role={WHOLE_ROLE}")).await?;
         let Some(copy) = copies.choose(&mut self.random) else {
-            let create = HttpRequest::post("/api/v1/transactions", &whole_reservation(agent_id));
+            let create = HttpRequest::post("/api/v1/transaction", &whole_reservation(agent_id));
             return self.send(create).await.map(drop);
         };
         if self.random.random_ratio(3, 4) {
