@@ -125,7 +125,7 @@ impl<'a> Viewer<'a> {
     /// Returns whether all tasks are visible, so that per-task checks can be skipped.
     #[must_use]
     pub fn can_view_all_tasks(&self) -> bool {
-        self.authorizer.is_open_to(self.principal, Action::ViewTask)
+        self.authorizer.may_on_all_objects(self.principal, Action::ViewTask)
     }
 
     /// Returns whether a task that runs as `user` (by default the framework's user) is visible.

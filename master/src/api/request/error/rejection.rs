@@ -26,7 +26,16 @@ pub(crate) struct RejectionError {
 impl RejectionError {
     /// Wraps a rejection, redacted as this caller requires.
     pub(crate) fn new(rejection: Rejection, viewer: &Viewer<'_>) -> Self {
-        let hides_tasks = !rejection.tasks().is_empty() && !viewer.can_view_all_tasks();
+        Self::with_tasks(rejection, viewer, &|_| viewer.can_view_all_tasks())
+    }
+
+    /// Like [`Self::new`], with a test of whether the caller may view a task.
+    pub(crate) fn with_tasks(
+        rejection: Rejection,
+        viewer: &Viewer<'_>,
+        can_view: &dyn Fn(&TaskName) -> bool,
+    ) -> Self {
+        let hides_tasks = !rejection.tasks().iter().all(can_view);
         let is_redacted =
             hides_tasks || !rejection.resources().into_iter().all(|r| viewer.can_view(r));
         Self { rejection, index: None, is_redacted, is_from_leader: false, operation: "DESTROY" }
