@@ -1,11 +1,12 @@
 //! `holdfast principal create|list|rotate|delete`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use agent_protocol::account::check_name;
 use clap::{ArgMatches, Subcommand};
 use client::{Credential, Request};
+use durable::Draft;
 use edge::auth::secret_digest;
 use rand::distr::{Alphanumeric, SampleString as _};
 use reqwest::{Method, StatusCode};
@@ -17,7 +18,6 @@ use super::context::{CA_DATA, SECRET};
 use crate::cli::client::context::CONTEXTS;
 use crate::cli::client::{Client, decode};
 use crate::cli::listing::{ListFlags, Listing};
-use crate::cli::mutation;
 use crate::cli::output::{Output, cell, print, print_data, print_result, row, time};
 use crate::exit::Failure;
 
@@ -48,6 +48,9 @@ pub(crate) enum Command {
         /// Let it do everything, on masters and agents
         #[arg(long, conflicts_with_all = ["role", "user", "read_only"])]
         admin: bool,
+        /// Write the context to this private file, which a failed command leaves as it is
+        #[arg(short, long, value_name = "FILE")]
+        file: Option<PathBuf>,
     },
     /// List the principals and the services that they own
     #[command(after_help = "Example: holdfast principal list")]
@@ -57,6 +60,9 @@ pub(crate) enum Command {
     Rotate {
         /// Name of the principal
         name: String,
+        /// Write the context to this private file, which a failed command leaves as it is
+        #[arg(short, long, value_name = "FILE")]
+        file: Option<PathBuf>,
     },
     /// Delete a principal, and end its streams and sessions
     #[command(after_help = "Example: holdfast principal delete alice --new-owner bob")]
@@ -82,16 +88,18 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let secret = Alphanumeric.sample_string(&mut rand::rng(), SECRET_LENGTH);
     let secret_sha256 = secret_digest(&secret);
-    let (request, principal) = match command {
-        Command::Create { name, role, user, read_only, admin } => {
+    let (request, principal, draft) = match command {
+        Command::Create { name, role, user, read_only, admin, file } => {
+            let draft = file.as_deref().map(prepare_file).transpose()?;
             let body = CreatePrincipal { name, role, read_only, admin, secret_sha256 };
             if !user.is_empty() {
                 add_users(client, &body, user).await?;
             }
-            (routes::create_principal(&body), body.name)
+            (routes::create_principal(&body), body.name, draft)
         }
-        Command::Rotate { name } => {
-            (routes::rotate_principal(&name, &RotatePrincipal { secret_sha256 }), name)
+        Command::Rotate { name, file } => {
+            let draft = file.as_deref().map(prepare_file).transpose()?;
+            (routes::rotate_principal(&name, &RotatePrincipal { secret_sha256 }), name, draft)
         }
         Command::List(view) => {
             let fetch = async |client: &mut Client| {
@@ -115,11 +123,30 @@ pub(crate) async fn run(
     let text = toml::to_string(&json!({CONTEXTS: {principal.as_str(): context}}));
     let text = text.map_err(|error| Failure::Refused(error.to_string()))?;
     send(client, request.into()).await?;
-    wait_for_followers(client, Credential { principal, secret }).await;
-    if output.is_data() {
-        return print_data(output, &context);
+    let text = format!("# For `holdfast context import`. The secret is not shown again.\n{text}");
+    let written = draft.map(|draft| draft.commit_with(&text));
+    wait_for_followers(client, Credential { principal: principal.clone(), secret }).await;
+    match written {
+        Some(Ok(())) => {
+            let line = format!("context of principal {principal} written");
+            print_result(output, &json!({"principal": principal}), &line)
+        }
+        Some(Err(error)) => Err(Failure::Refused(format!(
+            "--file: {error}; the new secret is lost, so run: holdfast principal rotate {principal}"
+        ))),
+        None if output.is_data() => print_data(output, &context),
+        None => print(&text),
     }
-    print(&format!("# For `holdfast context import`. The secret is not shown again.\n{text}"))
+}
+
+/// Starts the replacement of `--file`, so that an unusable path fails before the change.
+fn prepare_file(path: &Path) -> Result<Draft, Failure> {
+    let usage = |reason: String| Failure::Usage(format!("--file {}: {reason}", path.display()));
+    let is_other = path.symlink_metadata().is_ok_and(|it| !it.is_file());
+    if is_other || path == Path::new("-") || path.to_string_lossy().ends_with('/') {
+        return Err(usage("expected a regular file".to_owned()));
+    }
+    Draft::create_concurrent(path, 0o600).map_err(|error| usage(error.to_string()))
 }
 
 /// Adds users to the team of a new principal. That comes first, so that it is never unconfined.
@@ -146,7 +173,6 @@ async fn add_users(
 }
 
 async fn send(client: &mut Client, request: Request) -> Result<(), Failure> {
-    let request = mutation::with_key(request, None, false);
     client.execute(request.may_take(Duration::ZERO)).await.map(drop)
 }
 

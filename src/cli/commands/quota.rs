@@ -15,7 +15,7 @@ use crate::cli::client::Client;
 use crate::cli::client::call::mesos_call;
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::Mutation;
-use crate::cli::output::{Output, cell, escape, human, row};
+use crate::cli::output::{Output, cell, escape, human, print_warnings, row};
 use crate::cli::resource;
 use crate::exit::Failure;
 
@@ -89,10 +89,15 @@ pub(crate) async fn run(
             view.show(client, output, fetch).await
         }
         Command::Set(set) => {
-            let (force, quota_configs) = (Some(set.force), vec![config(&set)?]);
+            let config = config(&set)?;
+            let warnings = dropped(client, &config).await;
+            let warnings = client.recall("dropped", warnings).await?;
+            let (force, quota_configs) = (Some(set.force), vec![config]);
             let call = mesos_call!(update_quota, UpdateQuota { force, quota_configs });
             let done = format!("quota of role {} set", set.role);
-            set.mutation.send(client, output, call, None, &done).await
+            set.mutation.send(client, output, call, None, &done).await?;
+            print_warnings(&warnings);
+            Ok(())
         }
         Command::Remove(Remove { role, yes, mutation }) => {
             mutation.confirm(yes, &format!("Remove the quota of role {role}?"))?;
@@ -117,6 +122,27 @@ fn config(set: &Set) -> Result<QuotaConfig, Failure> {
         |(name, it): (&str, Scalar)| (name.to_owned(), v1::value::Scalar { value: it.to_f64() });
     let guarantees = set.guarantee.iter().map(entry).collect();
     Ok(QuotaConfig { role: set.role.to_string(), guarantees, limits: limits.map(entry).collect() })
+}
+
+/// Describes the parts of a role's quota that a new one leaves out, if the caller may read them.
+async fn dropped(client: &mut Client, new: &QuotaConfig) -> Result<Vec<String>, Failure> {
+    let configs = match client.get_path::<Quotas>(Quotas::PATH).await {
+        Err(Failure::Refused(_)) => None,
+        quotas => quotas?.configs,
+    };
+    let Some(old) = configs.iter().flatten().find(|it| it.role == new.role) else {
+        return Ok(Vec::new());
+    };
+    let parts =
+        [("guarantee", &old.guarantees, &new.guarantees), ("limit", &old.limits, &new.limits)];
+    let warnings = parts.into_iter().filter_map(|(flag, before, after)| {
+        let mut lost = before.clone();
+        lost.retain(|name, _| !after.contains_key(name));
+        let text = amounts(&lost);
+        (!lost.is_empty())
+            .then(|| format!("this drops the {flag} of {text}; to keep it, list it in --{flag}"))
+    });
+    Ok(warnings.collect())
 }
 
 /// Warns of each limit that the top-level roles of these roles now exceed: an operator's RESERVE

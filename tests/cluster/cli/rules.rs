@@ -37,6 +37,10 @@ async fn quota_and_weights_by_command_line() {
         run("quota set ads --limit disk:99 --force").unwrap().trim(),
         "quota of role ads set"
     );
+    let masters = dev.cluster.masters().join(",");
+    let output = holdfast(&["--master", &masters, "quota", "set", "ads", "--limit", "cpus:2"]);
+    let warning = String::from_utf8_lossy(&output.stderr);
+    assert!(warning.contains("drops the limit of disk 99 MiB"), "{warning}");
     assert_eq!(run("quota set web --guarantee cpus:5"), Err(1));
     assert_eq!(run("quota set web"), Err(2));
     assert_eq!(run("quota set a/b --limit cpus:1"), Err(1));

@@ -76,7 +76,7 @@ impl Teams {
 async fn teams_that_share_a_user_are_separate_and_a_revocation_ends_their_streams() {
     let teams = Teams::start();
     let service = "{name: db, role: ads, user: nobody, command: 'echo hello; exec sleep 600', \
-                   resources: {cpus: 0.1}}";
+                   resources: {cpus: 0.1}, volumes: [{name: data, size: 16MiB}]}";
     teams.with_file("--context=ann service apply -f file --wait", service);
     teams.until("--context=eve task logs db-0", "hello").await;
     fs::write(teams.home.path().join("file"), service.replace("nobody", "root")).unwrap();
@@ -90,6 +90,7 @@ async fn teams_that_share_a_user_are_separate_and_a_revocation_ends_their_stream
         ("eve", "task exec db-0 -- true", "Not authorized"),
         ("ann", "service apply -f file", "as root"),
         ("ann", "principal create joe --admin", "manage_acls"),
+        ("ann", "volume destroy db-0-data --yes", "used by tasks"),
         ("ops", "principal delete ops", "last administrator"),
         ("ops", "principal delete ann", "--new-owner"),
     ] {
@@ -117,8 +118,11 @@ async fn a_team_is_confined_to_its_users_quota_and_share() {
     let service = "{name: db, user: nobody, command: exec sleep 600, resources: {cpus: 0.1}}";
     teams.until("--context=ops team set ads --user nobody --share 1", "team ads updated").await;
     teams.until("--context=ops doctor", "team shop is not confined").await;
-    let context = teams.ok("--context=ops principal create joe --role shop --user games");
-    teams.with_file("context import file", &context);
+    let create = "--context=ops principal create joe --role shop --user games --file";
+    teams.refuses(&format!("{create} absent/joe.toml"), "--file absent/joe.toml");
+    teams.ok(&format!("{create} joe.toml"));
+    teams.refuses(&format!("{create} joe.toml"), "already exists");
+    teams.ok("context import joe.toml");
     // The exit code also depends on the speed of the disk.
     let report = format!("{:?}", teams.command("--context=ops doctor").output().unwrap());
     assert!(report.contains("FSYNC") && !report.contains("not confined"), "{report}");

@@ -39,10 +39,6 @@ impl Secured {
                 ["systemctl", .., "holdfast-agent"] => self.start_joined(),
                 ["systemctl", .., "holdfast-master"] => self.start("master", host),
                 ["rsync", .., files, _] => assert_eq!(files, format!("out/hosts/{host}/master*")),
-                ["holdfast", ref words @ .., ">", file] => {
-                    let output = self.work.run(&words.join(" "));
-                    fs::write(self.work.path("..").join(file), output).unwrap();
-                }
                 ["holdfast", ref words @ ..] => drop(self.work.run(&words.join(" "))),
                 _ => panic!("{heading}: cannot replay '{line}'"),
             }
