@@ -42,6 +42,7 @@ use self::commands::{
     token, top, volume, weight,
 };
 use client::Client;
+use client::key::Key;
 use client::target::Target;
 use watch::Watch;
 
@@ -303,6 +304,7 @@ struct Invocation {
     matches: ArgMatches,
     /// Origins of the flags that came from a context.
     origins: Origins,
+    key: Option<Key>,
 }
 
 fn uses_context(matches: &ArgMatches) -> bool {
@@ -314,6 +316,7 @@ fn parse_invocation(argv: &[String]) -> Result<Invocation, Failure> {
     let command = help::arrange(definition()).no_binary_name(true);
     let to_failure = |error: &clap::Error| flags::failure(error, "");
     let mut matches = command.clone().try_get_matches_from(argv).map_err(|e| to_failure(&e))?;
+    let key = Key::of(&command, &matches);
     let (mut origins, mut context) = (Origins::default(), None);
     if uses_context(&matches) {
         let (mut args, from, name) = client::context::flags(&matches)?;
@@ -328,7 +331,7 @@ fn parse_invocation(argv: &[String]) -> Result<Invocation, Failure> {
     let cli = Cli::from_arg_matches(&matches);
     let mut cli = cli.map_err(|e| with_origin(&origins, to_failure(&e)))?;
     cli.target.active_context = context;
-    Ok(Invocation { cli, matches, origins })
+    Ok(Invocation { cli, matches, origins, key })
 }
 
 /// Adds the offending flag's origin to a usage error.
@@ -355,12 +358,13 @@ async fn with_own_role(argv: &[String]) -> Option<Invocation> {
 
 /// Runs the operator command of `argv`.
 pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
-    let Invocation { cli, matches, origins } = match parse_invocation(argv) {
+    let Invocation { cli, matches, origins, key } = match parse_invocation(argv) {
         Ok(invocation) => invocation,
         Err(failure) => Box::pin(with_own_role(argv)).await.ok_or(failure)?,
     };
     let client = cli.target.client(&matches).map_err(|failure| with_origin(&origins, failure));
     let (mut client, principal) = client?;
+    client.key = key;
     if uses_context(&matches) {
         client.context_hint = client::context::unused_hint(&matches);
     }

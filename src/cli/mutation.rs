@@ -41,6 +41,7 @@ impl Wait {
 
 /// Flags of every mutating command.
 #[derive(Debug, Args)]
+#[command(arg = key_flag())]
 pub(super) struct Mutation {
     /// Show the changes or the failing checks without executing anything
     #[arg(long)]
@@ -54,10 +55,6 @@ pub(super) struct Mutation {
     /// Maximum time to wait for the agent
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     timeout: Duration,
-    /// Idempotency key: repeating the command with the same key returns the first result instead of
-    /// executing again [default: random]
-    #[arg(long, value_name = "TEXT", value_parser = key)]
-    key: Option<String>,
 }
 
 /// Flag of mutating commands on one agent.
@@ -73,8 +70,15 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
     parse::duration(text).map_err(|error| error.to_string())
 }
 
+/// Returns `--key`. The client reads it, because all requests of a command share it.
+pub(super) fn key_flag() -> Arg {
+    let help = "Idempotency key: repeating the command with the same key returns the first result \
+                instead of executing again [default: random]";
+    Arg::new("key").long("key").value_name("TEXT").value_parser(key).help(help)
+}
+
 /// Parses an idempotency key: a valid header value within the masters' length limit.
-pub(super) fn key(text: &str) -> Result<String, String> {
+fn key(text: &str) -> Result<String, String> {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ');
     if is_plain && text.trim() == text && (1..=128).contains(&text.len()) {
         Ok(text.to_owned())
@@ -104,9 +108,10 @@ impl Mutation {
         self.timeout
     }
 
-    /// Builds a request with these flags, except `--key`.
-    pub(super) fn request_without_key<T, P>(&self, endpoint: Endpoint<T, P>) -> Request {
+    /// Builds a request with these flags.
+    pub(super) fn request<T, P>(&self, client: &mut Client, endpoint: Endpoint<T, P>) -> Request {
         let request = Request::from(endpoint).may_take(self.wait_timeout().unwrap_or_default());
+        let request = client.keyed(request, self.dry_run);
         if self.dry_run {
             return request.query([("dry_run", "true")]);
         }
@@ -116,18 +121,14 @@ impl Mutation {
             .query(timeout.as_deref().map(|it| ("timeout", it)))
     }
 
-    /// Builds a request with these flags.
-    pub(super) fn request<T, P>(&self, endpoint: Endpoint<T, P>) -> Request {
-        with_key(self.request_without_key(endpoint), self.key.as_deref(), self.dry_run)
-    }
-
     /// Sends a call that the master answers without waiting for an agent.
     pub(super) async fn submit<T, P>(
         &self,
         client: &mut Client,
         endpoint: Endpoint<T, P>,
     ) -> Result<Response, Failure> {
-        client.execute(self.request(endpoint).may_take(Duration::ZERO)).await
+        let request = self.request(client, endpoint);
+        client.execute(request.may_take(Duration::ZERO)).await
     }
 
     /// Like [`Self::submit`], and decodes the response. A dry run whose response has another type
@@ -149,7 +150,8 @@ impl Mutation {
         if_version: Option<u64>,
         done: &str,
     ) -> Result<(), Failure> {
-        let request = if_version.into_iter().fold(self.request(endpoint), Request::if_version);
+        let request =
+            if_version.into_iter().fold(self.request(client, endpoint), Request::if_version);
         let waits_for_agent = self.wait == Wait::Checkpointed && !self.dry_run;
         let _progress = waits_for_agent.then(|| Progress::start("waiting for the agent"));
         let response = client.execute(request).await?;
@@ -169,15 +171,6 @@ impl Mutation {
         let extra: Map<String, Value> = serde_json::from_slice(&response.body).unwrap_or_default();
         extra.into_iter().for_each(|(key, value)| data[key] = value);
         print_result(output, &data, &line)
-    }
-}
-
-/// Replaces a request's random key with that of `--key`. A dry run needs none.
-pub(super) fn with_key(request: Request, key: Option<&str>, is_dry_run: bool) -> Request {
-    match key {
-        Some(key) => request.key(key),
-        None if is_dry_run => request.read_only(),
-        None => request,
     }
 }
 

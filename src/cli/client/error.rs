@@ -46,8 +46,11 @@ pub(crate) fn of_call(error: Error, masters: &[String]) -> Failure {
 /// Describes an unknown outcome, and the safe ways to learn it.
 fn unknown_outcome(key: Option<&str>, cause: &Cause) -> String {
     let retry = key.map_or_else(String::new, |key| {
+        let is_plain = key.chars().all(|it| it.is_ascii_alphanumeric() || "-_./:".contains(it));
+        let flag = if is_plain { format!("--key {key}") } else { "the same --key".to_owned() };
         format!(
-            "; repeat the command with --key {key} to get the result without executing it twice"
+            "; repeat the command with {flag} within 5 minutes to get the result without \
+             executing it twice"
         )
     });
     let Cause::Status(response) = cause else {

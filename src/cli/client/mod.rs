@@ -4,6 +4,7 @@
 //!
 //! - `target.rs`, `context.rs`: connection flags and saved contexts
 //! - `learned.rs`: members and addresses that are kept between commands
+//! - `key.rs`: the idempotency key, and the values that a repeated command needs
 //! - `call.rs`: calls of Mesos' operator API
 //! - `agent.rs`: logs, exec and volume data on an agent's port
 //! - `stale.rs`: reads without a leader
@@ -13,6 +14,7 @@ pub(super) mod agent;
 pub(super) mod call;
 pub(super) mod context;
 pub(super) mod error;
+pub(super) mod key;
 pub(super) mod learned;
 mod stale;
 pub(super) mod target;
@@ -63,6 +65,8 @@ pub(crate) struct Client {
     /// The context that has named the masters.
     context: Option<String>,
     learned: learned::Masters,
+    /// Set if the command can be repeated with `--key`.
+    pub(super) key: Option<key::Key>,
 }
 
 impl Client {
@@ -86,6 +90,7 @@ impl Client {
             is_interactive: false,
             context_hint: None,
             context: None,
+            key: None,
         }
     }
 
@@ -212,15 +217,6 @@ impl Client {
         decode(self.execute(Request::from(endpoint.flag("dry_run", true)).read_only()).await?)
     }
 
-    /// POSTs a call with a streaming response. Tries each master once and follows its redirects.
-    pub(crate) async fn open(
-        &self,
-        path: &str,
-        body: &Value,
-    ) -> Result<reqwest::Response, Failure> {
-        self.api.open(&Request::post(path, body)).await.map_err(|error| self.stream_failure(error))
-    }
-
     /// Explains why a stream could not be opened.
     pub(crate) fn stream_failure(&self, error: Error) -> Failure {
         match error {
@@ -280,7 +276,10 @@ impl Client {
         if let Some(address) = self.api.leader().filter(|_| self.is_interactive) {
             self.report_leader(address, begin.elapsed()).await;
         }
-        result.map_err(|error| error::of_call(error, self.masters()))
+        result.map_err(|mut error| {
+            self.name_key(&mut error);
+            error::of_call(error, self.masters())
+        })
     }
 
     async fn report_leader(&mut self, address: String, elapsed: Duration) {

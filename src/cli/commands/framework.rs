@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use proto::mesos::v1::FrameworkId;
 use schema::mesos::{Framework, Frameworks, Raw};
-use schema::{DiagnosticsReport, FrameworkFault, routes};
+use schema::{FrameworkFault, routes};
 use serde_json::json;
 
 use crate::cli::client::Client;
@@ -69,14 +69,15 @@ pub(crate) async fn run(
             let framework = find(&frameworks, &framework)?;
             let read = routes::get_diagnostics().query([("framework_id", framework.id.as_str())]);
             // Masters of early releases lack the route.
-            let report = client.get(read.returning::<DiagnosticsReport>()).await.ok();
+            let report = client.get(read).await.ok();
             inspect(framework, report.map(|it| it.value.frameworks).as_deref(), output)
         }
         Command::Teardown(Teardown { framework, yes, mutation }) => {
             let frameworks = all(client, false).await?;
-            let Framework { id, name, tasks, .. } = &find(&frameworks, &framework)?.value;
-            let (tasks, framework_id) =
-                (count(tasks.len(), "task"), FrameworkId { value: id.clone() });
+            let found = find(&frameworks, &framework)
+                .map(|it| (it.id.clone(), it.name.clone(), it.tasks.len()));
+            let (id, name, tasks) = client.recall("framework", found).await?;
+            let (tasks, framework_id) = (count(tasks, "task"), FrameworkId { value: id.clone() });
             let question = format!("Remove framework {id} '{name}' and kill its {tasks}?");
             mutation.confirm(yes, &question)?;
             mutation.submit(client, mesos_call!(teardown, Teardown { framework_id })).await?;
@@ -102,9 +103,14 @@ async fn all(client: &mut Client, with_removed: bool) -> Result<Vec<Raw<Framewor
     Ok(all)
 }
 
-/// Finds a framework by id, unique id suffix or unique name.
+/// Finds a framework by id, unique id suffix or unique name. A name means a removed framework only
+/// if no other has it.
 fn find<'a>(all: &'a [Raw<Framework>], name: &str) -> Result<&'a Raw<Framework>, Failure> {
-    let matches = |it: &Raw<Framework>| resolve::is_suffix(&it.id, name) || it.name == name;
+    let is_current = |it: &Raw<Framework>| it.json[STATE] != "completed";
+    let is_taken = all.iter().any(|it| it.name == name && is_current(it));
+    let matches = |it: &Raw<Framework>| {
+        resolve::is_suffix(&it.id, name) || it.name == name && (is_current(it) || !is_taken)
+    };
     resolve::unique("framework", all, name, |it| &it.id, matches)
 }
 
@@ -159,12 +165,16 @@ mod tests {
             json!({"id": "c-0001", "name": "web"}),
             json!({"id": "c-0002", "name": "db"}),
             json!({"id": "c-0003", "name": "db"}),
+            json!({"id": "c-0004", "name": "web", "state": "completed"}),
+            json!({"id": "c-0005", "name": "old", "state": "completed"}),
         ]
         .map(parsed);
         let found = |name| find(&frameworks, name).map(|framework| framework.id.clone());
         for name in ["c-0001", "0001", "web"] {
             assert_eq!(found(name).unwrap(), "c-0001", "{name}");
         }
+        assert_eq!(found("0004").unwrap(), "c-0004");
+        assert_eq!(found("old").unwrap(), "c-0005");
         assert!(matches!(found("db"), Err(Failure::Usage(_))));
         assert!(matches!(found("1"), Err(Failure::Refused(_))));
     }

@@ -72,7 +72,9 @@ fn machine(known: &[Raw<MachineId>], text: &str) -> v1::MachineId {
 async fn resolve(client: &mut Client, names: &[String]) -> Result<Vec<v1::MachineId>, Failure> {
     let Schedule { windows } = client.get_path(Schedule::PATH).await?;
     let known: Vec<_> = windows.into_iter().flat_map(|it| it.value.machine_ids).collect();
-    Ok(names.iter().map(|name| machine(&known, name)).collect())
+    let found = names.iter().map(|name| machine(&known, name)).map(|it| (it.hostname, it.ip));
+    let first = client.recall("machines", Ok(Vec::from_iter(found))).await?;
+    Ok(first.into_iter().map(|(hostname, ip)| v1::MachineId { hostname, ip }).collect())
 }
 
 /// Runs the subcommand.

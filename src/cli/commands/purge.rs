@@ -91,7 +91,8 @@ pub(crate) async fn run(
             start.run(client, output, &PurgeRequest::Role(role.to_string())).await
         }
         Command::Framework { framework, start } => {
-            let id = framework_id(client, &framework).await?;
+            let found = framework_id(client, &framework).await;
+            let id = client.recall("framework", found).await?;
             start.run(client, output, &PurgeRequest::FrameworkId(id)).await
         }
         Command::Label { labels, start } => {

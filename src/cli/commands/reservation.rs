@@ -8,7 +8,7 @@ use resources::resource::stable_id::ReservationId;
 use resources::resource::{Label, Reservation, ReservationKind, Resource};
 use resources::types::id::Principal;
 use resources::types::role::Role;
-use schema::{ExtendedMove, OperatorCall, RenewReservations, StartMove, routes};
+use schema::{OperatorCall, RenewReservations, StartMove, build, routes};
 
 use super::quota;
 use super::volume::moves;
@@ -168,7 +168,9 @@ pub(crate) async fn run(
             view.show_list(client, output, list, COLUMNS, cells).await
         }
         Command::Create(create) => {
-            let agent_id = agent_id(&agent::find(&agent::all(client).await?, &create.agent)?.id);
+            let found =
+                agent::find(&agent::all(client).await?, &create.agent).map(|it| it.id.clone());
+            let agent_id = agent_id(&client.recall("agent", found).await?);
             let (role, agent) = (&create.wanted.role, shorten(&agent_id.value));
             let done = format!("resources reserved for role {role} on agent {agent}");
             let wanted = create.wanted.reserved(principal)?;
@@ -182,8 +184,10 @@ pub(crate) async fn run(
             Ok(())
         }
         Command::Renew { id, version, mutation } => {
-            let schema::Reservation { agent_id, mut resources, .. } = find(client, &id).await?;
-            resources.truncate(1);
+            let found = find(client, &id)
+                .await
+                .map(|it| (it.agent_id, Vec::from_iter(it.resources.into_iter().take(1))));
+            let (agent_id, resources) = client.recall("reservation", found).await?;
             let renew_reservations =
                 RenewReservations { agent_id: agent_id.as_str().into(), resources };
             let call =
@@ -194,26 +198,40 @@ pub(crate) async fn run(
         Command::Move(Move { id, start }) => {
             // A reservation that has moved may not be listed, but `--key` still finds its move.
             let is_full = ReservationId::parse(id.as_str()).is_ok();
-            let id = if is_full { id } else { find(client, &id).await?.reservation_id };
-            let mut body = ExtendedMove::from(StartMove::default());
-            body.reservation_id = Some(id);
+            let found =
+                if is_full { Ok(id) } else { find(client, &id).await.map(|it| it.reservation_id) };
+            let id = client.recall("reservation", found).await?;
+            let body = build!(StartMove { reservation_id: Some(id) });
             start.run(client, output, body, false).await
         }
         Command::Delete(delete) => {
-            let (agent_id, reserved) = if let Some(id) = &delete.id {
-                let found = find(client, id).await?;
-                (agent_id(&found.agent_id), found.resources.iter().map(resource::read).collect())
-            } else {
-                let agents = agent::all(client).await?;
-                let agent = agent::find(&agents, delete.agent.as_deref().unwrap_or_default())?;
-                (agent_id(&agent.id), resource::reserved(agent))
-            };
-            let done = format!("resources unreserved on agent {}", shorten(&agent_id.value));
-            let released = to_unreserve(reserved?, principal, &delete)?;
+            let found = delete.select(client, principal).await;
+            let (agent, released) = client.recall("resources", found).await?;
+            let done = format!("resources unreserved on agent {}", shorten(&agent));
+            let agent_id = agent_id(&agent);
             let resources = released.iter().map(resource::to_wire).collect();
             let call = mesos_call!(unreserve_resources, UnreserveResources { agent_id, resources });
             delete.mutation.send(client, output, call, delete.version.if_version, &done).await
         }
+    }
+}
+
+impl Delete {
+    /// Returns the agent's id and the resources to unreserve.
+    async fn select(
+        &self,
+        client: &mut Client,
+        principal: Option<&str>,
+    ) -> Result<(String, Vec<Resource>), Failure> {
+        let (agent_id, reserved) = if let Some(id) = &self.id {
+            let found = find(client, id).await?;
+            (found.agent_id, found.resources.iter().map(resource::read).collect())
+        } else {
+            let agents = agent::all(client).await?;
+            let agent = agent::find(&agents, self.agent.as_deref().unwrap_or_default())?;
+            (agent.id.clone(), resource::reserved(agent))
+        };
+        Ok((agent_id, to_unreserve(reserved?, principal, self)?))
     }
 }
 

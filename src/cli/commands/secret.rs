@@ -88,14 +88,11 @@ pub(crate) struct Set {
 
 /// Flags of the subcommands that change one secret.
 #[derive(Debug, Args)]
+#[command(arg = mutation::key_flag())]
 pub(crate) struct Write {
     /// Show the changes without executing anything
     #[arg(long)]
     dry_run: bool,
-    /// Idempotency key: repeating the command with the same key returns the first result instead of
-    /// executing again [default: random]
-    #[arg(long, value_name = "TEXT", value_parser = mutation::key)]
-    key: Option<String>,
 }
 
 impl Write {
@@ -105,7 +102,7 @@ impl Write {
         endpoint: Endpoint<T, T>,
     ) -> Result<Reply<T>, Failure> {
         let request = Request::from(endpoint.flag("dry_run", self.dry_run));
-        let request = mutation::with_key(request, self.key.as_deref(), self.dry_run);
+        let request = client.keyed(request, self.dry_run);
         decode(client.execute(request.may_take(Duration::ZERO)).await?)
     }
 }
@@ -133,13 +130,16 @@ pub(crate) async fn run(
         Command::Delete { name, role, force, write } => {
             let role = match role {
                 Some(role) => role,
-                None => only_role(&client.get(routes::list_secrets()).await?.value, &name)?,
+                None => {
+                    let found = only_role(&client.get(routes::list_secrets()).await?.value, &name);
+                    client.recall("role", found).await?
+                }
             };
             let endpoint = routes::delete_secret(&name).query([("role", role.as_str())]);
             print_change(output, &write.send(client, endpoint.flag("force", force)).await?)
         }
         Command::Rekey { dry_run } => {
-            let result = Write { dry_run, key: None }.send(client, routes::rekey_secrets()).await?;
+            let result = Write { dry_run }.send(client, routes::rekey_secrets()).await?;
             let verb = if dry_run { "to encrypt" } else { "encrypted" };
             let line = format!("values {verb} again: {}", result.rekeyed);
             print_result(output, &result.json(), &line)

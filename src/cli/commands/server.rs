@@ -129,7 +129,8 @@ pub(crate) async fn run(
     }
     let progress = Progress::start(format!("server {verb}: waiting for the masters"));
     let wait = mutation.wait_timeout().unwrap_or_default().max(CHANGE_TIMEOUT);
-    change(client, &mutation.request(call).may_take(wait)).await?;
+    let request = mutation.request(client, call).may_take(wait);
+    change(client, &request).await?;
     drop(progress);
     // Ask the current leader, since only it knows the state of the other members.
     members(client, output, &ListFlags::default()).await

@@ -291,7 +291,10 @@ mod tests {
         let (mut state, kind) = (State::default(), CommandKind::RaiseLevel { level: LEVEL + 1 });
         let (source, if_versions) = (SourceAddr("test".into()), BTreeMap::new());
         let now = Moment { index: LogIndex(1), clock: state.clock(), wall: state.clock() };
-        state.apply(now, &Command { principal: None, source, key: None, if_versions, kind });
+        state.apply(
+            now,
+            &Command { principal: None, source, key: None, if_versions, kind, details: None },
+        );
         let newer = archive(codec::chunks(&state.snapshot()).flatten().collect());
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("saved");

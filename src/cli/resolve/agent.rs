@@ -27,16 +27,24 @@ pub(crate) fn find_entry<'a>(agents: &'a [Agent], name: &str) -> Result<&'a Agen
 
 /// Fetches the registry, and returns the entry of one agent.
 pub(crate) async fn entry(client: &mut Client, name: &str) -> Result<Agent, Failure> {
-    find_entry(&client.list(routes::list_agents()).await?, name).cloned()
+    let found = find_entry(&client.list(routes::list_agents()).await?, name).cloned();
+    // The lists may not fit into the key's note, and no request depends on them.
+    let brief = found.clone().map(|mut it| {
+        (it.total, it.unavailable, it.discrepancy) = (Vec::new(), Vec::new(), None);
+        it
+    });
+    let first = client.recall("agent", brief).await?;
+    Ok(found.ok().filter(|it| it.id == first.id).unwrap_or(first))
 }
 
 /// Resolves `name` to an agent id. An unknown full id passes, since the agent may be gone.
 pub(crate) async fn resolve(client: &mut Client, name: &str) -> Result<String, Failure> {
-    match find(&all(client).await?, name) {
+    let found = match find(&all(client).await?, name) {
         Ok(agent) => Ok(agent.id.clone()),
         Err(Failure::Refused(_)) if abbreviate::short(name).is_some() => Ok(name.to_owned()),
         Err(failure) => Err(failure),
-    }
+    };
+    client.recall(&format!("agent {name}"), found).await
 }
 
 pub(crate) fn address(agent: &Slave) -> &str {

@@ -87,7 +87,7 @@ async fn find_preferring(
     if matching.iter().any(|it| is_preferred(it)) {
         matching.retain(|it| is_preferred(it));
     }
-    match matching.as_slice() {
+    let found = match matching.as_slice() {
         [entry] => Ok(entry.clone()),
         [] => {
             let role = role.map(|role| format!(" of role '{role}'")).unwrap_or_default();
@@ -98,7 +98,8 @@ async fn find_preferring(
             Err(Failure::Refused(format!("{missing}; see: holdfast volume list")))
         }
         several => Err(ambiguous(id, several)),
-    }
+    };
+    client.recall("volume", found).await
 }
 
 type Parts<'a> = (Option<&'a str>, Option<&'a str>, &'a str);

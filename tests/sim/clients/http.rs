@@ -175,7 +175,7 @@ async fn start_request(
         .header(header::CONTENT_TYPE, "application/json")
         .header(header::ACCEPT, "application/json");
     if let Some(key) = &http_request.key {
-        request = request.header("idempotency-key", key);
+        request = request.header("idempotency-key", key).header("holdfast-key-note", key);
     }
     if let Some(stream_id) = stream_id {
         request = request.header(STREAM_ID, stream_id);

@@ -47,7 +47,7 @@ pub(crate) fn agent_id() -> AgentId {
 
 pub(crate) fn command(kind: CommandKind) -> Command {
     let (source, if_versions) = (SourceAddr("127.0.0.1:43210".into()), BTreeMap::new());
-    Command { principal: None, source, key: None, if_versions, kind }
+    Command { principal: None, source, key: None, if_versions, kind, details: None }
 }
 
 pub(crate) fn operate(agent_id: AgentId, id: &str, operation: Operation) -> CommandKind {

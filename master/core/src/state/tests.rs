@@ -114,7 +114,8 @@ fn call_that_breaks_an_invariant_is_proposed() {
     });
     let (term, wall) = (Term(1), Timestamp::default());
     core.step(&state, Event::BecameLeader { term, wall }, Timestamp::default());
-    let caller = Caller { principal: None, source: SourceAddr("test".into()), key: None };
+    let caller =
+        Caller { principal: None, source: SourceAddr("test".into()), key: None, details: None };
     let kind = Mutation::Operate(agent_id(), invariant_breaking_operation());
     let request = Box::new(Request::new(caller, kind));
     let call_id = CallId(1);
@@ -188,6 +189,7 @@ fn stored_responses_are_bounded_by_size() {
         key: None,
         if_versions: BTreeMap::new(),
         kind,
+        details: None,
     };
     let name = |number: u64, principal: &Option<Principal>| KeyName {
         principal: principal.clone(),
@@ -198,7 +200,7 @@ fn stored_responses_are_bounded_by_size() {
     // Only the size of the response counts, not that of the command.
     let lookup = table.look_up(&name(0, &principal), &request, key_limits).unwrap();
     let KeyLookup::Fresh(digest) = lookup else { panic!("unknown key") };
-    table.store(now, name(0, &principal), digest, &response);
+    table.store(now, name(0, &principal), digest, None, &response);
     let entry_bytes = codec::encoded_bytes(table.iter().next().unwrap());
     assert!(entry_bytes < 512, "{entry_bytes}");
 
@@ -214,7 +216,7 @@ fn stored_responses_are_bounded_by_size() {
     });
     let mut number = 1;
     while table.look_up(&name(number, &principal), &request, key_limits).is_ok() {
-        table.store(now, name(number, &principal), digest, &large);
+        table.store(now, name(number, &principal), digest, None, &large);
         number += 1;
     }
     assert_eq!(number, 33, "outcomes of a megabyte");

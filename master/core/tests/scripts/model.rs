@@ -102,7 +102,14 @@ impl Simulation {
         self.state
             .apply(
                 now,
-                &Command { principal: None, source, key: None, if_versions: BTreeMap::new(), kind },
+                &Command {
+                    principal: None,
+                    source,
+                    key: None,
+                    if_versions: BTreeMap::new(),
+                    kind,
+                    details: None,
+                },
             )
             .0
     }

@@ -22,7 +22,7 @@ use master_core::state::restore::StartHold;
 use master_core::state::services::cycle::StartReason;
 use master_core::state::{Moment, Response, State};
 use resources::types::id::{AgentId, LogIndex};
-use schema::{Action, ServiceReport, Step, Steps};
+use schema::{Action, ServiceStatus, Step, Steps};
 
 use self::manual::{
     follow_restore, mount_disk, mount_work_dir, remount_disk, repair_disk, start_agent,
@@ -51,8 +51,10 @@ pub struct Adviser<'a> {
 /// Returns the rejection that the command would get.
 pub fn trial(state: &State, now: Moment, kind: CommandKind) -> Result<State, Rejection> {
     let (source, if_versions) = (SourceAddr("adviser".into()), BTreeMap::new());
-    let (mut state, command) =
-        (state.clone(), Command { principal: None, source, key: None, if_versions, kind });
+    let (mut state, command) = (
+        state.clone(),
+        Command { principal: None, source, key: None, if_versions, kind, details: None },
+    );
     if let Response::Rejected(rejection) = state.apply(now, &command).0 {
         return Err(rejection);
     }
@@ -94,8 +96,8 @@ impl Adviser<'_> {
         self.trial(CommandKind::Backup(BackupCommand::Start(Box::new(request))))
     }
 
-    /// Appends their steps to the reasons in a report.
-    pub fn annotate(&self, report: &mut ServiceReport, reasons: &[(u32, Reason)]) {
+    /// Appends their steps to the reasons in a status.
+    pub fn annotate(&self, status: &mut ServiceStatus, reasons: &[(u32, Reason)]) {
         // A disk that is merely not mounted is no reason to give up data.
         let all = reasons.iter().filter(|(_, it)| !matches!(it, Reason::Displaced(..)));
         let all = all.map(|(index, it)| (*index, Steps::from(self.steps(*index, it))));
@@ -104,7 +106,7 @@ impl Adviser<'_> {
                 Some(command) => format!("{}: `{command}`", step.label()),
                 None => step.label(),
             });
-            let (text, status) = (Vec::from_iter(lines).join("; or "), &mut report.status);
+            let text = Vec::from_iter(lines).join("; or ");
             let own = status.instances.iter_mut().find(|it| it.index == index);
             let Some(own) = own.and_then(|it| it.reason.as_mut()) else { continue };
             let repeated = format!("{}: {own}", self.name(index));

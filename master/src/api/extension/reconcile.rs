@@ -18,7 +18,7 @@ use crate::api::render::typed;
 use crate::api::request::error::{ApiError, RejectionError};
 use crate::api::request::options::{Options, RunMode};
 use crate::api::request::{ApiRequest, negotiate};
-use crate::api::write::admin;
+use crate::api::write::{admin, dry_run};
 use crate::auth::Viewer;
 use crate::leader::Consistency;
 use crate::state::State;
@@ -171,7 +171,7 @@ pub(crate) async fn call(
         ApiError::bad_request(format!("Expecting {{\"accept\":true}} or choices: {error}"))
     })?;
     let view = app.view(request, Consistency::Linearizable).await?;
-    let unknown = || ApiError::bad_request("No agent found with specified ID");
+    let unknown = ApiError::unknown_agent;
     let agent_id = AgentId::parse(id).map_err(|_| unknown())?;
     let agent = view.state.agent(&agent_id).ok_or_else(unknown)?;
     let refuse = |refusal| {
@@ -219,11 +219,14 @@ pub(crate) async fn call(
         response.dry_run = true;
         if let Err(rejection) = view.state.try_reconcile(&agent_id, disk_state, &choices) {
             let refused = Box::new(RejectionError::new(rejection, &app.viewer(request)));
-            response.failing.push(CheckFailure::from(&ApiError::Rejected(refused)));
+            let failure = ApiError::Rejected(refused);
+            response.failing.push(CheckFailure::from(&failure));
+            return dry_run::with_reasons(request, &response, &[failure]);
         }
         return respond::json(request, &response);
     }
     let if_versions = options.if_versions(&agent_id);
+    request.set_reply(&response);
     admin::propose(app, request, options.key, if_versions, kind).await?;
     respond::json(request, &response)
 }

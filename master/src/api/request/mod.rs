@@ -48,10 +48,12 @@ use resources::types::id::Principal;
 
 use self::error::ApiError;
 use crate::leader::{Caller, Consistency};
-use crate::state::command::{CommandKind, IdempotencyKey, SourceAddr};
+use crate::state::command::{CommandKind, IdempotencyKey, KeyDetails, SourceAddr};
 
 /// The maximum size of a request body.
 pub(crate) const BODY_BYTES_MAX: usize = 8 << 20;
+/// The maximum size of a response body that is stored with an idempotency key.
+const REPLY_BYTES_MAX: usize = 64 << 10;
 /// The maximum bytes of an unread body to drain before closing the connection.
 const DISCARD_BYTES_MAX: usize = 64 << 20;
 /// The timeout for draining an unread body.
@@ -80,6 +82,8 @@ pub(crate) struct ApiRequest {
     command: OnceLock<Box<CommandKind>>,
     /// Whether a handler has already audited this request.
     pub(crate) is_audited: AtomicBool,
+    /// The data to store with the idempotency key, if all masters can.
+    pub(crate) key_details: Option<Box<KeyDetails>>,
     body: BodyState,
 }
 
@@ -104,6 +108,7 @@ impl ApiRequest {
             call: None,
             query: OnceLock::new(),
             call_type: None,
+            key_details: None,
             command: OnceLock::new(),
             is_audited: AtomicBool::new(false),
             body: BodyState::Unread(Mutex::new(body)),
@@ -122,7 +127,16 @@ impl ApiRequest {
 
     /// Returns the sender of this request, as the leader needs it.
     pub(crate) fn caller(&self, key: Option<IdempotencyKey>) -> Caller {
-        Caller { principal: self.principal.clone(), source: self.source.clone(), key }
+        let details = key.as_ref().and_then(|_| self.key_details.clone());
+        Caller { principal: self.principal.clone(), source: self.source.clone(), key, details }
+    }
+
+    /// Has the body of the response stored with the idempotency key, unless it is too large.
+    pub(crate) fn set_reply(&mut self, body: &impl serde::Serialize) {
+        if let Some(details) = &mut self.key_details {
+            details.reply =
+                serde_json::to_string(body).ok().filter(|it| it.len() <= REPLY_BYTES_MAX);
+        }
     }
 
     /// Returns a header as text.

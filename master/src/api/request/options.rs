@@ -8,6 +8,7 @@ use edge::form;
 use http::HeaderName;
 use http::header::IF_MATCH;
 use resources::types::id::AgentId;
+use schema::StoredKey;
 
 use super::ApiRequest;
 use super::error::ApiError;
@@ -15,6 +16,7 @@ use crate::state::operations::idempotency::IdempotencyKey;
 
 /// The header with the caller's idempotency key.
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+const KEY_NOTE: HeaderName = HeaderName::from_static(StoredKey::NOTE_HEADER);
 /// The default timeout of `?wait=checkpointed`.
 const WAIT_DEFAULT: Duration = Duration::from_secs(5);
 /// The maximum timeout of `?wait=checkpointed`.
@@ -94,6 +96,18 @@ impl Options {
         let key = single_header(request, &IDEMPOTENCY_KEY)?.map(Self::key).transpose()?;
         let if_version = single_header(request, &IF_MATCH)?.map(version).transpose()?.flatten();
         Ok(Self { wait, run_mode, key, if_version })
+    }
+
+    /// Returns the text that the caller wants stored with its key.
+    pub(crate) fn note(request: &ApiRequest) -> Result<Option<String>, ApiError> {
+        match single_header(request, &KEY_NOTE)? {
+            Some(note) if note.len() > StoredKey::NOTE_BYTES_MAX => {
+                let (bytes, limit) = (note.len(), StoredKey::NOTE_BYTES_MAX);
+                let text = format!("The header {KEY_NOTE} has {bytes} bytes; the limit is {limit}");
+                Err(ApiError::bad_request(text))
+            }
+            note => Ok(note.map(str::to_owned)),
+        }
     }
 
     /// Parses an idempotency key.

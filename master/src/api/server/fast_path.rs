@@ -10,13 +10,14 @@ use axum::response::Response;
 use http::Request;
 use proto::mesos::v1::master::Call;
 use proto::mesos::v1::master::call::Type;
+use schema::routes::Route;
 
 use crate::api::app::App;
-use crate::api::operator;
 use crate::api::request::ApiRequest;
 use crate::api::request::call_kind;
 use crate::api::request::error::ApiError;
 use crate::api::request::small_call;
+use crate::api::{operator, repeat};
 use crate::auth::Realm;
 
 /// Returns whether the request head qualifies for the fast path.
@@ -39,5 +40,6 @@ pub(crate) async fn execute(
     call: Box<Call>,
 ) -> Result<Response, ApiError> {
     request.principal = app.authenticate(request, Realm::Readwrite).await?;
+    repeat::prepare(app, request, Route::OperatorCall).await?;
     operator::mutate(app, request, kind, call).await
 }

@@ -1,6 +1,7 @@
 //! `/api/v1/drains`: starts, previews, shows and cancels drains.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use axum::response::Response;
 use http::StatusCode;
@@ -8,7 +9,7 @@ use resources::format::parse;
 use resources::resource::Resource;
 use resources::types::id::AgentId;
 use resources::types::role::Role;
-use schema::{DrainList, DrainPreview, DrainState, DrainStatus, ExtendedDrain};
+use schema::{DrainList, DrainPreview, DrainState, DrainStatus, StartDrain};
 
 use super::draft::try_on;
 use crate::api::app::App;
@@ -39,11 +40,11 @@ fn command(agent_id: &AgentId, action: DrainAction) -> CommandKind {
 /// Handles `POST /api/v1/drains`. Returns 202 with the drain's status once it is committed.
 pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
     let options = Options::for_cluster(request)?;
-    let body: ExtendedDrain = negotiate::json_object(&request.bytes().await?)
+    let body: StartDrain = negotiate::json_object(&request.bytes().await?)
         .map_err(|error| ApiError::bad_request(format!("Invalid drain: {error}")))?;
     let request = &*request;
     let agent_id =
-        AgentId::parse(&body.base.agent_id).map_err(|it| ApiError::invalid("agent_id", it))?;
+        AgentId::parse(&body.agent_id).map_err(|it| ApiError::invalid("agent_id", it))?;
     let wanted = parameters(&body, request.flag("force")?)?;
     let kind = command(&agent_id, DrainAction::Start(wanted));
     request.set_command(&kind);
@@ -76,8 +77,33 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
     Ok(response)
 }
 
-fn parameters(body: &ExtendedDrain, is_forced: bool) -> Result<DrainRequest, ApiError> {
-    let (moves_reservations, body) = (body.move_reservations, &body.base);
+/// Answers a repeated start. The record of a drain ends with its agent, or with its reactivation.
+pub(crate) fn repeated(
+    app: &App,
+    view: &View,
+    request: &ApiRequest,
+    body: &[u8],
+    age: Duration,
+) -> Result<Response, ApiError> {
+    let body: serde_json::Value = super::write::json(body)?;
+    let id = body["agent_id"].as_str().unwrap_or_default();
+    show(app, view, request, id).or_else(|_| {
+        let is_back = AgentId::parse(id).is_ok_and(|id| view.state.agent(&id).is_some());
+        let status = DrainStatus {
+            agent_id: id.to_owned(),
+            state: if is_back { DrainState::Cancelled } else { DrainState::Finished },
+            reason: None,
+            blocked: false,
+            moves: Vec::new(),
+            remaining: Vec::new(),
+            started_at: unversioned::seconds(crate::diagnostics::wall_time()) - age.as_secs_f64(),
+        };
+        respond::json(request, &status)
+    })
+}
+
+fn parameters(body: &StartDrain, is_forced: bool) -> Result<DrainRequest, ApiError> {
+    let moves_reservations = body.move_reservations;
     let has_moves = body.move_volumes.unwrap_or(true);
     if !has_moves && moves_reservations {
         return Err(ApiError::bad_request("'move_reservations' applies only with 'move_volumes'"));

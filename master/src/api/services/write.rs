@@ -178,12 +178,24 @@ fn describe(
     response: state::Response,
     dry_run: bool,
 ) -> Result<ServiceResponse, ApiError> {
-    let (change, outcome) = outcome(app, request, response)?;
-    let (name, revision) = (command.name.clone(), outcome.revision);
-    let mut differences = outcome.lines(file::differences);
-    if outcome.change != ServiceChange::Unchanged {
-        differences.extend(warnings::of(&app.viewer(request), before, command));
+    let mut result = result(app, request, &command.name, response, dry_run)?;
+    if result.change != schema::ServiceChange::Unchanged {
+        result.differences.extend(warnings::of(&app.viewer(request), before, command));
     }
+    Ok(result)
+}
+
+/// Describes the response to a command on a service, without warnings.
+pub(crate) fn result(
+    app: &App,
+    request: &ApiRequest,
+    name: &str,
+    response: state::Response,
+    dry_run: bool,
+) -> Result<ServiceResponse, ApiError> {
+    let (change, outcome) = outcome(app, request, response)?;
+    let (name, revision) = (name.to_owned(), outcome.revision);
+    let differences = outcome.lines(file::differences);
     Ok(ServiceResponse { name, change, revision, differences, dry_run })
 }
 

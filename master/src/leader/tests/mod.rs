@@ -118,7 +118,12 @@ impl Accepted {
 }
 
 fn ops(key: Option<IdempotencyKey>) -> Caller {
-    Caller { principal: Some(Principal::new("ops")), source: SourceAddr("test".into()), key }
+    Caller {
+        principal: Some(Principal::new("ops")),
+        source: SourceAddr("test".into()),
+        key,
+        details: None,
+    }
 }
 
 fn is_leading(leadership: &Leadership) -> bool {

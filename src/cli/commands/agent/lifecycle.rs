@@ -64,10 +64,11 @@ pub(super) async fn set_principal(
     let agents = client.list(routes::list_agents()).await?;
     // A forgotten agent is not listed, but keeps its binding: it goes by its full id.
     let id = match agent::find_entry(&agents, &name) {
-        Err(_) if name.contains("-S") => name.as_str(),
-        found => &found?.id,
+        Err(_) if name.contains("-S") => Ok(name.clone()),
+        found => found.map(|it| it.id.clone()),
     };
-    let call = routes::set_agent_principal(id, &AgentPrincipal { principal: principal.clone() });
+    let id = client.recall("agent", id).await?;
+    let call = routes::set_agent_principal(&id, &AgentPrincipal { principal: principal.clone() });
     let response = mutation.submit(client, call).await?;
     if mutation.is_dry_run() {
         return show_dry_run(&decode(response)?, output);

@@ -72,6 +72,9 @@ impl Reconcile {
         }
         let [adopt, forget, recreate] = names.map(Vec::clone);
         let (digest, accept) = (discrepancy.and_then(|it| it.digest.clone()), self.accept);
+        client.scope_key();
+        let digest = client.recall("digest", Ok(digest)).await?;
+        let stops = client.recall("stops", Ok(stops)).await?;
         let body = ReconcileRequest { digest, accept, keep: self.keep, adopt, forget, recreate };
         if let Some(discrepancy) = discrepancy.filter(|it| !it.missing.is_empty())
             && (self.accept || !self.forget.is_empty())
@@ -80,8 +83,7 @@ impl Reconcile {
             print(&text(discrepancy, &stops))?;
             confirm("The masters will forget objects that the agent lacks. Continue?")?;
         }
-        // The digest identifies the discrepancy, so a repeated call is rejected even without a key.
-        let request = self.mutation.request_without_key(routes::reconcile_agent(id, &body));
+        let request = self.mutation.request(client, routes::reconcile_agent(id, &body));
         let response = decode::<ReconcileResponse>(client.execute(request).await?)?;
         if let Some(timeout) = self.mutation.wait_timeout().filter(|_| !self.mutation.is_dry_run())
         {
@@ -105,7 +107,9 @@ impl Reconcile {
         }
         print(match (self.mutation.is_dry_run(), response.is_truncated) {
             (true, _) => "dry run: the call would be accepted; nothing was changed\n",
-            (false, true) => "done, but more differences remain: run the command again\n",
+            (false, true) => {
+                "done, but more differences remain: run the command again, without --key\n"
+            }
             (false, false) => "done: the agent and the masters agree again\n",
         })
     }

@@ -27,6 +27,7 @@ pub(super) type Job = Raw<BackupJob>;
 
 /// Flags of every command that starts jobs.
 #[derive(Debug, Args)]
+#[command(arg = mutation::key_flag())]
 pub(crate) struct JobFlags {
     /// Show the job without starting it
     #[arg(long)]
@@ -37,10 +38,6 @@ pub(crate) struct JobFlags {
     /// Maximum time to wait; the job continues afterwards
     #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = mutation::duration)]
     pub(super) timeout: Duration,
-    /// Idempotency key: repeating the command with the same key returns the first result instead of
-    /// executing again [default: random]
-    #[arg(long, value_name = "TEXT", value_parser = mutation::key)]
-    pub(super) key: Option<String>,
 }
 
 impl JobFlags {
@@ -66,7 +63,7 @@ impl JobFlags {
             jobs: Vec<Job>,
         }
         let call = routes::start_backup_job(body).query(query).flag("dry_run", self.dry_run);
-        let request = mutation::with_key(Request::from(call), self.key.as_deref(), self.dry_run);
+        let request = client.keyed(Request::from(call), self.dry_run);
         let response = client.execute(request.may_take(Duration::ZERO)).await?;
         let jobs = Some(decode::<Started>(response)?.value.jobs).filter(|it| !it.is_empty());
         jobs.ok_or_else(|| Failure::Unknown("the response has no job".to_owned()))

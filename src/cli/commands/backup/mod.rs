@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use schema::routes::{self, Endpoint};
-use schema::{BackupJobState, BackupRecord, BackupStatus, StartBackupJob};
+use schema::{Backup, BackupHealth, BackupJobState, StartBackupJob};
 
 use self::job::JobFlags;
 use super::service::{name, service_of};
@@ -110,7 +110,7 @@ pub(crate) async fn run(
     match command {
         Command::Create { instance, flags } => create(client, output, instance, &flags).await,
         Command::List { service, view } => {
-            let list = only(client, list_records(), service).await?;
+            let list = only(client, routes::list_backups(), service).await?;
             view.show_list(client, output, list, COLUMNS, cells).await
         }
         Command::Jobs { service, view } => {
@@ -138,6 +138,7 @@ pub(crate) async fn run(
             let (role, agent_id) =
                 (definition.role, job::agent_id(client, agent.as_deref()).await?);
             let body = StartBackupJob::Scan { service, role, backup, agent_id };
+            let body = client.recall("scan", Ok(body)).await?;
             JobFlags { wait: true, ..flags }.run(client, output, &body).await
         }
     }
@@ -152,12 +153,13 @@ async fn create(
     let Some(service) = client.find(routes::get_service(&name)).await? else {
         return flags.run(client, output, &StartBackupJob::Backup { instance: name }).await;
     };
+    client.scope_key();
+    let desired = client.recall("instances", Ok(service.desired)).await?;
     // One instance that cannot be backed up must not keep the others from it.
     let (mut jobs, mut refusal) = (Vec::new(), None);
-    for index in 0..service.desired {
+    for index in 0..desired {
         let body = StartBackupJob::Backup { instance: format!("{name}-{index}") };
-        let key = flags.key.as_ref().map(|key| format!("{key}-{index}"));
-        match (JobFlags { key, ..*flags }).start(client, &body, None).await {
+        match flags.start(client, &body, None).await {
             Ok(started) => jobs.extend(started),
             Err(failure @ Failure::Conflict(_)) => refusal = refusal.or(Some(failure)),
             Err(failure) => return Err(failure),
@@ -184,17 +186,13 @@ async fn only<T>(
     Ok(list.query([(if is_instance { "instance" } else { "service" }, name)]))
 }
 
-fn list_records() -> Endpoint<Vec<BackupRecord>> {
-    routes::list_backups().returning()
-}
-
 /// Returns the state of the backups of a service's instances. A leader may be too old to have it.
 pub(super) async fn statuses(
     client: &mut Client,
     service: &str,
-) -> Result<Vec<BackupStatus>, Failure> {
+) -> Result<Vec<BackupHealth>, Failure> {
     let list = routes::list_backup_health().query([("service", service)]);
-    Ok(client.find(list.returning()).await?.map(|it| it.value).unwrap_or_default())
+    Ok(client.find(list).await?.map(|it| it.value).unwrap_or_default())
 }
 
 /// Waits for the probes of a service's target, and warns of their errors.
@@ -212,9 +210,8 @@ pub(super) async fn warn_of_target(client: &mut Client, service: &str) -> Result
     Ok(())
 }
 
-fn cells(backup: &BackupRecord) -> Vec<String> {
-    let schema::Backup { backup_id: id, instance, method, role, repository, snapshot, .. } =
-        &backup.base;
+fn cells(backup: &Backup) -> Vec<String> {
+    let Backup { backup_id: id, instance, method, role, repository, snapshot, .. } = backup;
     let (date, age) = (time::date(backup.captured_at), time::age(backup.captured_at));
     let [size, added] = [backup.bytes, backup.added_bytes].map(human::size);
     let pause = format!("{} ms", backup.pause_ms);

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use clap::Args;
-use schema::{BackupJobState, SecretReference, ServiceBackup, StartBackupJob, routes};
+use schema::{BackupJobState, SecretReference, ServiceBackup, StartBackupJob, build, routes};
 
 use super::job::{self, JobFlags};
 use super::restore::source;
@@ -78,9 +78,11 @@ impl Repository {
                 "service {name} exists; use `holdfast backup scan {name}` and restore its instances"
             )));
         }
+        // `--from` excludes `--key`, so no error may advise it.
+        client.key = None;
         let (role, mut stored) = (self.role.as_deref().unwrap_or(name), Vec::new());
         // The scan adds to the list of backups in a dry run too, which shows their ids.
-        let real = JobFlags { dry_run: false, key: None, ..*flags };
+        let real = JobFlags { dry_run: false, ..*flags };
         if let Err(failure) = self.scan(client, (name, role), &real, &mut stored).await {
             delete_secrets(client, role, stored).await;
             return Err(failure);
@@ -121,15 +123,14 @@ impl Repository {
                 .await?;
             stored.push(name);
         }
-        let mut secrets = stored.iter().cloned().map(|secret| SecretReference { secret });
-        let backup = Box::new(ServiceBackup {
+        let mut secrets = stored.iter().cloned().map(|secret| build!(SecretReference { secret }));
+        let backup = Box::new(build!(ServiceBackup {
             to: cell(&self.from),
             password: secrets.next().expect("--from requires --password-file"),
             access_key: secrets.next(),
             secret_key: secrets.next(),
             region: self.region.clone(),
-            ..ServiceBackup::default()
-        });
+        }));
         let body =
             StartBackupJob::Scan { service: service.into(), role: role.into(), backup, agent_id };
         let mut scan = flags.start(client, &body, None).await?.remove(0);

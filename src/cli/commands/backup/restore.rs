@@ -177,7 +177,13 @@ impl Switch {
                 return Ok(false);
             }
         }
-        Ok(client.find(routes::get_service(&self.instance)).await?.is_some())
+        let exists = client.find(routes::get_service(&self.instance)).await?.is_some();
+        client.recall("service", Ok(exists)).await
+    }
+
+    /// Returns whether to ask first. The job of a repeated command would fail the preview.
+    async fn asks(&self, client: &mut Client) -> Result<bool, Failure> {
+        Ok(!self.yes && !self.flags.dry_run && !client.is_repeat().await?)
     }
 
     async fn run_on_all(
@@ -197,9 +203,9 @@ impl Switch {
             backup_id: self.backup,
             machine_is_off,
         };
-        let asks = !self.yes && !self.flags.dry_run;
+        let asks = self.asks(client).await?;
         if asks {
-            let preview = JobFlags { dry_run: true, key: None, ..self.flags };
+            let preview = JobFlags { dry_run: true, ..self.flags };
             let jobs = preview.start(client, &body, self.lost.query()).await?;
             jobs.iter().filter_map(|it| source(it)).for_each(|line| anstream::eprintln!("{line}"));
             print_warnings(&job::warnings(&jobs));
@@ -227,7 +233,7 @@ impl Switch {
         let names: Vec<String> = archives.keys().cloned().collect();
         let to = job::agent_id(client, self.to.as_deref()).await?;
         let query = self.lost.query().or(self.force.then_some(("force", "true")));
-        let (asks, mut backup_id) = (!self.yes && !self.flags.dry_run, self.backup);
+        let (asks, mut backup_id) = (self.asks(client).await?, self.backup);
         if asks {
             let call = routes::start_backup_job(&body(backup_id, names.clone(), to.clone()));
             for job in &client.preview(call.query(query)).await?.jobs {
@@ -238,6 +244,7 @@ impl Switch {
             }
             ask(question)?;
         }
+        let backup_id = client.recall("backup", Ok(backup_id)).await?;
         let mut jobs = self.flags.start(client, &body(backup_id, names, to), query).await?;
         if !asks && !output.is_data() {
             source(&jobs[0]).map_or(Ok(()), |line| print_line(&line))?;

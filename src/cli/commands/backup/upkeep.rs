@@ -8,7 +8,7 @@ use clap::Args;
 use schema::{BackupJobState, SetSecret, StartBackupJob, routes};
 
 use super::job::JobFlags;
-use super::{list_records, only};
+use super::only;
 use crate::cli::client::Client;
 use crate::cli::commands::service::name;
 use crate::cli::commands::{jobs, secret};
@@ -53,8 +53,9 @@ pub(crate) struct Rekey {
 }
 
 impl Delete {
-    pub(super) async fn run(self, client: &mut Client, output: Output) -> Result<(), Failure> {
-        let list = only(client, list_records(), self.all_of.clone()).await?;
+    /// Returns the ids of the backups to delete, by repository.
+    async fn select(&self, client: &mut Client) -> Result<Vec<Vec<u64>>, Failure> {
+        let list = only(client, routes::list_backups(), self.all_of.clone()).await?;
         let mut all = client.get(list).await?.value;
         all.retain(|it| self.all_of.is_some() || self.ids.contains(&it.backup_id));
         let unknown = self.ids.iter().find(|id| all.iter().all(|it| it.backup_id != **id));
@@ -64,23 +65,25 @@ impl Delete {
                 "there is no backup{id}; see: holdfast backup list"
             )));
         }
-        if !self.yes && !self.flags.dry_run {
-            let fate = if self.keep_data { "from the list" } else { "for good" };
-            confirm(&format!("Remove {} {fate}?", count(all.len(), "backup")))?;
-        }
         let mut repositories = BTreeMap::<_, Vec<u64>>::new();
         for it in &all {
             repositories.entry((&it.role, &it.repository)).or_default().push(it.backup_id);
         }
+        Ok(repositories.into_values().collect())
+    }
+
+    pub(super) async fn run(self, client: &mut Client, output: Output) -> Result<(), Failure> {
+        client.scope_key();
+        let found = self.select(client).await;
+        let repositories = client.recall("backups", found).await?;
+        if !self.yes && !self.flags.dry_run {
+            let fate = if self.keep_data { "from the list" } else { "for good" };
+            confirm(&format!("Remove {} {fate}?", count(repositories.concat().len(), "backup")))?;
+        }
         let (flags, mut jobs) = (JobFlags { wait: true, ..self.flags }, Vec::new());
-        for backup_ids in repositories.into_values() {
-            let key = flags.key.as_ref().map(|key| format!("{key}-{}", backup_ids[0]));
+        for backup_ids in repositories {
             let body = StartBackupJob::Delete { backup_ids, keep_data: self.keep_data };
-            jobs.extend(
-                JobFlags { key, ..flags }
-                    .start(client, &body, self.force.then_some(("force", "true")))
-                    .await?,
-            );
+            jobs.extend(flags.start(client, &body, self.force.then_some(("force", "true"))).await?);
         }
         flags.finish(client, output, jobs, true).await
     }
@@ -98,22 +101,36 @@ impl Rekey {
         let text = format!("service {service} has no `backup` key");
         let current = definition.backup.ok_or(Failure::Refused(text))?.password.secret;
         let new_password = format!("backup-password-{:08x}", rand::random::<u32>());
+        let new_password = client.recall("secret", Ok(new_password)).await?;
         let new = secret::from_file(&new_password, &definition.role, &self.from_file)?;
-        client.execute(routes::set_secret(&new).into()).await?;
+        let is_repeat = client.is_repeat().await?;
+        let store = client.keyed(routes::set_secret(&new).into(), false);
+        client.execute(store).await?;
+        if is_repeat {
+            // The first run may have deleted the secret without having started the job.
+            client.execute(routes::set_secret(&new).into()).await?;
+        }
         let change = async {
             let body = StartBackupJob::Rekey { service, new_password: new_password.clone() };
             let mut job = flags.start(client, &body, None).await?.remove(0);
             let deadline = Instant::now() + flags.timeout;
             jobs::follow(client, &mut job, BackupJobState::Finished, deadline).await?;
             jobs::check(&job, BackupJobState::Finished)?;
-            // Below feature level 16, the job has not done this.
-            client.execute(routes::set_secret(&SetSecret { name: current, ..new }).into()).await?;
+            // Below feature level 16, the job has not done this. Only later masters recognize a
+            // repeat, which must not undo a newer password.
+            if !is_repeat {
+                let set = routes::set_secret(&SetSecret { name: current, ..new });
+                client.execute(set.into()).await?;
+            }
             Ok::<_, Failure>(job)
         };
         let changed = Box::pin(change).await;
         super::repository::delete_secrets(client, &definition.role, [new_password]).await;
         let job = changed.inspect_err(|_| {
-            anstream::eprintln!("some repositories may have the new password; repeat this command");
+            anstream::eprintln!(
+                "some repositories may have the new password; repeat this command, without --key \
+                 if its job has failed"
+            );
         })?;
         flags.finish(client, output, vec![job], false).await
     }

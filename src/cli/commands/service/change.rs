@@ -17,6 +17,7 @@ use crate::exit::{DETAIL_INDENT, Failure};
 
 /// Flags of every subcommand that changes a service.
 #[derive(Debug, Args)]
+#[command(arg = mutation::key_flag())]
 pub(crate) struct Change {
     /// Show the changes without executing anything
     #[arg(long)]
@@ -28,10 +29,6 @@ pub(crate) struct Change {
     /// Maximum time to wait; the change itself continues
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = mutation::duration)]
     timeout: Duration,
-    /// Idempotency key: repeating the command with the same key returns the first result instead of
-    /// executing again [default: random]
-    #[arg(long, value_name = "TEXT", value_parser = mutation::key)]
-    key: Option<String>,
     #[arg(skip)]
     goal: wait::Goal,
 }
@@ -50,7 +47,7 @@ impl Change {
         endpoint: Endpoint<ServiceResponse, ServiceResponse>,
     ) -> Result<(), Failure> {
         let request = Request::from(endpoint.flag("dry_run", self.dry_run));
-        let request = mutation::with_key(request, self.key.as_deref(), self.dry_run);
+        let request = client.keyed(request, self.dry_run);
         let reply =
             decode::<ServiceResponses>(client.execute(request.may_take(Duration::ZERO)).await?)?;
         let (mut data, results, begin) = (reply.json(), reply.all(), Instant::now());

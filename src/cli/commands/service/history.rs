@@ -47,9 +47,10 @@ impl Revert {
         } else {
             let history = client.get(routes::get_service_history(&service)).await?;
             let previous = history.versions.iter().nth_back(1).map(|it| it.version);
-            previous.ok_or_else(|| {
+            let found = previous.ok_or_else(|| {
                 Failure::Refused(format!("service {service} has no earlier version"))
-            })?
+            });
+            client.recall("version", found).await?
         };
         let request = routes::revert_service(&service, &RevertService { version });
         let request = request.flag("allow_data_loss", allow_data_loss).flag("force", force);

@@ -120,14 +120,14 @@ fn explain_old_agent(failure: Failure) -> Failure {
 }
 
 async fn kill(client: &mut Client, output: Output, flags: &Kill) -> Result<(), Failure> {
-    let task = flags.task.find(client).await?;
-    let Task { id, framework_id, .. } = &task.value;
-    if has_ended(&task) {
-        return Err(Failure::Conflict(format!(
-            "task {id} is already {}",
-            human::state(&task.state)
-        )));
-    }
+    let found = flags.task.find(client).await.and_then(|task| {
+        if has_ended(&task) {
+            let state = human::state(&task.state);
+            return Err(Failure::Conflict(format!("task {} is already {state}", task.id)));
+        }
+        Ok((task.value.framework_id, task.value.id))
+    });
+    let (framework_id, id) = client.recall("task", found).await?;
     let grace = flags.grace.map(mutation::millis);
     let body = KillTask { framework_id: framework_id.clone(), task_id: id.clone(), grace };
     flags.mutation.submit(client, routes::kill_task(&body)).await?;
@@ -135,7 +135,7 @@ async fn kill(client: &mut Client, output: Output, flags: &Kill) -> Result<(), F
         _ if flags.mutation.is_dry_run() => "would be killed",
         None => "is being killed",
         Some(timeout) => {
-            wait_for_end(client, &task, timeout).await?;
+            wait_for_end(client, &framework_id, &id, timeout).await?;
             "has ended"
         }
     };
@@ -143,9 +143,14 @@ async fn kill(client: &mut Client, output: Output, flags: &Kill) -> Result<(), F
     print_result(output, &data, &format!("task {id} {state}"))
 }
 
-async fn wait_for_end(client: &mut Client, task: &Task, timeout: Duration) -> Result<(), Failure> {
-    let (id, start) = (task.id.as_str(), Instant::now());
-    let query = [("task_id", id), ("framework_id", &task.framework_id)];
+async fn wait_for_end(
+    client: &mut Client,
+    framework_id: &str,
+    id: &str,
+    timeout: Duration,
+) -> Result<(), Failure> {
+    let start = Instant::now();
+    let query = [("task_id", id), ("framework_id", framework_id)];
     while !find::fetch(client, &query).await?.iter().all(|it| has_ended(it)) {
         if start.elapsed() >= timeout {
             return Err(Failure::Unknown(format!(

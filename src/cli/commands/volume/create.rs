@@ -13,6 +13,7 @@ use resources::types::id::{AgentId, Principal, VolumeId};
 use resources::types::role::Role;
 use schema::mesos::{Raw, Slave};
 use schema::{Operation, TransactionRequest, routes};
+use serde::{Deserialize, Serialize};
 
 use super::megabytes;
 use crate::cli::client::Client;
@@ -85,6 +86,7 @@ struct FreeDisk {
 }
 
 /// A volume to create on an agent.
+#[derive(Serialize, Deserialize)]
 pub(crate) struct Plan {
     agent_id: String,
     /// The disk to reserve first, if any.
@@ -105,10 +107,11 @@ impl Create {
     ) -> Result<(), Failure> {
         let all = agent::all(client).await?;
         let agents = match &self.agent {
-            Some(name) => std::slice::from_ref(agent::find(&all, name)?),
-            None => all.as_slice(),
+            Some(name) => agent::find(&all, name).map(std::slice::from_ref),
+            None => Ok(all.as_slice()),
         };
-        let plan = self.wanted.plan(agents, principal)?;
+        let plan = agents.and_then(|agents| self.wanted.plan(agents, principal));
+        let plan = client.recall("plan", plan).await?;
         let (id, agent) = (cell(&plan.volume.volume_id()), abbreviate::shorten(&plan.agent_id));
         let done = format!("volume {id} created on agent {agent}");
         let version = self.version.if_version;

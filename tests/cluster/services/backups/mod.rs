@@ -2,6 +2,7 @@
 //!
 //! - `advice.rs`: the steps for a copy that is out of reach
 //! - `commands.rs`: restores, clones, permissions and failures
+//! - `keys.rs`: repeats of all commands, of which those for backups need the most setup
 //! - `pair.rs`: the backup and restore commands of a service
 //! - `mistakes.rs`: backups that lack the expected data
 //! - `rounds.rs`: the backups of several instances, and their password
@@ -11,6 +12,7 @@
 
 mod advice;
 mod commands;
+mod keys;
 mod mistakes;
 mod pair;
 mod rounds;

@@ -201,6 +201,7 @@ impl State {
             key: None,
             if_versions: if_versions.clone(),
             kind: kind.clone(),
+            details: None,
         };
         let (response, _) = after.apply(self.dry_run_context(None).now, &command);
         if let Response::Rejected(rejection) = response {

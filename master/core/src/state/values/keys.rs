@@ -68,6 +68,20 @@ impl From<IdempotencyKey> for String {
     }
 }
 
+/// Data that is stored with a key, because the first call changes the state that it was built from.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyDetails {
+    /// SHA-256 of the API request. An equal request is a retry, whichever command it yields now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<[u8; 32]>,
+    /// The caller's own text, from which it can build the same request again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
+    /// The body of a successful API response, if it does not follow from the command's response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reply: Option<String>,
+}
+
 /// The reason that a string is not a valid key.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum InvalidKey {

@@ -106,6 +106,7 @@ fn is_name(text: &str) -> bool {
 pub(crate) fn command(text: &str) -> Command {
     let line = Line::new(text);
     Command {
+        details: None,
         principal: line.principal(),
         source: SourceAddr("script".into()),
         key: line.key(),

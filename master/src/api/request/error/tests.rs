@@ -34,6 +34,7 @@ fn resource(text: &str) -> Vec<Resource> {
 fn check(failure: &ApiError, status: u16, text: &str, header: Option<(&str, &str)>) {
     let response = failure.clone().into_response(ErrorFormat::Text);
     assert_eq!(response.status().as_u16(), status, "{failure:?}");
+    assert_eq!(failure.reason() == ErrorReason::Internal, status == 500, "{failure:?}");
     assert!(failure.text().contains(text), "{}", failure.text());
     if let Some((name, value)) = header {
         assert_eq!(response.headers()[name].to_str().unwrap(), value, "{failure:?}");
@@ -229,6 +230,23 @@ fn z03_errors_omit_hidden_resources() {
         for word in ["zz-secret", "12345", "3-7"] {
             assert!(!shown.contains(word), "{shown}");
         }
+    }
+}
+
+#[test]
+fn tasks_are_named_to_a_principal_whose_rule_covers_all_users() {
+    let acls = r#"{"permissive": false, "view_tasks": [
+        {"principals": {"values": ["all"]}, "users": {"type": "ANY"}},
+        {"principals": {"values": ["some"]}, "users": {"values": ["ads"]}}]}"#;
+    let authorizer = Authorizer::new(Acls::parse(acls).unwrap());
+    let (framework_id, task_id) = ("f".parse().unwrap(), "db-0".parse().unwrap());
+    let tasks = vec![crate::state::TaskName { framework_id, task_id }];
+    let in_use = Rejection::VolumesInUse { agent_id: agent_id(), volumes: Vec::new(), tasks };
+    for (name, is_named) in [("all", true), ("some", false), ("none", false)] {
+        let principal = Principal::new(name);
+        let error =
+            RejectionError::new(in_use.clone(), &Viewer::new(&authorizer, Some(&principal)));
+        assert_eq!(error.text().contains("db-0"), is_named, "{name}");
     }
 }
 

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use raft::MembershipError;
 
 use super::ApiError;
+use crate::state::Rejection;
 
 /// The maximum length of an error text.
 const TEXT_BYTES_MAX: usize = 16 << 10;
@@ -13,12 +14,17 @@ const DIGITS_MAX: usize = 40;
 /// The number of digits kept from a longer run.
 const DIGITS_SHOWN: usize = 12;
 
+pub(super) const BAD_REQUEST_HINT: &str = "Correct the request; nothing was done";
+pub(super) const NOT_FOUND_HINT: &str =
+    "Check the path or the id; finished operations are forgotten";
+
 impl ApiError {
     /// Returns the error message, in Mesos' wording where Mesos has one.
     pub(super) fn text(&self) -> String {
         truncate(match self {
             Self::BadRequest { text, .. }
             | Self::NotFound(text)
+            | Self::Refused { text, .. }
             | Self::Gone(text)
             | Self::OverLimit(text)
             | Self::NotImplemented(text) => text.clone(),
@@ -67,12 +73,11 @@ impl ApiError {
             ),
             Self::NotSettled { operation_id, agent_id, waited } => {
                 let subject = match agent_id {
-                    Some(agent_id) => format!("agent {agent_id} has"),
+                    Some(agent_id) => format!("agent {agent_id} has not"),
                     None => "not every agent has".to_owned(),
                 };
-                let negation = if agent_id.is_some() { "not " } else { "" };
                 format!(
-                    "Operation {operation_id} is committed; {subject} {negation}confirmed it \
+                    "Operation {operation_id} is committed; {subject} confirmed it \
                      within {waited:?}"
                 )
             }
@@ -91,11 +96,12 @@ impl ApiError {
     /// Returns a hint on what to do next.
     pub(super) fn hint(&self) -> String {
         match self {
-            Self::BadRequest { .. } => "Correct the request; nothing was done",
+            Self::BadRequest { .. } => BAD_REQUEST_HINT,
             Self::Unauthenticated(_) => "Send credentials with HTTP Basic authentication",
             Self::Revoked(_) => "Ask an administrator for the new context, and import it",
             Self::Forbidden(_) => "Change the request, or ask an administrator; nothing was done",
-            Self::NotFound(_) => "Check the path or the id; finished operations are forgotten",
+            Self::NotFound(_) => NOT_FOUND_HINT,
+            Self::Refused { hint, .. } => hint,
             Self::Gone(_) => "Read the current state and continue from there",
             Self::MethodNotAllowed { .. } => "Use a method from the Allow header",
             Self::NotAcceptable => "Accept application/json or application/x-protobuf",
@@ -118,6 +124,12 @@ impl ApiError {
                 "Check /api/v1/operations/<id> or /api/v1/transactions/<id>"
             }
             Self::AgentFailed { .. } => "Remove the cause on the agent and try again",
+            Self::Rejected(rejected)
+                if rejected.is_redacted
+                    && matches!(rejected.rejection.root(), Rejection::VolumesInUse { .. }) =>
+            {
+                "Wait until its tasks have ended, or ask a principal who may view them"
+            }
             Self::Rejected(rejected) if rejected.is_redacted => {
                 "Request less, or ask a principal who may view the role"
             }

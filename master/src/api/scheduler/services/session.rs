@@ -256,7 +256,7 @@ impl<'a> Executor<'a> {
 
     async fn request(self, kind: Mutation) -> Result<(), RequestError> {
         let (principal, source) = (self.service.principal.clone(), source(self.service));
-        let request = Request::new(Caller { principal, source, key: None }, kind);
+        let request = Request::new(Caller { principal, source, key: None, details: None }, kind);
         self.app.handle.execute(request).await.map(drop)
     }
 

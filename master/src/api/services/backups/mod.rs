@@ -12,4 +12,4 @@ mod warnings;
 mod write;
 
 pub(crate) use self::read::{health, job, jobs, list, obstacle};
-pub(crate) use self::write::{cancel, complete_upload, start};
+pub(crate) use self::write::{cancel, complete_upload, start, started};

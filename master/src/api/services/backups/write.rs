@@ -68,10 +68,22 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
     check_advised(app, request, &options, &kind).await?;
     let dry_run = options.run_mode == RunMode::DryRun;
     let (response, state) = execute(app, request, options, &view, kind).await?;
+    started(app, request, &view, &state, &response, dry_run)
+}
+
+/// Responds with the jobs that a command has started. `state` is the state after it.
+pub(crate) fn started(
+    app: &App,
+    request: &ApiRequest,
+    view: &View,
+    state: &State,
+    response: &state::Response,
+    dry_run: bool,
+) -> Result<Response, ApiError> {
     let state::Response::MoveStarted { move_id } = response else {
         return Err(ApiError::Internal(format!("not a response on a job: {response}")));
     };
-    let first = read::find(app, &state, request, &move_id.to_string())?;
+    let first = read::find(app, state, request, &move_id.to_string())?;
     let clone = |job: &Job| (job.kind == JobKind::Clone).then_some(job.created_at);
     let started = state.jobs().filter(|job| {
         let is_same_clone = clone(first).is_some() && clone(job) == clone(first);
@@ -79,11 +91,11 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
             || (first.group.is_some() && job.group == first.group)
             || (is_same_clone && job.service == first.service)
     });
-    let mut jobs: Vec<_> = started.map(|job| read::describe(&view, &state, job)).collect();
+    let mut jobs: Vec<_> = started.map(|job| read::describe(view, state, job)).collect();
     if first.kind == JobKind::KeepRecovered
         && let Some(service) = view.state.service(&first.service)
         && service.definition.role == first.role
-        && let Some(risk) = keep_risk(&view, service, first.index)
+        && let Some(risk) = keep_risk(view, service, first.index)
     {
         jobs[0].warnings.push(format!(
             "the volumes that go to the trash may be the only good copy of {}: {risk}; \

@@ -64,7 +64,8 @@ impl Cluster {
         let now = Moment { index: LogIndex(self.index), clock: at, wall: at };
         let source = SourceAddr("test".into());
         let (principal, key, if_versions) = (None, None, BTreeMap::new());
-        self.state.apply(now, &Command { principal, source, key, if_versions, kind });
+        self.state
+            .apply(now, &Command { principal, source, key, if_versions, kind, details: None });
     }
 
     /// Runs one slice and returns the number of offers created.

@@ -27,7 +27,7 @@ pub(crate) fn apply(state: &mut State, index: u64, kind: CommandKind) -> Respons
     let principal = Some(Principal::new("ops"));
     let source = SourceAddr("test".into());
     let if_versions = BTreeMap::new();
-    let command = Command { principal, source, key: None, if_versions, kind };
+    let command = Command { principal, source, key: None, if_versions, kind, details: None };
     state.apply(Moment { index: LogIndex(index), clock, wall }, &command).0
 }
 
