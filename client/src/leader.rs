@@ -9,6 +9,7 @@ use reqwest::StatusCode;
 use tls::Tls;
 
 use crate::error::{Cause, ConfigError, Error};
+use crate::peer::Peer;
 use crate::request::Request;
 use crate::response::{Response, redirect_target};
 use crate::successor::{Contact, Successors, term_of};
@@ -34,8 +35,8 @@ pub struct Client {
     /// The leader to which the last call was forwarded. It may be unreachable from here.
     forwarded_to: Arc<Mutex<Option<String>>>,
     successors: Arc<Successors>,
-    deadline: Duration,
-    retry_delay: Duration,
+    pub(crate) deadline: Duration,
+    pub(crate) retry_delay: Duration,
     pub(crate) allows_stale: bool,
 }
 
@@ -55,7 +56,21 @@ struct Search {
     /// has named, which may be the silent one again.
     term: Option<u64>,
     /// The master to try next.
-    next: Option<String>,
+    next: Option<Peer>,
+    /// The number of masters that were tried without having been named.
+    turn: usize,
+}
+
+impl Search {
+    /// Returns the master that was named, or else the next in turn.
+    fn advance(&mut self, masters: &[String]) -> Peer {
+        self.next.take().unwrap_or_else(|| {
+            let mut all = Peer::all(masters);
+            let index = self.turn % all.len();
+            (self.term, self.turn) = (None, self.turn + 1);
+            all.swap_remove(index)
+        })
+    }
 }
 
 impl Client {
@@ -127,6 +142,12 @@ impl Client {
         &self.transport
     }
 
+    /// Returns a transport to the master that serves a stream, even if others share its name.
+    #[must_use]
+    pub fn transport_of(&self, stream: &reqwest::Response) -> Transport {
+        self.transport.pinned(Peer::of(stream).ip)
+    }
+
     /// Returns the configured masters, followed by the discovered ones.
     #[must_use]
     pub fn masters(&self) -> &[String] {
@@ -144,7 +165,7 @@ impl Client {
     /// Returns the address of the last answer, which may be a load balancer or a follower.
     #[must_use]
     pub fn last_address(&self) -> Option<String> {
-        self.leader.lock().as_ref().map(|it| it.address.clone())
+        self.leader.lock().as_ref().map(|it| it.peer.address.clone())
     }
 
     /// Adds a `host:port` to the masters to try.
@@ -201,21 +222,17 @@ impl Client {
     ) -> Result<Response, Error> {
         let begin = Instant::now();
         let unknown = |cause| Error::Unknown { key: request.key.clone(), cause };
-        let (mut search, mut turn, mut redirects) = (self.new_search(), 0, 0);
+        let (mut search, mut redirects) = (self.new_search().await, 0);
         // The last attempt of a write that may have been executed.
         let mut lost: Option<Cause> = None;
         // The last 503 explains an outage better than a failed connection to another master.
         let mut unavailable: Option<Cause> = None;
         let mut deadline = self.deadline;
         loop {
-            let address = search.next.take().unwrap_or_else(|| {
-                turn += 1;
-                search.term = None;
-                self.masters[(turn - 1) % self.masters.len()].clone()
-            });
-            match self.attempt(&address, request, redirects > 0, &mut search, progress).await {
+            let peer = search.advance(&self.masters);
+            match self.attempt(&peer, request, redirects > 0, &mut search, progress).await {
                 Attempt::Decided(mut response) => {
-                    self.remember(address, &response);
+                    self.remember(peer, &response);
                     response.follows_lost_attempt = lost.is_some();
                     return match (response.status.as_u16(), lost) {
                         (200..300, _) => Ok(response),
@@ -229,7 +246,7 @@ impl Client {
                     };
                 }
                 // Only this master's certificate may be at fault.
-                Attempt::Invalid(_) if turn < self.masters.len() => {}
+                Attempt::Invalid(_) if search.turn < Peer::all(&self.masters).len() => {}
                 Attempt::Invalid(reason) => {
                     return Err(lost.map_or(Error::Invalid(reason), unknown));
                 }
@@ -256,7 +273,7 @@ impl Client {
                         && (lost.is_none() || begin.elapsed() < deadline)
                         && redirect_target(&it.headers).is_some() =>
                 {
-                    search.next = redirect_target(&it.headers);
+                    search.next = redirect_target(&it.headers).map(Peer::any);
                 }
                 Attempt::NotExecuted(cause) if begin.elapsed() >= deadline => {
                     let better = unavailable.filter(|_| matches!(cause, Cause::Connection(_)));
@@ -277,34 +294,36 @@ impl Client {
 
     async fn attempt(
         &self,
-        address: &str,
+        peer: &Peer,
         request: &Request,
         is_redirected: bool,
         search: &mut Search,
         progress: &(dyn Fn(usize) + Sync),
     ) -> Attempt {
-        let total = self.transport.timeout_of(request);
+        let (transport, address) = (self.transport.pinned(peer.ip), peer.address.as_str());
+        let total = transport.timeout_of(request);
         // This master may be frozen or cut off while another one leads. A quick, repeatable request
         // finds that out by giving up early, unless the master was named as the leader.
-        let has_others = self.masters.len() > 1 || !is_redirected && self.masters[0] != address;
+        let has_others = self.has_several() || !is_redirected && self.masters[0] != address;
         let is_quick = request.is_read || request.wait.is_none_or(|wait| wait.is_zero());
         let can_fail_over = has_others && !is_redirected && is_quick && request.is_repeatable();
-        let head = if can_fail_over { self.transport.probe_timeout(request) } else { total };
-        let located = |reason: &str| format!("{address}: {reason}");
+        let head = if can_fail_over { transport.probe_timeout(request) } else { total };
+        let located = |reason: &str| format!("{peer}: {reason}");
         let connection = |reason: &str| Cause::Connection(located(reason));
         // Any other request would use up the deadline there, or end with an unknown outcome. It is
         // sent only once the master has answered a read. So is the first write to a master.
-        let is_first_write = !request.is_read && self.last_address().as_deref() != Some(address);
+        let is_last = self.leader.lock().as_ref().is_some_and(|it| it.peer == *peer);
+        let is_first_write = !request.is_read && !is_last;
         if has_others
             && (!can_fail_over || is_first_write)
             && let Err(SendError::NotConnected(it) | SendError::NoResponse(it)) =
-                self.probe(address, search).await
+                self.probe(peer, search).await
         {
             return Attempt::NotExecuted(connection(&it));
         }
-        let sending = self.transport.start(address, request, head, Some(total));
+        let sending = transport.start(address, request, head, Some(total));
         let sent = if request.is_read || request.is_repeatable() && search.term.is_some() {
-            self.unless_replaced(address, search, sending).await
+            self.unless_replaced(peer, search, sending).await
         } else {
             sending.await
         };
@@ -322,24 +341,35 @@ impl Client {
         }
     }
 
-    fn remember(&self, address: String, response: &Response) {
-        *self.leader.lock() = Some(Contact { address, term: term_of(&response.headers) });
+    fn has_several(&self) -> bool {
+        self.masters.len() > 1 || !tls::connect::shared(&self.masters[0]).is_empty()
+    }
+
+    fn remember(&self, peer: Peer, response: &Response) {
+        peer.prefer();
+        *self.leader.lock() = Some(Contact { peer, term: term_of(&response.headers) });
         *self.forwarded_to.lock() = response.header("holdfast-leader").map(Into::into);
     }
 
     /// Starts a search at the master that answered last, and the lookups that it may need.
-    fn new_search(&self) -> Search {
-        let remote = self.masters.iter().filter(|it| *it != Transport::IN_PROCESS);
-        remote.for_each(|master| tls::connect::prefetch(master));
+    async fn new_search(&self) -> Search {
+        for master in &self.masters {
+            match self.masters.len() {
+                _ if master == Transport::IN_PROCESS => {}
+                // Only the lookup shows whether there are others. The attempt reports its failure.
+                1 => drop(tls::connect::resolve(master).await),
+                _ => tls::connect::prefetch(master),
+            }
+        }
         let last = self.leader.lock().clone();
-        last.map(|it| Search { term: it.term, next: Some(it.address) }).unwrap_or_default()
+        last.map(|it| Search { term: it.term, next: Some(it.peer), turn: 0 }).unwrap_or_default()
     }
 
     /// Checks that a master answers, with whatever status, and learns its term.
-    async fn probe(&self, address: &str, search: &mut Search) -> Result<(), SendError> {
-        let request = Request::get("/health");
-        let probing = self.transport.probe(address, &request);
-        let response = self.unless_replaced(address, search, probing).await?;
+    async fn probe(&self, peer: &Peer, search: &mut Search) -> Result<(), SendError> {
+        let (transport, request) = (self.transport.pinned(peer.ip), Request::get("/health"));
+        let probing = transport.probe(&peer.address, &request);
+        let response = self.unless_replaced(peer, search, probing).await?;
         search.term = search.term.max(term_of(&response.headers));
         Ok(())
     }
@@ -347,11 +377,11 @@ impl Client {
     /// Waits for a response, unless it is late and another master names a newer leader.
     async fn unless_replaced<T>(
         &self,
-        address: &str,
+        peer: &Peer,
         search: &mut Search,
         sending: impl Future<Output = Result<T, SendError>>,
     ) -> Result<T, SendError> {
-        let current = Contact { address: address.to_owned(), term: search.term };
+        let current = Contact { peer: peer.clone(), term: search.term };
         let replaced = async {
             tokio::time::sleep(SILENCE).await;
             self.successors.wait(&self.transport, &self.masters, &current).await
@@ -360,7 +390,7 @@ impl Client {
             biased;
             result = sending => result,
             found = replaced, if !self.deadline.is_zero() => {
-                *search = Search { term: found.term, next: Some(found.address) };
+                (search.term, search.next) = (found.term, Some(found.peer));
                 Err(SendError::NoResponse("no answer, and another master leads".to_owned()))
             }
         }
@@ -370,8 +400,8 @@ impl Client {
     /// silent leader does not end its streams, so wait for this while reading, and then open the
     /// stream again. It keeps a request open at each other master that the client knows.
     pub fn replaced(&self, stream: &reqwest::Response) -> impl Future<Output = ()> + Send + use<> {
-        let (client, address) = (self.clone(), stream.url().authority().to_owned());
-        let current = Contact { address, term: term_of(stream.headers()) };
+        let client = self.clone();
+        let current = Contact { peer: Peer::of(stream), term: term_of(stream.headers()) };
         async move {
             if current.term.is_none() {
                 return std::future::pending().await;
@@ -386,20 +416,21 @@ impl Client {
     /// Tries to open a stream at one master.
     async fn open_at(
         &self,
-        address: &str,
+        peer: &Peer,
         request: &Request,
         search: &mut Search,
     ) -> Result<reqwest::Response, SendError> {
         // An abandoned SUBSCRIBE may have added a framework, so a probe finds silent masters.
-        if self.masters != [address] {
-            self.probe(address, search).await?;
+        if self.has_several() || self.masters[0] != peer.address {
+            self.probe(peer, search).await?;
         }
+        let transport = self.transport.pinned(peer.ip);
         let opening =
-            self.transport.start(address, request, self.transport.probe_timeout(request), None);
+            transport.start(&peer.address, request, transport.probe_timeout(request), None);
         if search.term.is_none() {
             return opening.await;
         }
-        self.unless_replaced(address, search, opening).await
+        self.unless_replaced(peer, search, opening).await
     }
 
     /// Opens a stream, such as SUBSCRIBE, on the leader. Tries each master once and follows its
@@ -408,30 +439,33 @@ impl Client {
     /// # Errors
     /// Fails if no leader answers, or if it refuses the request.
     pub async fn open(&self, request: &Request) -> Result<reqwest::Response, Error> {
-        let (mut cause, mut search) = (Cause::Connection(String::new()), self.new_search());
-        let mut masters = self.masters.clone();
-        masters.sort_by_key(|master| Some(master) != search.next.as_ref());
-        for master in masters {
-            search = Search { term: None, next: Some(master) };
+        let (mut cause, last) = (Cause::Connection(String::new()), self.new_search().await.next);
+        let mut masters = Peer::all(&self.masters);
+        masters.sort_by_key(|master| Some(master) != last.as_ref());
+        for master in &masters {
+            let mut search = Search { next: Some(master.clone()), ..Search::default() };
             // The redirect's target may have lost leadership and redirect again.
-            for _ in 0..=self.masters.len() {
-                let Some(address) = search.next.take() else { break };
+            for _ in 0..=masters.len() {
+                let Some(peer) = search.next.take() else { break };
                 let has_answer = matches!(&cause, Cause::Status(it) if it.status.is_server_error());
-                cause = match Box::pin(self.open_at(&address, request, &mut search)).await {
-                    Ok(stream) if stream.status() == StatusCode::OK => return Ok(stream),
+                cause = match Box::pin(self.open_at(&peer, request, &mut search)).await {
+                    Ok(stream) if stream.status() == StatusCode::OK => {
+                        peer.prefer();
+                        return Ok(stream);
+                    }
                     Ok(head) => {
                         let response = Box::new(self.transport.read(head).await);
                         if !matches!(response.status.as_u16(), 307 | 503) {
                             return Err(Error::Refused(response));
                         }
-                        search.next = redirect_target(&response.headers);
+                        search.next = redirect_target(&response.headers).map(Peer::any);
                         Cause::Status(response)
                     }
                     Err(SendError::Invalid(it)) => {
-                        return Err(Error::Invalid(format!("{address}: {it}")));
+                        return Err(Error::Invalid(format!("{peer}: {it}")));
                     }
                     Err(_) if has_answer => cause,
-                    Err(error) => Cause::Connection(format!("{address}: {error}")),
+                    Err(error) => Cause::Connection(format!("{peer}: {error}")),
                 };
             }
         }

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::peer::Peer;
 use crate::request::Request;
 use crate::response::redirect_target;
 use crate::transport::Transport;
@@ -22,7 +23,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// A master that has answered.
 #[derive(Debug, Clone)]
 pub(crate) struct Contact {
-    pub(crate) address: String,
+    pub(crate) peer: Peer,
     /// The term of its leader. Unknown during an election, and for a master of an older release.
     pub(crate) term: Option<u64>,
 }
@@ -37,7 +38,7 @@ pub(crate) struct Successors(Mutex<Weak<Polls>>);
 
 #[derive(Debug)]
 struct Polls {
-    replaced: String,
+    replaced: Peer,
     /// The master that has named another leader in the highest term.
     newest: watch::Sender<Option<Contact>>,
     _tasks: JoinSet<()>,
@@ -51,7 +52,7 @@ impl Successors {
         masters: &[String],
         current: &Contact,
     ) -> Contact {
-        let polls = self.join(transport, masters, &current.address);
+        let polls = self.join(transport, masters, &current.peer);
         let mut newest = polls.newest.subscribe();
         loop {
             let found = newest.borrow_and_update().clone();
@@ -62,38 +63,42 @@ impl Successors {
         }
     }
 
-    fn join(&self, transport: &Transport, masters: &[String], replaced: &str) -> Arc<Polls> {
+    fn join(&self, transport: &Transport, masters: &[String], replaced: &Peer) -> Arc<Polls> {
         let mut shared = self.0.lock();
-        if let Some(polls) = shared.upgrade().filter(|it| it.replaced == replaced) {
+        if let Some(polls) = shared.upgrade().filter(|it| it.replaced == *replaced) {
             return polls;
         }
-        let (newest, replaced) = (watch::Sender::new(None), replaced.to_owned());
-        let others = masters.iter().filter(|master| **master != replaced).cloned();
-        let tasks = others.map(|it| poll(transport.clone(), it, replaced.clone(), newest.clone()));
-        let polls = Arc::new(Polls { _tasks: tasks.collect(), replaced, newest });
+        let (newest, replaced) = (watch::Sender::new(None), replaced.clone());
+        let mut others = Peer::all(masters);
+        // A shared name itself may lead to the silent master.
+        others.retain(|it| *it != replaced && (it.ip.is_some() || !it.is_shared()));
+        let start = |it: Peer| poll(transport.pinned(it.ip), it, replaced.clone(), newest.clone());
+        let tasks: JoinSet<()> = others.into_iter().map(start).collect();
+        let polls = Arc::new(Polls { _tasks: tasks, replaced, newest });
         *shared = Arc::downgrade(&polls);
         polls
     }
 }
 
-/// Publishes each term in which the master at `address` names a leader other than `replaced`.
+/// Publishes each term in which `peer` names a leader other than `replaced`.
 async fn poll(
     transport: Transport,
-    address: String,
-    replaced: String,
+    peer: Peer,
+    replaced: Peer,
     newest: watch::Sender<Option<Contact>>,
 ) {
     let mut seen = 0;
     loop {
         let request = Request::get(&format!("/redirect?after_term={seen}")).may_take(POLL_TIMEOUT);
-        let headers = transport.send(&address, &request).await.map(|it| it.headers);
+        let headers = transport.send(&peer.address, &request).await.map(|it| it.headers);
         let headers = headers.unwrap_or_default();
         match (redirect_target(&headers), term_of(&headers)) {
             (Some(leader), Some(term)) if term > seen => {
                 seen = term;
+                let is_other = leader != replaced.address || replaced.is_shared();
                 newest.send_modify(|known| {
-                    if leader != replaced && known.as_ref().is_none_or(|it| it.term < Some(term)) {
-                        *known = Some(Contact { address: address.clone(), term: Some(term) });
+                    if is_other && known.as_ref().is_none_or(|it| it.term < Some(term)) {
+                        *known = Some(Contact { peer: peer.clone(), term: Some(term) });
                     }
                 });
             }

@@ -1,13 +1,16 @@
 //! Sends one request to one address, without redirects. It is sent again only if that is safe and
 //! the host turns out to have moved.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io::ErrorKind;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use parking_lot::Mutex;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{Method, RequestBuilder};
 use tls::Tls;
@@ -17,6 +20,8 @@ use crate::response::Response;
 
 /// The default timeout of one attempt.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of IP addresses with connections of their own. One more drops the idle ones.
+const POOLS_MAX: usize = 64;
 
 /// An HTTP Basic credential.
 #[derive(Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -67,21 +72,54 @@ tokio::task_local! {
     static TARGET: String;
 }
 
-/// Makes reqwest use the addresses of [`tls::connect`].
-struct Resolver;
+/// Makes reqwest use the addresses of [`tls::connect`], or only this one while the name has it.
+struct Resolver(Option<IpAddr>);
 
 impl Resolve for Resolver {
     fn resolve(&self, name: Name) -> Resolving {
         let target = TARGET.try_with(String::clone).ok();
         let target = target.filter(|it| tls::host(it).eq_ignore_ascii_case(name.as_str()));
+        let pinned = self.0;
         Box::pin(async move {
-            let found = match target {
-                Some(address) => vec![tls::connect::choose(&address).await?],
+            let address = target.clone().unwrap_or_else(|| format!("{}:0", name.as_str()));
+            let all = tls::connect::resolve(&address).await?;
+            let only = all.iter().copied().find(|it| Some(it.ip()) == pinned);
+            let found = match only {
+                Some(only) => vec![only],
+                None if target.is_some() => vec![tls::connect::choose(&address).await?],
                 // For a request from `Transport::builder`, reqwest tries the addresses itself.
-                None => tls::connect::resolve(&format!("{}:0", name.as_str())).await?,
+                None => all,
             };
             Ok(Box::new(found.into_iter()) as Addrs)
         })
+    }
+}
+
+/// reqwest pools connections by name, so each address of a shared name needs its own client.
+struct Pools {
+    tls: Option<Tls>,
+    connect: Duration,
+    by_ip: Mutex<BTreeMap<IpAddr, reqwest::Client>>,
+}
+
+impl Pools {
+    fn build(&self, ip: Option<IpAddr>) -> reqwest::Result<reqwest::Client> {
+        let http = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none());
+        let http = http.no_proxy().connect_timeout(self.connect);
+        let http = http.dns_resolver(Arc::new(Resolver(ip)));
+        match &self.tls {
+            Some(tls) => http.use_preconfigured_tls(tls.client_config()).build(),
+            None => http.build(),
+        }
+    }
+
+    fn get(&self, ip: IpAddr) -> reqwest::Client {
+        let mut by_ip = self.by_ip.lock();
+        if by_ip.len() >= POOLS_MAX && !by_ip.contains_key(&ip) {
+            by_ip.clear();
+        }
+        let build = || self.build(Some(ip)).expect("the same settings built the first client");
+        by_ip.entry(ip).or_insert_with(build).clone()
     }
 }
 
@@ -89,7 +127,7 @@ impl Resolve for Resolver {
 #[derive(Clone)]
 pub struct Transport {
     http: reqwest::Client,
-    scheme: &'static str,
+    pools: Arc<Pools>,
     credential: Option<Credential>,
     timeout: Duration,
     pub(crate) body_bytes_max: usize,
@@ -123,14 +161,15 @@ impl Transport {
         connect: Duration,
         body_bytes_max: usize,
     ) -> reqwest::Result<Self> {
-        let http = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none());
-        let http = http.no_proxy().connect_timeout(connect).dns_resolver(Arc::new(Resolver));
-        let (http, scheme) = match tls {
-            Some(tls) => (http.use_preconfigured_tls(tls.client_config()), "https"),
-            None => (http, "http"),
-        };
-        let (http, timeout) = (http.build()?, TIMEOUT);
-        Ok(Self { http, scheme, credential: None, timeout, body_bytes_max, in_process: None })
+        let pools = Arc::new(Pools { tls: tls.cloned(), connect, by_ip: Mutex::default() });
+        let (http, timeout) = (pools.build(None)?, TIMEOUT);
+        Ok(Self { http, pools, credential: None, timeout, body_bytes_max, in_process: None })
+    }
+
+    /// Returns a transport that reaches a shared name only at `ip`, if that is given.
+    pub(crate) fn pinned(&self, ip: Option<IpAddr>) -> Self {
+        let http = ip.map_or_else(|| self.http.clone(), |ip| self.pools.get(ip));
+        Self { http, ..self.clone() }
     }
 
     /// Passes the requests for [`Self::IN_PROCESS`] to `handler`.
@@ -160,7 +199,8 @@ impl Transport {
     /// Returns the URL of `path` at `address`.
     #[must_use]
     pub fn url(&self, address: &str, path: &str) -> String {
-        format!("{}://{address}{path}", self.scheme)
+        let scheme = if self.pools.tls.is_some() { "https" } else { "http" };
+        format!("{scheme}://{address}{path}")
     }
 
     /// Starts an authenticated request without a timeout, for streams in either direction.

@@ -81,6 +81,23 @@ pub fn cached(address: &str) -> Vec<IpAddr> {
     CACHE.addresses(host(address)).unwrap_or_default().iter().map(SocketAddr::ip).collect()
 }
 
+/// Returns the cached addresses of a name that several hosts share, the last good one first. A name
+/// with one address of each IP version counts as one host, and has none.
+#[must_use]
+pub fn shared(address: &str) -> Vec<IpAddr> {
+    if host(address).parse::<IpAddr>().is_ok() {
+        return Vec::new();
+    }
+    let all = cached(address);
+    let v4 = all.iter().filter(|ip| ip.is_ipv4()).count();
+    if v4.max(all.len() - v4) > 1 { all } else { Vec::new() }
+}
+
+/// Makes new connections try this address of a name first.
+pub fn prefer(address: &str, ip: IpAddr) {
+    CACHE.set_good(host(address), Some(ip));
+}
+
 /// Provides addresses for the case that a name's first lookup is slow or fails. They may be long
 /// outdated, so the caller must verify its peer.
 pub fn restore(address: &str, saved: &[IpAddr]) {
