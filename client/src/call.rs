@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use reqwest::{Method, StatusCode};
 use schema::routes::{Endpoint, Route};
-use schema::{DryRun, ServiceResponse, TransactionResponse};
+use schema::{ApplyResult, DryRun, ServiceResponse, TransactionResponse};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -38,6 +38,13 @@ impl<T: DeserializeOwned, P: DeserializeOwned> Call<'_, T, P> {
 
     fn flag(self, name: &str) -> Self {
         self.map(|request| request.query([(name, "true")]))
+    }
+
+    fn checkpointed(self, timeout: Duration) -> Self {
+        let text = format!("{}ms", timeout.as_millis());
+        self.map(|it| {
+            it.query([("wait", "checkpointed"), ("timeout", text.as_str())]).may_take(timeout)
+        })
     }
 
     /// Replaces the idempotency key, so that a later call can repeat this one within 5 minutes.
@@ -91,14 +98,24 @@ impl<T: DeserializeOwned, P: DeserializeOwned> Call<'_, T, P> {
     }
 }
 
+impl Call<'_, ApplyResult, ApplyResult> {
+    /// Returns only once the items are on the agents' disks. If that takes longer than `timeout`,
+    /// the error is [`Error::Unknown`] and the change stays pending.
+    pub fn wait_for_agents(self, timeout: Duration) -> Self {
+        self.checkpointed(timeout)
+    }
+
+    /// Confirms a smaller volume, or the removal of an item.
+    pub fn allow_data_loss(self) -> Self {
+        self.flag("allow_data_loss")
+    }
+}
+
 impl Call<'_, TransactionResponse> {
     /// Returns only once the change is on the agents' disks. If that takes longer than `timeout`,
     /// the error is [`Error::Unknown`] and the change stays pending.
     pub fn wait_for_agents(self, timeout: Duration) -> Self {
-        let text = format!("{}ms", timeout.as_millis());
-        self.map(|it| {
-            it.query([("wait", "checkpointed"), ("timeout", text.as_str())]).may_take(timeout)
-        })
+        self.checkpointed(timeout)
     }
 }
 
@@ -195,7 +212,7 @@ impl<T, P> From<Endpoint<T, P>> for Request {
             | Route::TransferLeader => request.random_key().may_take(MEMBERSHIP_WAIT),
             // A lost ticket expires unused, so a repeat is harmless.
             Route::IssueVolumeTicket => request.read_only(),
-            // The masters reject a repeat even with a key.
+            // A repeat is rejected even with a key; that of the first only up to release 0.4.0.
             Route::ReconcileAgent | Route::RedeemVolumeTicket => request,
             _ if request.is_read => request,
             _ => request.random_key(),

@@ -1,5 +1,7 @@
 //! The errors of the client. They tell apart a call that had no effect from one that may have.
 
+use schema::ErrorReason;
+
 use crate::response::Response;
 
 /// A client cannot be created.
@@ -17,6 +19,12 @@ pub enum ConfigError {
     #[error(transparent)]
     Http(#[from] reqwest::Error),
 }
+
+/// A context, or a file that it names, is missing or malformed.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+#[non_exhaustive]
+pub struct ContextError(pub(crate) String);
 
 /// A failed call.
 #[derive(Debug, thiserror::Error)]
@@ -41,6 +49,19 @@ pub enum Error {
     /// The call succeeded, but its response is not of the expected type.
     #[error("cannot decode the response: {0}")]
     Decode(#[from] serde_json::Error),
+}
+
+impl Error {
+    /// Returns the stable reason in a master's response, or `Unknown` if there is none.
+    #[must_use]
+    pub fn reason(&self) -> ErrorReason {
+        match self {
+            Self::Refused(response)
+            | Self::Unavailable(Cause::Status(response))
+            | Self::Unknown { cause: Cause::Status(response), .. } => response.reason(),
+            _ => ErrorReason::Unknown,
+        }
+    }
 }
 
 /// The reason why an attempt did not decide a call.

@@ -1,15 +1,19 @@
 //! Shorthands for reads. Each fails if no leader answers or the caller is refused.
 
+use std::time::{Duration, Instant};
+
 use bytes::Bytes;
 use reqwest::StatusCode;
+use schema::released::*;
 use schema::routes::Endpoint;
-use schema::*;
 use serde::de::DeserializeOwned;
 
 use crate::call::{Call, Reply};
 use crate::error::Error;
 use crate::leader::Client;
 use crate::request::Request;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Required values by field, such as `("role", "db")`. [`schema::filters`] lists the fields.
 pub type Filters<'a> = &'a [(&'a str, &'a str)];
@@ -181,6 +185,23 @@ impl Client {
     /// Looks up one transaction.
     pub async fn transaction(&self, id: &str) -> Result<Option<TransactionStatus>, Error> {
         self.lookup(routes::get_transaction(id)).await
+    }
+
+    /// Waits until a transaction has finished or failed on its agents, and returns its status. If
+    /// `timeout` passes first, the state is still `Committed`.
+    pub async fn wait_for_transaction(
+        &self,
+        id: &str,
+        timeout: Duration,
+    ) -> Result<TransactionStatus, Error> {
+        let begin = Instant::now();
+        loop {
+            let status = self.call(routes::get_transaction(id)).send().await?;
+            if status.state != TransactionState::Committed || begin.elapsed() >= timeout {
+                return Ok(status);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Looks up one service.

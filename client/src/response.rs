@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use reqwest::StatusCode;
 use reqwest::header::{HeaderMap, LOCATION};
-use schema::ErrorBody;
+use schema::{ErrorBody, ErrorReason, ErrorReport};
 
 use crate::transport::root_cause;
 
@@ -64,6 +64,12 @@ impl Response {
     #[must_use]
     pub fn error(&self) -> Option<ErrorBody> {
         serde_json::from_slice(&self.body).ok()
+    }
+
+    /// Returns the stable reason of an error, or `Unknown` if there is none.
+    #[must_use]
+    pub fn reason(&self) -> ErrorReason {
+        serde_json::from_slice::<ErrorReport>(&self.body).map(|it| it.reason).unwrap_or_default()
     }
 
     /// Returns the message of an error, or else the body as text.

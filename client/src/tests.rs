@@ -11,9 +11,10 @@ use super::*;
 
 /// Closes the connection without a response.
 const LOST: &str = "";
-/// Keeps the connection open without a response.
+/// Keeps the connection open, without a response or at the end of a body.
 const SILENT: &str = "silent";
 const TRUNCATED: &str = "202 \r\ncontent-length: 9|{";
+const NO_TIMEOUT: Duration = Duration::from_secs(86_400);
 /// The interval at which a test polls for a state.
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -26,7 +27,11 @@ struct Master {
 impl Master {
     /// Answers with each `status and headers|body` in turn, and then repeats the last.
     async fn start(script: &[&str]) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        Self::start_at("127.0.0.1:0", script).await
+    }
+
+    async fn start_at(address: &str, script: &[&str]) -> Self {
+        let listener = TcpListener::bind(address).await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let script: Vec<String> = script.iter().map(ToString::to_string).collect();
         let requests = Arc::new(Mutex::new(Vec::new()));
@@ -45,7 +50,8 @@ impl Master {
                 if let Some((head, body)) = step.split_once('|') {
                     let text = format!("HTTP/1.1 {head} \r\nconnection: close\r\n\r\n{body}");
                     drop(stream.write_all(text.as_bytes()).await);
-                } else if step == SILENT {
+                }
+                if step.ends_with(SILENT) {
                     silent.push(stream);
                 }
             }
@@ -192,7 +198,7 @@ async fn no_request_is_lost_on_a_silent_master() {
 async fn after_election(old: &Master, new: &Master, term: u64) -> (Client, Master) {
     let redirect = format!("307 \r\nlocation: //{}\r\nholdfast-term: {term}|", new.address);
     let follower = Master::start(&[&redirect]).await;
-    let transport = Transport::new(None, None).unwrap().with_timeout(Duration::from_secs(86_400));
+    let transport = Transport::new(None, None).unwrap().with_timeout(NO_TIMEOUT);
     let mut client = Client::with_transport(std::slice::from_ref(&old.address), transport).unwrap();
     client.send(Request::get("/health")).await.unwrap();
     client.add_master(&follower.address);
@@ -239,6 +245,68 @@ async fn a_stream_is_replaced_only_in_a_later_term() {
     let (client, _) = after_election(&old, &new, 2).await;
     client.replaced(&stream).await;
     assert_eq!(client.open(&write()).await.unwrap().url().authority(), new.address);
+}
+
+#[tokio::test]
+async fn calls_and_streams_try_the_other_addresses_of_a_shared_name() {
+    for (index, fault) in ["503|", SILENT, "503|", SILENT].into_iter().enumerate() {
+        let faulty = Master::start_at("127.0.0.3:0", &[fault]).await;
+        let answer = "200 \r\nlocation: //127.0.0.1:1\r\nholdfast-term: 2|";
+        let sound = Master::start_at(&faulty.address.replace(".3:", ".4:"), &[answer]).await;
+        // The label is too long for DNS, so the lookup fails without a name server.
+        let name = faulty.address.replace("127.0.0.3", &format!("m{index:064}"));
+        tls::connect::restore(&name, &["127.0.0.3", "127.0.0.4"].map(|ip| ip.parse().unwrap()));
+        let transport = Transport::new(None, None).unwrap().with_timeout(NO_TIMEOUT);
+        let client = Client::with_transport(std::slice::from_ref(&name), transport).unwrap();
+        if index < 2 {
+            client.send(write()).await.unwrap();
+            client.send(write()).await.unwrap();
+        } else {
+            let stream = client.open(&write()).await.unwrap();
+            tls::connect::prefer(&name, "127.0.0.3".parse().unwrap());
+            client.transport_of(&stream).send(&name, &write()).await.unwrap();
+        }
+        assert_eq!(sound.keys(), "--", "{index}");
+        assert!(faulty.keys().len() <= 1, "{index}");
+    }
+}
+
+/// Returns a stream in term 1 with a line for each `TYPE@cursor`, and then an unfinished line.
+fn events(records: &str, unfinished: &str) -> String {
+    let lines = records.split(' ').map(|record| {
+        let (kind, cursor) = record.split_once('@').unwrap();
+        serde_json::json!({"type": kind, "cursor": cursor}).to_string()
+    });
+    format!("{IN_TERM_1}{}\n{unfinished}", lines.collect::<Vec<_>>().join("\n"))
+}
+
+#[tokio::test]
+async fn a_watch_resumes_after_its_last_whole_record() {
+    let first = events("SUBSCRIBED@1 VOLUME_UPDATED@2-1 HEARTBEAT@3", "{\"type");
+    let second = events("SUBSCRIBED@3 NEW_KIND@4-1", "");
+    let expired = r#"410|{"code": "", "message": "", "hint": "", "reason": "CURSOR_EXPIRED"}"#;
+    let master = Master::start(&["200|", &first, "503|", "502|", &second, expired]).await;
+    let mut watch = master.client().watch(None).await.unwrap();
+    assert_eq!(watch.cursor(), "1");
+    assert_eq!(watch.next().await.unwrap().kind, latest::EventKind::VolumeUpdated);
+    assert_eq!(watch.cursor(), "2-1");
+    assert_eq!(watch.next().await.unwrap().kind, latest::EventKind::Unknown);
+    assert_eq!(watch.next().await.unwrap_err().reason(), latest::ErrorReason::CursorExpired);
+    let requests = master.requests.lock();
+    let cursors: Vec<&str> = requests.iter().filter_map(|it| it.split(['=', '&']).nth(1)).collect();
+    assert_eq!(cursors, ["now", "now", "3", "3", "3", "4-1"]);
+}
+
+#[tokio::test]
+async fn a_watch_leaves_a_silent_leader() {
+    let old = Master::start(&[IN_TERM_1, &events("SUBSCRIBED@1", SILENT)]).await;
+    let new = Master::start(&[&events("SUBSCRIBED@1 TASK_ADDED@2-1", "")]).await;
+    let redirect = format!("307 \r\nlocation: //{}\r\nholdfast-term: 2|", new.address);
+    let follower = Master::start(&[&redirect]).await;
+    let client = Client::new([&old.address, &follower.address], None, None).unwrap();
+    assert_eq!(client.watch(None).await.unwrap().next().await.unwrap().cursor, "2-1");
+    // After a mere timeout, it would have probed the old leader again.
+    assert!(old.requests.lock().iter().filter(|it| it.starts_with("GET /health")).count() <= 1);
 }
 
 #[tokio::test]

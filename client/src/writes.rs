@@ -1,7 +1,7 @@
 //! Shorthands for calls that change the state.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use schema::*;
+use schema::released::*;
 
 use crate::call::Call;
 use crate::error::Error;
@@ -11,6 +11,16 @@ type SecretCall<'a> = Call<'a, SecretResponse, SecretResponse>;
 type ServiceCall<'a> = Call<'a, ServiceResponse, ServiceResponse>;
 
 impl Client {
+    /// Brings volumes and reservations to a desired state. A repeat changes nothing.
+    pub fn apply(&self, state: &DesiredState) -> Call<'_, ApplyResult, ApplyResult> {
+        self.call(routes::apply_state(state))
+    }
+
+    /// Like [`Self::apply`], from the YAML or JSON text of a file.
+    pub fn apply_file(&self, text: &str) -> Call<'_, ApplyResult, ApplyResult> {
+        self.call(routes::apply_state(&DesiredState::default()).text(text.to_owned()))
+    }
+
     /// Reserves, unreserves, creates, resizes and destroys atomically.
     pub fn apply_transaction(&self, body: &TransactionRequest) -> Call<'_, TransactionResponse> {
         self.call(routes::apply_transaction(body))
@@ -148,7 +158,7 @@ impl Client {
         self.call(routes::kill_task(body))
     }
 
-    /// Resolves an agent's discrepancy. The call has no key, because the masters reject a repeat.
+    /// Resolves an agent's discrepancy. The call has no key, because 0.4.0 rejects a repeat.
     pub fn reconcile_agent(
         &self,
         id: &str,

@@ -2,122 +2,20 @@
 //! `--context` names it, or if it is the current one and no master is given. The command line
 //! overrides the context, which overrides the environment.
 
-use std::io::ErrorKind;
-use std::path::PathBuf;
-
 use clap::ArgMatches;
 use clap::parser::ValueSource;
-use toml::{Table, Value};
+use client::ContextError;
+pub(crate) use client::context::{CONTEXTS, CURRENT, FLAGS, File, folder, path};
 
 use super::target::is_on_command_line;
 use crate::exit::Failure;
-use crate::flags::{Origins, to_arg_values};
+use crate::flags::Origins;
 
-/// Flags that a context may store. Secrets belong in a credential file.
-pub(crate) const FLAGS: [&str; 6] =
-    ["master", "principal", "credential", "tls-ca", "tls-cert", "tls-key"];
 /// Identity flags; they are all taken from the same source.
 const IDENTITY: [&str; 3] = ["principal", "secret", "credential"];
 
-/// The TOML table that holds the contexts.
-pub(crate) const CONTEXTS: &str = "context";
-/// The TOML key that names the current context.
-pub(crate) const CURRENT: &str = "current";
-
-/// The user's config file.
-#[derive(Debug)]
-pub(crate) struct File {
-    pub(crate) path: PathBuf,
-    pub(crate) text: String,
-    pub(crate) table: Table,
-}
-
-impl File {
-    /// Reads the file; a missing file counts as empty.
-    pub(crate) fn read() -> Result<Self, Failure> {
-        let path = path()?;
-        let text = match edge::input::read_file(&path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
-            Err(error) => return Err(Failure::Usage(format!("{}: {error}", path.display()))),
-        };
-        Self::parse(path, text)
-    }
-
-    pub(crate) fn parse(path: PathBuf, text: String) -> Result<Self, Failure> {
-        let location = path.display();
-        let table = crate::document::toml(&text)
-            .map_err(|reason| Failure::Usage(format!("{location}: {reason}")))?;
-        let invalid = |key: &str, expected: &str| {
-            Err(Failure::Usage(format!("{location}, key '{key}': expected {expected}")))
-        };
-        for (key, value) in &table {
-            match (key.as_str(), value) {
-                (CURRENT, Value::String(_)) | (CONTEXTS, Value::Table(_)) => {}
-                (CURRENT, _) => return invalid(CURRENT, "the name of a context"),
-                (CONTEXTS, _) => return invalid(CONTEXTS, "tables, as in [context.production]"),
-                (unknown, _) => return invalid(unknown, "'current' or [context.NAME]"),
-            }
-        }
-        Ok(Self { path, text, table })
-    }
-
-    pub(crate) fn current(&self) -> Option<&str> {
-        self.table.get(CURRENT).and_then(Value::as_str)
-    }
-
-    pub(crate) fn names(&self) -> Vec<&str> {
-        let contexts = self.table.get(CONTEXTS).and_then(Value::as_table);
-        contexts.into_iter().flat_map(Table::keys).map(String::as_str).collect()
-    }
-
-    /// Returns a context's flags and values. `origin` names the source of `name` in errors.
-    pub(crate) fn context(
-        &self,
-        name: &str,
-        origin: &str,
-    ) -> Result<Vec<(&'static str, Vec<String>)>, Failure> {
-        let location = self.path.display();
-        let context = self.table.get(CONTEXTS).and_then(|contexts| contexts.get(name));
-        let context = context.ok_or_else(|| {
-            let known = match self.names().as_slice() {
-                [] => "none".to_owned(),
-                names => names.join(", "),
-            };
-            Failure::Usage(format!(
-                "{origin}: there is no context '{name}'; {location} has {known}"
-            ))
-        })?;
-        let invalid = |key: &str, expected: &str| {
-            Failure::Usage(format!("{location}, key '{CONTEXTS}.{name}{key}': expected {expected}"))
-        };
-        let context = context.as_table().ok_or_else(|| invalid("", "a table"))?;
-        let flags = context.iter().map(|(key, value)| {
-            let flag = FLAGS.into_iter().find(|flag| *flag == key.replace('_', "-"));
-            let key = format!(".{key}");
-            let flag =
-                flag.ok_or_else(|| invalid(&key, &format!("one of {}", FLAGS.join(", "))))?;
-            let values = to_arg_values(value)
-                .ok_or_else(|| invalid(&key, "a string or a list of strings"))?;
-            Ok((flag, values))
-        });
-        flags.collect()
-    }
-}
-
-/// Returns the path of the config file, which may not exist.
-pub(super) fn path() -> Result<PathBuf, Failure> {
-    let folder = folder("XDG_CONFIG_HOME", ".config").ok_or_else(|| {
-        Failure::Usage("contexts need a home directory: set HOME or XDG_CONFIG_HOME".to_owned())
-    })?;
-    Ok(folder.join("config.toml"))
-}
-
-/// Returns our folder in the XDG directory that `variable` names, or else in `~/{default}`.
-pub(super) fn folder(variable: &str, default: &str) -> Option<PathBuf> {
-    // The XDG specification says to ignore a relative path.
-    let given = std::env::var_os(variable).map(PathBuf::from).filter(|it| it.is_absolute());
-    Some(given.or_else(|| Some(std::env::home_dir()?.join(default)))?.join("holdfast"))
+pub(crate) fn usage(error: ContextError) -> Failure {
+    Failure::Usage(error.to_string())
 }
 
 /// Returns the active context's flags as arguments, with their origins, omitting flags that are
@@ -133,7 +31,7 @@ pub(crate) fn flags(
     if named.is_none() && (is_explicit || path().is_err()) {
         return Ok(Default::default());
     }
-    let file = File::read()?;
+    let file = File::read().map_err(usage)?;
     let current = format!("{}, key '{CURRENT}'", file.path.display());
     let (name, source) = match (named, file.current()) {
         (Some(name), _) => (name.as_str(), "--context"),
@@ -142,7 +40,7 @@ pub(crate) fn flags(
     };
     let has_identity = IDENTITY.iter().any(|flag| is_on_command_line(matches, flag));
     let (mut args, mut origins) = (Vec::new(), Origins::default());
-    for (flag, values) in file.context(name, source)? {
+    for (flag, values) in file.context(name, source).map_err(usage)? {
         if is_on_command_line(matches, flag) || (has_identity && IDENTITY.contains(&flag)) {
             continue;
         }
@@ -199,8 +97,8 @@ tls_ca = '/etc/ca.pem'
 master = 'c:1'
 ";
 
-    fn file(text: &str) -> Result<File, Failure> {
-        File::parse(PathBuf::from("FILE"), text.to_owned())
+    fn file(text: &str) -> Result<File, ContextError> {
+        File::parse("FILE".into(), text.to_owned())
     }
 
     #[test]
@@ -235,7 +133,7 @@ master = 'c:1'
             ("[context.y]", "--context: there is no context 'x'; FILE has y"),
         ] {
             let read = file(text).and_then(|file| file.context("x", "--context"));
-            let Err(Failure::Usage(line)) = read else { panic!("{text}") };
+            let line = read.unwrap_err().to_string();
             assert!(line.contains(expected), "{line}\n lacks {expected}");
         }
     }

@@ -6,9 +6,10 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+pub(super) use client::context::Masters;
 use schema::routes;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
 use super::{Client, context};
 
@@ -17,71 +18,18 @@ const LIST_TIMEOUT: Duration = Duration::from_millis(700);
 /// Maximum number of entries in a file. A full one starts afresh.
 const ENTRIES_MAX: usize = 256;
 
-/// The masters of one context.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Masters {
-    configured: Vec<String>,
-    members: Vec<String>,
-    /// Configured addresses of former members, which `status` and `doctor` would report as down.
-    retired: Vec<String>,
-}
-
-impl Masters {
-    /// Adds what a context has learned, unless its addresses have been edited since.
-    pub(super) fn load(context: Option<&str>, configured: &[String]) -> Self {
-        let saved = context.and_then(|name| read::<Self>(&members_path()?).remove(name));
-        let saved = saved.filter(|it| it.configured == configured);
-        saved.unwrap_or_else(|| Self { configured: configured.to_vec(), ..Self::default() })
-    }
-
-    /// Returns the addresses in the order in which to try them.
-    pub(super) fn addresses(&self) -> Vec<String> {
-        let is_new = |member: &&String| self.configured.iter().all(|it| bare(it) != *member);
-        let mut all = self.configured.clone();
-        all.extend(self.members.iter().filter(is_new).cloned());
-        all.retain(|it| !self.retired.contains(it));
-        all
-    }
-
-    /// Takes each member's address, if the leader knows it.
-    fn update(&mut self, listed: &[Option<String>]) {
-        let mut members: Vec<String> = listed.iter().flatten().cloned().collect();
-        let has = |list: &[String], address: &str| list.iter().any(|it| it == bare(address));
-        // The masters behind a load balancer or a shared name may be unreachable from here.
-        let is_shared = matches!(&self.configured[..], [only] if !has(&members, only));
-        let advertise_one = (1..members.len()).any(|at| members[..at].contains(&members[at]));
-        if members.is_empty() || advertise_one || is_shared && self.members.is_empty() {
-            return;
-        }
-        if listed.contains(&None) {
-            self.members.retain(|it| !members.contains(it));
-            members.append(&mut self.members);
-        }
-        let has_left = |it: &&String| {
-            (has(&self.members, it) || self.retired.contains(it)) && !has(&members, it)
-        };
-        self.retired = self.configured.iter().filter(has_left).cloned().collect();
-        self.members = members;
-    }
-}
-
-/// Returns the `host:port` of a value of `--master`.
-fn bare(master: &str) -> &str {
-    master.split_once("://").map_or(master, |(_, rest)| rest).trim().trim_end_matches('/')
-}
-
 impl Client {
     /// Returns the masters for a new context of the same cluster.
     pub(crate) async fn lasting_masters(&self) -> Vec<String> {
         let mut masters = self.learned.clone();
         masters.update(&self.members().await);
-        masters.addresses().iter().map(|it| bare(it).to_owned()).collect()
+        masters.bare_addresses()
     }
 
     /// Saves the members for the context in use, if the command has called the cluster.
     pub(crate) async fn save_members(&mut self) {
         let context = self.context.clone().filter(|_| self.api.leader().is_some());
-        let Some((name, path)) = context.zip(members_path()) else { return };
+        let Some((name, path)) = context.zip(Masters::path()) else { return };
         let members = self.members().await;
         self.learned.update(&members);
         edit(&path, |all| drop(all.insert(name, self.learned.clone())));
@@ -126,13 +74,9 @@ impl Client {
 
 /// Drops the members of a context that is replaced or removed.
 pub(crate) fn forget(context: &str) {
-    if let Some(path) = members_path() {
+    if let Some(path) = Masters::path() {
         edit::<Masters>(&path, |all| drop(all.remove(context)));
     }
-}
-
-fn members_path() -> Option<PathBuf> {
-    Some(context::path().ok()?.with_file_name("members.json"))
 }
 
 fn read<T: DeserializeOwned>(path: &Path) -> BTreeMap<String, T> {
@@ -158,32 +102,5 @@ where
         .and_then(|draft| draft.commit_with(serde_json::to_vec(&new)?));
     if let Err(error) = written {
         tracing::debug!(path = %path.display(), %error, "cannot save the masters' addresses");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn members_are_followed_and_other_addresses_kept() {
-        let list = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
-        for (configured, history, expected) in [
-            ("b", "a b c", "b a c"),
-            ("https://a/", "a b, ", "https://a/ b"),
-            ("a", "a b c, b c d, d e f", "d e f"),
-            ("a b", "a b, b c, a c", "a c"),
-            ("a b", "a b, ? b c", "a b c"),
-            ("shared", "shared shared, a b", "shared"),
-            ("balancer", "a b c, d e f", "balancer"),
-            ("balancer a", "a b, b c", "balancer b c"),
-        ] {
-            let mut masters = Masters::load(None, &list(configured));
-            for members in history.split(',') {
-                let listed = list(members).into_iter().map(|it| (it != "?").then_some(it));
-                masters.update(&listed.collect::<Vec<_>>());
-            }
-            assert_eq!(masters.addresses(), list(expected), "{configured}: {history}");
-        }
     }
 }

@@ -10,7 +10,7 @@ use durable::Draft;
 use serde_json::{Map, Value, json};
 use toml_edit::{Array, DocumentMut, Item, Table, value};
 
-use crate::cli::client::context::{CONTEXTS, CURRENT, FLAGS, File};
+use crate::cli::client::context::{CONTEXTS, CURRENT, FLAGS, File, usage};
 use crate::cli::client::learned;
 use crate::cli::client::target::{id, is_on_command_line};
 use crate::cli::listing::Listing;
@@ -63,7 +63,7 @@ pub(crate) enum Command {
 
 /// Runs the subcommand.
 pub(crate) fn run(output: Output, command: Command, matches: &ArgMatches) -> Result<(), Failure> {
-    let file = File::read()?;
+    let file = File::read().map_err(usage)?;
     match command {
         Command::List => list(&file)?.print(output),
         Command::Show { name } => {
@@ -73,7 +73,7 @@ pub(crate) fn run(output: Output, command: Command, matches: &ArgMatches) -> Res
             show(output, &context_json(&file, name)?)
         }
         Command::Use { name } => {
-            let flags = file.context(&name, "context use")?;
+            let flags = file.context(&name, "context use").map_err(usage)?;
             let mut document = document(&file)?;
             document[CURRENT] = value(&name);
             write(&file.path, &document)?;
@@ -84,7 +84,7 @@ pub(crate) fn run(output: Output, command: Command, matches: &ArgMatches) -> Res
         Command::Set { name } => save(&file, vec![(name, flags_table(matches)?)]),
         Command::Import { path } => save(&file, read_contexts(&path, &file)?),
         Command::Remove { name } => {
-            file.context(&name, "context remove")?;
+            file.context(&name, "context remove").map_err(usage)?;
             let mut document = document(&file)?;
             if let Some(contexts) = document[CONTEXTS].as_table_like_mut() {
                 contexts.remove(&name);
@@ -129,17 +129,18 @@ fn save(file: &File, new: Vec<(String, Table)>) -> Result<(), Failure> {
 
 /// Reads the contexts of another file. Their paths are relative to that file.
 fn read_contexts(path: &Path, config: &File) -> Result<Vec<(String, Table)>, Failure> {
-    let usage = |reason: &str| Failure::Usage(format!("{}: {reason}", path.display()));
-    let text = edge::input::read_file(path).map_err(|error| usage(&error.to_string()))?;
-    let (mut source, folder) = (File::parse(path.to_owned(), text)?, path.with_file_name(""));
-    let embedded = take_embedded(&mut source, config).map_err(|reason| usage(&reason))?;
+    let invalid = |reason: &str| Failure::Usage(format!("{}: {reason}", path.display()));
+    let text = edge::input::read_file(path).map_err(|error| invalid(&error.to_string()))?;
+    let (mut source, folder) =
+        (File::parse(path.to_owned(), text).map_err(usage)?, path.with_file_name(""));
+    let embedded = take_embedded(&mut source, config).map_err(|reason| invalid(&reason))?;
     let mut contexts = Vec::new();
     for name in source.names() {
-        let flags = source.context(name, "context import")?;
+        let flags = source.context(name, "context import").map_err(usage)?;
         contexts.push((name.to_owned(), context_table(flags, &folder)?));
     }
     if contexts.is_empty() {
-        return Err(usage("expected a table such as [context.production]"));
+        return Err(invalid("expected a table such as [context.production]"));
     }
     for (path, content) in embedded {
         let written = store(&path, &content, 0o600);
@@ -185,7 +186,7 @@ fn take_embedded(source: &mut File, config: &File) -> Result<Vec<(PathBuf, Strin
 
 /// Returns a context as JSON.
 fn context_json(file: &File, name: &str) -> Result<Value, Failure> {
-    let flags = file.context(name, "context")?.into_iter();
+    let flags = file.context(name, "context").map_err(usage)?.into_iter();
     let flags = flags.map(|(flag, values)| (flag.to_owned(), json!(values.join(","))));
     let is_current = file.current() == Some(name);
     let header = [("name".to_owned(), json!(name)), ("current".to_owned(), json!(is_current))];

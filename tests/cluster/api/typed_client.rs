@@ -47,6 +47,7 @@ async fn typed_calls_work_and_execute_once_across_a_killed_leader() {
 
     let reserve = Operation::reserve([Resource::scalar("mem", 1.0).reserved("once", None)]);
     let call = TransactionRequest::default().on(&agent, [reserve]);
+    let mut events = api.watch(None).await.unwrap();
     let leader = Member::Master(dev.leader().await);
     let writers = (0..8).map(|writer| {
         let (api, call, dev) = (&api, &call, &dev);
@@ -61,6 +62,28 @@ async fn typed_calls_work_and_execute_once_across_a_killed_leader() {
     });
     futures::future::join_all(writers).await;
     assert_eq!(api.reservations(&[("role", "once")]).await.unwrap()[0].quantities["mem"], 80.0);
+
+    Box::pin(desired_state(&api)).await;
+    let mut reserved = 0;
+    loop {
+        let event = tokio::time::timeout(DEADLINE, events.next()).await.unwrap().unwrap();
+        match (event.kind, event.role.as_deref()) {
+            (EventKind::ReservationUpdated, Some("once")) => reserved += 1,
+            (EventKind::VolumeUpdated, Some("declared")) => break,
+            _ => {}
+        }
+    }
+    assert_eq!(reserved, 80);
+}
+
+async fn desired_state(api: &Client) {
+    let state = DesiredState::default().volume(DesiredVolume::new("d", "declared", "16MiB"));
+    let done = api.apply(&state).wait_for_agents(DEADLINE).send().await.unwrap();
+    assert_eq!(done.volumes[0].change, ItemChange::Created);
+    let remove = || api.apply_file("volumes: [{id: d, role: declared, absent: true}]");
+    assert_eq!(remove().send().await.unwrap_err().reason(), ErrorReason::DataLoss);
+    let plan = remove().allow_data_loss().dry_run().await.unwrap();
+    assert_eq!(plan.volumes[0].change, ItemChange::Removed);
 }
 
 /// A row reads a missing key as its default, but the master refuses to sort by an unknown field.
@@ -89,7 +112,8 @@ async fn transactions(api: &Client, agent: &str) -> Volume {
     assert_eq!(call().key("k").send().await.unwrap(), done);
     assert_eq!(call().dry_run().await.unwrap().failing[0].status, 400);
 
-    let status = api.transaction(&done.transaction_id).await.unwrap().unwrap();
+    let status = api.wait_for_transaction(&done.transaction_id, DEADLINE).await.unwrap();
+    assert_eq!(api.transaction(&done.transaction_id).await.unwrap().as_ref(), Some(&status));
     assert_eq!(status.state, TransactionState::Finished);
     assert_eq!(api.operations(&[]).await.unwrap(), status.operations);
     assert_eq!(api.operation(&done.operation_ids[1]).await.unwrap().unwrap().kind, "CREATE");

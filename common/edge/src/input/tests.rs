@@ -18,7 +18,7 @@ fn encodings_and_line_ends() {
         assert_eq!(read(&bytes[..]).unwrap(), "a: é\nb\n");
     }
     assert!(read(&b"a\n\xe9\n"[..]).unwrap_err().to_string().starts_with("line 2: invalid"));
-    assert!(read(io::repeat(b' ')).unwrap_err().to_string().starts_with("too large"));
+    assert!(read(std::io::repeat(b' ')).unwrap_err().to_string().starts_with("too large"));
 }
 
 #[test]

@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 use crate::cli::output::{cell, human, join, time};
 
 /// The fields of every event, including one of a type that this build does not know.
-#[derive(Deserialize)]
+#[derive(Debug, Deserialize)]
 pub(super) struct Envelope {
     #[serde(rename = "type")]
     pub(super) kind: String,

@@ -3,11 +3,12 @@
 
 mod line;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use bytes::Bytes;
 use clap::Args;
+use client::{Error, Feed, Record, Request, Watch};
 use proto::recordio::Decoder;
-use reqwest::Response;
 use schema::mesos::Raw;
 use serde_json::json;
 
@@ -19,8 +20,6 @@ use crate::exit::Failure;
 const NOW: &str = "now";
 /// Largest record that is read.
 const RECORD_BYTES_MAX: usize = 64 << 20;
-/// Idle timeout of the stream: a few heartbeat intervals.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long to wait for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause before the next attempt.
@@ -42,54 +41,52 @@ pub(crate) async fn run(client: &Client, output: Output, events: Events) -> Resu
         let text = format!("--after '{}': expected an index such as 57 or 57-3", events.after);
         return Err(Failure::Usage(text));
     }
-    let mut after = events.after;
-    let mut silent_since = Instant::now();
+    let api = client.api().clone().with_deadline(LEADER_TIMEOUT).with_retry_delay(RETRY_DELAY);
+    let failure = |error: Error| client.stream_failure(error);
+    let mut watch = Watch::<Subscribe>::open(api, Some(&events.after)).await.map_err(failure)?;
     loop {
-        let path = format!("/api/v1?holdfast_events=true&after={after}");
-        match client.open(&path, &json!({"type": "SUBSCRIBE"})).await {
-            Ok(stream) => {
-                let replaced = client.api().replaced(&stream);
-                // Printing an event and advancing the cursor have no await point between them.
-                let pipe = tokio::select! {
-                    pipe = follow(stream, output, &mut after) => pipe?,
-                    () = replaced => Pipe::Open,
-                };
-                if pipe == Pipe::Closed {
-                    return Ok(());
-                }
-                silent_since = Instant::now();
-            }
-            // Wait out an election; the cursor ensures that no event is lost.
-            Err(Failure::NoLeader(_)) if silent_since.elapsed() < LEADER_TIMEOUT => {}
-            Err(failure) => return Err(failure),
+        let (event, record) = watch.next().await.map_err(failure)?;
+        let text = match output {
+            Output::Json => format!("{}\n", event.json),
+            Output::Yaml => output.data(&event.json)?,
+            Output::Table | Output::Wide => escape::line(line::format(&event, &record)) + "\n",
+        };
+        if print_checked(&text)? == Pipe::Closed {
+            return Ok(());
         }
-        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
-/// Prints one stream until it ends, advancing the cursor `after`.
-async fn follow(mut stream: Response, output: Output, after: &mut String) -> Result<Pipe, Failure> {
-    let mut decoder = Decoder::new(RECORD_BYTES_MAX);
-    let unreadable = |error: &dyn std::fmt::Display| {
-        Failure::Refused(format!("the master sends an unreadable event: {error}"))
-    };
-    while let Ok(Ok(Some(bytes))) = tokio::time::timeout(IDLE_TIMEOUT, stream.chunk()).await {
-        for record in decoder.push(&bytes).map_err(|error| unreadable(&error))? {
+/// The operator API's SUBSCRIBE, which every release serves and whose JSON the command prints.
+struct Subscribe(Decoder);
+
+impl Default for Subscribe {
+    fn default() -> Self {
+        Self(Decoder::new(RECORD_BYTES_MAX))
+    }
+}
+
+impl Feed for Subscribe {
+    type Event = (Raw<line::Envelope>, Bytes);
+    const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
+
+    fn request(after: &str) -> Request {
+        let call = Request::post("/api/v1", &json!({"type": "SUBSCRIBE"}));
+        call.query([("holdfast_events", "true"), ("after", after)])
+    }
+
+    fn decode(&mut self, bytes: &[u8]) -> Result<Vec<Record<Self::Event>>, Error> {
+        let unreadable = |error: &dyn std::fmt::Display| {
+            Error::Invalid(format!("the master sends an unreadable event: {error}"))
+        };
+        let mut records = Vec::new();
+        for record in self.0.push(bytes).map_err(|error| unreadable(&error))? {
             let event: Raw<line::Envelope> =
                 serde_json::from_slice(&record).map_err(|error| unreadable(&error))?;
-            let is_event = !matches!(event.kind.as_str(), "SUBSCRIBED" | "HEARTBEAT");
-            let text = match output {
-                Output::Json => format!("{}\n", event.json),
-                Output::Yaml => output.data(&event.json)?,
-                Output::Table | Output::Wide => escape::line(line::format(&event, &record)) + "\n",
-            };
-            if is_event && print_checked(&text)? == Pipe::Closed {
-                return Ok(Pipe::Closed);
-            }
-            if let Some(cursor) = &event.place {
-                cursor.clone_into(after);
-            }
+            let cursor = event.place.clone().ok_or_else(|| unreadable(&"it has no cursor"))?;
+            let is_change = !matches!(event.kind.as_str(), "SUBSCRIBED" | "HEARTBEAT");
+            records.push((cursor, is_change.then_some((event, record))));
         }
+        Ok(records)
     }
-    Ok(Pipe::Open)
 }
