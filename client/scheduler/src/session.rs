@@ -73,7 +73,7 @@ impl Session {
     async fn try_open(client: &Client, call: &[u8]) -> Result<Self, Error> {
         let mut stream = Subscription::<Event>::open(client, call).await.map_err(Error::Request)?;
         stream.idle_timeout = IDLE_TIMEOUT_MIN;
-        let transport = client.transport().clone();
+        let transport = client.transport_of(&stream.response);
         let mut this = Self { framework_id: FrameworkId::default(), stream, transport };
         let Some(first @ Event { subscribed: Some(_), .. }) = this.next().await? else {
             let cause = Cause::Connection("the leader closed the stream".to_owned());
