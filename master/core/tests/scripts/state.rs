@@ -97,6 +97,23 @@ fn rows_after_framework_churn(level: u32) -> [usize; 2] {
 }
 
 #[test]
+fn a_copy_that_a_move_left_is_restored_with_its_protection() {
+    for (level, expected) in [(15, "unguarded"), (16, "protected")] {
+        let (mut runner, volume) = (Runner::default(), "disk:20@ads#v1");
+        let script = format!(
+            "form c\nraise {level}\nregister w1 declares=disk:100\nregister w2 declares=disk:100
+             transact 1-1 c-S0 reserve disk:20@ads | c-S0 create {volume}\nconfirm c-S0 2
+             safeguard c-S0 protect {volume}\nmove ads/v1 c-S0 c-S1\nconfirm c-S1 2\ncopied 1 1
+             mark-gone c-S1"
+        );
+        script.lines().for_each(|line| drop(runner.line(line.trim())));
+        let response = runner.line(&format!("safeguard c-S0 restore {volume}")).remove(0);
+        let change = format!(r#"{expected}"] for ["volume ads/v1: in the trash"#);
+        assert!(response.contains(&change), "{response}");
+    }
+}
+
+#[test]
 fn removed_frameworks_stay_removed_without_growing_the_state() {
     let [early, late] = rows_after_framework_churn(10);
     assert_eq!(late, early);

@@ -168,6 +168,15 @@ impl State {
         }
     }
 
+    /// Returns whether this is the newest copy that moves have left of a volume whose current copy
+    /// was on an agent that has been removed.
+    #[must_use]
+    pub fn is_last_copy(&self, agent: &Agent, name: &VolumeName) -> bool {
+        let locks = agent.ownership.locks.values().filter(|lock| lock.has_volume(name));
+        locks.filter_map(Lock::moved_to).any(|it| self.agent_by_checkpoint(it).is_none())
+            && self.newest_left_behind(agent, name).is_none()
+    }
+
     /// Returns the agent with the newest copy that moves have left of a volume, if that is newer
     /// than the one that they left on `agent`. Visits every agent in that case.
     fn newest_left_behind(&self, agent: &Agent, name: &VolumeName) -> Option<&AgentId> {

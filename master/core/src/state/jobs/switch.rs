@@ -5,8 +5,8 @@ use std::time::Duration;
 use resources::resource::Resource;
 use resources::types::id::{AgentId, CheckpointId, Principal};
 
-use crate::state::command::Effect;
 use crate::state::command::backup::JobId;
+use crate::state::command::{Effect, level};
 use crate::state::reservations::ownership::locks::{Lock, LockKind, Part};
 use crate::state::reservations::safeguards::{Safeguard, VolumeName, volume_name};
 use crate::state::services::TRASH_GRACE;
@@ -54,14 +54,22 @@ impl State {
         agent.bump_version(now.index);
         let mut effects = vec![Effect::CapacityChanged(agent.id.clone())];
 
+        let keeps_protection = self.level >= level::TRASHED_PROTECTION;
         for (agent_id, volumes) in old {
             let Some(agent) = self.agent_mut(&agent_id) else { continue };
             agent.bump_version(now.index);
             match fate {
                 Fate::LeftBehind(grace) => {
-                    agent.put_in_trash(&volumes, now.clock + grace, principal);
-                    agent.set_lock_kind(lock, LockKind::LeftBehind(target.clone()));
                     let names = Vec::from_iter(volumes.iter().filter_map(volume_name));
+                    let (safeguards, until) = (&mut agent.ownership.safeguards, now.clock + grace);
+                    for name in &names {
+                        let was_protected =
+                            keeps_protection && safeguards.get(name) == Some(&Safeguard::Protected);
+                        let principal = principal.cloned();
+                        let trashed = Safeguard::Trashed { until, principal, was_protected };
+                        safeguards.insert_mut(name.clone(), trashed);
+                    }
+                    agent.set_lock_kind(lock, LockKind::LeftBehind(target.clone()));
                     let source = agent.checkpoint_id.clone();
                     self.redirect_left_behind(&names, &source, target);
                     effects.extend(self.release_moved(now, &agent_id));

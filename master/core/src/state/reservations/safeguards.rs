@@ -26,10 +26,17 @@ pub enum Safeguard {
         /// The principal that trashed the volume.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         principal: Option<Principal>,
+        /// Whether it was protected when a move left it behind, and is so again once restored.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        was_protected: bool,
     },
 }
 
 impl Safeguard {
+    const fn was_protected(&self) -> bool {
+        matches!(self, Self::Trashed { was_protected: true, .. })
+    }
+
     /// Returns the safeguard without its details.
     #[must_use]
     pub const fn kind(&self) -> SafeguardKind {
@@ -120,7 +127,10 @@ impl Agent {
         principal: Option<&Principal>,
     ) {
         for name in volumes.iter().filter_map(volume_name) {
-            let trashed = Safeguard::Trashed { until, principal: principal.cloned() };
+            let was_protected =
+                self.ownership.safeguards.get(&name).is_some_and(Safeguard::was_protected);
+            let trashed =
+                Safeguard::Trashed { until, principal: principal.cloned(), was_protected };
             self.ownership.safeguards.insert_mut(name, trashed);
         }
     }
@@ -128,8 +138,12 @@ impl Agent {
     /// Removes this kind of safeguard from the volumes that have it.
     pub(crate) fn remove_safeguard(&mut self, kind: SafeguardKind, volumes: &[Resource]) {
         for name in volumes.iter().filter_map(volume_name) {
-            if self.ownership.safeguards.get(&name).map(Safeguard::kind) == Some(kind) {
-                self.ownership.safeguards.remove_mut(&name);
+            let safeguards = &mut self.ownership.safeguards;
+            match safeguards.get(&name).filter(|it| it.kind() == kind).map(Safeguard::was_protected)
+            {
+                Some(true) => safeguards.insert_mut(name, Safeguard::Protected),
+                Some(false) => _ = safeguards.remove_mut(&name),
+                None => {}
             }
         }
     }
@@ -196,7 +210,7 @@ impl State {
             return no_op;
         };
         let principal = match agent.ownership.safeguards.get(name) {
-            Some(Safeguard::Trashed { until, principal }) if *until == expected => {
+            Some(Safeguard::Trashed { until, principal, .. }) if *until == expected => {
                 principal.clone()
             }
             Some(Safeguard::Trashed { .. } | Safeguard::Protected) | None => return no_op,

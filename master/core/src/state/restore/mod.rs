@@ -70,7 +70,7 @@ impl Agent {
         let (volumes, earliest) = (std::slice::from_ref(volume), now.clock + TRASH_GRACE);
         match self.safeguard(volume).cloned() {
             Some(Safeguard::Protected) => {}
-            Some(Safeguard::Trashed { until, principal }) => {
+            Some(Safeguard::Trashed { until, principal, .. }) => {
                 self.put_in_trash(volumes, until.max(earliest), principal.as_ref());
             }
             None => self.put_in_trash(volumes, earliest, None),

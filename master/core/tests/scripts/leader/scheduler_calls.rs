@@ -9,7 +9,7 @@
 //! decline A F X OFFER,… [refuse=SECONDS]
 //! leave A F X OFFER,… [refuse=SECONDS]     accepts inverse offers
 //! stay A F X OFFER,… [refuse=SECONDS]      declines inverse offers
-//! demand A F X AGENT ROLE LIST             as a service does
+//! demand A F X AGENT ROLE LIST...          as a service does
 //! revive A F X [ROLE,…] · suppress A F X [ROLE,…]
 //! kill A F X TASK [agent=AGENT] [grace=SECONDS]
 //! shutdown A F X AGENT EXECUTOR · message A F X AGENT EXECUTOR TEXT
@@ -101,11 +101,11 @@ fn scheduler_request(text: &str, line: &Line<'_>) -> SchedulerRequest {
             is_accepted: word(0) == "leave",
             refuse,
         },
-        "demand" => SchedulerRequest::Demand(vec![(
-            agent_id(word(4)),
-            Role::parse(word(5)).unwrap(),
-            list(word(6)).iter().collect(),
-        )]),
+        "demand" => {
+            let (agent, role) = (agent_id(word(4)), Role::parse(word(5)).unwrap());
+            let lists = line.words[6..].iter().map(|it| list(it).iter().collect());
+            SchedulerRequest::Demand(lists.map(|it| (agent.clone(), role.clone(), it)).collect())
+        }
         "revive" => SchedulerRequest::Revive(roles(line)),
         "suppress" => SchedulerRequest::Suppress(roles(line)),
         "kill" => SchedulerRequest::Kill {

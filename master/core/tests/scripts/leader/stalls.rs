@@ -121,3 +121,11 @@ fn a_demand_rescinds_the_offer_of_another_agent_that_uses_up_its_quota() {
     let cpus = offers.iter().map(|it| it.resources.scalar("cpus").unwrap().to_string());
     assert_eq!(cpus.collect::<Vec<_>>(), ["3", "1"]);
 }
+
+#[test]
+fn a_demand_over_quota_does_not_block_later_ones() {
+    let mut runner = offered("rule c1 quota db limit=cpus:1\ncommit");
+    run(&mut runner, "subscribe a2 x2 db roles=db\ncommit");
+    let output = run(&mut runner, "demand a3 c-0001 x2 c-S0 db cpus:2 cpus:2 cpus:1");
+    assert!(output.contains("x1 RESCIND") && output.contains("as db: cpus:1]"), "{output}");
+}

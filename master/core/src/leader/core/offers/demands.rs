@@ -25,6 +25,7 @@ impl Offers {
             return (Vec::new(), Vec::new());
         }
         let (mut rescinded, mut created) = (self.sync_stale_agents(state), Vec::new());
+        let mut over_quota = Vec::new();
         for (agent_id, role, resources) in demands {
             let wanted =
                 Offered { framework_id, role: &role, agent_id: &agent_id, resources: &resources };
@@ -32,8 +33,17 @@ impl Offers {
                 continue;
             }
             let Some(holders) = self.holders(state, wanted) else { continue };
-            // The search for quota may visit every offer, so it fails at most once in a call.
-            let Some(consumers) = self.consumers(state, wanted, &holders) else { break };
+            // The search for quota may visit every offer, so it fails once for equal amounts.
+            let amounts =
+                resources.filter(|it| !it.is_reserved() && it.value.as_scalar().is_some());
+            let charge = (role.clone(), amounts);
+            if over_quota.contains(&charge) {
+                continue;
+            }
+            let Some(consumers) = self.consumers(state, wanted, &holders) else {
+                over_quota.push(charge);
+                continue;
+            };
             rescinded.extend(self.withdraw(holders.into_iter().chain(consumers)));
             self.allocator.grant(wanted);
             let parts = vec![Part { agent_id, resources }];

@@ -22,7 +22,7 @@ use crate::state::jobs::sequence::Sequence as _;
 use crate::state::jobs::target::{Owners, Target};
 use crate::state::reservations::ownership::locks::{Lock, LockKind, Part};
 use crate::state::reservations::ownership::purges::Scope;
-use crate::state::reservations::safeguards::{SafeguardKind, volume_name};
+use crate::state::reservations::safeguards::{SafeguardAction, SafeguardKind, volume_name};
 use crate::state::services::Service;
 use crate::state::services::definition::Volume;
 use crate::state::services::holdings::{self, last_serial, owner, split_serial};
@@ -77,6 +77,14 @@ impl State {
         })
     }
 
+    /// Refuses a reservation that is listed only for the copies that a move left in the trash.
+    fn check_not_trashed(&self, source: &Agent, subject: &MoveSubject) -> Result<(), Rejection> {
+        let is_part = |it: &&Resource| Some(&it.reservations) == subject.stack();
+        let left = Vec::from_iter(source.trashed().filter(is_part).cloned());
+        self.check_safeguard_of_moved(&source.id, &left, SafeguardAction::Restore)?;
+        source.check_no_safeguard(SafeguardKind::Trashed, &left)
+    }
+
     pub(crate) fn start_move(
         &mut self,
         now: Moment,
@@ -98,6 +106,7 @@ impl State {
         let target = target_agent.checkpoint_id.clone();
         let wanted = source.resources_to_move(&request.subject);
         let Some(role) = wanted.first().and_then(Resource::reservation_role).cloned() else {
+            self.check_not_trashed(&source, &request.subject)?;
             return Err(refusal(&source.id, Code::NotOnSource(request.subject.clone())));
         };
         let volumes = Vec::from_iter(wanted.iter().filter(|it| it.is_persistent_volume()).cloned());
