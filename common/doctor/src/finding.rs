@@ -106,8 +106,10 @@ pub enum Kind {
     OperationRefused,
     /// A framework has not answered an offer for long.
     OffersHeld,
-    /// The move of a volume has left the rest of its reservation behind.
+    /// A part of a framework's reservation is on another agent than its volume.
     ReservationSplit,
+    /// The only copy of a volume is one that a move has left in the trash.
+    LastCopyTrashed,
 }
 
 /// The part of the cluster that a finding is about.

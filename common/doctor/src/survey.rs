@@ -7,10 +7,9 @@ use futures::future::join_all;
 use schema::mesos::Raw;
 use schema::routes::{self, Endpoint};
 use schema::{
-    AgentPresence, AgentRow, BackupJob, BackupStatus, Certificate, Diagnostics, DiagnosticsReport,
-    DrainStatus, FailedDisk, Fitness, Found, FrameworkFault, InstanceCause, Leader, Member,
-    MoveReport, Remedy, RemedyTopic, Row, SecretKeys, Server, ServiceReportList, ServiceStatus,
-    Steps, VolumeRow,
+    AgentPresence, AgentRow, BackupHealth, BackupJob, Certificate, Diagnostics, DrainStatus,
+    Fitness, Found, Leader, Member, MoveStatus, Remedy, RemedyTopic, Row, SecretKeys, Server,
+    ServiceStatus, Steps, VolumeRow,
 };
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -99,18 +98,11 @@ pub struct Survey {
     /// Each master's view of the fitness of all, by its id.
     pub(crate) fitness: BTreeMap<u64, Fitness>,
     pub(crate) diagnostics: Diagnostics,
-    pub(crate) failed_disks: Vec<FailedDisk>,
-    pub(crate) frameworks: Vec<FrameworkFault>,
-    /// `None` if the leader's release has neither these nor `causes`.
-    pub(crate) remedies: Option<Vec<Remedy>>,
-    pub(crate) causes: BTreeMap<String, InstanceCause>,
     /// `None` if they could not be read.
     pub(crate) services: Option<Vec<ServiceStatus>>,
-    /// The instances that pass the `primary` check of each service that has one.
-    pub(crate) primaries: BTreeMap<String, Vec<String>>,
-    pub(crate) moves: Vec<MoveReport>,
+    pub(crate) moves: Vec<MoveStatus>,
     pub(crate) drains: Vec<DrainStatus>,
-    pub(crate) backups: Vec<BackupStatus>,
+    pub(crate) backups: Vec<BackupHealth>,
     pub(crate) backup_jobs: Vec<BackupJob>,
     /// The reads that failed, each with the name of what it was for.
     pub(crate) gaps: Vec<(Subject, String, ReadError)>,
@@ -123,7 +115,7 @@ impl Survey {
     }
 
     pub(crate) fn remedies(&self, topic: RemedyTopic) -> impl Iterator<Item = &Remedy> {
-        self.remedies.iter().flatten().filter(move |it| it.topic == topic)
+        self.diagnostics.remedies.iter().flatten().filter(move |it| it.topic == topic)
     }
 
     /// Returns the leader's steps for some subjects, if it has any.
@@ -185,13 +177,9 @@ impl Survey {
         let (agents, volumes, diagnostics, services, moves, drains) = futures::join!(
             agents(source),
             search(source, &[("sort", "-used_percent"), ("limit", "100")]),
-            get(
-                source,
-                None,
-                routes::get_diagnostics().flag("guarded", true).returning::<DiagnosticsReport>()
-            ),
-            get(source, None, routes::list_services().returning::<ServiceReportList>()),
-            get(source, None, routes::list_moves().returning::<Vec<MoveReport>>()),
+            get(source, None, routes::get_diagnostics().flag("guarded", true)),
+            get(source, None, routes::list_services()),
+            get(source, None, routes::list_moves()),
             get(source, None, routes::list_drains()),
         );
         if let Some((count, page)) = self.take(Subject::Agents, "the agents", agents) {
@@ -201,17 +189,9 @@ impl Survey {
         let volumes = self.take(Subject::Volumes, "the usage of volumes", volumes);
         self.volumes = volumes.map(|page| page.items).unwrap_or_default();
         let what = "the agents' disks and certificates, resizes and the permissions of services";
-        let report = self.take(Subject::Agents, what, diagnostics).unwrap_or_default();
-        (self.diagnostics, self.remedies, self.causes) =
-            (report.basic, report.remedies, report.causes);
-        (self.failed_disks, self.frameworks) = (report.failed_disks, report.frameworks);
+        self.diagnostics = self.take(Subject::Agents, what, diagnostics).unwrap_or_default();
         let services = or_none(services.map(|list| list.services));
-        let reports = self.take(Subject::Services, "the services", services);
-        let primaries = reports.iter().flatten();
-        let primaries =
-            primaries.filter_map(|it| Some((it.status.name.clone(), it.primaries.clone()?)));
-        self.primaries = primaries.collect();
-        self.services = reports.map(|all| all.into_iter().map(Into::into).collect());
+        self.services = self.take(Subject::Services, "the services", services);
         self.moves = self.take(Subject::Volumes, "the moves", or_none(moves)).unwrap_or_default();
         let drains = or_none(drains.map(|list| list.drains));
         self.drains = self.take(Subject::Agents, "the drains", drains).unwrap_or_default();
@@ -220,7 +200,8 @@ impl Survey {
             let query = [("healthy", "false"), ("connected", "false"), ("limit", "1000")];
             self.absent_agents = search(source, &query).await.map_or(Vec::new(), |it| it.items);
         }
-        if self.remedies.is_none() && self.agents.iter().any(|agent| agent.unavailable_volumes > 0)
+        if self.diagnostics.remedies.is_none()
+            && self.agents.iter().any(|agent| agent.unavailable_volumes > 0)
         {
             // This only adds names to the agents' finding, so a failure hides nothing.
             let found = search(source, &[("state", "unavailable")]).await;
@@ -230,7 +211,7 @@ impl Survey {
 
     async fn read_backups(&mut self, source: &impl Source) {
         let read = futures::try_join!(
-            get(source, None, routes::list_backup_health().returning::<Vec<BackupStatus>>()),
+            get(source, None, routes::list_backup_health()),
             get(source, None, routes::list_backup_jobs()),
         );
         if read != Err(ReadError::Unsupported) {

@@ -351,8 +351,6 @@ fn drains_and_moves() {
     check(drain("FAILED", false), Warning, Kind::DrainBlocked, "S0 has failed: why");
     check(moving(json!({})), Warning, Kind::MoveBlocked, "S1 is blocked: why");
     check(moving(json!({"stopped_at": 1})), Problem, Kind::MoveBlocked, "move cancel 1");
-    let split = json!({"ended_at": 1, "warnings": ["move the rest"]});
-    check(moving(split), Warning, Kind::ReservationSplit, "move the rest");
 }
 
 #[test]

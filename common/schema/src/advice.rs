@@ -61,6 +61,12 @@ pub enum Action {
         role: String,
         volume: String,
     },
+    /// Takes a volume out of the trash.
+    RestoreVolume {
+        agent: String,
+        role: String,
+        volume: String,
+    },
     /// Lets a framework that keeps trying destroy a volume.
     UnprotectVolume {
         agent: String,
@@ -182,6 +188,9 @@ impl Action {
             Self::UnprotectVolume { agent, role, volume } => {
                 run("volume unprotect _", &[&format!("{agent}/{role}/{volume}")])
             }
+            Self::RestoreVolume { agent, role, volume } => {
+                run("volume restore _", &[&format!("{agent}/{role}/{volume}")])
+            }
             Self::DeleteReservation { id } => run("reservation delete _", &[id]),
             Self::ForgetVolume { agent, role, volume } => {
                 run("volume destroy _ --force --yes", &[&format!("{agent}/{role}/{volume}")])
@@ -242,6 +251,7 @@ impl Action {
             | Self::CreateBackup { .. }
             | Self::ScanBackups { .. }
             | Self::VerifyBackup { .. }
+            | Self::RestoreVolume { .. }
             | Self::DeleteReservation { .. }
             | Self::CancelJob { .. }
             | Self::CancelMove { .. }

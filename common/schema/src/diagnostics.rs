@@ -18,31 +18,51 @@ pub struct Certificate {
     pub uncertified_host: Option<String>,
 }
 
-/// The leader's knowledge of faults. Each list has at most 100 entries of a kind.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct Diagnostics {
-    /// The agents' certificates that expire first, and those that name the wrong host.
-    pub certificates: Vec<Certificate>,
-    /// The agents' fullest disks, and those that cannot be measured.
-    pub disks: Vec<AgentDisk>,
-    /// Connected agents that have reported neither disks nor a certificate.
-    pub unreported_agents: Vec<String>,
-    /// The number of services that the caller may not view.
-    pub services_hidden: usize,
-    /// The number of services without a healthy instance, including hidden ones.
-    pub services_down: usize,
-    /// Services whose principal may no longer start their instances.
-    pub unauthorized_services: Vec<UnauthorizedService>,
-    /// Instances that keep exiting, even if they are healthy in between.
-    pub crashing_instances: Vec<String>,
-    /// Services that have reservations but no definition, as after a restore.
-    pub undefined_services: Vec<String>,
-    /// Instances with two copies of a volume outside the trash.
-    pub ambiguous_instances: Vec<String>,
-    /// Volumes whose latest resize failed within the last hour.
-    pub failed_resizes: Vec<FailedResize>,
-    /// Whether a restore or recovery of the masters has yet to be finished.
-    pub restore_open: bool,
+versioned! {
+    mod released_diagnostics {}
+
+    /// The leader's knowledge of faults. Each list has at most 100 entries of a kind.
+    #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    open struct Diagnostics {
+        /// The agents' certificates that expire first, and those that name the wrong host.
+        pub certificates: Vec<Certificate>,
+        /// The agents' fullest disks, and those that cannot be measured.
+        pub disks: Vec<AgentDisk>,
+        /// Connected agents that have reported neither disks nor a certificate.
+        pub unreported_agents: Vec<String>,
+        /// The number of services that the caller may not view.
+        pub services_hidden: usize,
+        /// The number of services without a healthy instance, including hidden ones.
+        pub services_down: usize,
+        /// Services whose principal may no longer start their instances.
+        pub unauthorized_services: Vec<UnauthorizedService>,
+        /// Instances that keep exiting, even if they are healthy in between.
+        pub crashing_instances: Vec<String>,
+        /// Services that have reservations but no definition, as after a restore.
+        pub undefined_services: Vec<String>,
+        /// Instances with two copies of a volume outside the trash.
+        pub ambiguous_instances: Vec<String>,
+        /// Volumes whose latest resize failed within the last hour.
+        pub failed_resizes: Vec<FailedResize>,
+        /// Whether a restore or recovery of the masters has yet to be finished.
+        pub restore_open: bool,
+    } + {
+        /// The steps against faults that concern data. Absent in earlier releases.
+        pub remedies: Option<Vec<Remedy>>,
+        /// The instances whose health is misleading, by their names. At most 1,000.
+        #[serde(default)]
+        pub causes: BTreeMap<String, InstanceCause>,
+        /// The disks that return errors or are read-only.
+        #[serde(default)]
+        pub failed_disks: Vec<FailedDisk>,
+        /// The signs that frameworks are stuck.
+        #[serde(default)]
+        pub frameworks: Vec<FrameworkFault>,
+        /// The copies in the trash, as `AGENT/ROLE/ID`, of volumes that moved to an agent that is
+        /// gone.
+        #[serde(default)]
+        pub last_copies: Vec<Remedy>,
+    }
 }
 
 /// The file system of an agent's work directory or of one of its disk roots.
@@ -78,26 +98,6 @@ pub struct FailedResize {
     pub reason: String,
 }
 
-/// [`Diagnostics`] with the keys that were added after release 0.3.0.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
-pub struct DiagnosticsReport {
-    /// The keys of all releases.
-    #[serde(flatten)]
-    pub basic: Diagnostics,
-    /// The steps against faults that concern data. Absent in earlier releases.
-    pub remedies: Option<Vec<Remedy>>,
-    /// The instances whose health is misleading, by their names. At most 1,000.
-    #[serde(default)]
-    pub causes: BTreeMap<String, InstanceCause>,
-    /// The disks that return errors or are read-only.
-    #[serde(default)]
-    pub failed_disks: Vec<FailedDisk>,
-    /// The signs that frameworks are stuck.
-    #[serde(default)]
-    pub frameworks: Vec<FrameworkFault>,
-}
-
 /// A sign that a framework is stuck.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
@@ -129,7 +129,7 @@ string_enum! {
         Refused = "refused",
         /// It has not answered an offer for long.
         OffersHeld = "offers_held",
-        /// Its volume is on one agent, and the rest of that reservation on another.
+        /// Its volume is on one agent, and the rest or a duplicate of that reservation on another.
         ReservationSplit = "reservation_split",
         Other = "other",
     } else Other

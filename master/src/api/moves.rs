@@ -12,9 +12,7 @@ use resources::resource::Resource;
 use resources::resource::stable_id::{ReservationId, reservation_id};
 use resources::types::id::{AgentId, CheckpointId, VolumeId};
 use resources::types::role::Role;
-use schema::{
-    ExtendedMove, MovePreview, MoveReport, MoveState, MoveStatus, StartMove, VolumeName, filters,
-};
+use schema::{MovePreview, MoveState, MoveStatus, StartMove, VolumeName, build, filters};
 
 use crate::api::app::App;
 use crate::api::render::selection::Selection;
@@ -44,15 +42,15 @@ const NAMED_MAX: usize = 8;
 /// Handles `POST /api/v1/moves`. Returns 202 with the move's status once it is committed.
 pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
     let options = Options::for_cluster(request)?;
-    let ExtendedMove { base: body, reservation_id: reservation, .. } =
-        negotiate::json_object(&request.bytes().await?)
-            .map_err(|error| ApiError::bad_request(format!("Invalid move: {error}")))?;
+    let body: StartMove = negotiate::json_object(&request.bytes().await?)
+        .map_err(|error| ApiError::bad_request(format!("Invalid move: {error}")))?;
+    let reservation = body.reservation_id.as_deref();
     let to = body.to.as_ref().map(AgentId::parse).transpose();
     let to = to.map_err(|error| ApiError::invalid("to", error))?;
     app.check_level(if reservation.is_some() { level::WHOLE_RESERVATIONS } else { level::MOVES })?;
     let request = &*request;
     let view = app.view(request, Consistency::Linearizable).await?;
-    let (subject, source) = subject(app, request, &view.state, &body, reservation.as_deref())?;
+    let (subject, source) = subject(app, request, &view.state, &body, reservation)?;
     let mut wanted = MoveRequest {
         subject,
         target: to.unwrap_or_else(|| source.clone()),
@@ -130,16 +128,6 @@ fn describe_rest(source: &Agent, volume: &Resource, target: &AgentId) -> Option<
         source.id,
         names.join(", ")
     ))
-}
-
-/// Describes the rest of the reservation, for as long as a move keeps a volume apart from it.
-fn rest_of_move(state: &State, job: &Move) -> Option<String> {
-    let MoveSubject::Volume(role, id) = &job.request.subject else { return None };
-    let target = state.agent_by_checkpoint(&job.target)?;
-    let copy = target.total.find_volume(role, id).filter(|copy| {
-        job.is_running() || job.phase == Phase::Finished && !target.is_inactive_copy(copy)
-    })?;
-    describe_rest(state.agent_by_checkpoint(&job.source)?, copy, &target.id)
 }
 
 /// Describes the ports that a move would renumber, or the resources that it would leave.
@@ -320,7 +308,7 @@ pub(super) fn scheme(view: &View, agent_id: &AgentId) -> Result<Scheme, ApiError
         Some(Some(scheme)) => return Ok(scheme),
         Some(None) => capitalize(&crate::jobs::outdated(agent_id)),
         None => match view.state.agent(agent_id) {
-            None => admin::UNKNOWN_AGENT.to_owned(),
+            None => return Err(ApiError::unknown_agent()),
             Some(agent) if agent.presence.is_present() && !view.has_registered(agent_id) => {
                 let reason = "an agent of the move has not yet registered with the new leader";
                 return Err(ApiError::Overloaded { reason, retry_after: Duration::from_secs(1) });
@@ -331,7 +319,7 @@ pub(super) fn scheme(view: &View, agent_id: &AgentId) -> Result<Scheme, ApiError
     Err(ApiError::bad_request(text))
 }
 
-fn entry<'a>(view: &'a View, job: &'a Move) -> MoveReport {
+fn entry<'a>(view: &'a View, job: &'a Move) -> MoveStatus {
     let current_id = |checkpoint_id: &CheckpointId, former: &'a AgentId| {
         view.state.agent_by_checkpoint(checkpoint_id).map_or(former, |agent| &agent.id)
     };
@@ -339,7 +327,7 @@ fn entry<'a>(view: &'a View, job: &'a Move) -> MoveReport {
     let to = current_id(&job.target, &job.request.target);
     let (report, subject) = (progress(view, job), &job.request.subject);
     let stops_tasks = !matches!(subject, MoveSubject::Volume(..));
-    let mut status = MoveReport::from(MoveStatus {
+    let mut status = build!(MoveStatus {
         move_id: job.id.0,
         state: match job.phase {
             Phase::Preparing => MoveState::Preparing,
@@ -372,7 +360,9 @@ fn entry<'a>(view: &'a View, job: &'a Move) -> MoveReport {
         ended_at: job.ended_at.map(unversioned::seconds),
     });
     status.reservation_id = subject.stack().map(|_| subject.name().to_owned());
-    status.warnings.extend(rest_of_move(&view.state, job));
+    if job.is_running() && !stops_tasks {
+        status.warnings = warnings(&view.state, &job.request);
+    }
     status
 }
 

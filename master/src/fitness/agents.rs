@@ -17,7 +17,7 @@ use crate::state::{Agent, Presence};
 
 /// The number of agents that are probed.
 const SAMPLE_MAX: usize = 4;
-const BODY_BYTES_MAX: usize = 1024;
+pub(super) const BODY_BYTES_MAX: usize = 1024;
 
 /// Sends requests that need no credentials and contain nothing secret.
 #[derive(Clone)]

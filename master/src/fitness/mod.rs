@@ -1,6 +1,7 @@
 //! Keeps testing whether each master could lead. In every round, a master opens new connections to
 //! its peers and to a sample of the agents, and publishes a report. A probe of a peer returns that
-//! peer's report. Nothing is replicated, and no result affects a vote.
+//! peer's report. Nothing is replicated, and no result affects a vote. A follower that forwards
+//! requests also probes the leader's public port.
 //!
 //! - `report.rs`: the observations of one master
 //! - `verdict.rs`: decides who is fit, and how many masters the cluster can lose (pure)
@@ -15,6 +16,7 @@ mod verdict;
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
+use client::{Method, Request, SendError, Transport};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use raft::{Member, Role};
@@ -27,7 +29,7 @@ pub(crate) use self::agents::AgentClient;
 use self::handover::{Handover, Situation};
 use self::report::{Link, Outcome, Report};
 use self::verdict::{CLOCK_SKEW_MAX, Evidence};
-use crate::leader::{Consistency, Handle};
+use crate::leader::{Consistency, Handle, Leadership};
 
 /// The time between the starts of two rounds. It starts short, so that a new process soon has a
 /// result, and doubles up to the maximum.
@@ -64,6 +66,12 @@ impl Monitor {
         verdict::judge(&self.evidence())
     }
 
+    /// Returns why this master cannot forward requests to its current leader.
+    pub(crate) fn forwarding_error(&self) -> Option<String> {
+        let (leader, _) = self.followed()?;
+        self.received.lock().get(&self.id())?.report.as_ref().ok()?.forwarding_error(leader)
+    }
+
     /// Updates the faults of this master's key, disk and certificates between two rounds.
     pub(crate) fn set_local(&self, faults: Vec<Fault>) {
         if let Some(Received { report: Ok(own), .. }) = self.received.lock().get_mut(&self.id()) {
@@ -84,7 +92,7 @@ impl Monitor {
     }
 
     /// Runs rounds forever. `local` tests this master's key, disk and certificates.
-    pub(crate) async fn run<F>(&self, tls: Option<&Tls>, local: impl Fn() -> F)
+    pub(crate) async fn run<F>(&self, tls: Option<&Tls>, forwards: bool, local: impl Fn() -> F)
     where
         F: Future<Output = Vec<Fault>>,
     {
@@ -92,8 +100,13 @@ impl Monitor {
         let (mut interval, mut ended) = (INTERVAL_MIN, Instant::now());
         loop {
             let next = Instant::now() + interval;
-            let (peers, (agents, sessions)) =
-                tokio::join!(self.probe_peers(), Box::pin(self.probe_agents(tls)));
+            let leader = self.followed().filter(|_| forwards);
+            let (mut peers, leader, (agents, sessions)) = tokio::join!(
+                self.probe_peers(),
+                Box::pin(probe_leader(tls, leader)),
+                Box::pin(self.probe_agents(tls))
+            );
+            peers.extend(leader);
             report.local = local().await;
             let gap = std::mem::replace(&mut ended, Instant::now()).elapsed();
             report.record([peers, agents].concat(), gap);
@@ -107,6 +120,14 @@ impl Monitor {
 
     fn id(&self) -> MasterId {
         self.handle.identity().id
+    }
+
+    /// Returns the id and the public address of the leader, if that is another master.
+    fn followed(&self) -> Option<(u64, String)> {
+        match self.handle.leadership() {
+            Leadership::Following { master_id, advertise, .. } => Some((master_id.0, advertise)),
+            Leadership::Leading { .. } | Leadership::Unknown => None,
+        }
     }
 
     fn publish(&self, mut report: Report) {
@@ -226,6 +247,16 @@ impl Monitor {
         }
         (outcomes, sessions)
     }
+}
+
+/// Sends a whole request, because TLS 1.3 rejects a client's certificate only after the handshake.
+async fn probe_leader(tls: Option<&Tls>, leader: Option<(u64, String)>) -> Option<Outcome> {
+    let (id, address) = leader?;
+    let transport = Transport::bounded(tls, PROBE_TIMEOUT, agents::BODY_BYTES_MAX).ok()?;
+    let request = Request::new(Method::GET, "/health");
+    let sent = timeout(PROBE_TIMEOUT, transport.send(&address, &request)).await;
+    let sent = sent.unwrap_or_else(|_| Err(SendError::NoResponse("timed out".into())));
+    Some((Link::ToLeader(id), sent.err().map(|error| format!("{address}: {error}"))))
 }
 
 fn pending() -> Fault {

@@ -23,6 +23,8 @@ pub(super) enum Link {
     FromAgent(String),
     /// The agent's session with the leader. It is listed only while it exists.
     Session(String),
+    /// A new connection to the leader's public port, from a follower that forwards requests.
+    ToLeader(u64),
 }
 
 /// A link, and its error unless it works.
@@ -47,17 +49,28 @@ pub(super) struct Report {
     /// The peers whose clocks differ from its own.
     pub(super) skewed_peers: Vec<u64>,
     pub(super) paths: Vec<Path>,
+    /// The path to the leader. Release 0.4.0 cannot read a report that has it in `paths`.
+    pub(super) forwarding: Option<Path>,
     /// Whether it gave up leadership recently because it was unfit.
     pub(super) has_handed_over: bool,
 }
 
 impl Report {
+    pub(super) fn all_paths(&self) -> impl Iterator<Item = &Path> {
+        self.paths.iter().chain(&self.forwarding)
+    }
+
     pub(super) fn path(&self, link: &Link) -> Option<&Path> {
-        self.paths.iter().find(|path| path.link == *link)
+        self.all_paths().find(|path| path.link == *link)
     }
 
     pub(super) fn works(&self, link: &Link) -> bool {
         self.path(link).is_some_and(|path| path.error.is_none())
+    }
+
+    /// Returns why requests cannot be forwarded to `leader`, once two probes in a row have failed.
+    pub(super) fn forwarding_error(&self, leader: u64) -> Option<String> {
+        self.path(&Link::ToLeader(leader)).filter(|it| !it.unchanged_for.is_zero())?.error.clone()
     }
 
     /// Replaces the paths with the outcomes of a round that ended `gap` after the previous one.
@@ -69,6 +82,8 @@ impl Report {
             let error = error.map(|text| text.chars().take(ERROR_CHARS_MAX).collect());
             Path { link, error, unchanged_for }
         });
-        self.paths = paths.collect();
+        let (mut forwarding, paths): (Vec<_>, _) =
+            paths.partition(|it| matches!(it.link, Link::ToLeader(_)));
+        (self.paths, self.forwarding) = (paths, forwarding.pop());
     }
 }

@@ -8,6 +8,8 @@ use super::*;
 const GAP: Duration = INTERVAL_MAX;
 /// The agent's number. Masters count from 1.
 const AGENT: u64 = 0;
+/// Added to a master's number, its public port as its followers reach it.
+const API: u64 = 100;
 
 #[derive(Debug, Clone, Default)]
 struct Faults {
@@ -41,6 +43,9 @@ impl Faults {
         all.push((Link::ToAgent(agent()), error(id, AGENT)));
         if error(id, AGENT).is_none() {
             all.push((Link::FromAgent(agent()), error(AGENT, id)));
+        }
+        if id != leader {
+            all.push((Link::ToLeader(leader), error(id, API + leader)));
         }
         if id == leader && error(AGENT, id).is_none() {
             all.push((Link::Session(agent()), None));
@@ -123,6 +128,9 @@ fn lasting_faults_give_a_verdict_a_tolerance_and_a_leader() {
         (blocked(&[(AGENT, 1), (AGENT, 2)]), "path_from_agent path_from_agent fit", 0, 3),
         (blocked(&[(AGENT, 1), (1, AGENT)]), "path_to_agent fit fit", 1, 2),
         (blocked(&[(1, AGENT)]), "path_to_agent fit fit", 1, 1),
+        (blocked(&[(2, API + 1)]), "fit peer_path fit", 1, 1),
+        (blocked(&[(2, API + 1), (3, API + 1)]), "peer_path fit fit", 1, 1),
+        (blocked(&[(2, API + 1), (3, API + 1), (AGENT, 1)]), "path_from_agent fit fit", 1, 2),
         (keyless(&[1, 2]), "secrets_key secrets_key fit", 0, 3),
         (keyless(&[1, 2, 3]), "secrets_key secrets_key secrets_key", 0, 1),
     ] {
@@ -131,6 +139,22 @@ fn lasting_faults_give_a_verdict_a_tolerance_and_a_leader() {
         let found = (causes(&fitness), fitness.failures_tolerated, model.leader);
         assert_eq!(found, (expected.to_owned(), Some(tolerated), leader), "{faults:?}");
         assert_eq!(fitness.agent_faults, [], "{faults:?}");
+    }
+}
+
+#[test]
+fn forwarding_fails_only_after_two_probes_of_the_current_leader() {
+    let mut report = Report::default();
+    for (probed, fails, expected) in [
+        (1, true, [false, false]),
+        (1, true, [true, false]),
+        (2, true, [false, false]),
+        (2, true, [false, true]),
+        (2, false, [false, false]),
+    ] {
+        report.record(vec![(Link::ToLeader(probed), fails.then(String::new))], GAP);
+        assert_eq!([1, 2].map(|leader| report.forwarding_error(leader).is_some()), expected);
+        assert!(report.paths.is_empty(), "release 0.4.0 does not know this link");
     }
 }
 

@@ -44,7 +44,7 @@ impl Evidence {
     }
 
     fn paths(&self) -> impl Iterator<Item = (&Path, Period)> {
-        self.current().into_iter().flat_map(|report| &report.paths).map(|path| {
+        self.current().into_iter().flat_map(Report::all_paths).map(|path| {
             let start = self.age.saturating_add(path.unchanged_for).min(self.in_contact_for);
             (path, Period { start, end: self.age })
         })
@@ -75,7 +75,9 @@ pub(super) fn judge(all: &[Evidence]) -> Fitness {
     let mut fitness = Fitness::default();
     fitness.masters.extend(all.iter().map(|member| {
         let age = member.report.is_ok().then_some(member.age.as_secs_f64());
-        let faults = own_faults(all, member).into_iter().chain(closed_peer_port(all, member));
+        let ports = [Link::ToPeer(member.id), Link::ToLeader(member.id)];
+        let closed = ports.iter().filter_map(|inbound| closed_port(all, member, inbound));
+        let faults = own_faults(all, member).into_iter().chain(closed);
         MasterFitness::new(member.id, age, faults.collect())
     }));
     fitness.agent_faults = agent_faults(all);
@@ -123,6 +125,9 @@ fn describe(link: &Link, master: &str, error: &str) -> Fault {
         Link::ToPeer(id) | Link::Replication(id) => {
             (Cause::PeerPath, master.to_owned(), format!("master {id}"))
         }
+        Link::ToLeader(id) => {
+            (Cause::PeerPath, master.to_owned(), format!("the API of master {id}"))
+        }
         Link::ToAgent(id) => (Cause::PathToAgent, master.to_owned(), agent(id)),
         Link::FromAgent(id) | Link::Session(id) => {
             (Cause::PathFromAgent, agent(id), master.to_owned())
@@ -146,18 +151,17 @@ fn untested_agents(all: &[Evidence], master: u64) -> Option<Fault> {
 }
 
 /// Blames a live member to which no master can open a new connection.
-fn closed_peer_port(all: &[Evidence], member: &Evidence) -> Option<Fault> {
-    let inbound = Link::ToPeer(member.id);
-    if !working(all, |_, link| *link == inbound).is_empty() {
+fn closed_port(all: &[Evidence], member: &Evidence, inbound: &Link) -> Option<Fault> {
+    if !working(all, |_, link| link == inbound).is_empty() {
         return None;
     }
     let alive = working(all, |id, link| {
         *link == Link::Replication(member.id) || id == member.id && matches!(link, Link::ToPeer(_))
     });
     all.iter().find_map(|other| {
-        let (_, error, period) = other.failures().find(|(link, ..)| **link == inbound)?;
+        let (_, error, period) = other.failures().find(|(link, ..)| *link == inbound)?;
         let from = format!("master {}", other.id);
-        is_confirmed(period, &alive).then(|| describe(&inbound, &from, error))
+        is_confirmed(period, &alive).then(|| describe(inbound, &from, error))
     })
 }
 

@@ -74,6 +74,7 @@ async fn broken_paths_are_reported_and_a_leader_without_agents_hands_over() {
     let mut dev = DevCluster::start(3, 1);
     let all: Vec<_> = dev.cluster.members().collect();
     dev.cluster.stop_members(&all).await.unwrap();
+    dev.cluster.set_flag(Member::Master(1), "forward-to-leader", "true");
     let mut network = Network::create(&dev.cluster).await.unwrap();
     for member in all {
         dev.cluster.start_under(member, &network.wrapper(member)).unwrap();
@@ -88,6 +89,21 @@ async fn broken_paths_are_reported_and_a_leader_without_agents_hands_over() {
     expect(&dev, "doctor", "master 2 is unfit to lead: it cannot connect to master 3").await;
     expect(&dev, "status", "the cluster can lose 0 masters").await;
     network.heal().unwrap();
+
+    // Only the second master forwards, so the third does not need the leader's public port.
+    let masters = dev.cluster.masters();
+    let wait_for_ready = async |index: usize, status: u16| {
+        let probe = async || {
+            let reply = send_once(Method::GET, &masters[index], "/ready", &[], "").await.unwrap();
+            if reply.status == status { Ok(()) } else { Err(reply.status.to_string()) }
+        };
+        wait::until("the status of /ready", DEADLINE, probe).await.unwrap();
+    };
+    network.drop_packets_to(&masters[0]).unwrap();
+    wait_for_ready(1, 503).await;
+    wait_for_ready(2, 200).await;
+    network.heal().unwrap();
+    wait_for_ready(1, 200).await;
 
     set(agent, first, LinkState::Broken);
     expect_handover(&dev, 0, "agent S0").await;

@@ -317,7 +317,7 @@ async fn agents_copy_over_tls_and_a_move_needs_permission() {
 }
 
 #[tokio::test]
-async fn doctor_reports_a_split_reservation_until_its_advice_is_followed() {
+async fn doctor_reports_what_moves_have_left_until_its_advice_is_followed() {
     let dev = DevCluster::start(1, 2);
     let (cli, _framework) = (Cli::new(&dev), Framework::subscribe(&dev, ROLE).await);
     // A restore of the masters can leave this: the CPUs beside an outdated copy in the trash.
@@ -335,6 +335,27 @@ async fn doctor_reports_a_split_reservation_until_its_advice_is_followed() {
         cli.text(&format!("{command}{arguments} {yes} --wait"));
     }
     assert!(found.contains("reservation_split") && !report().contains("reservation_split"));
+
+    let follow = |text: &str, command: &str, flags: &str| {
+        let found = report();
+        let (_, rest) = found.split_once(&format!("holdfast {command}")).expect(&found);
+        cli.text(&format!("{command}{} {flags}", rest.split([';', '"']).next().unwrap()));
+        assert!(found.contains(text) && !report().contains(text), "{found}");
+    };
+    // It can also leave the CPUs on both agents.
+    cli.text("reservation create --agent S1 --role ads --label app=a --resources cpus:0.1");
+    follow("an unused duplicate", "reservation delete", "--wait");
+
+    let id = cli.json("volume inspect v1")["reservation_id"].clone();
+    cli.text("volume protect v1");
+    cli.text("volume move v1 --wait");
+    follow("the rest of its reservation", "reservation move", "--wait");
+    cli.fails(&format!("reservation move {}", id.as_str().unwrap()), "left behind by a move");
+
+    assert!(!report().contains("last_copy_trashed"));
+    cli.text("agent gone S1 --yes");
+    follow("last_copy_trashed", "volume restore", "");
+    assert_eq!(cli.json("volume inspect v1")["protected"], true);
 }
 
 /// Waits for an offer of the reserved CPU, memory and volume, and allows none with only a part.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use schema::{Action, FailedResize, MoveReport, RemedyTopic, VolumeRow};
+use schema::{Action, FailedResize, MoveStatus, RemedyTopic, VolumeRow};
 
 use super::{NAMED_MAX, fullness, listed, manual, short};
 use crate::finding::{Finding, Kind, Severity, Subject};
@@ -20,13 +20,12 @@ pub(super) fn all(survey: &Survey) -> Vec<Finding> {
         let steps = it.steps.clone();
         Finding::new(Severity::Problem, Kind::VolumeInDoubt, Subject::Volumes, message, steps)
     }));
-    let ended = survey.moves.iter().filter(|job| job.ended_at.is_some());
-    let split = ended.filter(|job| !job.warnings.is_empty()).take(NAMED_MAX);
-    findings.extend(split.map(|job| {
-        let (id, volumes) = (job.move_id, job.volumes.join(", "));
-        let message = format!("move {id} has separated {volumes} from the rest of its reservation");
-        let (subject, step) = (Subject::Agent(job.from.clone()), manual(job.warnings.join("; ")));
-        Finding::new(Severity::Warning, Kind::ReservationSplit, subject, message, step)
+    findings.extend(survey.diagnostics.last_copies.iter().map(|it| {
+        let (name, detail, steps) = (&it.subject, &it.detail, it.steps.clone());
+        let message = format!(
+            "{name} is the last copy of a volume that moved to an agent that is gone; {detail}"
+        );
+        Finding::new(Severity::Problem, Kind::LastCopyTrashed, Subject::Volumes, message, steps)
     }));
     findings.extend(duplicates(survey));
     findings
@@ -87,7 +86,7 @@ fn failed_resize(FailedResize { agent_id, role, id, reason }: &FailedResize) -> 
     Finding::new(Severity::Warning, Kind::ResizeFailed, subject, message, manual(advice))
 }
 
-fn blocked_move(survey: &Survey, job: &MoveReport) -> Option<Finding> {
+fn blocked_move(survey: &Survey, job: &MoveStatus) -> Option<Finding> {
     let reason = job.reason.as_ref().filter(|_| job.ended_at.is_none())?;
     let name = job.instance.clone().or_else(|| job.reservation_id.clone());
     let (id, what) = (job.move_id, name.unwrap_or_else(|| job.volumes.join(", ")));

@@ -59,6 +59,31 @@ pub(crate) fn all(adviser: &Adviser<'_>, ambiguous: &[String]) -> Vec<Remedy> {
     all
 }
 
+/// Returns the steps for the volumes of which only a copy from before a move is left.
+pub(crate) fn last(adviser: &Adviser<'_>) -> Vec<Remedy> {
+    let state = &*adviser.view.state;
+    // During a restore the trash destroys nothing, and the current copy is not known yet.
+    let agents = state.agents().filter(|_| !state.is_restore_open());
+    let trash = agents.flat_map(|agent| agent.trash().map(move |entry| (agent, entry)));
+    let remedies = trash.filter_map(|(agent, (name, until))| {
+        let copy = agent.total.find_volume(&name.0, &name.1)?;
+        // An instance has findings of its own, and its peers or backups may have newer data.
+        let has_service = owner(copy).is_some_and(|it| state.service(it.service).is_some());
+        if has_service || !adviser.viewer.can_view(copy) || !state.is_last_copy(agent, name) {
+            return None;
+        }
+        let [agent, role, volume] = names((agent, copy));
+        let subject = format!("{agent}/{role}/{volume}");
+        let restore = Action::RestoreVolume { agent, role, volume }.step("keep it");
+        let destroy = Action::Manual.step(format!("run `holdfast volume destroy {subject}`"));
+        let steps = vec![restore, destroy.giving_up_data(true)];
+        let minutes = until.since(adviser.view.now).as_secs() / 60;
+        let detail = format!("the trash destroys it in {} h {} min", minutes / 60, minutes % 60);
+        Some(Remedy::new(RemedyTopic::Other, subject, steps).because(detail))
+    });
+    remedies.take(REMEDIES_MAX).collect()
+}
+
 fn ago(unix_seconds: u64) -> String {
     let time = Timestamp::default() + Duration::from_secs(unix_seconds);
     format!("{} s ago", crate::diagnostics::age(time).as_secs())

@@ -13,7 +13,7 @@ mod teams;
 
 use axum::response::Response;
 use resources::types::id::FrameworkId;
-use schema::{Diagnostics, DiagnosticsReport, Step};
+use schema::{Diagnostics, Step, build};
 
 use crate::api::advice::{Adviser, copies, instances, is_leader};
 use crate::api::app::App;
@@ -35,26 +35,21 @@ pub(crate) fn read(
     stalls: &[(FrameworkId, Stall)],
 ) -> Result<Response, ApiError> {
     let (view, viewer) = (context.view, context.viewer);
-    let mut report = DiagnosticsReport::default();
     let only = request.query()?.get("framework_id").map(String::as_str);
-    report.frameworks = frameworks::all(&view.state, &viewer, stalls, only);
-    report.frameworks.extend(splits::all(&view.state, &viewer, only));
+    let mut faults = frameworks::all(&view.state, &viewer, stalls, only);
+    faults.extend(splits::all(&view.state, &viewer, only));
     if only.is_some() {
-        return respond::json(request, &report);
+        return respond::json(request, &build!(Diagnostics { frameworks: faults }));
     }
-    let services_down = app.services.counts.lock().down;
-    let (undefined_services, ambiguous_instances) =
+    let mut report = diagnostics::collect(view, &app.config.authorizer, Some(&viewer));
+    report.frameworks = faults;
+    report.services_down = app.services.counts.lock().down;
+    (report.undefined_services, report.ambiguous_instances) =
         stray_reservations(&view.state, |it| viewer.can_view(it));
-    report.basic = Diagnostics {
-        undefined_services,
-        ambiguous_instances,
-        services_down,
-        failed_resizes: diagnostics::failed_resizes(&view.state, &viewer),
-        ..diagnostics::collect(view, &app.config.authorizer, Some(&viewer))
-    };
+    report.failed_resizes = diagnostics::failed_resizes(&view.state, &viewer);
     // A team would otherwise always be warned about the services of other teams.
     if viewer.is_confined() {
-        (report.basic.services_down, report.basic.services_hidden) = (0, 0);
+        (report.services_down, report.services_hidden) = (0, 0);
     }
     // A follower has no sessions, and would take every agent for lost.
     if is_leader(view) {
@@ -62,7 +57,7 @@ pub(crate) fn read(
         let causes = adviser.visible().filter_map(|it| Some((it.name(), it.cause()?)));
         report.causes = causes.take(CAUSES_MAX).collect();
         let mut remedies = instances::all(&adviser);
-        remedies.extend(copies::all(&adviser, &report.basic.ambiguous_instances));
+        remedies.extend(copies::all(&adviser, &report.ambiguous_instances));
         remedies.extend(jobs::all(&adviser));
         remedies.extend(teams::all(&adviser));
         // The command lines of releases up to 0.4.0 lack `--lost`.
@@ -72,6 +67,7 @@ pub(crate) fn read(
             remedies.iter_mut().for_each(|it| it.steps = it.steps.iter().map(plain).collect());
         }
         report.remedies = Some(remedies);
+        report.last_copies = copies::last(&adviser);
         report.failed_disks = instances::failed_disks(&adviser);
     }
     respond::json(request, &report)

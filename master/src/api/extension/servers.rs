@@ -72,7 +72,8 @@ pub(crate) async fn fitness(app: &App, request: &ApiRequest) -> Result<Response,
 }
 
 pub(crate) async fn watch_fitness(app: Arc<App>) {
-    app.fitness.run(app.config.identities.public.as_ref(), || local_faults(&app)).await;
+    let tls = app.config.identities.public.as_ref();
+    app.fitness.run(tls, app.config.forwards_to_leader, || local_faults(&app)).await;
 }
 
 /// Tests this master's key, disk and certificates.

@@ -205,10 +205,15 @@ impl Leader {
         })
     }
 
+    /// Completes when this master shuts down.
+    fn shutdown(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut leadership = self.leadership.clone();
+        async move { while leadership.changed().await.is_ok() {} }
+    }
+
     /// Passes on events, each in one chunk as Mesos clients need it, until this master shuts down.
     fn events(self, body: Body) -> Body {
-        let mut leadership = self.leadership.clone();
-        let shutdown = async move { while leadership.changed().await.is_ok() {} };
+        let shutdown = self.shutdown();
         let mut decoder = recordio::Decoder::new(RECORD_BYTES_MAX);
         let records = self.stream(body).map(move |data| {
             let records = decoder.push(&data?).map_err(io::Error::other)?;
@@ -304,6 +309,9 @@ impl Forwarder {
             leader.whole(body).await?
         } else if request.call_type == Some(Type::Subscribe) && head.status == StatusCode::OK {
             leader.events(body)
+        } else if target(request) == Some(Target::Own(Route::WatchEvents)) {
+            let shutdown = leader.shutdown();
+            Body::from_stream(leader.stream(body).take_until(shutdown))
         } else {
             Body::from_stream(leader.stream(body))
         };

@@ -43,10 +43,14 @@ pub(crate) fn health() -> Response {
 }
 
 /// Returns 200 if this master knows a leader and has applied all entries it knows to be committed.
+/// One that forwards requests must also reach the leader.
 pub(crate) fn ready(app: &App) -> Result<Response, ApiError> {
     let status = app.handle.status();
     if app.leader_watch.leader_location() == LeaderLocation::Unknown {
         return Err(ApiError::NoLeader);
+    }
+    if let Some(error) = app.fitness.forwarding_error() {
+        return Err(ApiError::NotForwarded(error));
     }
     if status.applied < status.committed {
         return Err(ApiError::Overloaded {
