@@ -10,8 +10,7 @@ use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::types::time::Timestamp;
 use schema::{
-    AgentDisk, BackupHealth, BackupStatus, Certificate, Diagnostics, FailedResize,
-    UnauthorizedService,
+    AgentDisk, BackupHealth, Certificate, Diagnostics, FailedResize, UnauthorizedService, build,
 };
 
 use crate::auth::{Action, Authorizer, Viewer};
@@ -105,7 +104,7 @@ pub(crate) fn lost_volumes<'a>(
 }
 
 /// Returns the instances that are backed up or have volumes from before a recovery, by name.
-pub(crate) fn backups(view: &View, viewer: Option<&Viewer<'_>>) -> Vec<BackupStatus> {
+pub(crate) fn backups(view: &View, viewer: Option<&Viewer<'_>>) -> Vec<BackupHealth> {
     let mut found = BTreeMap::new();
     for service in view.state.services().filter(|it| it.lifecycle == Lifecycle::Active) {
         let definition = &service.definition;
@@ -120,7 +119,7 @@ pub(crate) fn backups(view: &View, viewer: Option<&Viewer<'_>>) -> Vec<BackupSta
             agent.superseded().filter(|it| viewer.is_none_or(|viewer| viewer.can_view(it.1)));
         for Owner { service, index, .. } in kept.filter_map(|(_, volume)| owner(volume)) {
             let (instance, service) = (format!("{service}-{index}"), service.to_owned());
-            let health = &mut found.entry(instance.clone()).or_default().base;
+            let health = found.entry(instance.clone()).or_default();
             (health.service, health.instance) = (service, instance);
             health.returned_agents.push(agent.id.to_string());
             health.returned_agents.dedup();
@@ -129,9 +128,8 @@ pub(crate) fn backups(view: &View, viewer: Option<&Viewer<'_>>) -> Vec<BackupSta
     found.into_values().collect()
 }
 
-fn backup_status(view: &View, service: &Service, index: u32) -> BackupStatus {
-    let (state, mut status) = (&view.state, BackupStatus::default());
-    status.base = backup_health(view, service, index);
+fn backup_status(view: &View, service: &Service, index: u32) -> BackupHealth {
+    let (state, mut status) = (&view.state, backup_health(view, service, index));
     status.expects_proof = state.level() >= level::BACKUP_PROOFS;
     let prober = state.unprobed_agent(service, index).and_then(|it| view.features(&it.id));
     status.probing = prober.is_some_and(|it| it.has(Features::BACKUP_PROBES));
@@ -170,7 +168,7 @@ fn backup_health(view: &View, service: &Service, index: u32) -> BackupHealth {
     let newest =
         catalog.and_then(|it| it.choose(Purpose::Latest)).map(|it| it.snapshot.captured_at_ms);
     let damaged = catalog.into_iter().flat_map(|it| it.damaged());
-    BackupHealth {
+    build!(BackupHealth {
         service: name.to_owned(),
         instance: format!("{name}-{index}"),
         captured_at: newest.map(|at| Duration::from_millis(at).as_secs_f64()),
@@ -178,8 +176,7 @@ fn backup_health(view: &View, service: &Service, index: u32) -> BackupHealth {
         error: catalog.and_then(|it| it.failure.as_ref()).map(|(_, error)| error.to_string()),
         prune_error: catalog.and_then(|it| it.prune_error.as_ref()).map(ToString::to_string),
         unverifiable: damaged.map(|it| it.id.0).collect(),
-        returned_agents: Vec::new(),
-    }
+    })
 }
 
 /// Returns the agent and path of the first disks that hang.

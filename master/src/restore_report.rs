@@ -5,7 +5,7 @@ use agent_protocol::copy::{Flaw, Parent};
 use resources::types::time::Timestamp;
 use schema::{
     Action, CandidateCopy, CopyCondition, CopyConflict, CopyDoubt, CopyEvidence, HeldAgent,
-    HeldAgentState, HeldDeletion, RestoreReport, RestoreStatus, Step, Steps, VolumeCopies,
+    HeldAgentState, HeldDeletion, RestoreStatus, Step, Steps, VolumeCopies, build,
 };
 
 use crate::services::advice::manual::mount_disk;
@@ -17,7 +17,7 @@ use crate::state::restore::{Condition, Conflict, VolumeCopy};
 use crate::state::{Agent, AgentStatus, State};
 
 /// Builds the report. During a restore it visits every volume.
-pub(crate) fn report(state: &State) -> RestoreReport {
+pub(crate) fn report(state: &State) -> RestoreStatus {
     let conflicts = state.restore_conflicts();
     let evidence = |all: &[VolumeCopy]| all.iter().map(|it| evidence(state, it)).collect();
     let in_doubt = conflicts.iter().map(|it| {
@@ -27,10 +27,6 @@ pub(crate) fn report(state: &State) -> RestoreReport {
     let settled = settled.map(|it| VolumeCopies::new(None, evidence(&it), Steps::default()));
     let volumes: Vec<_> = in_doubt.chain(settled).collect();
     let steps = if state.is_restore_open() { steps(state, &volumes) } else { Steps::default() };
-    RestoreReport::new(status(state, &conflicts), volumes, steps)
-}
-
-fn status(state: &State, conflicts: &[Conflict]) -> RestoreStatus {
     let (mut agents, mut deletions) = (Vec::new(), Vec::new());
     for agent in state.agents() {
         let held = |description| HeldDeletion { agent_id: agent.id.to_string(), description };
@@ -46,7 +42,7 @@ fn status(state: &State, conflicts: &[Conflict]) -> RestoreStatus {
     let conflict =
         |it: &Conflict| CopyConflict { copies: it.copies.iter().map(candidate).collect() };
     let (open, conflicts) = (state.is_restore_open(), conflicts.iter().map(conflict).collect());
-    RestoreStatus { open, agents, conflicts, deletions }
+    build!(RestoreStatus { open, agents, conflicts, deletions, volumes, steps })
 }
 
 fn candidate(copy: &VolumeCopy) -> CandidateCopy {

@@ -7,12 +7,19 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use regex::Regex;
+use regex::{Captures, Regex};
 
 use super::{assert_none, root, sources};
 
 /// One line per type: its crate and its serialized names in order. Type names are not serialized.
 const PINNED: &str = "tests/data/serialized-names.txt";
+
+/// Rewrites a `versioned!` block as ordinary items. The newer fields of a struct form one of their
+/// own, so that a change to the released ones shows.
+fn plain_items(block: &Captures<'_>) -> String {
+    let items = block[0].replace("\n    ", "\n").replace("\nopen ", "\npub ");
+    items.replace("} + {", "}\n#[derive(Serialize)]\nstruct Newer {")
+}
 
 /// Returns the names of each type that derives `Serialize` or `Deserialize`. Relies on rustfmt.
 fn serialized_names() -> BTreeSet<String> {
@@ -22,12 +29,14 @@ fn serialized_names() -> BTreeSet<String> {
     // Other strings are matched only to skip them.
     let member = r#"(?ms)rename = "(\w+)"|"(?:[^"\\]|\\.)*"|^    ([A-Z]\w*)|\b([a-z]\w*): "#;
     let member = Regex::new(member).unwrap();
+    let versioned = Regex::new(r"(?s)\nversioned! \{.*?\n\}").unwrap();
     let mut lines = BTreeSet::new();
     for source in sources().iter().filter(|source| !source.is_test()) {
         let Some((crate_folder, _)) = source.path.split_once("/src/") else { continue };
         let crate_folder = crate_folder.trim_end_matches("/core");
         let code = source.code().map(|(_, line)| line).filter(|line| !line.trim().is_empty());
         let code = code.collect::<Vec<_>>().join("\n");
+        let code = versioned.replace_all(&code, plain_items);
         for item in item.captures_iter(&code) {
             let (mut names, mut renamed) = (Vec::new(), None);
             for member in member.captures_iter(item.get(1).unwrap().as_str()) {

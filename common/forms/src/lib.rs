@@ -1,11 +1,12 @@
-//! The JSON form of Mesos' resources, which `schema` re-exports and `resources` validates. It is a
-//! crate of its own so that a change to a route does not rebuild everything that uses resources.
+//! The formats that servers and clients share. It is a crate of its own so that a change to a route
+//! does not rebuild everything that uses resources.
 //!
-//! - `resource.rs`: the types
+//! - `resource.rs`: Mesos' resources in JSON, which `schema` re-exports and `resources` validates
 //! - `lenient.rs`: serde helpers for Mesos' lenient JSON
+//! - `text.rs`: hand-written text files
 
 /// Defines an enum that is one of these strings in JSON. With `else`, a string from a newer master
-/// decodes as that variant; an added `Unknown` variant would break the matches of callers.
+/// decodes as that variant, the default; an added `Unknown` would break the matches of callers.
 #[macro_export]
 macro_rules! string_enum {
     (
@@ -27,6 +28,12 @@ macro_rules! string_enum {
             }
         }
 
+        $(impl Default for $name {
+            fn default() -> Self {
+                Self::$other
+            }
+        })?
+
         impl std::fmt::Display for $name {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 f.pad(self.as_str())
@@ -45,3 +52,4 @@ macro_rules! string_enum {
 
 mod lenient;
 pub mod resource;
+pub mod text;

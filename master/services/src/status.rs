@@ -12,7 +12,7 @@ use resources::task::restarts::Restarts;
 use resources::task::sidecars::SidecarFault;
 use resources::types::id::{AgentId, VolumeId};
 pub use schema::ServiceState as Condition;
-use schema::{InstanceExit, InstanceStatus, KeptVolume, ServiceReport, ServiceStatusWith};
+use schema::{InstanceExit, InstanceStatus, KeptVolume, ServiceStatus, build};
 
 use super::decision::{Instance, Want};
 use super::diagnosis::{diagnose, restarting};
@@ -192,7 +192,7 @@ pub fn status(
     context: &Context<'_>,
     memory: &Memory,
     findings: &[Finding],
-) -> (ServiceReport, Vec<AgentId>) {
+) -> (ServiceStatus, Vec<AgentId>) {
     let (service, instances) = (context.service, context.survey(memory));
     let (state, cause) = visible_condition(context, &instances);
     let explainer = Explainer { context, findings, domains: context.domains() };
@@ -217,7 +217,9 @@ pub fn status(
         None => format!("{} is {:?}", it.name, it.state).to_lowercase(),
     });
     let release_error = memory.release_error.as_ref().map(|(error, _)| error.clone());
-    let status = ServiceStatusWith {
+    let name = |index| service.definition.instance_name(index);
+    let primaries = || Vec::from_iter(context.roster().primaries().into_iter().map(name));
+    let status = build!(ServiceStatus {
         name: service.name().to_owned(),
         dns_name: Some(service_name(service.name())),
         role: service.definition.role.to_string(),
@@ -235,14 +237,9 @@ pub fn status(
         definition: super::file::render(&service.definition),
         instances: described,
         kept_volumes: kept_volumes(context, &instances),
-    };
-    let name = |index| service.definition.instance_name(index);
-    let primaries = service
-        .definition
-        .primary
-        .as_ref()
-        .map(|_| context.roster().primaries().into_iter().map(name).collect());
-    (ServiceReport::new(status, primaries), agents_to_explain(context, &instances))
+        primaries: service.definition.primary.is_some().then(primaries),
+    });
+    (status, agents_to_explain(context, &instances))
 }
 
 /// Returns the index and reason of each instance that has one. A healthy instance may too.
@@ -272,7 +269,7 @@ fn deletion_delay(context: &Context<'_>) -> Option<String> {
 fn describe(context: &Context<'_>, it: &Instance<'_>, reason: Option<String>) -> InstanceStatus {
     let agent_id = it.agent_id();
     let agent = agent_id.and_then(|id| context.state.agent(id));
-    InstanceStatus {
+    build!(InstanceStatus {
         name: it.tenant.definition.instance_name(it.tenant.index),
         index: it.tenant.index,
         state: it.phase,
@@ -299,7 +296,7 @@ fn describe(context: &Context<'_>, it: &Instance<'_>, reason: Option<String>) ->
         },
         slow_starts: it.history.slow_starts,
         last_exit: last_exit(it),
-    }
+    })
 }
 
 /// Returns the crash after which its agent restarted the live task, or else the last failed task.
@@ -313,7 +310,7 @@ fn last_exit(instance: &Instance<'_>) -> Option<InstanceExit> {
         Some((task, task.state, message.to_owned()))
     })?;
     let (task_id, agent_id) = (task.task_id.to_string(), task.agent_id.to_string());
-    Some(InstanceExit { task_id, agent_id, state: state.to_string(), message })
+    Some(build!(InstanceExit { task_id, agent_id, state: state.to_string(), message }))
 }
 
 fn kept_volumes(context: &Context<'_>, instances: &[Instance<'_>]) -> Vec<KeptVolume> {
@@ -331,11 +328,11 @@ fn kept_volumes(context: &Context<'_>, instances: &[Instance<'_>]) -> Vec<KeptVo
             if let Some(id) = volume.volume_id().filter(|id| !used.contains(&(&site.agent_id, *id)))
             {
                 let size_mb = volume.value.as_scalar().map_or(0, Scalar::milli) / 1_000;
-                kept.push(KeptVolume {
+                kept.push(build!(KeptVolume {
                     id: id.to_string(),
                     agent_id: site.agent_id.to_string(),
                     size_mb,
-                });
+                }));
             }
         }
     }

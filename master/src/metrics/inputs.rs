@@ -39,7 +39,7 @@ pub(crate) struct MetricInputs {
     /// This master's scheduled backups, if it has `--snapshot-dir`.
     pub(crate) snapshots: Option<SnapshotReport>,
     /// The state of the backups of instances. Empty on a follower.
-    pub(crate) backups: Vec<schema::BackupStatus>,
+    pub(crate) backups: Vec<schema::BackupHealth>,
     pub(crate) fitness: schema::Fitness,
     /// This master's certificates.
     pub(crate) certificates: Vec<schema::Certificate>,

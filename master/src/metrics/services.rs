@@ -1,6 +1,6 @@
 //! Totals of services and their instances.
 
-use schema::BackupStatus;
+use schema::BackupHealth;
 
 use super::usage::INSTANCES_MAX;
 use super::{Sample, number};
@@ -48,8 +48,8 @@ pub(super) fn samples(counts: &ServiceCounts) -> Vec<Sample> {
     services.chain(instances).chain([healthy, failures, down]).collect()
 }
 
-pub(super) fn backups(instances: &[BackupStatus]) -> Vec<Sample> {
-    let count = |family, help, counts: fn(&BackupStatus) -> bool| {
+pub(super) fn backups(instances: &[BackupHealth]) -> Vec<Sample> {
+    let count = |family, help, counts: fn(&BackupHealth) -> bool| {
         Sample::gauge(family, help, number(instances.iter().filter(|it| counts(it)).count()))
     };
     let help = "Instances whose last backup, a verification or the probe of their target failed.";

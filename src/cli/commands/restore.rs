@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use client::Reply;
 use schema::{
     Action, CandidateCopy, CopyCondition, CopyEvidence, HeldAgentState, RestoreDecision,
-    RestoreReport, routes,
+    RestoreStatus, routes,
 };
 
 use crate::cli::client::Client;
@@ -61,7 +61,7 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let (body, question, Flags { mutation, yes }) = match command {
         Command::Status => {
-            return show(output, &client.get(routes::get_restore().returning()).await?);
+            return show(output, &client.get(routes::get_restore()).await?);
         }
         Command::Keep { volume, agent, flags } => {
             let usage = || Failure::Usage(format!("expected ROLE/ID, found '{volume}'"));
@@ -82,12 +82,11 @@ pub(crate) async fn run(
     };
     if !(yes || mutation.is_dry_run()) {
         if !output.is_data() {
-            show(output, &client.get(routes::get_restore().returning()).await?)?;
+            show(output, &client.get(routes::get_restore()).await?)?;
         }
         confirm(question)?;
     }
-    let status =
-        mutation.execute(client, routes::decide_restore(&body).extended::<RestoreReport>()).await?;
+    let status = mutation.execute(client, routes::decide_restore(&body)).await?;
     if mutation.is_dry_run() && !output.is_data() {
         print("dry run: nothing was changed; the call would leave this:\n")?;
     } else if !output.is_data() {
@@ -96,7 +95,7 @@ pub(crate) async fn run(
                 let agent = shorten(agent_id);
                 print_line(&format!("kept the copy of {role}/{volume_id} on agent {agent}"))?;
             }
-            RestoreDecision::Finish { .. } if !status.value.status.open => {
+            RestoreDecision::Finish { .. } if !status.open => {
                 return print("the restore is finished\n");
             }
             RestoreDecision::Finish { .. } => {}
@@ -112,11 +111,11 @@ pub(super) async fn stops(client: &mut Client, agent_id: &str) -> Vec<String> {
     agents.filter(|it| it.agent_id == agent_id).flat_map(|it| it.stops).collect()
 }
 
-fn show(output: Output, report: &Reply<RestoreReport>) -> Result<(), Failure> {
+fn show(output: Output, report: &Reply<RestoreStatus>) -> Result<(), Failure> {
     if output.is_data() {
         return print_data(output, &report.json());
     }
-    let (status, mut lines) = (&report.value.status, Vec::new());
+    let (status, mut lines) = (&report.value, Vec::new());
     let is_awaited = status.agents.iter().any(|it| it.state == HeldAgentState::Awaited);
     if is_awaited && status.agents.iter().any(|it| !it.stops.is_empty()) {
         lines.push(
@@ -151,7 +150,7 @@ fn show(output: Output, report: &Reply<RestoreReport>) -> Result<(), Failure> {
     lines.iter().try_for_each(|line| print_line(line))
 }
 
-fn copy_lines(report: &RestoreReport) -> Vec<String> {
+fn copy_lines(report: &RestoreStatus) -> Vec<String> {
     let line = |head: String, it: &CopyEvidence| {
         format!("{DETAIL_INDENT}{head}  # {}", it.describe(|seconds| time::date(seconds as f64)))
     };
@@ -172,7 +171,7 @@ fn copy_lines(report: &RestoreReport) -> Vec<String> {
         }
     }
     // Masters of release 0.3.0 send no evidence.
-    for conflict in report.status.conflicts.iter().filter(|_| report.volumes.is_empty()) {
+    for conflict in report.conflicts.iter().filter(|_| report.volumes.is_empty()) {
         lines.push("choose the current copy:".to_owned());
         let copies = conflict.copies.iter().cloned();
         lines.extend(copies.map(|it| choice(&CopyEvidence::new(it, CopyCondition::StampMissing))));

@@ -111,7 +111,7 @@ pub(super) async fn body(cx: &Context, action: Action, form: &mut Params) -> Res
         Action::Move => {
             let [agent_id, role, id] = ["agent", "role", "id"].map(|it| form.get(it).to_owned());
             let (volume, to) = (Some(VolumeName { agent_id, role, id }), given(form, "to"));
-            json!(StartMove { volume, to: to.map(Into::into), ..StartMove::default() })
+            json!(build!(StartMove { volume, to: to.map(Into::into) }))
         }
         Action::New => json!(edit::text(form)),
         Action::Edit => json!(edit::body(cx, form).await?),
@@ -337,12 +337,11 @@ fn evacuate(form: &Params) -> Result<Value, Error> {
     let rate = given(form, "rate").map(str::parse::<std::num::NonZeroU32>).transpose();
     let rate = rate.map_err(|_| Error::invalid("Enter a whole number, 1 or more.").at("rate"))?;
     let period = given(form, "grace").map(|text| grace(form).map(|_| text.to_owned()));
-    Ok(json!(StartDrain {
+    Ok(json!(build!(StartDrain {
         agent_id: form.get("agent").to_owned(),
         bytes_per_second: rate.map(|megabytes| u64::from(megabytes.get()) << 20),
         max_grace_period: period.transpose()?,
-        ..StartDrain::default()
-    }))
+    })))
 }
 
 async fn safeguard(

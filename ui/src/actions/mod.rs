@@ -159,7 +159,7 @@ async fn preview(cx: &Context, action: Action, params: &mut Params) -> Result<()
         edit::check_new(&answer)?;
     }
     if action == Action::Move {
-        body = json!(StartMove { to: Some(decode::<MovePreview>(&answer)?.to), ..decode(&body)? });
+        body["to"] = json!(decode::<MovePreview>(&answer)?.to);
     }
     if action == Action::RestoreBackup {
         // A backup that ends before the confirmation is not the one that was shown.

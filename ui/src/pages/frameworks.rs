@@ -3,8 +3,8 @@
 use client::Request;
 use futures::future::try_join_all;
 use schema::{
-    AgentRow, DiagnosticsReport, Explain, ExplainResponse, Finding, Found, FrameworkRow,
-    OperatorCall, routes,
+    AgentRow, Diagnostics, Explain, ExplainResponse, Finding, Found, FrameworkRow, OperatorCall,
+    routes,
 };
 
 use super::doctor::unlinked;
@@ -66,7 +66,7 @@ pub(super) async fn detail(cx: &Context, id: &str) -> Result<Page, Error> {
         page.buttons.push(Button { link, class: "", is_post: false, obstacle: "" });
     }
     // The rest of the page is useful without a leader, too.
-    let report = cx.api.optional::<DiagnosticsReport>(routes::get_diagnostics().query(own).into());
+    let report = cx.api.optional::<Diagnostics>(routes::get_diagnostics().query(own).into());
     let faults = report.await.unwrap_or_default().frameworks;
     if !faults.is_empty() {
         let notices = faults.iter().map(|it| unlinked(&doctor::examine_framework(it)));

@@ -13,7 +13,7 @@ use crate::survey::{Survey, merged};
 pub(super) fn all(survey: &Survey) -> Vec<Finding> {
     let mut findings = states(survey);
     findings.extend(disks(&survey.diagnostics));
-    findings.extend(failed_disks(&survey.failed_disks));
+    findings.extend(failed_disks(&survey.diagnostics.failed_disks));
     findings.extend(hung_disks(survey));
     findings.extend(clocks(survey));
     findings.extend(survey.drains.iter().filter_map(|it| drain(survey, it)));
@@ -144,7 +144,7 @@ fn drain(survey: &Survey, drain: &DrainStatus) -> Option<Finding> {
             let again = manual("keep the agent running, remove the cause and drain it again");
             let dismiss = Action::CancelDrain { agent: drain.agent_id.clone() }.step("dismiss it");
             // Earlier releases keep a failed drain.
-            let dismiss = survey.remedies.is_some().then_some(dismiss);
+            let dismiss = survey.diagnostics.remedies.is_some().then_some(dismiss);
             ("has failed", [again].into_iter().chain(dismiss).collect())
         }
         _ => return None,

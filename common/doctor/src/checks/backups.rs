@@ -1,6 +1,6 @@
 //! Checks backups, their jobs, and the volumes that recoveries have left.
 
-use schema::{Action, BackupHealth, BackupJob, BackupStatus, Remedy, RemedyTopic, Step, Steps};
+use schema::{Action, BackupHealth, BackupJob, Remedy, RemedyTopic, Step, Steps};
 
 use super::{listed, manual, short};
 use crate::finding::{Finding, Kind, Severity, Subject};
@@ -10,7 +10,7 @@ use crate::survey::{Survey, merged};
 const FINDINGS_MAX: usize = 20;
 
 pub(super) fn all(survey: &Survey, now: f64) -> Vec<Finding> {
-    let remedies = survey.remedies.as_deref().unwrap_or_default();
+    let remedies = survey.diagnostics.remedies.as_deref().unwrap_or_default();
     let mut findings: Vec<_> =
         survey.backups.iter().flat_map(|it| of_instance(it, remedies, now)).collect();
     findings.extend(survey.backup_jobs.iter().filter_map(|job| blocked(survey, job)));
@@ -40,7 +40,7 @@ fn age(seconds: f64) -> String {
 
 /// Says at the Unix time `now` what the loss of a machine would cost a service's instances.
 #[must_use]
-pub fn summary(instances: &[BackupStatus], now: f64) -> Option<String> {
+pub fn summary(instances: &[BackupHealth], now: f64) -> Option<String> {
     let expected = || instances.iter().filter(|it| it.expects_proof);
     if let Some(names) =
         listed(expected().filter(|it| it.proven_captured_at.is_none()).map(|it| &it.instance))
@@ -53,8 +53,8 @@ pub fn summary(instances: &[BackupStatus], now: f64) -> Option<String> {
 
 /// Returns the findings about the backups of one instance at the Unix time `now`.
 #[must_use]
-pub fn of_instance(health: &BackupStatus, remedies: &[Remedy], now: f64) -> Vec<Finding> {
-    let BackupHealth { service, instance, .. } = &health.base;
+pub fn of_instance(health: &BackupHealth, remedies: &[Remedy], now: f64) -> Vec<Finding> {
+    let BackupHealth { service, instance, .. } = health;
     let mut findings = Vec::new();
     let mut add = |severity, kind, message, steps: Steps| {
         let subject = Subject::Service(service.clone());
@@ -122,7 +122,7 @@ pub fn of_instance(health: &BackupStatus, remedies: &[Remedy], now: f64) -> Vec<
     findings
 }
 
-fn unproven(health: &BackupStatus, now: f64) -> Option<String> {
+fn unproven(health: &BackupHealth, now: f64) -> Option<String> {
     let reason = health.unproven.as_ref().filter(|_| !health.paused)?;
     let proven = match health.proven_captured_at {
         Some(at) => format!("the last proven one is {} old", age(now - at)),

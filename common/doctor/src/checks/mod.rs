@@ -40,7 +40,7 @@ pub fn examine(survey: &Survey, now: f64) -> Vec<Finding> {
     findings.extend(agents::all(survey));
     findings.extend(volumes::all(survey));
     findings.extend(services::all(survey));
-    findings.extend(survey.frameworks.iter().map(frameworks::finding));
+    findings.extend(survey.diagnostics.frameworks.iter().map(frameworks::finding));
     findings.extend(backups::all(survey, now));
     findings.extend(teams::all(survey));
     findings.extend(survey.diagnostics.restore_open.then(|| unfinished_restore(survey)));

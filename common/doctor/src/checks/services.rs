@@ -18,7 +18,7 @@ pub(super) fn all(survey: &Survey) -> Vec<Finding> {
     let (services, found) = (survey.services.as_deref().unwrap_or_default(), &survey.diagnostics);
     let mut findings: Vec<Finding> =
         services.iter().filter_map(|it| availability(survey, it)).collect();
-    findings.extend(services.iter().filter_map(|it| primary(survey, it)));
+    findings.extend(services.iter().filter_map(primary));
     findings.extend(services.iter().filter_map(|it| at_risk(survey, it)));
     findings.extend(services.iter().filter_map(|it| failing_sidecar(survey, it)));
     findings.extend(services.iter().filter_map(|it| crash_loop(it, &found.crashing_instances)));
@@ -51,8 +51,8 @@ const fn is_down(service: &ServiceStatus) -> bool {
 }
 
 fn cause(survey: &Survey, instance: &InstanceStatus) -> Option<InstanceCause> {
-    if survey.remedies.is_some() {
-        return survey.causes.get(&instance.name).copied();
+    if survey.diagnostics.remedies.is_some() {
+        return survey.diagnostics.causes.get(&instance.name).copied();
     }
     // Masters up to release 0.3.0 give the cause only in words.
     let is_reconnecting = instance.reason.as_ref()?.ends_with(InstanceStatus::RECONNECTING);
@@ -66,9 +66,9 @@ fn steps(survey: &Survey, service: &ServiceStatus, instances: &[&str]) -> Steps 
     known.iter().cloned().chain([see]).collect()
 }
 
-fn primary(survey: &Survey, service: &ServiceStatus) -> Option<Finding> {
+fn primary(service: &ServiceStatus) -> Option<Finding> {
     let name = &service.name;
-    let (severity, cause, advice) = match &survey.primaries.get(name)?[..] {
+    let (severity, cause, advice) = match &service.primaries.as_ref()?[..] {
         [] if service.ready > 0 => (
             Severity::Warning,
             "no instance passes the `primary` check".to_owned(),
@@ -151,7 +151,7 @@ fn availability(survey: &Survey, service: &ServiceStatus) -> Option<Finding> {
     let names: Vec<&str> = unhealthy.iter().map(|it| it.name.as_str()).collect();
     let mut advice = steps(survey, service, &names).to_vec();
     // Masters of earlier releases suggest this command without a warning.
-    if survey.remedies.is_none() && reason.contains("service replace") {
+    if survey.diagnostics.remedies.is_none() && reason.contains("service replace") {
         let has_volumes = !service.definition.volumes.is_empty();
         advice.push(manual("replace the instance as a last resort").giving_up_data(has_volumes));
     }

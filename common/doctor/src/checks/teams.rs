@@ -18,5 +18,5 @@ pub(super) fn all(survey: &Survey) -> impl Iterator<Item = Finding> {
         };
         Some(Finding::new(Severity::Note, kind, Subject::Services, message, it.steps.clone()))
     };
-    survey.remedies.iter().flatten().filter_map(finding)
+    survey.diagnostics.remedies.iter().flatten().filter_map(finding)
 }

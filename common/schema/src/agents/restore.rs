@@ -5,27 +5,28 @@ use utoipa::ToSchema;
 
 use crate::advice::{Step, Steps};
 
-/// What waits after a restore of the masters, with evidence and advice.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
-pub struct RestoreReport {
-    /// What waits.
-    #[serde(flatten)]
-    pub status: RestoreStatus,
-    /// The volumes of `conflicts`, and then those that the stamps have decided.
-    #[serde(default)]
-    pub volumes: Vec<VolumeCopies>,
-    /// The next steps: take the first one that is possible, and then look again.
-    #[serde(default)]
-    #[schema(value_type = Vec<Step>)]
-    pub steps: Steps,
-}
+versioned! {
+    mod released_restore {}
 
-impl RestoreReport {
-    /// Creates a report.
-    #[must_use]
-    pub const fn new(status: RestoreStatus, volumes: Vec<VolumeCopies>, steps: Steps) -> Self {
-        Self { status, volumes, steps }
+    /// What waits after a restore or recovery of the masters.
+    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+    open struct RestoreStatus {
+        /// Whether a restore has yet to be finished.
+        pub open: bool,
+        /// The agents that the masters have not caught up with.
+        pub agents: Vec<HeldAgent>,
+        /// The volumes whose current copy an operator must choose.
+        pub conflicts: Vec<CopyConflict>,
+        /// The deletions that resume when the restore is finished.
+        pub deletions: Vec<HeldDeletion>,
+    } + {
+        /// The volumes of `conflicts`, and then those that the stamps have decided.
+        #[serde(default)]
+        pub volumes: Vec<VolumeCopies>,
+        /// The next steps: take the first one that is possible, and then look again.
+        #[serde(default)]
+        #[schema(value_type = Vec<Step>)]
+        pub steps: Steps,
     }
 }
 
@@ -159,19 +160,6 @@ impl CopyEvidence {
         ];
         parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
     }
-}
-
-/// What waits after a restore or recovery of the masters.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct RestoreStatus {
-    /// Whether a restore has yet to be finished.
-    pub open: bool,
-    /// The agents that the masters have not caught up with.
-    pub agents: Vec<HeldAgent>,
-    /// The volumes whose current copy an operator must choose.
-    pub conflicts: Vec<CopyConflict>,
-    /// The deletions that resume when the restore is finished.
-    pub deletions: Vec<HeldDeletion>,
 }
 
 string_enum! {

@@ -1,12 +1,8 @@
 //! Long-running jobs: moves, drains and purges.
 //!
 //! - `backups.rs`: backups, and the jobs that write and read them
-//! - `proofs.rs`: the keys of backups that are newer than 0.3.0
-//! - `reservations.rs`: the keys of moves and drains that are newer than 0.4.0
 
 mod backups;
-mod proofs;
-mod reservations;
 
 use std::collections::BTreeMap;
 
@@ -14,31 +10,110 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub use self::backups::*;
-pub use self::proofs::*;
-pub use self::reservations::*;
 use crate::resource::Resource;
 
-/// Moves a volume, an instance or a reservation to another agent.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct StartMove {
-    /// A volume that belongs to no service.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub volume: Option<VolumeName>,
-    /// An instance of a service, such as `cache-0`, with all its volumes.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub instance: Option<String>,
-    /// The target agent. By default, the one with the most unreserved disk.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub to: Option<String>,
-    /// A limit on the rate of the copy.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 65536)]
-    pub bytes_per_second: Option<u64>,
-    /// The time for which the source's copy stays in the trash. The default is one day.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(examples("30s"))]
-    pub grace: Option<String>,
+versioned! {
+    mod released_jobs {}
+
+    /// Moves a volume, an instance or a reservation to another agent.
+    #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(deny_unknown_fields)]
+    pub struct StartMove {
+        /// A volume that belongs to no service.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub volume: Option<VolumeName>,
+        /// An instance of a service, such as `cache-0`, with all its volumes.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub instance: Option<String>,
+        /// The target agent. By default, the one with the most unreserved disk.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub to: Option<String>,
+        /// A limit on the rate of the copy.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[schema(minimum = 65536)]
+        pub bytes_per_second: Option<u64>,
+        /// The time for which the source's copy stays in the trash. The default is one day.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[schema(examples("30s"))]
+        pub grace: Option<String>,
+    } + {
+        /// In place of `volume` or `instance`, the id of a labelled reservation that moves whole.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub reservation_id: Option<String>,
+    }
+
+    /// The status of a move.
+    #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    open struct MoveStatus {
+        /// The move's id.
+        pub move_id: u64,
+        /// Its phase.
+        pub state: MoveState,
+        /// The role of the volumes.
+        pub role: String,
+        /// The instance of a service that moves.
+        pub instance: Option<String>,
+        /// The ids of the volumes.
+        pub volumes: Vec<String>,
+        /// The source agent.
+        pub from: String,
+        /// The target agent.
+        pub to: String,
+        /// The caller.
+        pub principal: Option<String>,
+        /// The rate limit.
+        pub bytes_per_second: Option<u64>,
+        /// The total over all passes.
+        pub copied_bytes: u64,
+        /// The cause of a failure or delay.
+        pub reason: Option<String>,
+        /// The start, in Unix seconds.
+        pub started_at: f64,
+        /// The Unix time at which the instance was stopped.
+        pub stopped_at: Option<f64>,
+        /// The end, in Unix seconds.
+        pub ended_at: Option<f64>,
+    } + {
+        /// The reservation that moves whole, by its id on the source.
+        pub reservation_id: Option<String>,
+        /// While a single volume moves, the rest of its labelled reservation, which stays behind.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub warnings: Vec<String>,
+    }
+
+    /// Drains an agent within the disruption budgets of its services.
+    #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(deny_unknown_fields)]
+    pub struct StartDrain {
+        /// The agent.
+        pub agent_id: String,
+        /// Whether its instances first move to other agents with their volumes. The default is
+        /// true.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub move_volumes: Option<bool>,
+        /// A limit on the rate of each copy.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[schema(minimum = 65536)]
+        pub bytes_per_second: Option<u64>,
+        /// The time for which the agent's copies stay in the trash. The default is one day.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[schema(examples("30s"))]
+        pub grace: Option<String>,
+        /// An upper limit on the kill grace period of the tasks that do not move.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[schema(examples("30s"))]
+        pub max_grace_period: Option<String>,
+        /// Whether to remove the agent permanently once it is drained.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub mark_gone: bool,
+        /// Whether to override the disruption budgets.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub force: bool,
+    } + {
+        /// Whether the labelled reservations outside services move too, which kills their tasks.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub move_reservations: bool,
+    }
 }
 
 /// Identifies a volume.
@@ -67,39 +142,6 @@ pub struct MovePreview {
     pub warnings: Vec<String>,
 }
 
-/// The status of a move.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct MoveStatus {
-    /// The move's id.
-    pub move_id: u64,
-    /// Its phase.
-    pub state: MoveState,
-    /// The role of the volumes.
-    pub role: String,
-    /// The instance of a service that moves.
-    pub instance: Option<String>,
-    /// The ids of the volumes.
-    pub volumes: Vec<String>,
-    /// The source agent.
-    pub from: String,
-    /// The target agent.
-    pub to: String,
-    /// The caller.
-    pub principal: Option<String>,
-    /// The rate limit.
-    pub bytes_per_second: Option<u64>,
-    /// The total over all passes.
-    pub copied_bytes: u64,
-    /// The cause of a failure or delay.
-    pub reason: Option<String>,
-    /// The start, in Unix seconds.
-    pub started_at: f64,
-    /// The Unix time at which the instance was stopped.
-    pub stopped_at: Option<f64>,
-    /// The end, in Unix seconds.
-    pub ended_at: Option<f64>,
-}
-
 string_enum! {
     /// The phases of a move in order, and its three possible ends.
     MoveState {
@@ -111,35 +153,6 @@ string_enum! {
         Cancelled = "CANCELLED",
         Failed = "FAILED",
     } else Preparing
-}
-
-/// Drains an agent within the disruption budgets of its services.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct StartDrain {
-    /// The agent.
-    pub agent_id: String,
-    /// Whether its instances first move to other agents with their volumes. The default is true.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub move_volumes: Option<bool>,
-    /// A limit on the rate of each copy.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 65536)]
-    pub bytes_per_second: Option<u64>,
-    /// The time for which the agent's copies stay in the trash. The default is one day.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(examples("30s"))]
-    pub grace: Option<String>,
-    /// An upper limit on the kill grace period of the tasks that do not move.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(examples("30s"))]
-    pub max_grace_period: Option<String>,
-    /// Whether to remove the agent permanently once it is drained.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub mark_gone: bool,
-    /// Whether to override the disruption budgets.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub force: bool,
 }
 
 /// The dry run of a drain that would be accepted.

@@ -29,17 +29,17 @@ impl<T, P> Clone for Endpoint<T, P> {
 }
 
 impl<T, P> Endpoint<T, P> {
-    pub(super) fn new(route: Route) -> Self {
+    pub(crate) fn new(route: Route) -> Self {
         Self { route, path: route.declaration().path.to_owned(), body: None, types: PhantomData }
     }
 
-    pub(super) fn id<I: Display>(self, id: &I) -> Self {
+    pub(crate) fn id<I: Display>(self, id: &I) -> Self {
         let id = encode(&id.to_string());
         let segments = self.path.split('/').map(|it| if it.starts_with('{') { &*id } else { it });
         Self { path: segments.collect::<Vec<_>>().join("/"), ..self }
     }
 
-    pub(super) fn json<B: Serialize>(self, body: &B) -> Self {
+    pub(crate) fn json<B: Serialize>(self, body: &B) -> Self {
         self.text(json!(body).to_string())
     }
 

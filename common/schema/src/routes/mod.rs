@@ -3,7 +3,6 @@
 //!
 //! - `table.rs`: the declarations
 //! - `endpoint.rs`: a prepared request
-//! - `basic.rs`: the bodies of release 0.2.0, for the client crate
 //! - `filters.rs`: the fields that lists can be filtered by
 
 /// The authentication flag of the masters that protects a route.
@@ -75,7 +74,7 @@ macro_rules! routes {
         $route:ident: $method:ident $path:literal, $realm:ident, $served_by:ident,
         $name:ident(
             $(id: &$text:ident)? $(id: $id:ident)? $(,)? $(body: $body:ident $(<$inner:ident>)?)?
-        ) -> $response:ident $(<$item:ident>)? $(| $preview:ident)?
+        ) $(with $flag:literal)? -> $response:ident $(<$item:ident>)? $(| $preview:ident)?
             $(.$option:ident $(::<$type:ty>)? ($($argument:expr),*))*;
     )+})+) => {
         /// One method of one path. New versions add variants. The enum is exhaustive only so that
@@ -118,47 +117,15 @@ macro_rules! routes {
                 Endpoint::new(Route::$route)
                     $(.id::<&$text>(&id))? $(.id::<$id>(&id))?
                     $(.json::<$body $(<$inner>)?>(body))?
+                    $(.flag($flag, true))?
             }
         )+)+
     };
 }
 
-pub mod basic;
 mod endpoint;
 pub mod filters;
 mod table;
 
 pub use self::endpoint::{Endpoint, encode, mesos_call, query};
 pub use self::table::*;
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use super::*;
-
-    /// `HOLDFAST_RECORD=1` rewrites the table.
-    #[test]
-    fn the_manual_lists_all_routes() {
-        let mut rows = BTreeMap::<String, Vec<String>>::new();
-        for route in Route::ALL {
-            let Declaration { method, path, realm, served_by, .. } = route.declaration();
-            let operation = route.operation().operation;
-            let topic = operation["tags"][0].as_str().unwrap();
-            let masters = if served_by == ServedBy::AnyMaster { "any" } else { "leader" };
-            let row = format!("| {topic} | {realm:?} | {masters} |").to_lowercase();
-            rows.entry(row).or_default().push(format!("`{method} {path}`"));
-        }
-        let rows: Vec<_> =
-            rows.iter().map(|(row, it)| format!("{row} {} |", it.join(", "))).collect();
-        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/http-api.md");
-        let page = std::fs::read_to_string(file).unwrap();
-        let (_, rest) = page.split_once("| Routes |\n|---|---|---|---|\n").unwrap();
-        let (listed, declared) = (rest.split_once("\n\n").unwrap().0, rows.join("\n"));
-        if std::env::var_os("HOLDFAST_RECORD").is_some() {
-            std::fs::write(file, page.replacen(listed, &declared, 1)).unwrap();
-        } else {
-            assert_eq!(listed, declared, "run this test with HOLDFAST_RECORD=1");
-        }
-    }
-}

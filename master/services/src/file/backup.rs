@@ -1,7 +1,7 @@
 //! Reads and writes the `backup` key.
 
 use master_core::state::services::definition::{BackupPolicy, Keep};
-use schema::{BackupKeep, SecretReference, ServiceBackup};
+use schema::{BackupKeep, SecretReference, ServiceBackup, build};
 
 use super::fields::Field;
 use super::units::{self, format_duration};
@@ -121,16 +121,16 @@ pub(super) fn write(policy: BackupPolicy) -> ServiceBackup {
         max_pause_ms,
         command,
         restore_command,
-        // `ExtendedDefinition` has it.
+        // `ServiceDefinition` has it.
         verify_every_ms: _,
     } = policy;
-    let reference = |secret| SecretReference { secret };
+    let reference = |secret| build!(SecretReference { secret });
     let keep = keep.map(|Keep { last, hourly, daily, weekly, monthly, yearly }| {
         let [last, hourly, daily, weekly, monthly, yearly] =
             [last, hourly, daily, weekly, monthly, yearly].map(|it| (it > 0).then_some(it));
-        BackupKeep { last, hourly, daily, weekly, monthly, yearly }
+        build!(BackupKeep { last, hourly, daily, weekly, monthly, yearly })
     });
-    ServiceBackup {
+    build!(ServiceBackup {
         to,
         password: reference(password),
         access_key: access_key.map(reference),
@@ -141,5 +141,5 @@ pub(super) fn write(policy: BackupPolicy) -> ServiceBackup {
         max_pause: max_pause_ms.map(format_duration),
         command,
         restore_command,
-    }
+    })
 }

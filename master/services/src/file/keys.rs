@@ -1,8 +1,8 @@
-//! The top-level keys of a service file. No literal or pattern here has `..`, so a field of the
-//! stored or the public type that is not handled does not compile.
+//! The top-level keys of a service file. No literal or pattern here has `..`, so a stored field
+//! that is not handled does not compile.
 
 use master_core::state::services::definition::{Definition, Program, StartOrder};
-use schema::{ExtendedDefinition, ServiceDefinition};
+use schema::{ServiceDefinition, build};
 
 use super::fields::Field;
 use super::tree::Node;
@@ -69,7 +69,7 @@ pub(super) fn definition(node: &Node) -> Result<Definition, InvalidFile> {
 
 /// Returns the definition in a form that [`super::parse`] accepts. Unset keys are left out.
 #[must_use]
-pub fn render(definition: &Definition) -> ExtendedDefinition {
+pub fn render(definition: &Definition) -> ServiceDefinition {
     #[rustfmt::skip]
     let Definition {
         name, role, instances, user, image, command, args, env, files, uris, resources, ports,
@@ -84,17 +84,8 @@ pub fn render(definition: &Definition) -> ExtendedDefinition {
     };
     let plain = env.iter().filter_map(|(name, it)| Some((name.clone(), it.plain()?.to_owned())));
     let disks = volumes.iter().filter_map(|it| Some((&it.name, it.disk.as_ref()?)));
-    let mut all = ExtendedDefinition::default();
-    all.ready_failures = ready.as_ref().and_then(|it| it.failures);
-    all.min_ready = min_ready_ms.map(format_duration);
-    all.primary = primary.map(write::primary);
-    all.members = members.map(write::members);
-    all.scratch = scratch;
-    all.replicated = replicated;
-    all.backup_verify_every =
-        backup.as_ref().and_then(|it| it.verify_every_ms).map(super::backup::write_interval);
-    all.placement_hosts.clone_from(&placement.hosts);
-    all.base = ServiceDefinition {
+    let verify_every = backup.as_ref().and_then(|it| it.verify_every_ms);
+    build!(ServiceDefinition {
         name,
         role: role.to_string(),
         instances: Some(instances),
@@ -115,7 +106,9 @@ pub fn render(definition: &Definition) -> ExtendedDefinition {
         init: init.into_iter().map(write::process).collect(),
         sidecars: sidecars.into_iter().map(write::process).collect(),
         health: health.map(write::health),
+        ready_failures: ready.as_ref().and_then(|it| it.failures),
         ready: ready.map(write::ready),
+        placement_hosts: placement.hosts.clone(),
         placement: write::placement(placement),
         wait_for_peers,
         order: (order == StartOrder::Serial).then(|| "serial".to_owned()),
@@ -126,6 +119,11 @@ pub fn render(definition: &Definition) -> ExtendedDefinition {
         limits: write::limits(limits),
         capabilities,
         backup: backup.map(super::backup::write),
-    };
-    all
+        backup_verify_every: verify_every.map(super::backup::write_interval),
+        min_ready: min_ready_ms.map(format_duration),
+        primary: primary.map(write::primary),
+        members: members.map(write::members),
+        scratch,
+        replicated,
+    })
 }

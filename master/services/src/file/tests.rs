@@ -221,6 +221,37 @@ fn other_spellings_give_the_same_definition() {
     }
 }
 
+/// Returns pointers to all objects, except those whose keys the user chooses.
+fn objects(value: &serde_json::Value, pointer: &str) -> Vec<String> {
+    let maps =
+        ["env", "env_from", "port_numbers", "volume_disks", "limits", "custom", "attributes"];
+    let is_struct = value.is_object() && !maps.iter().any(|it| pointer.ends_with(it));
+    let mut found = Vec::from_iter(is_struct.then(|| pointer.to_owned()));
+    for (key, inner) in value.as_object().into_iter().flatten() {
+        found.extend(objects(inner, &format!("{pointer}/{key}")));
+    }
+    for (index, inner) in value.as_array().into_iter().flatten().enumerate() {
+        found.extend(objects(inner, &format!("{pointer}/{index}")));
+    }
+    found
+}
+
+#[test]
+fn clients_keep_an_unknown_key_and_masters_refuse_it() {
+    let backup = format!("{CACHE}backup: {{to: /mnt, password: {{secret: a}}, keep: {{last: 1}}}}");
+    for text in [EVERY_KEY, DATABASE, MEMBERS, &backup] {
+        let known = render(&parse(text).unwrap());
+        for pointer in objects(&known, "") {
+            let mut newer = known.clone();
+            newer.pointer_mut(&pointer).unwrap()["future"] = json!({"a": [1]});
+            let typed: schema::ServiceDefinition = serde_json::from_value(newer.clone()).unwrap();
+            assert_eq!(json!(typed), newer, "{pointer}");
+            let error = parse(&typed.to_file().to_string()).unwrap_err();
+            assert!(error.message.contains("'future'"), "{pointer}: {error}");
+        }
+    }
+}
+
 #[test]
 fn yaml_of_a_definition_reads_back() {
     let with_value = |value: &str| format!("{CACHE}env: {}", json!({"A": value, "null": value}));

@@ -1,5 +1,5 @@
-//! Converts stored values back to the shape of the file. No pattern or literal here has `..`, so
-//! that a field added to either type must be handled.
+//! Converts stored values back to the shape of the file. No pattern here has `..`, so that a new
+//! stored field must be handled.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use master_core::state::services::definition::{
 use resources::resource::value::Scalar;
 use schema::{
     HealthCheck, HttpProbe, MemberCommands, PrimaryCheck, ReadyCheck, ServiceFile, ServiceProcess,
-    ServiceProgram, ServiceResources, ServiceStop, ServiceUri, ServiceValue, ServiceVolume,
+    ServiceProgram, ServiceResources, ServiceStop, ServiceUri, ServiceValue, ServiceVolume, build,
 };
 use serde_json::Number;
 
@@ -23,16 +23,17 @@ pub(super) fn placement(
         Spread::Agent => "agent".to_owned(),
         Spread::Attribute(name) => name,
     });
-    Some(schema::Placement { spread, attributes }).filter(|it| *it != schema::Placement::default())
+    Some(build!(schema::Placement { spread, attributes }))
+        .filter(|it| *it != schema::Placement::default())
 }
 
 pub(super) fn volume(Volume { name, path, size, disk: _ }: Volume) -> ServiceVolume {
-    ServiceVolume { name, path: Some(path), size: format_size(size) }
+    build!(ServiceVolume { name, path: Some(path), size: format_size(size) })
 }
 
 pub(super) fn uri(Uri { value, executable, extract, cache, output_file }: Uri) -> ServiceUri {
     let [executable, extract, cache] = [executable, extract, cache].map(Some);
-    ServiceUri { value, executable, extract, cache, output_file }
+    build!(ServiceUri { value, executable, extract, cache, output_file })
 }
 
 pub(super) fn amounts(resources: &BTreeMap<String, Scalar>) -> ServiceResources {
@@ -56,31 +57,29 @@ pub(super) fn health(health: Health) -> HealthCheck {
     let [interval, timeout, grace] =
         [interval_ms, timeout_ms, grace_ms].map(|ms| ms.map(format_duration));
     let (tcp, http, command) = probe_keys(probe);
-    HealthCheck { tcp, http, command, interval, timeout, grace, failures }
+    build!(HealthCheck { tcp, http, command, interval, timeout, grace, failures })
 }
 
 pub(super) fn ready(Ready { probe, interval_ms, timeout_ms, failures: _ }: Ready) -> ReadyCheck {
     let [interval, timeout] = [interval_ms, timeout_ms].map(|ms| ms.map(format_duration));
     let (tcp, http, command) = probe_keys(probe);
-    ReadyCheck { tcp, http, command, interval, timeout }
+    build!(ReadyCheck { tcp, http, command, interval, timeout })
 }
 
 pub(super) fn primary(check: Ready) -> PrimaryCheck {
-    let mut written = PrimaryCheck::default();
-    (written.failures, written.check) = (check.failures, ready(check));
-    written
+    build!(PrimaryCheck { failures: check.failures, check: ready(check) })
 }
 
 pub(super) fn members(Members { join, leave, timeout_ms }: Members) -> MemberCommands {
-    let mut written = MemberCommands::default();
-    (written.join, written.leave, written.timeout) = (join, leave, timeout_ms.map(format_duration));
-    written
+    build!(MemberCommands { join, leave, timeout: timeout_ms.map(format_duration) })
 }
 
 fn probe_keys(probe: Probe) -> (Option<String>, Option<HttpProbe>, Option<String>) {
     match probe {
         Probe::Tcp { port } => (Some(port), None, None),
-        Probe::Http { port, path } => (None, Some(HttpProbe { port, path: Some(path) }), None),
+        Probe::Http { port, path } => {
+            (None, Some(build!(HttpProbe { port, path: Some(path) })), None)
+        }
         Probe::Command(command) => (None, None, Some(command)),
     }
 }
@@ -106,7 +105,13 @@ pub(super) fn environment(
 pub(super) fn file(File { path, content, mode }: File) -> ServiceFile {
     let [content, template, secret] =
         [content.plain(), content.template(), content.secret()].map(|it| it.map(str::to_owned));
-    ServiceFile { path, content, template, secret, mode: mode.map(|mode| format!("{mode:04o}")) }
+    build!(ServiceFile {
+        path,
+        content,
+        template,
+        secret,
+        mode: mode.map(|mode| format!("{mode:04o}"))
+    })
 }
 
 pub(super) fn process(process: Process) -> ServiceProcess {
@@ -117,11 +122,11 @@ pub(super) fn process(process: Process) -> ServiceProcess {
     });
     let (name, args, env) = (Some(name), words(args), environment(env));
     let resources = (!resources.is_empty()).then(|| amounts(&resources));
-    ServiceProcess { name, command, args, image, env, user, resources }
+    build!(ServiceProcess { name, command, args, image, env, user, resources })
 }
 
 pub(super) fn stop(Stop { signal, command }: Stop) -> Option<ServiceStop> {
-    Some(ServiceStop { signal, command }).filter(|it| *it != ServiceStop::default())
+    Some(build!(ServiceStop { signal, command })).filter(|it| *it != ServiceStop::default())
 }
 
 pub(super) fn limits(Limits { rlimits, shm }: Limits) -> BTreeMap<String, String> {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use resources::types::id::AgentId;
-use schema::{InstanceCause, ServiceReport, Step};
+use schema::{InstanceCause, ServiceStatus, Step};
 
 use crate::api::app::App;
 use crate::api::request::error::RejectionError;
@@ -108,7 +108,7 @@ impl<'a> Adviser<'a> {
     }
 
     /// Appends their steps to the reasons in the report of its only service.
-    pub(crate) fn annotate(&self, service: &Service, report: &mut ServiceReport) {
+    pub(crate) fn annotate(&self, service: &Service, report: &mut ServiceStatus) {
         let reasons = Vec::from_iter(self.affected.iter().map(|it| (it.index, it.reason.clone())));
         self.on(service, |it| it.annotate(report, &reasons));
     }

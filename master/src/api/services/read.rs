@@ -2,7 +2,7 @@
 
 use axum::response::Response;
 use resources::types::truncate;
-use schema::{ServiceReport, ServiceReportList};
+use schema::{ServiceList, ServiceStatus};
 
 use crate::api::advice::{Adviser, is_leader, with_context};
 use crate::api::app::App;
@@ -27,12 +27,12 @@ pub(crate) async fn call(
         let service = service.ok_or_else(|| ApiError::NotFound(text()))?;
         let mut report = describe(app, &view, service).await;
         // The steps take trials, so the list has only the causes. A follower lacks the sessions.
-        if is_leader(&view) && report.status.instances.iter().any(|it| it.reason.is_some()) {
+        if is_leader(&view) && report.instances.iter().any(|it| it.reason.is_some()) {
             Adviser::new(app, &view, viewer, [service]).annotate(service, &mut report);
         }
         respond::json(request, &report)?
     } else {
-        let mut list = ServiceReportList::default();
+        let mut list = ServiceList::default();
         let visible: Vec<&Service> =
             view.state.services().filter(|it| is_visible(&viewer, it)).collect();
         for service in visible {
@@ -44,7 +44,7 @@ pub(crate) async fn call(
     Ok(response)
 }
 
-async fn describe(app: &App, view: &View, service: &Service) -> ServiceReport {
+async fn describe(app: &App, view: &View, service: &Service) -> ServiceStatus {
     let (described, agents) =
         with_context(app, view, service, |context, memory| status(context, memory, &[]));
     if agents.is_empty() {

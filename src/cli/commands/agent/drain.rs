@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use clap::{ArgGroup, Args};
 use proto::mesos::v1::master::call::drain_agent;
-use schema::{Agent, AgentActivation, DrainState, ExtendedDrain, MoveState, StartDrain, routes};
+use schema::{Agent, AgentActivation, DrainState, MoveState, StartDrain, build, routes};
 
 use super::lifecycle::{Change, Fate, describe_loss, show, warn_of_reservations};
 use crate::cli::client::Client;
 use crate::cli::client::call::{agent_id, mesos_call};
-use crate::cli::commands::volume::moves::{CopyFlags, get_move, route};
+use crate::cli::commands::volume::moves::{CopyFlags, route};
 use crate::cli::mutation::{duration, millis};
 use crate::cli::output::{Output, cell, human, print_line, print_warnings};
 use crate::cli::resolve::agent;
@@ -127,7 +127,7 @@ impl Drain {
         output: Output,
         id: &str,
     ) -> Result<(), Failure> {
-        let mut body = ExtendedDrain::from(StartDrain {
+        let body = build!(StartDrain {
             agent_id: id.to_owned(),
             move_volumes: Some(self.move_volumes),
             bytes_per_second: self.copy.rate_limit,
@@ -135,9 +135,9 @@ impl Drain {
             max_grace_period: self.max_grace_period.map(millis),
             mark_gone: self.mark_gone,
             force: self.force,
+            move_reservations: self.move_reservations,
         });
-        body.move_reservations = self.move_reservations;
-        let start = body.start();
+        let start = routes::start_drain(&body);
         if !self.change.mutation.is_dry_run() {
             return self.change.mutation.submit(client, start).await.map(drop);
         }
@@ -174,7 +174,7 @@ async fn follow_moves(
             if output.is_data() || ended.contains(&number) {
                 continue;
             }
-            let found = client.poll(get_move(number), deadline).await?;
+            let found = client.poll(routes::get_move(number), deadline).await?;
             if found.as_ref().is_none_or(|it| it.ended_at.is_some()) {
                 ended.insert(number);
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ::client::Reply;
-use schema::{InstanceExit, InstanceStatus, ServiceReport, ServiceStatus, routes};
+use schema::{InstanceExit, InstanceStatus, ServiceStatus, routes};
 use serde_json::{Value, json};
 
 use super::{activity, service_of};
@@ -96,7 +96,6 @@ pub(super) async fn inspect(
         }
         return output.data(&json);
     }
-    let report = serde_json::from_value::<ServiceReport>(service.json()).ok();
     let definition = &service.definition;
     let resources = json!(definition.resources);
     let resources = resources.as_object().into_iter().flatten();
@@ -109,7 +108,7 @@ pub(super) async fn inspect(
         ("reason", human::list(&service.reason)),
         ("role", service.role.clone()),
         ("dns names", dns_names(&service)),
-        ("primary", report.and_then(|it| it.shown_primary()).unwrap_or_default()),
+        ("primary", service.shown_primary().unwrap_or_default()),
         ("revision", service.revision.to_string()),
         ("image", cell(&definition.image)),
         ("resources", join(resources.map(|(name, it)| format!("{name} {}", text(it))), ", ")),

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use client::Reply;
 use edge::input::size;
 use schema::mesos::Raw;
-use schema::{ExtendedMove, MoveReport, MoveState, MoveStatus, StartMove, VolumeName, routes};
+use schema::{MoveState, MoveStatus, StartMove, VolumeName, build, routes};
 
 use crate::cli::client::Client;
 use crate::cli::commands::jobs::{Status, check, follow, wait_until_healthy};
@@ -108,13 +108,11 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     match command {
         Command::List(view) => {
-            view.show_list(client, output, routes::list_moves().returning(), COLUMNS, cells).await
+            view.show_list(client, output, routes::list_moves(), COLUMNS, cells).await
         }
-        Command::Inspect { number } => show(&client.get(get_move(number)).await?, output),
+        Command::Inspect { number } => show(&client.get(routes::get_move(number)).await?, output),
         Command::Cancel { number, mutation } => {
-            let job = mutation
-                .execute(client, routes::cancel_move(number).extended::<MoveReport>())
-                .await?;
+            let job = mutation.execute(client, routes::cancel_move(number)).await?;
             show(&job, output)?;
             if job.state == MoveState::Finished {
                 let text = format!("move {number} has finished already; move it back instead");
@@ -129,15 +127,15 @@ impl MoveVolume {
     pub(crate) async fn run(&self, client: &mut Client, output: Output) -> Result<(), Failure> {
         let schema::Volume { agent_id, role, id, .. } = self.which.find(client).await?.value;
         let volume = Some(VolumeName { agent_id, role, id });
-        let body = StartMove { volume, ..StartMove::default() };
-        self.start.run(client, output, body.into(), false).await
+        let body = build!(StartMove { volume });
+        self.start.run(client, output, body, false).await
     }
 }
 
 impl MoveInstance {
     pub(crate) async fn run(&self, client: &mut Client, output: Output) -> Result<(), Failure> {
-        let body = StartMove { instance: Some(self.instance.clone()), ..StartMove::default() };
-        self.start.run(client, output, body.into(), self.force).await
+        let body = build!(StartMove { instance: Some(self.instance.clone()) });
+        self.start.run(client, output, body, self.force).await
     }
 }
 
@@ -146,15 +144,15 @@ impl Start {
         &self,
         client: &mut Client,
         output: Output,
-        mut body: ExtendedMove,
+        mut body: StartMove,
         force: bool,
     ) -> Result<(), Failure> {
-        body.base.bytes_per_second = self.copy.rate_limit;
-        body.base.grace = self.copy.keep_source.map(mutation::millis);
+        body.bytes_per_second = self.copy.rate_limit;
+        body.grace = self.copy.keep_source.map(mutation::millis);
         if let Some(name) = &self.to {
-            body.base.to = Some(agent::resolve(client, name).await?);
+            body.to = Some(agent::resolve(client, name).await?);
         }
-        let start = body.start().flag("force", force);
+        let start = routes::start_move(&body).flag("force", force);
         if self.mutation.is_dry_run() {
             let plan = client.preview(start).await?;
             print_warnings(&plan.warnings);
@@ -177,7 +175,7 @@ impl Start {
     }
 }
 
-impl Status for MoveReport {
+impl Status for MoveStatus {
     type State = MoveState;
     const FINISHED: MoveState = MoveState::Finished;
     const CANCELLED: MoveState = MoveState::Cancelled;
@@ -196,7 +194,7 @@ impl Status for MoveReport {
     }
 
     fn endpoint(&self) -> routes::Endpoint<Self> {
-        get_move(self.move_id)
+        routes::get_move(self.move_id)
     }
 
     fn progress(&self, _: Duration) -> String {
@@ -206,22 +204,18 @@ impl Status for MoveReport {
     }
 }
 
-pub(crate) fn get_move(number: u64) -> routes::Endpoint<MoveReport> {
-    routes::get_move(number).returning()
-}
-
 /// Describes the agents of a move.
 pub(crate) fn route(from: &str, to: &str) -> String {
     format!("from {} to {}", shorten(from), shorten(to))
 }
 
-fn show(job: &Reply<MoveReport>, output: Output) -> Result<(), Failure> {
+fn show(job: &Reply<MoveStatus>, output: Output) -> Result<(), Failure> {
     print_warnings(&job.warnings);
     Listing::new(COLUMNS, [cells(job)], job.json()).print(output)
 }
 
-fn cells(job: &MoveReport) -> Vec<String> {
-    let MoveStatus { move_id, from, to, state, reason, role, principal, .. } = &job.base;
+fn cells(job: &MoveStatus) -> Vec<String> {
+    let MoveStatus { move_id, from, to, state, reason, role, principal, .. } = job;
     let subject = match (&job.instance, &job.reservation_id) {
         (Some(name), _) => format!("instance {name}"),
         (None, Some(id)) => format!("reservation {}", shorten(id)),

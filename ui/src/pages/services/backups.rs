@@ -1,7 +1,7 @@
 //! The backups of a service, their jobs, and the steps that bring back a lost instance.
 
 use schema::{
-    BackupJob, BackupJobState, BackupRecord, BackupStatus, DiagnosticsReport, Remedy, RemedyTopic,
+    Backup, BackupHealth, BackupJob, BackupJobState, Diagnostics, Remedy, RemedyTopic,
     ServiceStatus, routes,
 };
 use serde_json::json;
@@ -22,7 +22,7 @@ const NOTICES_MAX: usize = 10;
 const ENDED_JOBS_MAX: usize = 3;
 
 /// Each backup with the actions that the viewer may start.
-static BACKUPS: List<(BackupRecord, Vec<Action>)> = List {
+static BACKUPS: List<(Backup, Vec<Action>)> = List {
     columns: &[
         ("Backup", "-backup_id", |(it, _)| cell::text(it.backup_id)),
         ("Instance", "instance", |(it, _)| field(&it.instance)),
@@ -75,12 +75,9 @@ fn progress(job: &BackupJob) -> Cell {
     }
 }
 
-async fn rows(
-    cx: &Context,
-    service: &ServiceStatus,
-) -> Result<Vec<(BackupRecord, Vec<Action>)>, Error> {
+async fn rows(cx: &Context, service: &ServiceStatus) -> Result<Vec<(Backup, Vec<Action>)>, Error> {
     let route = routes::list_backups().query([("service", &*service.name)]);
-    let mut backups: Vec<BackupRecord> = cx.api.optional(route.into()).await?;
+    let mut backups: Vec<Backup> = cx.api.optional(route.into()).await?;
     // An earlier service of this name may have had another role.
     backups.retain(|it| it.role == service.role);
     let mut actions = Vec::new();
@@ -105,7 +102,7 @@ async fn remedies(cx: &Context, has_fault: bool) -> Vec<Remedy> {
     }
     let report = cx
         .api
-        .optional::<DiagnosticsReport>(routes::get_diagnostics().flag("guarded", true).into())
+        .optional::<Diagnostics>(routes::get_diagnostics().flag("guarded", true).into())
         .await;
     report.ok().and_then(|it| it.remedies).unwrap_or_default()
 }
@@ -132,7 +129,7 @@ pub(super) async fn of_service(
 ) -> (Option<Section>, Vec<Section>) {
     let (only, has_policy) = ([("service", &*service.name)], service.definition.backup.is_some());
     let read = futures::try_join!(
-        cx.api.optional::<Vec<BackupStatus>>(routes::list_backup_health().query(only).into()),
+        cx.api.optional::<Vec<BackupHealth>>(routes::list_backup_health().query(only).into()),
         cx.api.optional::<Vec<BackupJob>>(routes::list_backup_jobs().query(only).into()),
         rows(cx, service),
     );

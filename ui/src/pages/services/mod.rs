@@ -8,9 +8,7 @@ pub(super) mod activity;
 pub(super) mod backups;
 mod usage;
 
-use schema::{
-    InstanceState, InstanceStatus, ServiceReport, ServiceState, ServiceStatus, ServiceText, routes,
-};
+use schema::{InstanceState, InstanceStatus, ServiceState, ServiceStatus, ServiceText, routes};
 use serde_json::json;
 
 use self::usage::Usage;
@@ -143,8 +141,7 @@ fn subpage(service: &str, title: &str) -> Page {
 }
 
 pub(super) async fn detail(cx: &Context, name: &str) -> Result<Page, Error> {
-    let report = cx.api.get(routes::get_service(name).returning::<ServiceReport>()).await?;
-    let (primary, service) = (report.shown_primary(), ServiceStatus::from(report));
+    let service = cx.api.get(routes::get_service(name)).await?;
     let (file, used, status, events, recovery, (problems, backups), history) = futures::join!(
         cx.api.optional::<ServiceText>(routes::get_service_file(name).into()),
         Usage::read(cx, name),
@@ -179,7 +176,7 @@ pub(super) async fn detail(cx: &Context, name: &str) -> Result<Page, Error> {
         .with(status)
         .with(recovery)
         .with(problems)
-        .section("", facts(&service, primary))
+        .section("", facts(&service))
         .section("Instances", instances)
         .with(events);
     page.sections.extend(backups);
@@ -218,11 +215,11 @@ async fn why_not_ready(cx: &Context, service: &ServiceStatus) -> Option<Section>
     Some(Section::new(title, Body::Notices(vec![notice])))
 }
 
-fn facts(service: &ServiceStatus, primary: Option<String>) -> Body {
+fn facts(service: &ServiceStatus) -> Body {
     let label = format!("holdfast.service={}", service.name);
     let labelled = |path| cell::link("View all", url::query(path, &[("labels", &label)]));
     let mut all = vec![("Ready", readiness(service)), ("DNS name", field(&service.dns_name))];
-    all.extend(primary.map(|it| ("Primary", field(&it))));
+    all.extend(service.shown_primary().map(|it| ("Primary", field(&it))));
     all.extend([
         ("Role", cell::role(&service.role)),
         ("Revision", field(&service.revision)),

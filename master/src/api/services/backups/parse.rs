@@ -7,7 +7,7 @@ use agent_protocol::transfer::MoveId;
 use resources::types::id::AgentId;
 use resources::types::role::Role;
 use resources::types::truncate;
-use schema::{KeptCopy, StartBackupJob};
+use schema::{KeptCopy, ServiceBackup, StartBackupJob};
 use serde_json::json;
 
 use crate::api::request::error::ApiError;
@@ -82,7 +82,8 @@ impl Parser<'_> {
             StartBackupJob::Clone { service, role, name, backup_id } => {
                 self.clone_service(&service, role.as_deref(), name, backup_id.map(MoveId))
             }
-            StartBackupJob::Scan { service, role, backup, agent_id } => {
+            StartBackupJob::Scan { service, role, mut backup, agent_id } => {
+                ignore_unknown_keys(&mut backup);
                 valid_name("service", &service)?;
                 let policy = file::parse_backup(&json!({"backup": backup}).to_string());
                 let policy = policy.map_err(|error| ApiError::bad_request(error.message))?;
@@ -159,7 +160,7 @@ impl Parser<'_> {
         }
         // A scan has read this from a repository, so it must pass the checks of a file.
         let mut renamed = file::render(&stored);
-        renamed.base.name = name;
+        renamed.name = name;
         let definition = file::parse(&json!(renamed).to_string()).map_err(|error| {
             ApiError::bad_request(format!("The backup's definition is invalid: {}", error.message))
         })?;
@@ -185,5 +186,17 @@ fn source(backup_id: Option<u64>, upload: Vec<String>) -> Result<DataSource, Api
         _ => Err(ApiError::bad_request(format!(
             "Expecting either 'backup_id' or up to {VOLUMES_MAX} names in 'upload'"
         ))),
+    }
+}
+
+/// Releases accept a scan with unknown keys, although a service file refuses them.
+fn ignore_unknown_keys(backup: &mut ServiceBackup) {
+    let ServiceBackup { password, access_key, secret_key, keep, unknown, .. } = backup;
+    let secrets = access_key.iter_mut().chain(secret_key).chain([password]);
+    let nested = secrets.map(|it| &mut it.unknown).chain(keep.as_mut().map(|it| &mut it.unknown));
+    for keys in nested.chain([unknown]) {
+        if let Some((key, _)) = std::mem::take(keys).pop_first() {
+            tracing::warn!(key = %truncate::text(&key), "a scan ignores an unknown key");
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use agent_protocol::backup::WorkStatus;
 use agent_protocol::transfer::MoveId;
 use axum::response::Response;
-use schema::{BackupJob, BackupJobState, BackupRecord, filters};
+use schema::{BackupJob, BackupJobState, build, filters};
 
 use super::warnings::warnings;
 use crate::api::app::App;
@@ -78,8 +78,8 @@ fn captured_at(backup: &Backup) -> f64 {
     Duration::from_millis(backup.snapshot.captured_at_ms).as_secs_f64()
 }
 
-fn describe_backup(state: &State, backup: &Backup) -> BackupRecord {
-    let mut record = BackupRecord::from(schema::Backup {
+fn describe_backup(state: &State, backup: &Backup) -> schema::Backup {
+    let mut record = build!(schema::Backup {
         backup_id: backup.id.0,
         service: backup.service.clone(),
         instance: backup.instance(),

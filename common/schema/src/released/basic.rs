@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{
+use super::{
     AgentState, Digest, DiskType, HealthCheck, InstanceExit, InstanceState, KeptVolume, Label,
     Leader, Member, Placement, Quarantine, RaftRole, Resource, ServiceResources, ServiceState,
     ServiceUri, ServiceVolume, VolumeUsage,

@@ -1,0 +1,36 @@
+//! The routes with the types of release 0.4.0.
+
+pub use super::basic;
+use super::{
+    Backup, BackupHealth, Diagnostics, DrainPreview, DrainStatus, MovePreview, MoveStatus,
+    RestoreDecision, RestoreStatus, ServiceDefinition, ServiceList, ServiceResponse, ServiceStatus,
+    StartBackupJob, StartDrain, StartMove, StartedBackupJobs,
+};
+pub use crate::routes::*;
+
+/// Defines functions whose argument goes to the method of `Endpoint` with the same name.
+macro_rules! requests {
+    ($($route:ident: $name:ident($($part:ident: $type:ty)?) -> $($result:ty),+;)+) => {$(
+        /// Like the current function of this name, with the types of 0.4.0.
+        pub fn $name($($part: $type)?) -> Endpoint<$($result),+> {
+            Endpoint::new(Route::$route)$(.$part(&$part))?
+        }
+    )+};
+}
+
+requests! {
+    GetRestore: get_restore() -> RestoreStatus;
+    DecideRestore: decide_restore(json: &RestoreDecision) -> RestoreStatus, RestoreStatus;
+    GetDiagnostics: get_diagnostics() -> Diagnostics;
+    ListMoves: list_moves() -> Vec<MoveStatus>;
+    StartMove: start_move(json: &StartMove) -> MoveStatus, MovePreview;
+    GetMove: get_move(id: u64) -> MoveStatus;
+    CancelMove: cancel_move(id: u64) -> MoveStatus, MoveStatus;
+    StartDrain: start_drain(json: &StartDrain) -> DrainStatus, DrainPreview;
+    ListBackups: list_backups() -> Vec<Backup>;
+    ListBackupHealth: list_backup_health() -> Vec<BackupHealth>;
+    StartBackupJob: start_backup_job(json: &StartBackupJob) -> StartedBackupJobs, StartedBackupJobs;
+    ListServices: list_services() -> ServiceList;
+    ApplyService: apply_service(json: &ServiceDefinition) -> ServiceResponse, ServiceResponse;
+    GetService: get_service(id: &str) -> ServiceStatus;
+}
