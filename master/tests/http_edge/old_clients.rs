@@ -1,51 +1,76 @@
-//! Tests a client of release 0.2.0 that reads, edits and applies a service with newer keys.
+//! Tests clients of each release that read, edit and apply a service.
 
-use serde_json::{Value, json};
+use schema::{released, routes};
+use serde_json::{Value, from_value, json};
 
 use crate::support::calls::send;
 use crate::support::{Cluster, client, json};
 
+const PATH: &str = "/api/v1/services";
+const PLAIN: &str = "\
+name: db
+role: db
+command: sleep 600
+resources: {cpus: 1}
+volumes: [{name: data, size: 16MiB}]
+";
+const NEWER: &str = "\
+instances: 3
+env: {KEY: {secret: key}}
+ports: {main: 5432}
+ready: {tcp: main}
+backup: {to: /mnt/backups, password: {secret: key}}
+members: {join: ./join, leave: ./leave}
+primary: {command: ./is-primary}
+replicated: true
+";
+
 #[tokio::test(flavor = "multi_thread")]
-async fn an_old_client_removes_backups_only_with_consent() {
+async fn no_client_removes_a_key_that_it_does_not_know() {
     let key = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&key, master::keyring::generate()).unwrap();
     let cluster = Cluster::start(1, 1, &["--secrets-key", key.path().to_str().unwrap()]).await;
     let leader = cluster.leader().await;
     let post = async |path: &str, body: &str, status: u16| {
-        let request = client().post(format!("http://{leader}/api/v1/{path}")).body(body.to_owned());
+        let request = client().post(format!("http://{leader}{path}")).body(body.to_owned());
         let response = send(request.header("content-type", "application/json")).await;
         assert_eq!(response.status, status, "{body}: {}", response.text);
         response.text
     };
-    let stored = async || json(&leader, "/api/v1/services/db").await.unwrap()["definition"].take();
-    post("secrets", r#"{"name":"key","role":"db","value_base64":"eA=="}"#, 200).await;
-    let plain = "name: db\nrole: db\ncommand: sleep 600\nresources: {cpus: 1}\n\
-                 volumes: [{name: data, size: 16MiB}]\n";
-    let newer = format!("{plain}env: {{KEY: {{secret: key}}}}\nports: {{main: 5432}}\n");
-    let full = format!("{newer}backup: {{to: /mnt/backups, password: {{secret: key}}}}\n");
-    post("services", &full, 200).await;
+    let status = async || json(&leader, "/api/v1/services/db").await.unwrap();
+    let stored = async || status().await["definition"].take();
+    post("/api/v1/secrets", r#"{"name":"key","role":"db","value_base64":"eA=="}"#, 200).await;
+    post(PATH, &format!("{PLAIN}{NEWER}"), 200).await;
 
-    let before = stored().await;
-    let read = serde_json::from_value(before.clone()).unwrap();
-    let edited = json!(schema::basic::ServiceDefinition { instances: Some(2), ..read }).to_string();
-    let refusal = post("services", &edited, 400).await;
-    assert!(refusal.contains("'backup', 'env_from', 'port_numbers'"), "{refusal}");
-    assert_eq!(stored().await, before);
+    let mut expected = stored().await;
+    expected["instances"] = json!(1);
+    let mut current = from_value::<schema::ServiceStatus>(status().await).unwrap().definition;
+    current.instances = Some(1);
+    let apply = routes::apply_service(&current);
+    post(&apply.path, &apply.body.unwrap(), 200).await;
+    assert_eq!(stored().await, expected);
 
-    // A file, and JSON with a newer key, do not come from an old client's types.
-    let mut deliberate = before;
-    deliberate.as_object_mut().unwrap().remove("backup");
+    let extended: released::ExtendedDefinition = from_value(expected.clone()).unwrap();
+    assert!(post(PATH, &json!(extended).to_string(), 200).await.contains("unchanged"));
+    let old = released::routes::apply_service(&extended.base);
+    let old_body = old.body.unwrap();
+    let refusal = post(&old.path, &old_body, 400).await;
+    assert!(refusal.contains("'members', 'primary', 'replicated', which"), "{refusal}");
+    let basic: released::basic::ServiceDefinition = from_value(expected.clone()).unwrap();
+    let refusal = post(PATH, &json!(basic).to_string(), 400).await;
+    assert!(refusal.contains("'backup', 'env_from', 'members', 'port_numbers'"), "{refusal}");
+    assert_eq!(stored().await, expected);
+
+    // The current type, a file, and JSON with another key of 0.4.0 remove keys on purpose.
+    current.members = None;
     for (path, body) in [
-        ("services?allow_data_loss=true", &*edited),
-        ("services", plain),
-        ("services", &deliberate.to_string()),
+        ("/api/v1/services?allow_data_loss=true", &*old_body),
+        (&*apply.path, &*old_body),
+        (PATH, PLAIN),
+        (PATH, &*json!(current).to_string()),
     ] {
-        post("services", &full, 200).await;
+        post(PATH, &expected.to_string(), 200).await;
         post(path, body, 200).await;
-        assert_eq!(stored().await["backup"], Value::Null, "{body}");
+        assert_eq!(stored().await["members"], Value::Null, "{body}");
     }
-
-    // Programs of 0.3.0 remove the other keys with this request.
-    let response = post("services", &edited, 200).await;
-    assert!(response.contains("env") && response.contains("5432"), "{response}");
 }

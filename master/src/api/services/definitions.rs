@@ -7,10 +7,9 @@ use schema::{
     RevertService, ServiceHistory, ServiceResponseList, ServiceResponses, ServiceText,
     ServiceVersion,
 };
-use serde::Deserialize as _;
-use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
+use super::old_clients;
 use super::write::{execute, json, prepare, simulate};
 use crate::api::app::App;
 use crate::api::render::{respond, unversioned};
@@ -23,7 +22,7 @@ use crate::services::file::{self, Document};
 use crate::state::State;
 use crate::state::command::level;
 use crate::state::command::service::{ServiceAction, ServiceCommand};
-use crate::state::services::{Lifecycle, Service};
+use crate::state::services::Service;
 
 pub(crate) async fn apply(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
     let options = Options::for_cluster(request)?;
@@ -36,17 +35,8 @@ pub(crate) async fn apply(app: &App, request: &mut ApiRequest) -> Result<Respons
     let result = match &documents[..] {
         [document] => {
             let command = check(app, request, &view.state, document, None)?;
-            let removed = check_old_client(request, text, view.state.service(&command.name))?;
-            let response = execute(app, request, &view, options, command).await?;
-            if !removed.is_empty() && !response.dry_run {
-                tracing::warn!(
-                    service = response.name,
-                    keys = removed.join(", "),
-                    "a definition in the format of 0.2.0 removed keys; if that was not intended, \
-                     run `holdfast service revert` and upgrade the client"
-                );
-            }
-            ServiceResponses::One(response)
+            old_clients::check_body(request, text, view.state.service(&command.name))?;
+            ServiceResponses::One(execute(app, request, &view, options, command).await?)
         }
         several => apply_several(app, request, &view, options, several).await?,
     };
@@ -104,60 +94,10 @@ fn check(
     let action = ServiceAction::Apply { definition, allows_data_loss, based_on };
     let command = prepare(app, request, state, document.definition.name.clone(), action)?;
     if request.flag("basic")? {
-        state.service(&command.name).map_or(Ok(()), check_basic)?;
+        state.service(&command.name).map_or(Ok(()), old_clients::check_basic)?;
     }
     try_templates(app, request, state, document)?;
     if app.handle.is_disk_full() { Err(ApiError::DiskFull) } else { Ok(command) }
-}
-
-/// Returns a JSON definition as a client of 0.2.0 sends it back after reading it.
-fn to_basic(definition: &Value) -> Value {
-    serde_json::json!(schema::basic::ServiceDefinition::deserialize(definition).ok())
-}
-
-/// Returns the keys of an active service that a client of 0.2.0 drops.
-fn newer_keys(service: &Service) -> Vec<String> {
-    if service.lifecycle != Lifecycle::Active {
-        return Vec::new();
-    }
-    let full = serde_json::json!(file::render(&service.definition));
-    let basic = to_basic(&full);
-    let keys = full.as_object().into_iter().flat_map(serde_json::Map::keys);
-    keys.filter(|key| basic.get(key).is_none()).cloned().collect()
-}
-
-/// A caller that reads, edits and applies a basic definition would remove all other keys.
-fn check_basic(service: &Service) -> Result<(), ApiError> {
-    match newer_keys(service).first() {
-        Some(key) => Err(ApiError::bad_request(format!(
-            "The service has the key '{key}', which this call would remove; apply a full definition"
-        ))),
-        None => Ok(()),
-    }
-}
-
-/// Returns the keys that a body removes without consent, if a client of 0.2.0 may have sent it.
-/// Such a client does not set `basic`, and a later one sends the same request to remove the keys on
-/// purpose. Only the removal of `backup` is refused, because it can lose data.
-fn check_old_client(
-    request: &ApiRequest,
-    body: &str,
-    service: Option<&Service>,
-) -> Result<Vec<String>, ApiError> {
-    let is_basic = serde_json::from_str::<Value>(body).is_ok_and(|it| to_basic(&it) == it);
-    if !is_basic || request.flag("allow_data_loss")? {
-        return Ok(Vec::new());
-    }
-    let keys = service.map(newer_keys).unwrap_or_default();
-    if keys.iter().any(|key| key == "backup") {
-        return Err(ApiError::bad_request(format!(
-            "This definition would end the service's backups: it lacks '{}', which clients of \
-             0.2.0 drop. Apply a full definition, or confirm with --allow-data-loss \
-             (allow_data_loss=true)",
-            keys.join("', '")
-        )));
-    }
-    Ok(keys)
 }
 
 pub(super) fn try_templates(

@@ -2,6 +2,7 @@
 //!
 //! - `read.rs`, `write.rs`, `definitions.rs`: `/api/v1/services`
 //! - `warnings.rs`: the warnings in their responses
+//! - `old_clients.rs`: protects the keys that a released client does not know
 //! - `activity.rs`: usage, events and targets for Prometheus
 //! - `backups/`: backups and their jobs
 //! - `draft.rs`: dry runs
@@ -14,6 +15,7 @@ pub(super) mod backups;
 pub(super) mod definitions;
 mod draft;
 pub(super) mod drains;
+mod old_clients;
 pub(super) mod read;
 pub(super) mod secrets;
 pub(super) mod waits;
