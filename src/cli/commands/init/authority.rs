@@ -1,5 +1,5 @@
 //! Certificate authorities and the certificates that they issue. The certificate `NAME.pem` has its
-//! ECDSA P-256 key in `NAME-key.pem`.
+//! ECDSA P-384 key in `NAME-key.pem`.
 
 use std::time::{Duration, SystemTime};
 
