@@ -81,8 +81,7 @@ impl ::prost::Name for Call {
 pub struct Operation {
     #[prost(string, tag = "1")]
     pub agent_id: ::prost::alloc::string::String,
-    /// An encoded `mesos.v1.Offer.Operation`, wire-compatible with a message field. Declared as bytes
-    /// so that a missing required field is rejected instead of being read as zero.
+    /// Wire-compatible with a `bytes` field that holds the encoded message.
     #[prost(bytes = "bytes", tag = "2")]
     pub operation: ::prost::bytes::Bytes,
 }
@@ -215,6 +214,9 @@ pub struct Refused {
     /// With 307: the leader's address.
     #[prost(string, optional, tag = "11")]
     pub leader: ::core::option::Option<::prost::alloc::string::String>,
+    /// The stable cause, such as `VOLUME_EXISTS`.
+    #[prost(string, tag = "12")]
+    pub reason: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Refused {
     const NAME: &'static str = "Refused";

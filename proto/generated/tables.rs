@@ -416,6 +416,7 @@ Field { number: 8, name: "hint", key: "\"hint\":", kind: FieldKind::String, shap
 Field { number: 9, name: "index", key: "\"index\":", kind: FieldKind::Uint64, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 10, name: "operation_id", key: "\"operation_id\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 Field { number: 11, name: "leader", key: "\"leader\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
+Field { number: 12, name: "reason", key: "\"reason\":", kind: FieldKind::String, shape: Shape::One, is_required: false, default: None, is_printed_empty: false, heap_bytes: 0, limit: None },
 ] },
 MessageTable { name: "holdfast.operator.Transaction", has_oneof: false, required: Some(0), fields: &[
 Field { number: 1, name: "operations", key: "\"operations\":", kind: FieldKind::Message(MessageIndex(77)), shape: Shape::List, is_required: false, default: None, is_printed_empty: false, heap_bytes: size_of::<crate::holdfast::operator::Operation>(), limit: Some(Limit::OtherEntries) },

@@ -35,3 +35,6 @@ mod generated {
 }
 
 pub use generated::{holdfast, mesos};
+
+/// The encoded `FileDescriptorSet` of `holdfast/operator.proto` and its imports.
+pub static OPERATOR_DESCRIPTORS: &[u8] = include_bytes!("../generated/operator.binpb");

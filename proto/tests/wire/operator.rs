@@ -47,6 +47,7 @@ fn responses() -> Vec<ExecuteResponse> {
         index: Some(1),
         operation_id: Some("2-3".into()),
         leader: Some("h:5050".into()),
+        ..Refused::default()
     };
     let outcomes = [
         Outcome::Accepted(accepted),

@@ -23,6 +23,7 @@ use crate::api::grpc::agent::names::NameGrpcService;
 use crate::api::grpc::operator;
 use crate::api::grpc::operator::OperatorGrpcService;
 use crate::api::grpc::principals::{self, PrincipalGrpcService};
+use crate::api::grpc::reflection;
 use crate::api::grpc::secrets::SecretGrpcService;
 use crate::api::request::ApiRequest;
 use crate::api::request::audit_buffer;
@@ -160,6 +161,9 @@ impl Service {
         if is_service_path::<PrincipalServiceServer<PrincipalGrpcService>>(path) {
             let mut service = principals::service(self.app, Arc::clone(&self.agents.tokens));
             return Ok(service.call(request).await?.map(Body::new));
+        }
+        if path.starts_with(reflection::PATH_PREFIX) {
+            return reflection::call(request).await;
         }
         let is_operator_call = is_service_path::<OperatorServiceServer<OperatorGrpcService>>(path);
         if !is_operator_call && !is_service_path::<AgentGrpcService>(path) {

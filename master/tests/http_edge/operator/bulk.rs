@@ -17,6 +17,9 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
+use tonic_reflection::pb::v1::ServerReflectionRequest;
+use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
+use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 
 use crate::security::audit::wait_for_audit_entry;
 use crate::security::authz::{secured_cluster, secured_cluster_with};
@@ -105,6 +108,18 @@ fn operation_id(outcome: &Outcome) -> &str {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn reflection_lists_the_service() {
+    let cluster = Cluster::start(1, 1, &[]).await;
+    let endpoint = tonic::transport::Endpoint::new(format!("http://{}", cluster.leader().await));
+    let mut client = ServerReflectionClient::new(endpoint.unwrap().connect().await.unwrap());
+    let message_request = Some(MessageRequest::ListServices(String::new()));
+    let request = ServerReflectionRequest { host: String::new(), message_request };
+    let responses = client.server_reflection_info(tokio_stream::once(request)).await.unwrap();
+    let listed = format!("{:?}", responses.into_inner().message().await.unwrap());
+    assert!(listed.contains("holdfast.operator.OperatorService"), "{listed}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn calls_and_errors_match_http() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
@@ -136,6 +151,7 @@ async fn calls_and_errors_match_http() {
     assert_eq!(error.code, report["code"]);
     assert_eq!(error.message, report["message"]);
     assert_eq!(error.hint, report["hint"]);
+    assert_eq!(error.reason, report["reason"]);
     assert_eq!(json!(error.wanted), report["wanted"]);
     assert_eq!(json!(error.available), report["available"]);
     assert_eq!(error.agent_id.as_deref(), report["agent_id"].as_str());

@@ -14,10 +14,12 @@ use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
 use protox::prost_reflect::DescriptorPool;
+use protox::prost_reflect::prost_types::field_descriptor_proto::Type;
 use tonic_prost_build::FileDescriptorSet;
 
 const PROTO_DIR: &str = "../proto";
 const GENERATED_DIR: &str = "../generated";
+const OPERATOR_FILE: &str = "holdfast/operator.proto";
 /// Rarely used, large fields that are boxed.
 const BOXED_FIELDS: [&str; 12] = [
     ".mesos.v1.Resource.disk",
@@ -52,8 +54,8 @@ fn the_generated_code_is_current() {
     );
 }
 
-fn read_all(folder: &Path) -> io::Result<BTreeMap<OsString, String>> {
-    let read = |entry: fs::DirEntry| Ok((entry.file_name(), fs::read_to_string(entry.path())?));
+fn read_all(folder: &Path) -> io::Result<BTreeMap<OsString, Vec<u8>>> {
+    let read = |entry: fs::DirEntry| Ok((entry.file_name(), fs::read(entry.path())?));
     fs::read_dir(folder)?.map(|entry| read(entry?)).collect()
 }
 
@@ -61,7 +63,11 @@ fn generate(out_dir: &Path) -> Result<(), Box<dyn Error>> {
     let mut files = Vec::new();
     collect(Path::new(PROTO_DIR), &mut files)?;
     files.sort();
-    let descriptors = protox::compile(&files, [PROTO_DIR])?;
+    let descriptors = with_undecoded_operations(protox::compile(&files, [PROTO_DIR])?);
+
+    let mut reflected = protox::Compiler::new([PROTO_DIR])?;
+    reflected.include_imports(true).open_file(OPERATOR_FILE)?;
+    fs::write(out_dir.join("operator.binpb"), reflected.encode_file_descriptor_set())?;
 
     let pool = DescriptorPool::from_file_descriptor_set(descriptors.clone())?;
     fs::write(out_dir.join("tables.rs"), tables::print(&pool, &BOXED_FIELDS))?;
@@ -90,6 +96,19 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Declares the Mesos operations of the operator stream as bytes. The master decodes each by
+/// itself, so that a missing required field is not read as zero, and fails only its own call.
+fn with_undecoded_operations(mut descriptors: FileDescriptorSet) -> FileDescriptorSet {
+    let files = descriptors.file.iter_mut().filter(|file| file.name() == OPERATOR_FILE);
+    for field in files.flat_map(|it| &mut it.message_type).flat_map(|it| &mut it.field) {
+        if field.type_name() == ".mesos.v1.Offer.Operation" {
+            field.set_type(Type::Bytes);
+            field.type_name = None;
+        }
+    }
+    descriptors
 }
 
 /// Removes the deprecation marks after the tables have used them. In Rust they would only cause

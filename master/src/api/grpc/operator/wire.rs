@@ -76,7 +76,7 @@ pub(super) fn only_version(call: &Call, agent_id: &AgentId) -> Result<Option<u64
 }
 
 fn agent_id(id: String) -> Result<AgentId, ApiError> {
-    AgentId::parse(id).map_err(|_| ApiError::bad_request("No agent found with specified ID"))
+    AgentId::parse(id).map_err(|_| ApiError::unknown_agent())
 }
 
 /// Converts the outcome of an operation or a transaction.
@@ -116,6 +116,7 @@ pub(super) fn refused(failure: &ApiError) -> Refused {
     Refused {
         status: failure.status().as_u16().into(),
         code: report.code,
+        reason: failure.reason().to_string(),
         message: report.message,
         agent_id: report.agent_id,
         wanted: report.wanted.unwrap_or_default(),
