@@ -70,7 +70,8 @@ async fn search_api(address: &str, ids: &[&str]) {
             segments.collect::<Vec<_>>().join("/")
         };
         for path in ids.iter().map(fill).collect::<BTreeSet<_>>() {
-            search(address, &path).await;
+            let query = if path == "/api/v1/events" { "?timeout=0s" } else { "" };
+            search(address, &format!("{path}{query}")).await;
         }
     }
     let mut answers = String::new();

@@ -30,7 +30,7 @@ pub(crate) fn respond(records: impl Stream<Item = Bytes> + Send + 'static) -> Re
 pub(crate) enum Framing {
     /// Each record is one HTTP/1.1 chunk.
     Chunks,
-    /// No framing: the protocol has no chunks.
+    /// No framing: the protocol has no chunks, or their boundaries do not matter.
     Plain,
 }
 

@@ -23,6 +23,29 @@ pub(crate) async fn next(stream: &mut EventStream, kinds: &[&str]) -> Value {
     }
 }
 
+async fn watch(address: &str, query: &str) -> reqwest::Response {
+    let url = format!("http://{address}/api/v1/events?{query}");
+    let response = client().get(url).send().await.unwrap();
+    assert_eq!(response.headers()["content-type"], "application/x-ndjson");
+    response
+}
+
+/// Returns the first lines of a stream that are changes.
+async fn changes(mut stream: reqwest::Response, count: usize) -> Vec<schema::Event> {
+    let (mut bytes, mut events) = (Vec::<u8>::new(), Vec::new());
+    while events.len() < count {
+        let Some(end) = bytes.iter().position(|byte| *byte == b'\n') else {
+            bytes.extend(stream.chunk().await.unwrap().expect("the stream is open"));
+            continue;
+        };
+        let event: schema::Event = serde_json::from_slice(bytes.drain(..=end).as_slice()).unwrap();
+        if event.time.is_some() {
+            events.push(event);
+        }
+    }
+    events
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn subscriber_receives_the_state_and_its_changes() {
     let cluster = Cluster::start(1, 1, &[]).await;
@@ -118,6 +141,11 @@ async fn stream_resumes_from_any_cursor() {
         for event in &events[received..] {
             assert_eq!(next(&mut resumed, &kinds).await, *event, "after {cursor}");
         }
+        let resumed = watch(&leader, &format!("after={cursor}")).await;
+        let lines = changes(resumed, events.len() - received).await;
+        for (line, event) in lines.iter().zip(&events[received..]) {
+            assert_eq!(json!([line.kind, line.cursor]), json!([event["type"], event["place"]]));
+        }
     }
 }
 
@@ -136,6 +164,16 @@ async fn invalid_cursors_and_parameters_are_rejected() {
         let reply = subscribe_with(query).await;
         assert_eq!(reply.status, status, "{query}: {}", reply.text);
         assert!(reply.text.contains(text), "{query}: {}", reply.text);
+    }
+    for (query, status, text) in [
+        ("after=999999", 410, "outside the retained events"),
+        ("after=x", 400, "Malformed 'after'"),
+        ("heartbeat=1ms", 400, "1ms is outside 50ms to 15s"),
+        ("cursor=3", 400, "Unknown parameter 'cursor'"),
+        ("timeout=1ms", 200, r#"{"type":"SUBSCRIBED","cursor":""#),
+    ] {
+        let reply = send(client().get(format!("http://{leader}/api/v1/events?{query}"))).await;
+        assert!(reply.status == status && reply.text.contains(text), "{query}: {}", reply.text);
     }
     let refused = send(request(&leader, "").header("Accept", "text/html")).await;
     assert_eq!(refused.status, 406);
@@ -170,6 +208,7 @@ async fn acls_filter_events() {
     let leader = cluster.leader().await;
     let agent = Agent::register(&leader, "a1", "cpus:8").await;
     let mut stream = EventStream::from_request(request(&leader, "?holdfast_events=true")).await;
+    let lines = watch(&leader, "heartbeat=50ms").await;
     for role in ["secret", "ads"] {
         let reserve = json!({"type": "RESERVE_RESOURCES", "reserve_resources": {
             "agent_id": {"value": agent.id.as_str()}, "resources": [reserved_cpus(role, 1.0)]}});
@@ -177,6 +216,17 @@ async fn acls_filter_events() {
     }
     let event = next(&mut stream, &["RESERVATION_UPDATED"]).await;
     assert!(!event.to_string().contains("secret"), "{event}");
+    let [accepted, reserved] = <[_; 2]>::try_from(changes(lines, 2).await).unwrap();
+    assert_eq!(
+        json!([accepted.operation, accepted.state]),
+        json!(["RESERVE", "OPERATION_PENDING"])
+    );
+    assert_eq!(json!([reserved.role, reserved.agent_id]), json!(["ads", agent.id.as_str()]));
+    assert_eq!(json!(reserved.operation_id), event["reservation_updated"]["operation_id"]["value"]);
+    assert_eq!(
+        (reserved.removed[0].reservations.len(), reserved.added[0].reservations.len()),
+        (0, 1)
+    );
 }
 
 /// A subscriber beyond the limit evicts the oldest one.

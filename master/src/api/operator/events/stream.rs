@@ -7,16 +7,16 @@ use std::time::Duration;
 use axum::body::Bytes;
 use axum::response::Response;
 use futures::{StreamExt as _, stream};
+use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 use resources::types::id::Term;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::api::render::feed::cache::SubscriberProfile;
-use crate::api::render::feed::encode::{self, HEARTBEAT_SECONDS};
+use crate::api::render::feed::cache::{Encoding, SubscriberProfile};
+use crate::api::render::feed::encode;
 use crate::api::render::feed::limit::SubscriberSlot;
 use crate::api::render::feed::{Feed, FeedRead, LiveWindow};
-use crate::api::render::records;
 use crate::config::Config;
 use crate::history::EventCursor;
 use crate::leader::Leadership;
@@ -31,6 +31,9 @@ pub(super) struct StreamParams {
     /// The stream sends the events after this cursor.
     pub(super) from: EventCursor,
     pub(super) profile: SubscriberProfile,
+    pub(super) heartbeat: Duration,
+    /// The time after which the stream ends.
+    pub(super) timeout: Duration,
     /// The leadership term that the stream belongs to.
     pub(super) term: Term,
     pub(super) leadership: watch::Receiver<Leadership>,
@@ -39,13 +42,20 @@ pub(super) struct StreamParams {
 
 /// Builds the streaming response. `first` is the SUBSCRIBED record.
 pub(super) fn respond(feed: &Feed, first: Bytes, params: StreamParams) -> Response {
-    let SubscriberProfile { media, framing, .. } = params.profile;
+    let SubscriberProfile { encoding, framing, .. } = params.profile;
+    let timeout = tokio::time::sleep(params.timeout);
     let later = stream::unfold(Subscriber::new(feed, params), |mut subscriber| async move {
         Some((subscriber.next().await?, subscriber))
     });
-    let pieces = stream::iter([framing.frame(first)]).chain(later).flat_map(stream::iter);
+    let pieces = stream::iter([framing.frame(first)])
+        .chain(later.take_until(timeout))
+        .flat_map(stream::iter);
     let mut response = framing.respond(pieces);
-    response.headers_mut().insert(CONTENT_TYPE, media.header());
+    let content_type = match encoding {
+        Encoding::Records(media) => media.header(),
+        Encoding::Lines => HeaderValue::from_static("application/x-ndjson"),
+    };
+    response.headers_mut().insert(CONTENT_TYPE, content_type);
     response
 }
 
@@ -58,6 +68,7 @@ struct Subscriber {
     config: Arc<Config>,
     window: Arc<LiveWindow>,
     changes: watch::Receiver<()>,
+    heartbeat_interval: Duration,
     heartbeat_due: Instant,
     term: Term,
     leadership: watch::Receiver<Leadership>,
@@ -66,7 +77,7 @@ struct Subscriber {
 
 impl Subscriber {
     fn new(feed: &Feed, params: StreamParams) -> Self {
-        let StreamParams { from, profile, term, leadership, config } = params;
+        let StreamParams { from, profile, heartbeat, term, leadership, config, .. } = params;
         let window = feed.join(from);
         Self {
             cursor: from,
@@ -76,6 +87,7 @@ impl Subscriber {
             profile,
             config,
             window,
+            heartbeat_interval: heartbeat,
             // Send the first heartbeat immediately: clients wait for it.
             heartbeat_due: Instant::now(),
             term,
@@ -116,9 +128,9 @@ impl Subscriber {
     }
 
     fn heartbeat(&mut self) -> Vec<Bytes> {
-        self.heartbeat_due = Instant::now() + Duration::from_secs(u64::from(HEARTBEAT_SECONDS));
+        self.heartbeat_due = Instant::now() + self.heartbeat_interval;
         let heartbeat = encode::heartbeat(self.cursor, self.profile.event_set);
-        self.profile.framing.frame(records::frame(self.profile.media, &heartbeat))
+        self.profile.framing.frame(self.profile.encoding.encode(heartbeat, None))
     }
 
     /// Returns whether the term has ended or the subscriber was evicted.

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use edge::media::Media;
 use parking_lot::Mutex;
+use proto::mesos::v1::master::Event as Message;
 use resources::set::Resources;
 use resources::types::id::Principal;
 
-use super::encode;
+use super::{encode, line};
 use crate::api::render::records::{self, Framing};
 use crate::auth::{AclSnapshot, Authorizer, Viewer};
 use crate::history::{EventCursor, Record};
@@ -24,10 +25,29 @@ pub(crate) enum EventSet {
     Full,
 }
 
+/// The form of a stream's events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Encoding {
+    /// Mesos' messages in RecordIO.
+    Records(Media),
+    /// Flat JSON objects, one on each line.
+    Lines,
+}
+
+impl Encoding {
+    /// Encodes a message. `entry` is its source, if it reports a change.
+    pub(crate) fn encode(self, message: Message, entry: Option<&FeedEvent>) -> Bytes {
+        match self {
+            Self::Records(media) => records::frame(media, &message),
+            Self::Lines => line::encode(message, entry),
+        }
+    }
+}
+
 /// A subscriber's principal and encoding.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SubscriberProfile {
-    pub(crate) media: Media,
+    pub(crate) encoding: Encoding,
     pub(crate) event_set: EventSet,
     pub(crate) framing: Framing,
     pub(crate) principal: Option<Principal>,
@@ -112,8 +132,10 @@ impl Batch {
 fn encode_events(entry: &[FeedEvent], Audience { profile, acls }: &Audience) -> Bytes {
     let authorizer = acls.authorizer();
     let viewer = Viewer::new(&authorizer, profile.principal.as_ref());
-    let events = entry.iter().filter_map(|entry| encode::event(entry, &viewer, profile.event_set));
-    let records = events.map(|event| records::frame(profile.media, &event));
+    let records = entry.iter().filter_map(|entry| {
+        let message = encode::event(entry, &viewer, profile.event_set)?;
+        Some(profile.encoding.encode(message, Some(entry)))
+    });
     let pieces: Vec<Bytes> = records.flat_map(|record| profile.framing.frame(record)).collect();
     pieces.concat().into()
 }

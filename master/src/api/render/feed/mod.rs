@@ -4,12 +4,14 @@
 //!
 //! - `cache.rs`: event batches, encoded once per audience
 //! - `encode.rs`: converts events to wire messages
+//! - `line.rs`: flattens those messages to JSON lines
 //! - `limit.rs`: the limit on subscribers
 //! - `recent.rs`: short summaries of the latest events
 
 pub(crate) mod cache;
 pub(crate) mod encode;
 pub(crate) mod limit;
+mod line;
 pub(crate) mod recent;
 
 use std::collections::VecDeque;
