@@ -1,5 +1,5 @@
-//! Content negotiation for the v1 APIs. As in Mesos, `Content-Type` must match exactly: a parameter
-//! such as `; charset` makes it unsupported.
+//! Content negotiation for the v1 APIs. For Mesos' calls, `Content-Type` must match exactly, as in
+//! Mesos. Holdfast's own calls ignore a parameter such as `; charset`.
 
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue};
@@ -39,7 +39,7 @@ pub enum ContentTypeError {
     Unsupported,
 }
 
-/// Returns the media type of a request body.
+/// Returns the media type of the body of a Mesos call.
 ///
 /// # Errors
 /// Fails if `Content-Type` is missing or unsupported.
@@ -50,6 +50,19 @@ pub fn of_request(headers: &HeaderMap) -> Result<Media, ContentTypeError> {
         Some(b"application/x-protobuf") => Ok(Media::Protobuf),
         Some(_) => Err(ContentTypeError::Unsupported),
     }
+}
+
+/// Like [`of_request`], but ignores case and parameters. JSON is always UTF-8 (RFC 8259).
+///
+/// # Errors
+/// Fails if `Content-Type` is missing or unsupported.
+pub fn of_own_request(headers: &HeaderMap) -> Result<Media, ContentTypeError> {
+    let value = headers.get(CONTENT_TYPE).ok_or(ContentTypeError::Missing)?.as_bytes();
+    let name = value.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
+    [Media::Json, Media::Protobuf]
+        .into_iter()
+        .find(|media| name.eq_ignore_ascii_case(media.name().as_bytes()))
+        .ok_or(ContentTypeError::Unsupported)
 }
 
 /// Chooses the response type from all `Accept` headers. Prefers JSON, also if there is no header.
@@ -115,6 +128,20 @@ mod tests {
                 headers.append(ACCEPT, value.parse().unwrap());
             }
             assert_eq!(of_response(&headers), expected, "{values:?}");
+        }
+    }
+
+    #[test]
+    fn own_calls_ignore_parameters() {
+        for (value, expected) in [
+            ("application/json", Some(Media::Json)),
+            ("Application/JSON ;charset=\"UTF-8\"", Some(Media::Json)),
+            ("application/x-protobuf; a=b", Some(Media::Protobuf)),
+            ("application/jsonp", None),
+            ("text/plain; application/json", None),
+        ] {
+            let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(value))]);
+            assert_eq!(of_own_request(&headers).ok(), expected, "{value}");
         }
     }
 

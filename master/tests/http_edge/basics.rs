@@ -20,6 +20,7 @@ async fn routes_methods_and_forms() {
     }
     assert_eq!(get(&leader, "/nothing").await.unwrap().0, 404);
     assert_eq!(get(&leader, "/redirect/x").await.unwrap().0, 404);
+    assert_eq!(get(&leader, "/api/v1/nothing").await.unwrap().0, 404);
     let redirect = send(client().get(url("/redirect"))).await;
     assert_eq!((redirect.status, redirect.text.as_str()), (307, ""));
     assert_eq!(redirect.header("location"), Some(format!("//{leader}").as_str()));
@@ -225,6 +226,43 @@ async fn errors_in_json_only_on_demand() {
     assert_eq!(report["agent_id"], agent.id.as_str());
     assert_eq!(report["wanted"], json!(["cpus:9"]));
     assert_eq!(report["blocked_by"], json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn errors_and_dry_runs_have_reasons_and_own_calls_take_a_charset() {
+    let cluster = Cluster::start(1, 1, &[]).await;
+    let leader = cluster.leader().await;
+    let agent = Agent::register(&leader, "a1", "cpus:1;disk(db):100").await;
+    let post = async |path: &str, body: &Value| -> Value {
+        let request = client().post(format!("http://{leader}/api/v1{path}")).body(body.to_string());
+        let request = request.header("Content-Type", "application/json; charset=utf-8");
+        serde_json::from_str(&send(request.header("Holdfast-Errors", "json")).await.text).unwrap()
+    };
+    let transaction = |agent: &str, kind: &str, id: &str, size: u32| {
+        let mount = json!({"container_path": "data", "mode": "RW"});
+        let volume = json!({"name": "disk", "type": "SCALAR", "scalar": {"value": size},
+            "role": "db", "disk": {"persistence": {"id": id}, "volume": mount}});
+        json!({"operations": [
+            {"agent_id": agent, "type": kind, (kind.to_lowercase()): {"volumes": [volume]}}]})
+    };
+    let id = agent.id.as_str();
+    let created = post("/transaction", &transaction(id, "CREATE", "v", 16)).await;
+    assert!(created["transaction_id"].is_string(), "{created}");
+    for (body, reason) in [
+        (transaction(id, "CREATE", "v", 16), "VOLUME_EXISTS"),
+        (transaction(id, "DESTROY", "w", 16), "VOLUME_NOT_FOUND"),
+        (transaction(id, "CREATE", "w", 99), "INSUFFICIENT_RESOURCES"),
+        (transaction("other", "CREATE", "w", 16), "AGENT_NOT_FOUND"),
+    ] {
+        assert_eq!(post("/transaction", &body).await["reason"], reason);
+        assert_eq!(post("/transaction?dry_run=true", &body).await["failing"][0]["reason"], reason);
+    }
+    let invalid = post("/transaction", &transaction(id, "CREATE", "a/b", 16)).await;
+    assert_eq!(invalid["reason"], "INVALID_REQUEST");
+    let operations = &transaction(id, "CREATE", "w", 16)["operations"];
+    let explain = json!({"type": "EXPLAIN", "explain": {"operations": operations}});
+    assert_eq!(post("", &explain).await["type"], "EXPLAIN");
+    assert_eq!(post("", &reservation(&agent, 1.0)).await["reason"], "UNSUPPORTED");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -160,7 +160,12 @@ pub(crate) async fn agent(
     consistency: Consistency,
     id: &str,
 ) -> Result<Response, ApiError> {
-    let unknown = || ApiError::NotFound(format!("No agent found with ID '{id}'"));
+    let unknown = || {
+        ApiError::missing(
+            schema::ErrorReason::AgentNotFound,
+            format!("No agent found with ID '{id}'"),
+        )
+    };
     let Ok(agent_id) = AgentId::parse(id) else { return Err(unknown()) };
     let read = app.read_with_retry(request, || app.handle.agent(&agent_id, consistency)).await?;
     let AgentView { agent, applied, is_connected, now } = read;

@@ -67,7 +67,7 @@ fn decode(body: &[u8]) -> Result<DecodedTransaction, ApiError> {
             .map_err(|failure| ApiError::InTransaction { position, failure: Box::new(failure) })
     });
     let versions = body.if_versions.into_iter().map(|(agent_id, version)| {
-        let agent_id = AgentId::parse(agent_id).map_err(|_| no_agent())?;
+        let agent_id = AgentId::parse(agent_id).map_err(|_| ApiError::unknown_agent())?;
         Ok((agent_id, version))
     });
     Ok((operations.collect::<Result<_, _>>()?, versions.collect::<Result<_, ApiError>>()?))
@@ -99,7 +99,7 @@ fn decode_operation(
         Some(_) => return Err(ApiError::bad_request("Expecting 'agent_id' to be an id")),
         None => return Err(ApiError::bad_request("Expecting 'agent_id' to be present")),
     };
-    let agent_id = AgentId::parse(&**agent_id).map_err(|_| no_agent())?;
+    let agent_id = AgentId::parse(&**agent_id).map_err(|_| ApiError::unknown_agent())?;
     // `Offer.Operation` has no `agent_id`, so the decoder skips it.
     let wire =
         decoder.decode::<offer::Operation>(operation, Limit::Operations).map_err(|error| {
@@ -109,10 +109,6 @@ fn decode_operation(
             }
         })?;
     Ok((agent_id, convert::operation::from_wire(wire)?))
-}
-
-fn no_agent() -> ApiError {
-    ApiError::bad_request("No agent found with specified ID")
 }
 
 /// Returns the one agent that all operations target. `If-Match` holds only one version.

@@ -16,7 +16,7 @@ use crate::api::render::respond;
 use crate::api::request::error::ApiError;
 use crate::api::request::options::Options;
 use crate::api::request::{ApiRequest, negotiate};
-use crate::api::write::admin::{self, UNKNOWN_AGENT, agent_not_found};
+use crate::api::write::admin::{self, agent_not_found};
 use crate::auth::{Action, Forbidden};
 use crate::state::command::CommandKind;
 
@@ -60,7 +60,7 @@ pub(crate) async fn set_principal(
     if body.principal.as_ref().is_some_and(String::is_empty) {
         return Err(ApiError::bad_request("Expecting a non-empty principal, or null to remove it"));
     }
-    let agent_id = AgentId::parse(id).map_err(|_| unknown_agent())?;
+    let agent_id = AgentId::parse(id).map_err(|_| ApiError::unknown_agent())?;
     let principal = body.principal.map(Principal::new);
     let kind = CommandKind::SetAgentPrincipal { agent_id: agent_id.clone(), principal };
     let command = AgentCommand { agent_id, kind, permissions: &[(Action::MarkAgentGone, "move")] };
@@ -83,7 +83,7 @@ impl AgentCommand {
                 Ok(Self { agent_id, kind, permissions: &[MARK_GONE] })
             }
             (Type::DrainAgent, Call { drain_agent: Some(command), .. }) => {
-                let agent_id = agent_id(&command.agent_id).ok_or_else(unknown_agent)?;
+                let agent_id = agent_id(&command.agent_id).ok_or_else(ApiError::unknown_agent)?;
                 let (max_grace, mark_gone) = (
                     command.max_grace_period.as_ref().map(parse_grace_period).transpose()?,
                     command.mark_gone.unwrap_or_default(),
@@ -93,13 +93,13 @@ impl AgentCommand {
                 Ok(Self { agent_id, kind, permissions })
             }
             (Type::DeactivateAgent, Call { deactivate_agent: Some(command), .. }) => {
-                let agent_id = agent_id(&command.agent_id).ok_or_else(unknown_agent)?;
+                let agent_id = agent_id(&command.agent_id).ok_or_else(ApiError::unknown_agent)?;
                 let kind = CommandKind::Deactivate { agent_id: agent_id.clone() };
                 let permissions = &[(Action::DeactivateAgent, "deactivate")];
                 Ok(Self { agent_id, kind, permissions })
             }
             (Type::ReactivateAgent, Call { reactivate_agent: Some(command), .. }) => {
-                let agent_id = agent_id(&command.agent_id).ok_or_else(unknown_agent)?;
+                let agent_id = agent_id(&command.agent_id).ok_or_else(ApiError::unknown_agent)?;
                 let kind = CommandKind::Reactivate { agent_id: agent_id.clone() };
                 let permissions = &[(Action::ReactivateAgent, "reactivate")];
                 Ok(Self { agent_id, kind, permissions })
@@ -125,10 +125,6 @@ fn agent_id(id: &v1::AgentId) -> Option<AgentId> {
     AgentId::parse(&id.value).ok()
 }
 
-fn unknown_agent() -> ApiError {
-    ApiError::bad_request(UNKNOWN_AGENT)
-}
-
 /// Converts a `google.protobuf.Duration`, rejecting negative values.
 fn parse_grace_period(duration: &drain_agent::Duration) -> Result<Duration, ApiError> {
     let (seconds, nanos) =
@@ -149,12 +145,13 @@ mod tests {
     use http::StatusCode;
 
     use super::*;
+    use crate::api::request::error::UNKNOWN_AGENT;
 
     fn parse_command(json: &str) -> Result<AgentCommand, (StatusCode, String)> {
         let call = proto::json::decode(json.as_bytes()).unwrap();
         AgentCommand::of(call).map_err(|failure| match failure {
             ApiError::BadRequest { text, .. } => (StatusCode::BAD_REQUEST, text),
-            ApiError::NotFound(text) => (StatusCode::NOT_FOUND, text),
+            ApiError::Refused { status, text, .. } => (status, text),
             other => panic!("{other:?}"),
         })
     }

@@ -5,7 +5,7 @@
 //! - `quota.rs`, `weights.rs`, `maintenance.rs`: cluster-wide rules
 //! - `teardown.rs`: framework removal
 //! - `process.rs`: this process's log level and log file
-//! - `events/`: the SUBSCRIBE event stream
+//! - `events/`: the event streams
 
 pub(super) mod agent_commands;
 pub(super) mod events;
@@ -48,6 +48,12 @@ use crate::leader::{Consistency, View};
 pub(crate) async fn call(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
     require_leader(app, request).await?;
     if request.head.method != Method::POST {
+        // Mesos takes a call on any path below this one. Followers have redirected by now, because
+        // a newer leader may know the route.
+        let path = request.head.uri.path();
+        if !path.trim_end_matches('/').ends_with("/api/v1") {
+            return Err(ApiError::unknown_route(path));
+        }
         let received = request.head.method.clone();
         return Err(ApiError::MethodNotAllowed { allowed: &[Method::POST], received });
     }
@@ -74,7 +80,7 @@ pub(crate) async fn call(app: &App, request: &mut ApiRequest) -> Result<Response
             Some(args) => Box::pin(leases::renew(app, request, *args)).await,
             None => Err(invalid("Expecting 'renew_reservations' to be present")),
         },
-        Kind::Subscribe => events::open(app, request, media).await,
+        Kind::Subscribe => events::subscribe(app, request, media).await,
         Kind::Explain => match call.explain {
             Some(args) => {
                 let answer = Box::pin(explain::call(app, request, *args)).await?;
@@ -91,8 +97,15 @@ pub(crate) async fn call(app: &App, request: &mut ApiRequest) -> Result<Response
             Err(ApiError::NotImplemented("Call type UNKNOWN is not supported".to_owned()))
         }
     }?;
-    let is_own = matches!(kind, Type::SafeguardVolumes | Type::GuardRole | Type::RenewReservations);
-    Ok(if is_own && matches!(media, Media::Json) { or_done(response) } else { response })
+    Ok(if is_own(kind) && matches!(media, Media::Json) { or_done(response) } else { response })
+}
+
+/// Returns whether Mesos lacks this call.
+const fn is_own(kind: Type) -> bool {
+    matches!(
+        kind,
+        Type::Explain | Type::SafeguardVolumes | Type::GuardRole | Type::RenewReservations
+    )
 }
 
 /// Executes an operation on resources.
@@ -177,6 +190,11 @@ pub(super) async fn decode(request: &mut ApiRequest) -> Result<(Type, Box<Call>)
     }
     let media = negotiate::request_media(request.headers())?;
     let body = request.bytes().await?;
+    if let Err(unsupported) = negotiate::mesos_media(request.headers())
+        && !json_type(&body).is_some_and(is_own)
+    {
+        return Err(unsupported);
+    }
     let call: Box<Call> = match media {
         Media::Json => proto::json::decode(&body).map(Box::new).map_err(|error| {
             ApiError::from_json("Failed to convert JSON into Call protobuf", error)
@@ -197,6 +215,15 @@ pub(super) async fn decode(request: &mut ApiRequest) -> Result<(Type, Box<Call>)
         }
         None => Err(invalid("Expecting 'type' to be present")),
     }
+}
+
+/// Reads only the type of a call in JSON, whose other fields may be invalid.
+fn json_type(body: &[u8]) -> Option<Type> {
+    #[derive(serde::Deserialize)]
+    struct Head {
+        r#type: String,
+    }
+    Type::from_str_name(&negotiate::json_object::<Head>(body).ok()?.r#type)
 }
 
 fn invalid(reason: &str) -> ApiError {

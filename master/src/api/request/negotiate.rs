@@ -8,12 +8,18 @@ use super::error::ApiError;
 
 /// Returns the media type of the request body.
 pub(crate) fn request_media(headers: &HeaderMap) -> Result<Media, ApiError> {
-    media::of_request(headers).map_err(|error| match error {
+    media::of_own_request(headers).map_err(|error| match error {
         ContentTypeError::Missing => {
             ApiError::bad_request("Expecting 'Content-Type' to be present")
         }
         ContentTypeError::Unsupported => ApiError::UnsupportedMediaType,
     })
+}
+
+/// Like `request_media`, for a call that Mesos has. Mesos refuses parameters.
+pub(crate) fn mesos_media(headers: &HeaderMap) -> Result<Media, ApiError> {
+    media::of_request(headers)
+        .or_else(|_| request_media(headers).and(Err(ApiError::UnsupportedMediaType)))
 }
 
 /// Returns the media type for the response.

@@ -14,7 +14,7 @@ const UUID_BYTES: usize = 16;
 
 /// Reads the call and its type.
 pub(super) async fn decode(request: &mut ApiRequest) -> Result<(Type, Call), ApiError> {
-    let media = negotiate::request_media(request.headers())?;
+    let media = negotiate::mesos_media(request.headers())?;
     let body = request.bytes().await?;
     let call: Call = match media {
         Media::Json => proto::json::decode(&body).map_err(|error| {

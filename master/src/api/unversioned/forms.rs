@@ -38,7 +38,7 @@ pub(crate) async fn call(
         && list.is_empty()
     {
         let view = Box::pin(app.view(request, Consistency::Linearizable)).await?;
-        let error = view.state.agent(&target.0).is_none().then(unknown_agent);
+        let error = view.state.agent(&target.0).is_none().then(ApiError::unknown_agent);
         if options.run_mode == RunMode::DryRun {
             return dry_run::verdict(request, error.as_ref());
         }
@@ -57,7 +57,7 @@ fn decode(call: LegacyCall, body: &[u8]) -> Result<AgentOperation, ApiError> {
     })?;
     let agent_id = fields.get("slaveId").ok_or_else(|| missing("slaveId"))?;
     // Report a malformed id as an unknown agent.
-    let agent_id = AgentId::parse(agent_id.as_str()).map_err(|_| unknown_agent())?;
+    let agent_id = AgentId::parse(agent_id.as_str()).map_err(|_| ApiError::unknown_agent())?;
     let list = |key| resources(&fields, key);
     let operation = match call {
         LegacyCall::Reserve => Operation::Reserve {
@@ -83,10 +83,6 @@ fn resources(
             ApiError::from_json_list(&context, index, error)
         })?;
     Ok(convert::resource::list_from_wire(key, wire)?)
-}
-
-fn unknown_agent() -> ApiError {
-    ApiError::bad_request("No agent found with specified ID")
 }
 
 fn missing(key: &str) -> ApiError {

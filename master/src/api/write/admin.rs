@@ -12,7 +12,7 @@ use super::dry_run;
 use super::execute::call_leader;
 use crate::api::app::App;
 use crate::api::request::ApiRequest;
-use crate::api::request::error::{ApiError, RejectionError};
+use crate::api::request::error::{ApiError, RejectionError, UNKNOWN_AGENT};
 use crate::api::request::options::{Options, RunMode};
 use crate::leader::{Consistency, Mutation, Request};
 use crate::state;
@@ -84,8 +84,5 @@ pub(crate) fn to_mesos_error(kind: &CommandKind, failure: ApiError) -> ApiError 
 
 /// Returns the 404 for an unknown agent.
 pub(crate) fn agent_not_found() -> ApiError {
-    ApiError::NotFound(UNKNOWN_AGENT.to_owned())
+    ApiError::missing(schema::ErrorReason::AgentNotFound, UNKNOWN_AGENT.to_owned())
 }
-
-/// Mesos' message for an unknown agent.
-pub(crate) const UNKNOWN_AGENT: &str = "No agent found with specified ID";

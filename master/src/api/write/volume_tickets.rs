@@ -107,7 +107,12 @@ async fn check_volume(app: &App, request: &ApiRequest, grant: &Grant) -> Result<
     let view = app.view(request, Consistency::Linearizable).await?;
     let agent = view.state.agent(agent_id).ok_or_else(agent_not_found)?;
     let volume = agent.total.find_volume(role, id);
-    let missing = || ApiError::NotFound(format!("Agent {agent_id} has no volume {role}:{id}"));
+    let missing = || {
+        ApiError::missing(
+            schema::ErrorReason::VolumeNotFound,
+            format!("Agent {agent_id} has no volume {role}:{id}"),
+        )
+    };
     let volume = volume.ok_or_else(missing)?;
     let is_exempt = if grant.is_import {
         view.state.awaits_upload(agent, volume)

@@ -64,11 +64,7 @@ pub(crate) async fn call(
 fn agents<'a>(view: &'a View, only: Option<&v1::AgentId>) -> Result<Vec<&'a Agent>, ApiError> {
     let is_selected = |agent: &&Agent| only.is_none_or(|id| id.value == agent.id.as_str());
     let agents: Vec<&Agent> = view.state.agents().filter(is_selected).collect();
-    if agents.is_empty() && only.is_some() {
-        Err(ApiError::bad_request("No agent found with specified ID"))
-    } else {
-        Ok(agents)
-    }
+    if agents.is_empty() && only.is_some() { Err(ApiError::unknown_agent()) } else { Ok(agents) }
 }
 
 fn parse_operations(operations: Vec<offer::Operation>) -> Result<Vec<Operation>, ApiError> {

@@ -28,11 +28,11 @@ impl ApiError {
         }
     }
 
-    /// Builds the JSON form with this message.
-    pub(crate) fn body_with_message(&self, message: &str) -> ErrorBody {
+    /// Builds the JSON form, without the reason.
+    pub(crate) fn to_body(&self) -> ErrorBody {
         let mut body = ErrorBody {
             code: self.code().to_owned(),
-            message: message.to_owned(),
+            message: self.text(),
             agent_id: None,
             wanted: None,
             available: None,
@@ -71,6 +71,7 @@ impl ApiError {
             | Self::Revoked(_)
             | Self::Forbidden(_)
             | Self::NotFound(_)
+            | Self::Refused { .. }
             | Self::Gone(_)
             | Self::NotAdvised
             | Self::MethodNotAllowed { .. }
@@ -88,10 +89,5 @@ impl ApiError {
             | Self::Membership(_)
             | Self::Internal(_) => {}
         }
-    }
-
-    /// Builds the JSON form with the error's own text.
-    pub(crate) fn to_body(&self) -> ErrorBody {
-        self.body_with_message(&self.text())
     }
 }

@@ -4,8 +4,10 @@
 //! - `rejection.rs`: the status and text of state machine rejections
 //! - `text.rs`: messages and hints, limited to 16 KiB
 //! - `json.rs`: the JSON form
+//! - `reason.rs`: the stable reasons in it
 
 mod json;
+mod reason;
 mod rejection;
 mod text;
 
@@ -19,6 +21,7 @@ use proto::convert::InvalidWire;
 use proto::json::{BinaryError, JsonError};
 use raft::MembershipError;
 use resources::types::id::{AgentId, OperationId};
+use schema::{ErrorReason, ErrorReport};
 
 use crate::auth::{Forbidden, Realm};
 use crate::leader::ProposeFailure;
@@ -31,6 +34,8 @@ pub(crate) use text::capitalize;
 pub(crate) const OPERATION_ID: HeaderName = HeaderName::from_static("holdfast-operation-id");
 /// The request header that selects the error format.
 const ERRORS: HeaderName = HeaderName::from_static("holdfast-errors");
+/// Mesos' message for an unknown agent.
+pub(crate) const UNKNOWN_AGENT: &str = "No agent found with specified ID";
 /// The default `Retry-After` delay.
 const RETRY_DEFAULT: Duration = Duration::from_secs(1);
 
@@ -48,6 +53,13 @@ pub(crate) enum ApiError {
     /// The caller lacks a permission, described by the text.
     Forbidden(String),
     NotFound(String),
+    /// A refusal whose reason says more than its status.
+    Refused {
+        status: StatusCode,
+        reason: ErrorReason,
+        text: String,
+        hint: &'static str,
+    },
     /// The requested data is no longer retained.
     Gone(String),
     /// The request has the parameter `lost`, and is not among the leader's current steps.
@@ -126,6 +138,25 @@ impl ApiError {
         Self::BadRequest { text: text.into(), index: None }
     }
 
+    /// Returns a 404 with a more specific reason than `NOT_FOUND`.
+    pub(crate) const fn missing(reason: ErrorReason, text: String) -> Self {
+        Self::Refused { status: StatusCode::NOT_FOUND, reason, text, hint: text::NOT_FOUND_HINT }
+    }
+
+    pub(crate) fn unknown_route(path: &str) -> Self {
+        Self::missing(ErrorReason::UnknownRoute, format!("Not found: {path}"))
+    }
+
+    /// Returns Mesos' 400 for an unknown agent.
+    pub(crate) fn unknown_agent() -> Self {
+        Self::Refused {
+            status: StatusCode::BAD_REQUEST,
+            reason: ErrorReason::AgentNotFound,
+            text: UNKNOWN_AGENT.to_owned(),
+            hint: text::BAD_REQUEST_HINT,
+        }
+    }
+
     /// Returns a 400 for an invalid field of the body.
     pub(crate) fn invalid(field: &str, error: impl std::fmt::Display) -> Self {
         Self::bad_request(format!("Invalid '{field}': {error}"))
@@ -181,6 +212,7 @@ impl ApiError {
             Self::Unauthenticated(_) | Self::Revoked(_) => StatusCode::UNAUTHORIZED,
             Self::Forbidden(_) => StatusCode::FORBIDDEN,
             Self::NotFound(_) => StatusCode::NOT_FOUND,
+            Self::Refused { status, .. } => *status,
             Self::Gone(_) => StatusCode::GONE,
             Self::MethodNotAllowed { .. } => StatusCode::METHOD_NOT_ALLOWED,
             Self::NotAcceptable => StatusCode::NOT_ACCEPTABLE,
@@ -215,6 +247,7 @@ impl ApiError {
             | Self::Revoked(_)
             | Self::Forbidden(_)
             | Self::NotFound(_)
+            | Self::Refused { .. }
             | Self::Gone(_)
             | Self::NotAdvised
             | Self::MethodNotAllowed { .. }
@@ -281,6 +314,7 @@ impl ApiError {
             Self::BadRequest { .. }
             | Self::Forbidden(_)
             | Self::NotFound(_)
+            | Self::Refused { .. }
             | Self::Gone(_)
             | Self::NotAdvised
             | Self::NotAcceptable
@@ -303,7 +337,8 @@ impl ApiError {
                 (text, Some(HeaderValue::from_static("text/plain; charset=utf-8")))
             }
             ErrorFormat::Json => (
-                serde_json::to_string(&self.body_with_message(&text)).unwrap_or(text),
+                serde_json::to_string(&ErrorReport::new(self.reason(), self.to_body()))
+                    .unwrap_or(text),
                 Some(HeaderValue::from_static("application/json")),
             ),
         };
