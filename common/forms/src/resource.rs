@@ -95,6 +95,7 @@ pub struct Range {
 
 /// A set of names.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[schema(as = ValueSet)] // Generated Java code also imports `java.util.Set`.
 pub struct Set {
     /// The names.
     #[serde(default, deserialize_with = "nullable")]

@@ -1,21 +1,20 @@
 //! Builds the OpenAPI 3.1 document from the declared routes. `tests/openapi/run` checks a running
-//! cluster against it, and runs a generated client.
+//! cluster against it, and runs generated clients.
 //!
 //! - `operation.rs`: the builder of one operation, with the options and errors that routes share
+//! - `reference_tests.rs`: writes `docs/reference/routes.md` from the document
 
 pub(crate) mod operation;
+#[cfg(test)]
+mod reference_tests;
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use utoipa::ToSchema;
 
+use self::operation::{Builder, JSON, reference};
+use crate::ErrorReason;
 use crate::routes::Route;
-use crate::{
-    Backup, BackupHealth, BackupRecord, BackupStatus, Diagnostics, DiagnosticsReport,
-    ExtendedDefinition, ExtendedDrain, ExtendedMove, MoveReport, MoveStatus, RestoreReport,
-    RestoreStatus, ServiceDefinition, ServiceReport, ServiceStatus, StartDrain, StartMove,
-};
 
 const DESCRIPTION: &str = "The routes that Holdfast adds to the HTTP APIs of a Mesos master. Each \
     also works with the prefix `/master`, and each GET route accepts HEAD. A follower answers 307 \
@@ -27,23 +26,16 @@ const DESCRIPTION: &str = "The routes that Holdfast adds to the HTTP APIs of a M
 pub fn document() -> Value {
     let (mut paths, mut schemas, mut tags) = (json!({}), BTreeMap::new(), Vec::new());
     for route in Route::ALL {
-        let (declared, built) = (route.declaration(), route.operation());
+        let (declared, mut built) = (route.declaration(), route.operation());
+        schemas.extend(merge_results(*route, &mut built));
         tags.push(json!({"name": built.operation["tags"][0]}));
         paths[declared.path][declared.method.to_lowercase()] = built.operation;
         schemas.extend(built.schemas.into_iter().map(|(name, schema)| (name, json!(schema))));
     }
     tags.dedup();
-    extend::<Diagnostics, DiagnosticsReport>(&mut schemas);
-    extend::<RestoreStatus, RestoreReport>(&mut schemas);
-    extend::<StartMove, ExtendedMove>(&mut schemas);
-    extend::<MoveStatus, MoveReport>(&mut schemas);
-    extend::<StartDrain, ExtendedDrain>(&mut schemas);
-    extend::<Backup, BackupRecord>(&mut schemas);
-    extend::<BackupHealth, BackupStatus>(&mut schemas);
-    extend::<ServiceStatus, ServiceReport>(&mut schemas);
-    extend::<ServiceDefinition, ExtendedDefinition>(&mut schemas);
+    schemas.entry("ErrorBody".to_owned()).or_default()["properties"]["reason"] = reason();
     let schemas: BTreeMap<_, _> =
-        schemas.iter().map(|(name, schema)| (name, flatten(schema, &schemas))).collect();
+        schemas.iter().map(|(name, it)| (name, extensible(flatten(it, &schemas)))).collect();
     let mut document = json!({
         "openapi": "3.1.0",
         "info": {
@@ -66,26 +58,63 @@ pub fn document() -> Value {
     document
 }
 
-/// Adds the keys of `Full` to the schema of `Released`, a struct that cannot get another field.
-/// They are optional, because earlier masters do not send them.
-fn extend<Released: ToSchema, Full: ToSchema>(schemas: &mut BTreeMap<String, Value>) {
-    let mut parts = Vec::new();
-    Full::schemas(&mut parts);
-    schemas.extend(parts.into_iter().map(|(name, schema)| (name, json!(schema))));
-    let properties = flatten(&json!(Full::schema()), schemas)["properties"].take();
-    schemas.entry(Released::name().into_owned()).or_default()["properties"] = properties;
+/// Gives all successful responses of an operation one schema, and returns it if it is new.
+/// Generated clients have one result type for each operation, whatever the status or parameters.
+fn merge_results(route: Route, built: &mut Builder) -> Option<(String, Value)> {
+    let [first, _, ..] = built.results.as_slice() else { return None };
+    let is_list = first["type"] == "array";
+    let name = format!("{route:?}{}", if is_list { "Item" } else { "Result" });
+    let mut result = reference(&name);
+    if is_list {
+        result = json!({"type": "array", "items": result});
+    }
+    for status in ["200", "202"] {
+        if let Some(response) = built.operation["responses"].get_mut(status) {
+            response["content"][JSON]["schema"] = result.clone();
+        }
+    }
+    let forms: Vec<&Value> = built.results.iter().map(|it| it.get("items").unwrap_or(it)).collect();
+    let names: Vec<&str> = forms.iter().copied().filter_map(referenced).collect();
+    let description = format!("The keys of `{}`, depending on the request.", names.join("` or `"));
+    Some((name, json!({"description": description, "oneOf": forms})))
+}
+
+fn referenced(schema: &Value) -> Option<&str> {
+    schema["$ref"].as_str()?.rsplit('/').next()
+}
+
+/// Describes the key of `ErrorReport`. It is no `enum`, whose generated code refuses new values.
+fn reason() -> Value {
+    let known: Vec<&str> = ErrorReason::ALL.iter().map(|(it, _)| it.as_str()).collect();
+    let description = format!("The stable cause. New versions add to these: {}.", known.join(", "));
+    json!({"type": "string", "description": description})
+}
+
+/// States that an object may get further keys. Otherwise generated Java code fails on a key of a
+/// newer master, and generated Go code drops it.
+fn extensible(mut schema: Value) -> Value {
+    // Such a type gets the methods `Get` and `Set` in Go, so `Resource` would not compile.
+    let collides = ["get", "set"].iter().any(|key| schema["properties"].get(key).is_some());
+    if schema["properties"].is_object() && !collides && schema["additionalProperties"].is_null() {
+        schema["additionalProperties"] = json!(true);
+    }
+    schema
 }
 
 /// Merges the objects of an `allOf` or `oneOf` into one, because generators mishandle both. An enum
 /// then looks like a Mesos message: its `type`, and an optional field for each variant.
 fn flatten(schema: &Value, schemas: &BTreeMap<String, Value>) -> Value {
-    if let Some((_, name)) = schema["$ref"].as_str().and_then(|it| it.rsplit_once('/')) {
+    if let Some(name) = referenced(schema) {
         return flatten(&schemas[name], schemas);
     }
     let Some(parts) = schema["allOf"].as_array().or(schema["oneOf"].as_array()) else {
         return schema.clone();
     };
     let parts: Vec<Value> = parts.iter().map(|part| flatten(part, schemas)).collect();
+    if schema["oneOf"].is_array() && parts.iter().any(|it| it["type"] != "object") {
+        // Generators give a value without a type their language's type for any JSON.
+        return json!({"description": schema["description"]});
+    }
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let (mut properties, mut required) = (json!({}), Vec::new());
     for (name, field) in parts.iter().filter_map(|it| it["properties"].as_object()).flatten() {
@@ -105,11 +134,12 @@ fn flatten(schema: &Value, schemas: &BTreeMap<String, Value>) -> Value {
     })
 }
 
-/// Corrects the format of unsigned integers, which utoipa gives the range of the signed type.
+/// Corrects the format of `u32`, which utoipa gives the range of the signed type. A `u64` stays
+/// `int64`, because generated Java code reads any other format into 32 bits.
 fn mark_unsigned(value: &mut Value) {
     if value["minimum"].is_number()
         && let Some(Value::String(format)) = value.get_mut("format")
-        && format.starts_with("int")
+        && format == "int32"
     {
         format.insert(0, 'u');
     }
@@ -139,17 +169,30 @@ mod tests {
     }
 
     #[test]
-    fn a_file_has_one_result_or_a_list() {
-        let response = &Route::ApplyService.operation().operation["responses"]["200"];
-        let forms = ["ServiceResponse", "ServiceResponseList"]
-            .map(|name| json!({"$ref": format!("#/components/schemas/{name}")}));
-        assert_eq!(response["content"]["application/json"]["schema"]["anyOf"], json!(forms));
+    fn each_operation_has_one_named_result() {
+        let document = document();
+        for route in Route::ALL.iter().filter(|it| !it.operation().results.is_empty()) {
+            let declared = route.declaration();
+            let operation = &document["paths"][declared.path][declared.method.to_lowercase()];
+            let successes = ["200", "202"].map(|it| &operation["responses"][it]["content"][JSON]);
+            let mut results: Vec<_> = successes.iter().filter_map(|it| it.get("schema")).collect();
+            results.dedup();
+            let [result] = results[..] else { panic!("{route:?}: {results:?}") };
+            assert!(referenced(result.get("items").unwrap_or(result)).is_some(), "{route:?}");
+        }
+        let schemas = &document["components"]["schemas"];
+        assert_eq!(schemas["StartMoveResult"]["required"], json!(["from", "to"]));
+        for key in ["transaction_id", "would_be_accepted"] {
+            assert!(schemas["ApplyTransactionResult"]["properties"][key].is_object(), "{key}");
+        }
+        assert_eq!(schemas["CheckFailure"]["properties"]["reason"]["type"], "string");
     }
 
     #[test]
-    fn integers_have_the_range_of_their_type() {
+    fn integers_have_the_width_of_their_type() {
         let schemas = &document()["components"]["schemas"];
-        assert_eq!(schemas["MemberId"]["properties"]["id"]["format"], "uint64");
+        assert_eq!(schemas["MemberId"]["properties"]["id"]["format"], "int64");
+        assert_eq!(schemas["ScaleService"]["properties"]["instances"]["format"], "uint32");
         assert_eq!(schemas["DurationInfo"]["properties"]["nanoseconds"]["format"], "int64");
     }
 

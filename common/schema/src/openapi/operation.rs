@@ -9,10 +9,10 @@ use crate::inventory::VolumeAccess;
 use crate::outcome::ErrorBody;
 use crate::routes::{Declaration, Realm, Route, ServedBy};
 
-const JSON: &str = "application/json";
+pub(super) const JSON: &str = "application/json";
 
 /// The status, component name and meaning of each error response.
-const ERRORS: [(u16, &str, &str); 16] = [
+const ERRORS: [(u16, &str, &str); 17] = [
     (307, "NotLeader", "This master is not the leader. Nothing was changed."),
     (400, "BadRequest", "The request is malformed or invalid."),
     (401, "Unauthenticated", "The credentials are missing or wrong."),
@@ -20,6 +20,7 @@ const ERRORS: [(u16, &str, &str); 16] = [
     (404, "NotFound", "The object does not exist, or the caller may not view it."),
     (406, "NotAcceptable", "`Accept` allows no supported media type."),
     (409, "Conflict", "The call conflicts with the state of the cluster."),
+    (410, "CursorExpired", "The events after the cursor are not retained."),
     (412, "VersionMismatch", "The agent has another `resource_version`."),
     (413, "TooLarge", "The request exceeds a limit."),
     (415, "UnsupportedMediaType", "The `Content-Type` is not supported."),
@@ -57,7 +58,7 @@ fn header(description: &str) -> Value {
     json!({"description": description, "schema": {"type": "string"}})
 }
 
-fn reference(name: &str) -> Value {
+pub(super) fn reference(name: &str) -> Value {
     json!({"$ref": format!("#/components/schemas/{name}")})
 }
 
@@ -70,6 +71,8 @@ pub(crate) struct Builder {
     path: &'static str,
     pub(crate) operation: Value,
     pub(super) schemas: Vec<(String, RefOr<Schema>)>,
+    /// The distinct schemas of a successful response. The document merges them.
+    pub(super) results: Vec<Value>,
 }
 
 /// Registers the types of a body and returns its schema, or null if it has none.
@@ -81,10 +84,11 @@ impl Builder {
         let Declaration { path, realm, served_by, summary, .. } = route.declaration();
         let mut operation =
             json!({"operationId": id, "tags": [tag], "summary": summary, "parameters": []});
+        operation["x-realm"] = json!(format!("{realm:?}").to_lowercase());
         if realm == Realm::Open {
             operation["security"] = json!([]);
         }
-        let mut builder = Self { path, operation, schemas: Vec::new() };
+        let mut builder = Self { path, operation, schemas: Vec::new(), results: Vec::new() };
         builder.register::<ErrorBody>();
         let format = json!({"type": "string", "examples": ["json"]});
         let builder = builder
@@ -177,9 +181,16 @@ impl Builder {
     /// Marks a call that changes the state, and whose dry run returns `P`.
     pub(crate) fn mutating<P: ToSchema>(self) -> Self {
         let key = json!({"type": "string", "minLength": 1, "maxLength": 128});
-        self.parameter("header", "Idempotency-Key", key, "Executes the call at most once.")
+        let builder = self
+            .parameter("header", "Idempotency-Key", key, "Executes the call at most once.")
+            .errors(&[409, 413, 422, 429, 504, 507]);
+        // No generated type can hold both a list and an object.
+        if builder.results.iter().any(|it| it["type"] == "array") {
+            let text = format!("The undeclared parameter `dry_run` returns a `{}`.", P::name());
+            return builder.describe(&text);
+        }
+        builder
             .query::<bool>("dry_run", "Authorizes and checks the call without executing it.")
-            .errors(&[409, 413, 422, 429, 504, 507])
             .returns(Self::register::<P>, "With `dry_run`, the predicted outcome.")
     }
 
@@ -239,30 +250,30 @@ impl Builder {
         self
     }
 
-    /// Adds a form of the 200 response. It goes first, because generated clients take the first
-    /// form that they can decode, and some decode any object as `Empty`.
+    /// Adds a form of the 200 response.
     pub(crate) fn returns(mut self, schema: BodySchema, text: &str) -> Self {
         let new = schema(&mut self);
         if new.is_null() {
             return self;
         }
-        let schema = &mut self.response(200)["content"][JSON]["schema"];
-        if let Some(Value::Array(alternatives)) = schema.get_mut("anyOf") {
-            alternatives.retain(|it| *it != new);
-            alternatives.insert(0, new);
-        } else if schema.is_null() || *schema == new {
-            *schema = new;
-        } else {
-            *schema = json!({"anyOf": [new, schema.take()]});
+        self.response(200)["content"][JSON]["schema"] = new.clone();
+        if !self.results.contains(&new) {
+            self.results.push(new);
         }
         self.status(200, text)
+    }
+
+    /// Describes a stream of JSON lines, which OpenAPI 3.1 can only declare as text.
+    pub(crate) fn lines<T: ToSchema>(mut self) -> Self {
+        self.register::<T>();
+        self.file("application/x-ndjson", &format!("One `{}` on each line.", T::name()))
     }
 
     /// Describes a `Raw` response.
     pub(crate) fn file(mut self, media: &str, text: &str) -> Self {
         self.response(200)["content"][media]["schema"] = match media {
             JSON => json!({"type": "object"}),
-            "text/plain" => json!({"type": "string"}),
+            "text/plain" | "application/x-ndjson" => json!({"type": "string"}),
             _ => json!({"type": "string", "format": "binary"}),
         };
         self.status(200, text)
