@@ -236,7 +236,9 @@ async fn every_command_returns_its_first_result_and_refuses_the_key_of_another()
         ["reservation list", "move list", "service history db", "quota list", "secret list"];
     let read = || lists.map(|line| walk.it.run(line));
     let before = read();
-    for (line, first) in walk.done.iter().filter(|(_, first)| first[0] == 0) {
+    // A restore forgets the outcomes of the old cluster's membership changes.
+    let kept = walk.done.iter().filter(|(line, it)| it[0] == 0 && !line.starts_with("server"));
+    for (line, first) in kept {
         walk.repeat(&line.replace(" --wait", ""), first);
     }
     assert_eq!(read(), before);
