@@ -83,7 +83,7 @@ fn key(text: &str) -> Result<String, String> {
     if is_plain && text.trim() == text && (1..=128).contains(&text.len()) {
         Ok(text.to_owned())
     } else {
-        Err("expected 1 to 128 printable ASCII characters".to_owned())
+        Err("expected 1 to 128 printable ASCII characters, with no space at either end".to_owned())
     }
 }
 

@@ -10,6 +10,9 @@ use crate::exit::{DETAIL_INDENT, Failure};
 
 /// Prefix of the 503 message of a master that knows no leader.
 const NO_LEADER: &str = "No leader";
+/// The hint of a 422. Masters up to 0.4.0 advise a new key, which could make a change twice.
+const KEY_REUSED: &str =
+    "Nothing was done now; see what the first command did in: holdfast audit list";
 /// Prefix of the 400 message with which a TLS port answers plain HTTP.
 pub(super) const NEEDS_TLS: &str = "This port speaks TLS";
 
@@ -110,12 +113,13 @@ pub(crate) fn text(status: StatusCode, body: &[u8]) -> String {
 
 /// Formats a JSON error.
 pub(crate) fn report(status: u16, error: &ErrorBody) -> String {
+    let hint = if status == 422 { KEY_REUSED } else { error.hint.as_str() };
     let details = [
         ("element", error.index.map(|index| index.to_string()).unwrap_or_default()),
         ("wanted", human::list(error.wanted.iter().flatten())),
         ("available", human::list(error.available.iter().flatten())),
         ("blocked by", human::list(error.blocked_by.iter().flatten())),
-        ("next", human::translate(&error.hint)),
+        ("next", human::translate(hint)),
     ];
     let mut text = format!("{} ({status})", one_line(&error.message));
     for (label, detail) in details.iter().filter(|(_, detail)| !detail.is_empty()) {

@@ -68,6 +68,8 @@ pub(crate) struct Key {
     usage: Usage,
     /// The number of requests that have got a key.
     requests: usize,
+    /// Whether the next request is the first with a key that may have been used.
+    may_replay: bool,
     note: Note,
 }
 
@@ -97,7 +99,7 @@ impl Key {
             Some(text) => (text.clone(), Usage::Given),
             None => (format!("{:032x}", rand::random::<u128>()), Usage::Generated),
         };
-        Some(Self { first: text.clone(), text, usage, requests: 0, note })
+        Some(Self { first: text.clone(), text, usage, requests: 0, may_replay: false, note })
     }
 }
 
@@ -114,6 +116,7 @@ impl Client {
         } else if let Some(note) = key.note.encode() {
             request = request.header(StoredKey::NOTE_HEADER, &note);
         }
+        key.may_replay = key.requests == 0 && key.usage != Usage::Generated;
         key.requests += 1;
         if key.usage == Usage::Generated {
             request.generated_key(&text)
@@ -162,6 +165,21 @@ impl Client {
         let Some((key, first)) = own else { return Ok(false) };
         (key.usage, key.note) = (Usage::Repeated, first);
         Ok(true)
+    }
+
+    /// Says that the next result is an earlier one, which may no longer describe the cluster.
+    pub(super) async fn announce_replay(&mut self) -> Result<(), Failure> {
+        let Some(key) = self.key.as_mut().filter(|it| it.may_replay) else { return Ok(()) };
+        key.may_replay = false;
+        let read = routes::get_key().query([("key", &*key.first)]);
+        match self.get(read).await {
+            Ok(_) => anstream::eprintln!(
+                "note: this key was used before; a repeat returns that first result or refusal"
+            ),
+            Err(Failure::Refused(_)) => {}
+            Err(failure) => return Err(failure),
+        }
+        Ok(())
     }
 
     /// Derives the key from the command line as well. Scripts rely on some commands accepting a key

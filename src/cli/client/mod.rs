@@ -202,6 +202,7 @@ impl Client {
 
     /// Sends a mutating request, and prints the master's warning if it has one.
     pub(crate) async fn execute(&mut self, request: Request) -> Result<Response, Failure> {
+        Box::pin(self.announce_replay()).await?;
         let response = self.run(self.api.clone().send(request)).await?;
         if let Some(warning) = response.header("holdfast-warning") {
             anstream::eprintln!("warning: {}", escape::line(warning));
