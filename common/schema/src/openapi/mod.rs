@@ -34,6 +34,10 @@ pub fn document() -> Value {
     }
     tags.dedup();
     schemas.entry("ErrorBody".to_owned()).or_default()["properties"]["reason"] = reason();
+    // Java would make a closed `Empty` a map and always send it, marking each resource as shared.
+    if let Some(Value::Object(empty)) = schemas.get_mut("Empty") {
+        empty.remove("additionalProperties");
+    }
     let schemas: BTreeMap<_, _> =
         schemas.iter().map(|(name, it)| (name, extensible(flatten(it, &schemas)))).collect();
     let mut document = json!({
@@ -118,8 +122,10 @@ fn flatten(schema: &Value, schemas: &BTreeMap<String, Value>) -> Value {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let (mut properties, mut required) = (json!({}), Vec::new());
     for (name, field) in parts.iter().filter_map(|it| it["properties"].as_object()).flatten() {
-        if let Some(Value::Array(tags)) = properties[name].get_mut("enum") {
-            tags.extend(list(&field["enum"]));
+        if let Some(first) = properties.get_mut(name) {
+            if let Some(Value::Array(tags)) = first.get_mut("enum") {
+                tags.extend(list(&field["enum"]));
+            }
             continue;
         }
         properties[name] = field.clone();
