@@ -127,6 +127,24 @@ fn a_reservation_has_exactly_its_amounts() {
 }
 
 #[test]
+fn a_reservation_counts_the_volume_that_was_made_of_it() {
+    let mut rig = Rig::new();
+    let (agent_id, create) = rig.plan(&volume("size: 64")).unwrap().operations.remove(1);
+    let reserve = rig.plan(&reservation("resources: {disk: 64}")).unwrap();
+    let mut volumes = reserve.operations[0].1.converted();
+    volumes[0].disk = create.converted().remove(0).disk;
+    rig.commit(reserve).unwrap();
+    let (operation_id, operation) = (rig.world.fresh_id(), Operation::Create { volumes });
+    rig.world.apply(CommandKind::Operate { agent_id, operation_id, operation });
+    rig.allows_data_loss = true;
+    rig.check(&volume("size: 96"), "more disk than its reservation 'r' has free");
+    rig.check(&(volume("size: 96") + &reservation("resources: {disk: 96}")), "Changed");
+    rig.check(&reservation("absent: true"), "cannot release the disk of its volume 'v'");
+    rig.check(&(reservation("absent: true") + &volume("absent: true")), "Removed");
+    assert_eq!(rig.world.reserved(0), "");
+}
+
+#[test]
 fn another_principal_finds_the_same_items() {
     let mut rig = Rig::new();
     rig.world.principal = Some(Principal::new("alice"));

@@ -6,7 +6,7 @@ use std::slice;
 
 use resources::operation::Operation;
 use resources::resource::Resource;
-use resources::types::id::{AgentId, LogIndex, Principal, VolumeId};
+use resources::types::id::{AgentId, LogIndex, OperationId, Principal, VolumeId};
 
 use super::catalog::{Key, items_of};
 use super::steps::{Steps, amount, differences, sum};
@@ -83,9 +83,10 @@ impl Catalog {
             (grows, basis.is_empty().then_some(choice), is_later)
         });
         let mut planner = Planner { context, draft: state.clone(), plan: Plan::default() };
+        planner.plan.declaration.report.awaited = self.unconfirmed(items);
         let mut reports = BTreeMap::new();
         for (position, item, basis) in order {
-            let report = planner.item(self, state, item).map_err(|it| (&item.name, it))?;
+            let report = planner.item(self, item).map_err(|it| (&item.name, it))?;
             if report.change != ItemChange::Unchanged {
                 planner.plan.declaration.basis.extend(basis);
             }
@@ -94,6 +95,26 @@ impl Catalog {
         planner.plan.declaration.generation = state.declarations;
         planner.plan.declaration.report.items = reports.into_values().collect();
         Ok(planner.plan)
+    }
+
+    /// Returns the operations of earlier callers on these items. They can still fail, so a caller
+    /// who waits must wait for them too.
+    fn unconfirmed(&self, items: &[Item]) -> Vec<OperationId> {
+        let names: BTreeSet<&ItemName> = items.iter().map(|it| &it.name).collect();
+        let mut agents: BTreeMap<&AgentId, &Agent> = BTreeMap::new();
+        for Item { name, .. } in items {
+            let holders = self.parts(name).into_iter();
+            let holders = holders.filter(|it| !it.0.is_inactive_copy(it.1)).map(|it| it.0);
+            for agent in holders.chain(self.with(Key::Destroying(name.clone()))) {
+                agents.insert(&agent.id, agent);
+            }
+        }
+        let pending = agents.into_values().flat_map(|it| it.pending.values());
+        let own = pending.filter(|it| !it.is_settled() && !it.is_launch()).filter(|record| {
+            let touched = [record.operation.consumed(), record.operation.converted()].concat();
+            touched.iter().flat_map(items_of).any(|it| names.contains(&it))
+        });
+        own.map(|it| it.operation_id.clone()).collect()
     }
 
     /// Finds the current copy of an item, and checks what the file cannot change about it.
@@ -177,12 +198,7 @@ impl Item {
 }
 
 impl Planner<'_> {
-    fn item(
-        &mut self,
-        catalog: &mut Catalog,
-        state: &State,
-        item: &Item,
-    ) -> Result<ItemReport, Refusal> {
+    fn item(&mut self, catalog: &mut Catalog, item: &Item) -> Result<ItemReport, Refusal> {
         let mut report = ItemReport {
             name: item.name.clone(),
             change: ItemChange::Unchanged,
@@ -199,13 +215,9 @@ impl Planner<'_> {
             // An obstacle is the cause of any other refusal.
             let is_idle = steps.as_ref().is_ok_and(|it| it.operations.is_empty());
             let steps = blocked.filter(|_| !is_idle).map_or(steps, Err)?;
-            self.await_pending(state.agent(&agent.id), item);
             self.change(item, (agent, parts), steps, &mut report)?;
         } else {
             self.check_missing(catalog, item)?;
-            for agent in catalog.with(Key::Destroying(item.name.clone())) {
-                self.await_pending(state.agent(&agent.id), item);
-            }
             report.warning = catalog.remains(&self.draft, item).as_ref().map(ToString::to_string);
         }
         if report.agent_id.is_none() || item.amounts.is_empty() {
@@ -218,16 +230,6 @@ impl Planner<'_> {
             self.change(item, (agent, Vec::new()), steps, &mut report)?;
         }
         Ok(report)
-    }
-
-    /// A caller who waits must also wait for the changes of earlier callers, which can still fail.
-    fn await_pending(&mut self, agent: Option<&Agent>, item: &Item) {
-        let pending = agent.into_iter().flat_map(|it| it.pending.values());
-        let pending = pending.filter(|it| !it.is_settled() && !it.is_launch());
-        let own = pending.filter(|it| {
-            it.operation.consumed().iter().chain(&it.operation.converted()).any(|it| item.has(it))
-        });
-        self.plan.declaration.report.awaited.extend(own.map(|it| it.operation_id.clone()));
     }
 
     /// Checks that an item without a current copy does not exist, and that it may start empty.
@@ -385,6 +387,11 @@ impl Planner<'_> {
                 if let Rejection::Member { position, .. } = rejection { position } else { 0 };
             let failed =
                 members.iter().zip(0..).find(|it| it.1 == position).map_or(first, |it| it.0);
+            if let Rejection::Insufficient { volumes, .. } = rejection.root()
+                && let Some(id) = volumes.iter().find_map(Resource::volume_id)
+            {
+                return Err(Refusal::HoldsVolume(id.to_string()));
+            }
             let rejection = Box::new(rejection.root().clone());
             return Err(Refusal::Rejected(name(&failed.operation), rejection));
         }

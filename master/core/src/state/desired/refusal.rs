@@ -42,6 +42,8 @@ pub enum Refusal {
     NoRoom(AgentId, String, String),
     #[error("needs more disk than its reservation '{0}' has free")]
     Outgrows(String),
+    #[error("cannot release the disk of its volume '{0}'")]
+    HoldsVolume(String),
     #[error("was reserved by another principal, so the caller cannot add to it")]
     OtherPrincipal,
     /// The state rejects the operation of this name.
@@ -126,6 +128,7 @@ impl Refusal {
             }
             Self::NoAgent(..) | Self::NoRoom(..) => "Ask for less, or release other resources",
             Self::Outgrows(_) => "Raise the `disk` of that reservation in the same file",
+            Self::HoldsVolume(_) => "Keep that disk, or list the volume as smaller or absent too",
             Self::OtherPrincipal => {
                 "Apply the file as the principal in `holdfast reservation list`, or use a new name"
             }
