@@ -18,9 +18,9 @@ use crate::observations::Observations;
 
 /// The role of the one volume that is moved without a service.
 pub(crate) const ROLE: &str = "moved";
-/// The role of the one reservation that is moved whole, and the number of its resources.
+/// The role of the one reservation that is moved whole, and the sum of its memory and disk.
 pub(crate) const WHOLE_ROLE: &str = "whole";
-const WHOLE_PARTS: usize = 4;
+const WHOLE_MIB: i64 = 52;
 
 /// A volume's directory: the machine, and `role/id`.
 pub(crate) type Directory = (u64, String);
@@ -190,15 +190,21 @@ fn reservation_is_whole(state: &State) -> Result<(), Violation> {
     };
     let usable = state.agents().map(|agent| {
         let mut own = agent.total.reserved(&job.role);
-        own.subtract_all(&agent.withheld_by_moves());
-        own.iter().count()
+        let locked = agent.withheld_by_moves();
+        own.subtract_all(&locked);
+        // A lock does not cover the disk of a volume that the target has failed to create. That
+        // disk may be offered until the move has failed.
+        for missing in locked.volumes().filter(|it| !agent.total.contains_one(it)) {
+            own.subtract(&missing.to_plain_disk());
+        }
+        own.iter().map(|it| it.value.quantity().milli() / 1000).sum::<i64>()
     });
-    let usable = Vec::from_iter(usable.filter(|parts| *parts > 0));
+    let usable = Vec::from_iter(usable.filter(|amount| *amount > 0));
     // A running move is listed first.
-    if usable == Vec::from_iter((!job.is_running()).then_some(WHOLE_PARTS)) {
+    if usable == Vec::from_iter((!job.is_running()).then_some(WHOLE_MIB)) {
         return Ok(());
     }
-    Err(format!("agents may offer {usable:?} parts of the labelled reservation"))
+    Err(format!("agents may offer {usable:?} MiB of the labelled reservation"))
 }
 
 /// Returns whether all moves have ended and released everything but the current copy.

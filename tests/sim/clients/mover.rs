@@ -139,7 +139,7 @@ fn whole_reservation(agent_id: &str) -> Value {
         resource["reservations"][0]["labels"] = json!({"labels": [{"key": "app", "value": "a"}]});
         resource
     };
-    let volumes = ["v1", "v2"].map(|id| {
+    let [first, second] = ["v1", "v2"].map(|id| {
         let mut volume = labelled("disk", 8);
         let mount = json!({"container_path": id, "mode": "RW"});
         volume["disk"] = json!({"persistence": {"id": id}, "volume": mount});
@@ -148,6 +148,8 @@ fn whole_reservation(agent_id: &str) -> Value {
     let amounts = [labelled("mem", 32), labelled("disk", 20)];
     transaction(vec![
         (agent_id, ("RESERVE", json!({"resources": amounts}))),
-        (agent_id, ("CREATE", json!({"volumes": volumes}))),
+        // A CREATE that fails halfway would leave a directory without a volume.
+        (agent_id, ("CREATE", json!({"volumes": [first]}))),
+        (agent_id, ("CREATE", json!({"volumes": [second]}))),
     ])
 }
