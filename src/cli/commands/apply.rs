@@ -54,7 +54,7 @@ pub(crate) struct Apply {
     /// File in JSON, YAML or TOML; - reads standard input
     #[arg(short = 'f', long = "file", value_name = "FILE")]
     file: PathBuf,
-    /// Allow a smaller volume, and the removal of items that are marked absent
+    /// Allow smaller volumes, removing absent items, and empty volumes for those of gone agents
     #[arg(long)]
     allow_data_loss: bool,
     #[command(flatten)]

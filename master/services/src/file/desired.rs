@@ -89,6 +89,10 @@ fn item(field: Field<'_>, kind: ItemKind) -> Result<Item, InvalidFile> {
         }
         ItemKind::Reservation => fields.required("resources", read::RESOURCES_EXAMPLE, amounts)?,
     };
+    let protected = fields.optional("protected", Field::flag)?;
+    if protected == Some(true) && amounts.is_empty() {
+        return Err(field.error(format!("{} is both protected and absent", quote(&name))));
+    }
     let mut attributes = BTreeMap::new();
     for entry in fields.or_default("attributes", |it| it.entries("{rack: r1}"))? {
         attributes.insert(entry.key.to_owned(), entry.text("a value")?.to_owned());
@@ -99,7 +103,7 @@ fn item(field: Field<'_>, kind: ItemKind) -> Result<Item, InvalidFile> {
         agent: fields.optional("agent", |it| read::word(it, "an id, id suffix or hostname"))?,
         attributes,
         path: fields.optional("path", path)?,
-        protected: fields.optional("protected", Field::flag)?,
+        protected,
     })
 }
 

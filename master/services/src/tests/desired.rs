@@ -36,6 +36,7 @@ impl Rig {
             allows_data_loss: self.allows_data_loss,
             can_view: &|_| true,
             is_connected: &|id| !world.disconnected.contains(id),
+            used_bytes: &|_, _| Some(40 << 20),
         };
         let plan = self.catalog.plan(&world.state, &items, context);
         assert_eq!(plan, Catalog::default().plan(&world.state, &items, context));
@@ -98,7 +99,7 @@ fn a_volume_is_created_resized_and_removed_with_its_disk() {
         ("size: 64, path: other", true, "has the path 'v'"),
         ("size: 1GiB, agent: S1", false, "Changed c-S1 size: 64MiB -> 1GiB"),
         ("size: 2GiB", false, "needs disk 1GiB on agent c-S1, which has none"),
-        ("size: 32", false, "would shrink (size: 1GiB -> 32MiB); confirm"),
+        ("size: 32", false, "would shrink (size: 1GiB -> 32MiB) and holds 40MiB, more than"),
         ("size: 32", true, "Changed"),
         ("absent: true, protected: false", true, "volumes protected"),
         ("size: 32, protected: false", false, "protected: true -> false"),
@@ -136,11 +137,13 @@ fn a_reservation_counts_the_volume_that_was_made_of_it() {
     rig.commit(reserve).unwrap();
     let (operation_id, operation) = (rig.world.fresh_id(), Operation::Create { volumes });
     rig.world.apply(CommandKind::Operate { agent_id, operation_id, operation });
+    let both = reservation("absent: true") + &volume("absent: true");
+    rig.check(&both, "(size: 64MiB -> none); reservation data/r would be removed");
     rig.allows_data_loss = true;
     rig.check(&volume("size: 96"), "more disk than its reservation 'r' has free");
     rig.check(&(volume("size: 96") + &reservation("resources: {disk: 96}")), "Changed");
     rig.check(&reservation("absent: true"), "cannot release the disk of its volume 'v'");
-    rig.check(&(reservation("absent: true") + &volume("absent: true")), "Removed");
+    rig.check(&both, "Removed");
     assert_eq!(rig.world.reserved(0), "");
 }
 
@@ -192,9 +195,9 @@ fn a_volume_that_cannot_be_used_is_not_created_again() {
     rig.check(&file, "Unchanged c-S0 is on agent c-S0, which is unreachable");
     rig.check(&volume("size: 96"), "volume data/v is on agent c-S0, which is unreachable");
     rig.world.apply(CommandKind::MarkGone { agent_id: agent(0) });
-    rig.check(&file, "which is gone, and would start empty; confirm");
+    rig.check(&file, "which is gone, and starts empty; confirm");
     rig.allows_data_loss = true;
-    rig.check(&file, "Created c-S1");
+    rig.check(&file, "Created c-S1 size: none -> 64MiB, was on agent c-S0, which is gone");
     rig.world.restore(backup);
     rig.check(&file, "the masters were restored");
 }
@@ -258,6 +261,7 @@ fn a_file_is_read_as_it_was_saved_or_refused_with_its_line() {
     }
     for (text, expected) in [
         (volume("size: 64, protectd: true"), "line 1: unknown key 'protectd' in a volume; did you"),
+        (volume("absent: true, protected: true"), "both protected and absent"),
         (volume("size: 10"), "needs a unit"),
         (volume("size: 1,5GiB"), "decimals with a point"),
         (volume("size: 64, agent: "), "agent: expected"),

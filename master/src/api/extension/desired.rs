@@ -25,6 +25,7 @@ use crate::state::command::level;
 use crate::state::desired::{
     Catalog, Context, Item, ItemChange, ItemKind, ItemName, Obstacle, Plan, Refusal, Report,
 };
+use crate::state::reservations::safeguards::volume_name;
 use crate::state::{self, Rejection};
 
 /// The call name in the audit log.
@@ -150,6 +151,9 @@ impl Call<'_> {
             allows_data_loss: self.allows_data_loss,
             can_view: &|resource| viewer.can_view(resource),
             is_connected: &|agent_id| view.is_connected(agent_id),
+            used_bytes: &|agent_id, volume| {
+                Some(view.usage.get(agent_id)?.volumes.get(&volume_name(volume)?)?.bytes)
+            },
         };
         catalog.plan(&view.state, &self.items, context)
     }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
+use agent_protocol::usage::size_bytes;
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::types::id::{AgentId, LogIndex, OperationId, Principal, VolumeId};
@@ -32,6 +33,8 @@ pub struct Context<'a> {
     pub can_view: &'a dyn Fn(&Resource) -> bool,
     /// Whether an agent has a session with the leader.
     pub is_connected: &'a dyn Fn(&AgentId) -> bool,
+    /// The last measured usage of a volume.
+    pub used_bytes: &'a dyn Fn(&AgentId, &Resource) -> Option<u64>,
 }
 
 /// The changes that bring the state to that of a file.
@@ -50,6 +53,8 @@ struct Planner<'a> {
     context: Context<'a>,
     draft: State,
     plan: Plan,
+    /// The loss of data that the present item needs.
+    loss: Option<String>,
 }
 
 impl Catalog {
@@ -82,15 +87,23 @@ impl Catalog {
             let is_later = (item.name.kind == ItemKind::Volume) == grows;
             (grows, basis.is_empty().then_some(choice), is_later)
         });
-        let mut planner = Planner { context, draft: state.clone(), plan: Plan::default() };
+        let mut planner =
+            Planner { context, draft: state.clone(), plan: Plan::default(), loss: None };
         planner.plan.declaration.report.awaited = self.unconfirmed(items);
-        let mut reports = BTreeMap::new();
+        let (mut reports, mut losses) = (BTreeMap::new(), Vec::<(&ItemName, String)>::new());
         for (position, item, basis) in order {
             let report = planner.item(self, item).map_err(|it| (&item.name, it))?;
             if report.change != ItemChange::Unchanged {
                 planner.plan.declaration.basis.extend(basis);
             }
+            losses.extend(planner.loss.take().map(|loss| (&item.name, loss)));
             reports.insert(position, report);
+        }
+        // One flag confirms all losses, so the refusal must name all of them.
+        let mut losses = losses.into_iter().filter(|_| !context.allows_data_loss);
+        if let Some((first, loss)) = losses.next() {
+            let all = losses.fold(loss, |text, (item, loss)| format!("{text}; {item} {loss}"));
+            return Err((first, Refusal::DataLoss(all)));
         }
         planner.plan.declaration.generation = state.declarations;
         planner.plan.declaration.report.items = reports.into_values().collect();
@@ -159,7 +172,7 @@ impl Catalog {
             let obstacle = match (item.name.kind, agent.is_inactive_copy(it)) {
                 (ItemKind::Volume, false) if agent.is_trashed(it) => Obstacle::Trashed,
                 (ItemKind::Volume, true) if state.is_last_copy(agent, &volume_name(it)?) => {
-                    Obstacle::Trashed
+                    Obstacle::LastCopy
                 }
                 (ItemKind::Reservation, true) if !it.is_persistent_volume() => Obstacle::Moving,
                 _ => return None,
@@ -217,8 +230,9 @@ impl Planner<'_> {
             let steps = blocked.filter(|_| !is_idle).map_or(steps, Err)?;
             self.change(item, (agent, parts), steps, &mut report)?;
         } else {
-            self.check_missing(catalog, item)?;
-            report.warning = catalog.remains(&self.draft, item).as_ref().map(ToString::to_string);
+            self.loss = self.check_missing(catalog, item)?;
+            let remains = catalog.remains(&self.draft, item).as_ref().map(ToString::to_string);
+            report.warning = remains.or_else(|| self.loss.clone());
         }
         if report.agent_id.is_none() || item.amounts.is_empty() {
             catalog.refresh(&self.draft);
@@ -232,8 +246,8 @@ impl Planner<'_> {
         Ok(report)
     }
 
-    /// Checks that an item without a current copy does not exist, and that it may start empty.
-    fn check_missing(&self, catalog: &Catalog, item: &Item) -> Result<(), Refusal> {
+    /// Checks that an item without a current copy does not exist. Returns the loss if it had data.
+    fn check_missing(&self, catalog: &Catalog, item: &Item) -> Result<Option<String>, Refusal> {
         if self.draft.is_restore_open() {
             return Err(Refusal::RestoreOpen);
         }
@@ -245,7 +259,7 @@ impl Planner<'_> {
             return Err(Refusal::Unreconciled(agent.id.clone()));
         }
         if item.amounts.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
         if let Some(service) = item.service(&self.draft) {
             return Err(Refusal::OfService(service.to_owned()));
@@ -253,19 +267,10 @@ impl Planner<'_> {
         catalog.remains(&self.draft, item).map_or(Ok(()), Err)?;
         let id =
             VolumeId::parse(&item.name.name).ok().filter(|_| item.name.kind == ItemKind::Volume);
-        let Some(id) = id else { return Ok(()) };
+        let Some(id) = id else { return Ok(None) };
         let mut gone = self.draft.gone_agents();
         let lost = gone.find(|it| it.resources.find_volume(&item.name.role, &id).is_some());
-        lost.map_or(Ok(()), |it| {
-            self.confirm(format!(
-                "was on agent {}, which is gone, and would start empty",
-                it.agent_id
-            ))
-        })
-    }
-
-    fn confirm(&self, loss: String) -> Result<(), Refusal> {
-        if self.context.allows_data_loss { Ok(()) } else { Err(Refusal::DataLoss(loss)) }
+        Ok(lost.map(|it| format!("was on agent {}, which is gone, and starts empty", it.agent_id)))
     }
 
     /// Releases the disk that is still reserved for a missing volume, as after a failed CREATE.
@@ -348,11 +353,15 @@ impl Planner<'_> {
         }
         let lines = differences(item.name.kind, &sum(parts.iter().copied()), &sum(&result));
         let shrinks = matches!(operations.first(), Some(Operation::Shrink { .. }));
-        // The other checks come first, so that the flag is advised only where it helps.
         self.run(&agent.id, operations)?;
         if shrinks || result.is_empty() {
             let verb = if shrinks { "shrink" } else { "be removed" };
-            self.confirm(format!("would {verb} ({})", lines.join(", ")))?;
+            let used = parts.first().and_then(|it| (self.context.used_bytes)(&agent.id, it));
+            let excess = used.filter(|it| result.first().is_some_and(|new| *it > size_bytes(new)));
+            report.warning = excess
+                .map(|it| format!("holds {}MiB, more than its new size", it.div_ceil(1 << 20)));
+            let also = report.warning.as_ref().map(|it| format!(" and {it}")).unwrap_or_default();
+            self.loss = Some(format!("would {verb} ({}){also}", lines.join(", ")));
         }
         report.differences.extend(lines);
         if let Some((is_on, volume)) = protection {
@@ -392,7 +401,14 @@ impl Planner<'_> {
             {
                 return Err(Refusal::HoldsVolume(id.to_string()));
             }
-            let rejection = Box::new(rejection.root().clone());
+            let mut rejection = Box::new(rejection.root().clone());
+            // The state reports the resize of a used volume as a shortage.
+            if let Rejection::Insufficient { agent_id, wanted, tasks, .. } =
+                rejection.root().clone()
+                && wanted.iter().any(Resource::is_persistent_volume)
+            {
+                *rejection = Rejection::VolumesInUse { agent_id, volumes: wanted, tasks };
+            }
             return Err(Refusal::Rejected(name(&failed.operation), rejection));
         }
         self.plan.operations.extend(members.into_iter().map(|it| (it.agent_id, it.operation)));

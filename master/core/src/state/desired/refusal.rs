@@ -73,6 +73,8 @@ pub enum Obstacle {
     Purged,
     #[error("in the trash")]
     Trashed,
+    #[error("in the trash, as it was before its move to an agent that is now gone")]
+    LastCopy,
 }
 
 impl Obstacle {
@@ -99,6 +101,7 @@ impl Obstacle {
             Self::Unavailable => "Run `holdfast doctor`; the data may still exist",
             Self::Moving => "Wait for the move or cancel it; see `holdfast move list`",
             Self::Purged => "Wait for the purge or cancel it; see `holdfast purge list`",
+            Self::LastCopy => "This is its last copy; get it back with `holdfast volume restore`",
             Self::Trashed => "Get it back with `holdfast volume restore`, or destroy it first",
         }
     }
@@ -114,9 +117,10 @@ impl Refusal {
                 "Leave it out of the file, and compare them in `holdfast volume list` and \
                  `holdfast reservation list`"
             }
-            Self::OfService(_) => "Change the service's file, or choose another id",
+            Self::OfService(_) => "Leave it out, and use `holdfast service` or `holdfast volume`",
             Self::Elsewhere(..) => {
-                "Correct the file, or first use `holdfast volume move` or `reservation move`"
+                "A file applies to the current copy alone, and never moves it; see \
+                 `holdfast volume move` and `holdfast reservation move`"
             }
             Self::Path(_) | Self::Rejected(..) => "Correct the file; nothing was changed",
             Self::DataLoss(_) => "Nothing was changed. In the API, add allow_data_loss=true",
