@@ -33,7 +33,7 @@ def create_volume(agent: str) -> None:
     reserve = models.AgentOperation(
         agent_id=agent, type_=models.AgentOperationType.RESERVE, reserve=models.ResourceList([disk])
     )
-    assert isinstance(result := commit(reserve), models.TransactionResponse), result
+    assert isinstance(result := commit(reserve), models.ApplyTransactionResult), result
     [reservation] = list_reservations.sync(client=CLIENT, role=ROLE)
     assert reservation.quantities["disk"] == 16, reservation
 
@@ -44,10 +44,11 @@ def create_volume(agent: str) -> None:
     create = models.AgentOperation(
         agent_id=agent, type_=models.AgentOperationType.CREATE, create=models.VolumeList([disk])
     )
-    assert isinstance(result := commit(create), models.TransactionResponse), result
+    assert isinstance(result := commit(create), models.ApplyTransactionResult), result
     [volume] = list_volumes.sync(client=CLIENT, role=ROLE)
     assert (volume.id, volume.size, volume.confirmed) == ("orders", 16, True), volume
     assert isinstance(result := commit(create), models.ErrorBody), result
+    assert result.reason == "VOLUME_EXISTS", result
 
 
 def create_service(name: str) -> None:

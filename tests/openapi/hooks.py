@@ -24,6 +24,18 @@ def with_own_peer(body):
 
 
 @schemathesis.hook
+def before_load_schema(ctx: object, raw_schema: object) -> None:
+    """Widens the integers that are `int64` only for the sake of Java. Masters accept all of u64."""
+    if isinstance(raw_schema, dict):
+        if raw_schema.get("format") == "int64" and "minimum" in raw_schema:
+            raw_schema["format"] = "uint64"
+        raw_schema = list(raw_schema.values())
+    if isinstance(raw_schema, list):
+        for item in raw_schema:
+            before_load_schema(ctx, item)
+
+
+@schemathesis.hook
 def before_call(ctx, case, kwargs):
     if case.method.upper() == "GET":
         return

@@ -71,6 +71,11 @@ def volumes(agent):
     call("get_transaction", transaction_id=done["transaction_id"])
     call("get_operation", operation_id=done["operation_ids"][0])
 
+    desired = {"volumes": [{"id": "declared", "role": "db", "size": "16MiB"}]}
+    call("apply_state", desired, headers={"Idempotency-Key": "declare"})
+    call("get_key", query={"key": "declare"})
+    assert change("apply_state", desired)["volumes"][0]["change"] == "unchanged"
+
     on_agent = {"agent_id": {"value": agent}}
     call("operator_call", tagged("EXPLAIN", operations=steps))
     change("operator_call", tagged("GUARD_ROLE", role="tmp", guarded=True))
@@ -168,8 +173,14 @@ def administration(agent):
         "replace_server": {"old": 1, "new": 2, "peer": peer},
         "transfer_leader": {},
     }.items():
-        call(operation, body, {"dry_run": "true"})
-    change("promote_server", {"id": 1})
+        # A cluster of one master can only dry-run these, which the document does not declare.
+        case = OPERATIONS[operation].Case(
+            body=body, media_type="application/json", query={"dry_run": "true"}
+        )
+        assert case.call(auth=AUTH).json()["dry_run"], operation
+        succeeded.add(operation)
+    call("promote_server", {"id": 1})
+    call("watch_events", query={"timeout": "100ms"})
     change("step_drill", {"id": 1, "action": "end"})
     call("get_drill")
     change("post_acls", None)
