@@ -230,8 +230,13 @@ class Watch:
         return self
 
     def __next__(self) -> Event:
-        if event := self._client._runner.run(self._stream.next(self._timeout)):
-            return event
+        runner = self._client._runner
+        try:
+            if event := runner.run(self._stream.next(self._timeout)):
+                return event
+        except RuntimeError:
+            if not runner.is_closed:
+                raise
         raise StopIteration
 
     def close(self) -> None:

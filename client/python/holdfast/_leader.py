@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, NamedTuple, NoReturn, TypeVar
+from typing import NamedTuple, NoReturn, TypeVar
 from urllib.parse import urlsplit
 
 import aiohttp
@@ -27,6 +27,7 @@ T = TypeVar("T")
 SILENCE = 0.15
 PROBE_INTERVAL = 1.0
 PROBE_TIMEOUT = 3.0
+SEARCH_TIMEOUT = 10.0
 # Each failure at an address delays the call's next attempt there, so the others get their turn.
 BACKOFF = 0.05
 # In a search, the leader gets these head starts over a follower, and over a master without leader.
@@ -135,6 +136,8 @@ class Leader:
         self.contact: Contact | None = None
         self.addresses: dict[str, list[str]] = {}
         self.lookups: dict[str, asyncio.Task[None]] = {}
+        self.probes: dict[tuple[Endpoint, str], asyncio.Task[aiohttp.ClientResponse | Exception]]
+        self.probes = {}
         self.headers = {"Holdfast-Errors": "json"}
         if config.login:
             token = base64.b64encode(":".join(config.login).encode()).decode()
@@ -172,7 +175,11 @@ class Leader:
                 contact = contact or await self.find(self.config.masters, failures)
                 failures[contact.endpoint] += 1
                 sending = self.attempt(contact.endpoint, request, progress)
-                reply = await (race(sending, self.monitor(contact)) if is_repeatable else sending)
+                # A repeat waits longer, because the master may only be slow.
+                patience = min(PROBE_TIMEOUT * failures[contact.endpoint], SEARCH_TIMEOUT)
+                if is_repeatable:
+                    sending = race(sending, self.monitor(contact, patience))
+                reply = await sending
                 status = reply.response.status
                 if status == 307 and (leader := leader_of(reply.response)):
                     progress.cause = f"{contact.endpoint.master} redirects to {leader}"
@@ -225,13 +232,28 @@ class Leader:
         )
 
     async def probe(self, to: Endpoint, target: str, timeout: float) -> aiohttp.ClientResponse:
-        try:
-            async with asyncio.timeout(timeout):
-                response = await self.open(to, "GET", target, {}, None)
-                await response.read()
-                return response
-        except TimeoutError:
-            raise ConnectionError(f"{to.master}: no response in {timeout:g} s") from None
+        """Calls share a probe, and it outlives them, so a busy master gets few TLS handshakes."""
+
+        async def get() -> aiohttp.ClientResponse | Exception:
+            try:
+                async with asyncio.timeout(timeout):
+                    response = await self.open(to, "GET", target, {}, None)
+                    await response.read()
+                    return response
+            except TimeoutError:
+                return ConnectionError(f"{to.master}: no response in {timeout:g} s")
+            except NETWORK_ERRORS as error:
+                # If it were raised with no call waiting, asyncio would log it.
+                return error
+            finally:
+                del self.probes[to, target]
+
+        if (to, target) not in self.probes:
+            self.probes[to, target] = asyncio.create_task(get())
+        outcome = await asyncio.shield(self.probes[to, target])
+        if isinstance(outcome, Exception):
+            raise outcome
+        return outcome
 
     async def find(self, masters: list[str], failures: Counter[Endpoint]) -> Contact:
         """Asks all addresses at once. Any master will do, because some calls need no leader."""
@@ -239,7 +261,7 @@ class Leader:
         async def ask(endpoint: Endpoint) -> Contact:
             await asyncio.sleep(BACKOFF * failures[endpoint])
             try:
-                response = await self.probe(endpoint, "/redirect", PROBE_TIMEOUT)
+                response = await self.probe(endpoint, "/redirect", SEARCH_TIMEOUT)
             except aiohttp.ClientConnectorCertificateError as error:
                 raise ConfigError(f"{endpoint.master}: {error.certificate_error}") from None
             if (leader := leader_of(response)) != endpoint.master:
@@ -248,7 +270,7 @@ class Leader:
 
         return await self.at_any(masters, ask)
 
-    async def monitor(self, contact: Contact) -> NoReturn:
+    async def monitor(self, contact: Contact, patience: float = PROBE_TIMEOUT) -> NoReturn:
         """Raises a network error once a response from `contact` is no longer worth waiting for."""
 
         async def later_term(endpoint: Endpoint) -> Contact:
@@ -260,14 +282,17 @@ class Leader:
                         return Contact(endpoint, term)
                 await asyncio.sleep(PROBE_INTERVAL)
 
-        async def silence() -> Any:
+        async def check_health() -> Contact:
             # No election follows the loss of a follower that forwards the call.
             while True:
                 await asyncio.sleep(PROBE_INTERVAL)
-                await self.probe(contact.endpoint, "/health", PROBE_TIMEOUT)
+                term = term_of(await self.probe(contact.endpoint, "/health", patience))
+                # A load balancer may have sent the only poll for a later term to the lost leader.
+                if term > contact.term:
+                    return Contact(contact.endpoint, term)
 
         await asyncio.sleep(SILENCE)
-        raise Replaced(await race(self.at_any(self.config.masters, later_term), silence()))
+        raise Replaced(await race(self.at_any(self.config.masters, later_term), check_health()))
 
     async def at_any(self, masters: list[str], job: Callable[[Endpoint], Awaitable[T]]) -> T:
         async def at(master: str) -> T:

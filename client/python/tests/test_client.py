@@ -134,18 +134,15 @@ class Calls(unittest.TestCase):
             self.client(master).apply({}, timeout=0.2)
 
     def test_a_shared_name_passes_masters_that_hang_or_lack_a_quorum(self) -> None:
-        def cut_off(call: Handler) -> None:
-            second.is_silent = False
-            answer(503)(call)
+        def by_arrival(call: Handler) -> None:
+            arrivals.setdefault(call.server, len(arrivals))
+            call.server.is_silent = arrivals[call.server] == 1
+            [answer(503), hang, answer(200, [1])][arrivals[call.server]](call)
 
-        def freeze(call: Handler) -> None:
-            second.is_silent, third.is_silent = True, False
-            hang(call)
-
-        first = self.master(cut_off, answer(503))
-        second = self.master(freeze, at=("127.0.0.2", first.server_port))
-        third = self.master(answer(200, [1]), at=("127.0.0.3", first.server_port))
-        second.is_silent = third.is_silent = True
+        arrivals: dict[Master, int] = {}
+        first = self.master(by_arrival)
+        second = self.master(by_arrival, at=("127.0.0.2", first.server_port))
+        third = self.master(by_arrival, at=("127.0.0.3", first.server_port))
         found = [(0, 0, 0, "", it.server_address) for it in (first, second, third)]
         name = f"masters.test:{first.server_port}"
         with mock.patch("socket.getaddrinfo", return_value=found), Client(name) as client:
@@ -188,7 +185,9 @@ class Calls(unittest.TestCase):
             reading = pool.submit(lambda: list(events))
             self.assertRaises(TimeoutError, next, client.watch(timeout=0.05))
         self.assertEqual(reading.result(), [])
+        events = client.watch()
         client.close()
+        self.assertEqual(list(events), [])
         self.assertRaisesRegex(RuntimeError, "closed", client.agents)
 
     def test_lists_have_all_pages_unless_limited(self) -> None:
