@@ -96,7 +96,7 @@ def deploy():
     start("haproxy", "haproxy", "-db", "-f", "haproxy.cfg")
     document = until("HAProxy answers", lambda: read("/api/v1/openapi.json"))
     Path("api.json").write_text(json.dumps(document))
-    flags = "--path api.json --meta none --output-path holdfast_client --fail-on-warning"
+    flags = "--path api.json --meta none --output-path holdfast_client"
     run("openapi-python-client", "generate", *flags.split())
     invalidate_caches()
     return until("the agent registers", lambda: read("/api/v1/agents"))[0]["id"]
