@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from clusters import Cluster
+from connected import Clients
 from load import TIMEOUT, BenchError, Load, output, wrk
 
 Json = dict[str, Any]
@@ -52,12 +53,14 @@ class Caller:
     def authorization(self) -> str:
         return "Basic " + base64.b64encode(f"{self.principal}:{self.secret}".encode()).decode()
 
+    def connection(self, member: int) -> http.client.HTTPConnection:
+        if not self.ca:
+            return http.client.HTTPConnection(self.masters[member], timeout=TIMEOUT)
+        trust = ssl.create_default_context(cafile=self.ca)
+        return http.client.HTTPSConnection(self.masters[member], timeout=TIMEOUT, context=trust)
+
     def send(self, member: int, path: str, body: Json | None) -> http.client.HTTPConnection:
-        address = self.masters[member]
-        connection = http.client.HTTPConnection(address, timeout=TIMEOUT)
-        if self.ca:
-            trust = ssl.create_default_context(cafile=self.ca)
-            connection = http.client.HTTPSConnection(address, timeout=TIMEOUT, context=trust)
+        connection = self.connection(member)
         headers = {"Content-Type": "application/json", "Authorization": self.authorization()}
         connection.request("POST" if body else "GET", path, body and json.dumps(body), headers)
         return connection
@@ -124,16 +127,26 @@ class Caller:
         for agent in agents:
             self.confirm(leader, "reserve_resources", agent, [self.reserved("cpus", 16)])
 
-    def load(
-        self, member: int, agents: list[str], clients: int, seconds: int, query: str = ""
-    ) -> Load:
-        bodies = [
+    def load_bodies(self, agents: list[str]) -> list[str]:
+        return [
             json.dumps(call(name, agent, [self.reserved("cpus", 0.001)]), separators=(",", ":"))
             for agent in agents
             for name in ("reserve_resources", "unreserve_resources")
         ]
-        url = f"{'https' if self.ca else 'http'}://{self.masters[member]}/api/v1{query}"
+
+    def load(self, member: int, agents: list[str], clients: int, seconds: int) -> Load:
+        """Runs wrk, without TLS."""
+        url, bodies = f"http://{self.masters[member]}/api/v1", self.load_bodies(agents)
         return wrk(url, bodies, clients, seconds, f"-HAuthorization: {self.authorization()}")
+
+    def clients(self, member: int, agents: list[str], count: int, query: str = "") -> Clients:
+        head = (
+            f"POST /api/v1{query} HTTP/1.1\r\nHost: {self.masters[member]}\r\n"
+            f"Authorization: {self.authorization()}\r\nContent-Type: application/json\r\n"
+        )
+        bodies = self.load_bodies(agents)
+        requests = [f"{head}Content-Length: {len(it)}\r\n\r\n{it}".encode() for it in bodies]
+        return Clients(lambda: self.connection(member), count, requests)
 
 
 def call(name: str, agent: str, resources: list[Json]) -> Json:
@@ -218,7 +231,8 @@ class Deployed(Cluster):
         return self.operator.leader()
 
     def load(self, member: int, clients: int, seconds: int) -> Load:
-        return self.operator.load(member, self.agents, clients, seconds)
+        with closing(self.operator.clients(member, self.agents, clients)) as connected:
+            return connected.run(seconds)
 
     def settle(self) -> None:
         """Waits until the calls of clients that have left are executed everywhere."""
