@@ -1,5 +1,5 @@
-//! Failures and their exit codes (docs/cli.md). A failure is one line on standard error, with any
-//! details from the master indented below it.
+//! Failures and their exit codes (docs/start/cli.md). A failure is one line on standard error, with
+//! any details from the master indented below it.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-# Each alert has a runbook section with the same name in docs/operations.md.
+# Each alert has a runbook section with the same name in docs/operate/alerts.md.
 groups:
   - name: holdfast
     rules:

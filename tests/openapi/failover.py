@@ -84,7 +84,7 @@ def deploy():
         socket.create_server((host, PORT)).close()
     flags = f"--masters {','.join(MASTERS)} --agents {AGENT} --port {PORT} --api-name localhost"
     run(HOLDFAST, "init", "--in-place", "--out", "out", *flags.split())
-    manual = (Path(__file__).parents[2] / "docs/leader-discovery.md").read_text()
+    manual = (Path(__file__).parents[2] / "docs/api/leader-discovery.md").read_text()
     config = manual.split("```haproxy\n")[1].split("```")[0]
     config = config.replace("*:5050", f"127.0.0.1:{PORT}").replace("/etc/haproxy/ca.pem", CA)
     for number, host in enumerate(MASTERS, 1):

@@ -21,7 +21,7 @@ type operation struct {
 	Size, Amount int64
 }
 
-// A call is one line of a history; see docs/drills.md.
+// A call is one line of a history; see docs/operate/drills.md.
 type call struct {
 	Account    string
 	Start      int64 `json:"start_ns"`

@@ -17,7 +17,7 @@ const RELEASED_FLAGS: &str = concat!(
     include_str!("../data/release-7a9f6a56/flags.txt"),
     include_str!("../data/release-aa4a335e/flags.txt")
 );
-const GUIDE: &str = "docs/operations.md";
+const GUIDE: &str = "docs/operate/alerts.md";
 const RULES: &str = "packaging/prometheus/alerts.yml";
 const CASES: &str = "packaging/prometheus/alerts.test.yml";
 const DASHBOARD: &str = "packaging/grafana/holdfast.json";
@@ -324,15 +324,13 @@ fn metrics_of_alerts_and_dashboard_are_published() {
 fn every_alert_has_a_docs_section_and_a_test_case() {
     let [rules, guide, cases] =
         [RULES, GUIDE, CASES].map(|path| fs::read_to_string(root().join(path)).unwrap());
-    let (_, sections) = guide.split_once("\n## Alerts\n").unwrap();
     let named = |text: &str, prefix: &str| -> BTreeSet<String> {
         let names = text.lines().filter_map(|line| line.trim().strip_prefix(prefix));
         names.map(str::to_owned).collect()
     };
     let alerts = named(&rules, "- alert: ");
     assert!(!alerts.is_empty(), "found no alerts");
-    for (place, there) in [(GUIDE, named(sections, "### ")), (CASES, named(&cases, "alertname: "))]
-    {
+    for (place, there) in [(GUIDE, named(&guide, "## ")), (CASES, named(&cases, "alertname: "))] {
         let apart: Vec<String> = alerts.symmetric_difference(&there).cloned().collect();
         assert_none(&format!("alerts in {RULES} or {place} alone"), &apart);
     }

@@ -1,6 +1,6 @@
 """Tests the Python and Rust clients on separate hosts, with TLS and ACLs.
 
-- `guide` runs the programs of docs/clients.md.
+- `guide` runs the programs of docs/api/clients.md.
 - `resume` measures how soon writes and events go on after the leader loses power, and fails if one
   is lost or repeated.
 - `callers` has twenty callers apply one file at once, while the leader loses power.
@@ -30,7 +30,7 @@ import hosts
 from holdfast import Client, ConfigError, Refused, schema
 from hosts import DEADLINE, holdfast, output, query, require, until
 
-GUIDE = (Path(__file__).parents[2] / "docs/clients.md").read_text()
+GUIDE = (Path(__file__).parents[2] / "docs/api/clients.md").read_text()
 FAILOVERS = int(os.environ.get("FAILOVERS", "5"))
 SHARED_NAME = "api.example.com"
 # The counterpart of client/examples/follow.rs.

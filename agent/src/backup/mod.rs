@@ -1,6 +1,6 @@
-//! Runs the steps of backup jobs with restic (see docs/backup-methods.md). The leader assigns them
-//! like the passes of moves. Each runs on a thread of its own, and is cancelled by dropping its
-//! future, which ends its processes and removes its files.
+//! Runs the steps of backup jobs with restic (see docs/backups/backup-methods.md). The leader
+//! assigns them like the passes of moves. Each runs on a thread of its own, and is cancelled by
+//! dropping its future, which ends its processes and removes its files.
 //!
 //! Nothing here is checkpointed. A restarted agent removes what the previous one has left, and the
 //! leader assigns the step again.

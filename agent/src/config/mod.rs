@@ -13,7 +13,7 @@
 //! - `fetcher.rs`, `images.rs`, `logs.rs`: downloads, images and log rotation
 //!
 //! This module reads the files that flags name but does not inspect the machine;
-//! `startup/detect.rs` does. See `docs/configuration.md`.
+//! `startup/detect.rs` does. See `docs/reference/configuration.md`.
 
 mod access;
 pub mod backups;
@@ -188,7 +188,7 @@ pub struct ConfigError {
     pub expected: String,
 }
 
-/// The configuration changes allowed at a restart. See `docs/reference/agents.md`.
+/// The configuration changes allowed at a restart. See `docs/develop/agent-protocol.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReconfigurationPolicy {
     /// No change is allowed.

@@ -1,4 +1,5 @@
-//! Authenticates HTTP clients and filters the agent's state by their ACLs. See `docs/security.md`.
+//! Authenticates HTTP clients and filters the agent's state by their ACLs. See
+//! `docs/operate/security.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! Validates calls to the agent's `POST /api/v1` and serves the read-only ones. See
-//! `docs/reference/operator-api.md`.
+//! `docs/mesos/operator-api.md`.
 
 use axum::body::{Body, Bytes};
 use axum::http::header::CONTENT_TYPE;

@@ -177,7 +177,8 @@ pub(super) fn parse_update(wire: v1::TaskStatus) -> Result<TaskStatus, String> {
     Ok(TaskStatus { source: StatusSource::Executor, ..status })
 }
 
-/// Streams events with one record per chunk, which some clients require (`docs/compatibility.md`).
+/// Streams events with one record per chunk, which some clients require
+/// (`docs/mesos/compatibility.md`).
 fn stream(events: mpsc::Receiver<Event>, media: Media) -> Response {
     let mut heartbeats = interval_at(Instant::now() + HEARTBEAT_INTERVAL, HEARTBEAT_INTERVAL);
     heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -1,4 +1,4 @@
-//! The DNS server for the names of services (see docs/names.md).
+//! The DNS server for the names of services (see docs/services/names.md).
 //!
 //! A task's `resolv.conf` lists two loopback addresses. The agent serves the first. The supervisor
 //! of one task serves the second, from the names that the agent has stored, so that lookups succeed

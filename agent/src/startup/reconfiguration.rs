@@ -1,5 +1,5 @@
 //! Checks the agent's configuration against that of the last start, and explains forbidden changes.
-//! See `docs/reference/agents.md`.
+//! See `docs/develop/agent-protocol.md`.
 
 use std::fmt;
 use std::path::Path;

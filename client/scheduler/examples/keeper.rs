@@ -1,5 +1,5 @@
 //! A framework that keeps one command running on a persistent volume. The guide is
-//! `docs/writing-a-framework.md`.
+//! `docs/mesos/writing-a-framework.md`.
 //!
 //! It finds its reservation by a label, and derives the next step from each offer. So it needs no
 //! record of calls in progress, and follows a reservation that moves to another agent.

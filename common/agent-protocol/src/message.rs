@@ -1,5 +1,5 @@
 //! The messages between master and agent, as domain types. Their wire format is in
-//! `holdfast/agent.proto`; `docs/reference/agents.md` describes the protocol.
+//! `holdfast/agent.proto`; `docs/develop/agent-protocol.md` describes the protocol.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,5 +1,5 @@
 //! The scheduler of services, as a pure core. `master/src/api/scheduler/services/` runs it on the
-//! leader, as one ordinary framework per service. See docs/services.md.
+//! leader, as one ordinary framework per service. See docs/services/services.md.
 //!
 //! A pass derives a service's instances from the replicated state and returns the next steps. The
 //! core remembers only backoff, timers and which instances are settled, so a new leader continues

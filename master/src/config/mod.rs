@@ -1,6 +1,6 @@
 //! Validates the flags of `holdfast master` and builds its configuration. Each error is one line
 //! with the flag, its value and what was expected. Validation reads the files that flags name, but
-//! opens no socket or database. See docs/configuration.md.
+//! opens no socket or database. See docs/reference/configuration.md.
 //!
 //! - `flags.rs`: the main flags and their help texts
 //! - `agent_gc.rs`, `agent_removal.rs`, `observability.rs`, `snapshots.rs`, `tls.rs`: flag groups

@@ -1,7 +1,7 @@
 //! Lets a master or an agent start with the configuration of `mesos-master` or `mesos-agent`. Each
 //! Mesos flag is honoured, ignored with a warning, or refused with its replacement.
 //!
-//! - `table.rs`: the treatment of every flag, which `docs/mesos-flags.md` repeats
+//! - `table.rs`: the treatment of every flag, which `docs/mesos/mesos-flags.md` repeats
 //! - `address.rs`: `--ip`, `--port` and their advertised counterparts
 
 mod address;

@@ -9,7 +9,7 @@ use crate::flags::Process;
 
 /// One line per flag of Mesos 1.11: the process, the name and its deprecated name, if any.
 const MESOS_FLAGS: &str = include_str!("../../../tests/data/mesos-1.11-flags.txt");
-const PAGE: &str = include_str!("../../../docs/mesos-flags.md");
+const PAGE: &str = include_str!("../../../docs/mesos/mesos-flags.md");
 
 /// Parses a shell line, in which the words that begin with a capital letter are variables.
 fn parse<F: clap::Args>(process: Process, line: &str) -> Result<(F, Notes), String> {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Clients that know one address only, unmodified, against a cluster of HOLDFAST: kazoo and pymesos
-# by zk://, and pymesos behind a proxy and with a master that is restarted (docs/leader-discovery.md).
+# by zk://, and pymesos behind a proxy and with a master that is restarted (docs/api/leader-discovery.md).
 # Installs what they need in a temporary folder. What is not to be had is said and left out.
 #
 #   tests/clients/zk/run.sh HOLDFAST [ROUNDS]
@@ -86,7 +86,7 @@ fi
 behind_proxy() {
   local front=127.0.0.1:$1
   shift
-  sed -e '1,/^## Proxy$/d' -e '/^```$/q' ../../../docs/leader-discovery.md |
+  sed -e '1,/^## Proxy$/d' -e '/^```$/q' ../../../docs/api/leader-discovery.md |
     sed -n '/^```haproxy$/,/^```$/{//!p}' |
     sed -e "s/\*:5050/$front/" -e "s/10.0.0.1:5050/127.0.0.1:$port/" \
       -e "s/10.0.0.2:5050/127.0.0.1:$((port + 1))/" \

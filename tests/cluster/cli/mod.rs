@@ -7,7 +7,7 @@
 //! - `init/`: the files of a secured cluster, and a cluster that runs on them
 //! - `doctor.rs`, `bundle.rs`: diagnostics
 //! - `drill.rs`: drills and benchmarks
-//! - `tour.rs`: replays `docs/getting-started.md`
+//! - `tour.rs`: replays `docs/start/tutorial.md`
 
 mod bundle;
 mod contexts;

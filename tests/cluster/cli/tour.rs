@@ -124,7 +124,7 @@ impl Drop for Shell {
 
 /// Returns a section of the tutorial.
 fn tutorial(heading: &str) -> &'static str {
-    let page = include_str!("../../../docs/getting-started.md");
+    let page = include_str!("../../../docs/start/tutorial.md");
     page.split("\n## ").find(|part| part.starts_with(heading)).unwrap()
 }
 
@@ -159,7 +159,7 @@ fn tour_of_a_secured_cluster_matches_the_page() {
 async fn guide_to_reservations_matches_the_page() {
     test_support::require::programs(&["curl", "jq"]);
     let dev = cluster();
-    replay(include_str!("../../../docs/reservations.md"), dev.port);
+    replay(include_str!("../../../docs/start/reservations.md"), dev.port);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Delivers status updates reliably. Each is stored before it is sent, at most one per task is in
-//! flight, and it is retried until the framework acknowledges it. See `docs/reference/agents.md`.
+//! flight, and it is retried until the framework acknowledges it. See
+//! `docs/develop/agent-protocol.md`.
 
 use std::time::Duration;
 

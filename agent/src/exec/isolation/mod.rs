@@ -1,5 +1,5 @@
 //! Isolates tasks in three layers: limits by cgroups, a private mount namespace, and containers
-//! from images under an OCI runtime. See `docs/isolation.md`.
+//! from images under an OCI runtime. See `docs/services/isolation.md`.
 //!
 //! The agent checks at startup what the host supports and passes the result to each supervisor,
 //! which keeps it for life. The supervisor creates the cgroups and stays outside them. Mounts are

@@ -1,4 +1,4 @@
-//! The v1 calls for nested containers. See `docs/tasks.md`.
+//! The v1 calls for nested containers. See `docs/services/tasks.md`.
 //!
 //! - `launch.rs`: the three launch calls
 //! - `attach.rs`: the streams of input and output

@@ -1,5 +1,6 @@
 //! Serves libmesos' executor driver by translating its messages to the executor API. This file
-//! handles the messages from executors, and `relay.rs` sends events to them. See docs/libmesos.md.
+//! handles the messages from executors, and `relay.rs` sends events to them. See
+//! docs/mesos/libmesos.md.
 //!
 //! A driver never reconnects by itself. Its pid is therefore recorded in the run directory, and a
 //! restarted agent asks it to register again.

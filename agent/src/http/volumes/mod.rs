@@ -1,6 +1,6 @@
 //! Export and import of a volume's data. The caller first gets a ticket from the leader, which
 //! checks the cluster's ACLs and writes the audit record. The agent redeems the ticket there, so a
-//! direct call cannot bypass either. See `docs/volumes.md`.
+//! direct call cannot bypass either. See `docs/volumes/volumes.md`.
 //!
 //! - `export.rs`: streams the archive, and freezes the tasks that use the volume
 //! - `freeze.rs`: reports a freeze to the leader

@@ -1,4 +1,4 @@
-//! Imports the work directory of a stopped Mesos agent. See `docs/migration.md`.
+//! Imports the work directory of a stopped Mesos agent. See `docs/mesos/migration.md`.
 //!
 //! Mesos keeps volumes at the same paths, so the import only stamps their directories and creates a
 //! checkpoint in which order 1 has made everything. The checkpoint appears with one rename; until

@@ -16,7 +16,7 @@
 //! - `directory.rs`, `removal.rs`: directory operations on file descriptors
 //!
 //! Only a disk's root is trusted. Below it, no symbolic link is followed and no other file system
-//! is entered. See `docs/reference/agents.md`.
+//! is entered. See `docs/develop/agent-protocol.md`.
 
 mod adopt;
 mod create;

@@ -1,4 +1,4 @@
-//! Authentication and authorization, compatible with Mesos (see `docs/security.md`).
+//! Authentication and authorization, compatible with Mesos (see `docs/operate/security.md`).
 //! `Authenticator` turns an `Authorization` header into a principal, and `Authorizer` checks that
 //! principal against the ACLs. Routes are defined elsewhere and choose their own realm and action.
 //!

@@ -2,7 +2,7 @@
 //! cluster against it, and runs generated clients.
 //!
 //! - `operation.rs`: the builder of one operation, with the options and errors that routes share
-//! - `reference_tests.rs`: writes `docs/reference/routes.md` from the document
+//! - `reference_tests.rs`: writes `docs/api/routes.md` from the document
 
 pub(crate) mod operation;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Checks that `docs/reference/routes.md` is current. `HOLDFAST_RECORD=1` rewrites everything after
+//! Checks that `docs/api/routes.md` is current. `HOLDFAST_RECORD=1` rewrites everything after
 //! its introduction.
 
 use serde_json::Value;
@@ -7,7 +7,7 @@ use super::{JSON, document, referenced};
 use crate::routes::Route;
 use crate::{ErrorReason, EventKind};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/routes.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/api/routes.md");
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()

@@ -73,7 +73,7 @@ impl Adviser<'_> {
         if self.context.roster().members.keys().any(|it| *it != index && self.has_data(*it)) {
             return vec![Action::Manual.step(format!(
                 "wait for the missing members, and switch none off: {risk}; if they are lost for \
-                 good, see \"Most members are lost\" in docs/members.md"
+                 good, see \"Most members are lost\" in docs/services/members.md"
             ))];
         }
         let text = format!("take all of {name} back to its backups, without the writes since");

@@ -1,4 +1,5 @@
-//! Reads the desired state of volumes and reservations, which `docs/reservations.md` describes.
+//! Reads the desired state of volumes and reservations, which `docs/start/reservations.md`
+//! describes.
 
 use std::collections::BTreeMap;
 

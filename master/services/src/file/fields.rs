@@ -256,7 +256,7 @@ fn key_hint(key: &str, known: &[&str]) -> String {
     }
     if FOREIGN_FILES.contains(&key) && known == super::keys::KEYS {
         return "write each service as one YAML document, with `---` between them; \
-                docs/service-file.md maps the keys of Kubernetes, Nomad and Compose"
+                docs/services/service-file.md maps the keys of Kubernetes, Nomad and Compose"
             .to_owned();
     }
     if let Some((_, place)) = PLACES.iter().find(|(keys, _)| keys.contains(&key)) {

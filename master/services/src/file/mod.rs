@@ -1,5 +1,6 @@
-//! The service file: YAML or JSON text to a [`Definition`], and back. `docs/service-file.md`
-//! describes it. Nothing is ignored, and an error names its line and the likely intention.
+//! The service file: YAML or JSON text to a [`Definition`], and back.
+//! `docs/services/service-file.md` describes it. Nothing is ignored, and an error names its line
+//! and the likely intention.
 //!
 //! - `tree.rs`: text to a tree with line numbers
 //! - `fields.rs`: typed access to the tree, and hints for unknown keys

@@ -1,5 +1,5 @@
 //! Templates in arguments, variables and files. The leader renders them for each launch, from the
-//! addresses of instances alone, so they cannot read a secret. See docs/service-file.md.
+//! addresses of instances alone, so they cannot read a secret. See docs/services/service-file.md.
 //!
 //! - `guard.rs`, `engine.rs`: minijinja, with limits on work, memory and output
 //! - `launch.rs`: renders the launches of a pass

@@ -1,5 +1,5 @@
 //! Endpoints and operator calls that Mesos does not have. No Mesos client needs them. See
-//! docs/http-api.md.
+//! docs/api/http-api.md.
 //!
 //! - `agents.rs`: this master's status, and agents with their sequence numbers
 //! - `overview.rs`: a fixed-size cluster summary

@@ -1,4 +1,4 @@
-//! Lets hosts join as agents, and renews their certificates. See `docs/joining.md`.
+//! Lets hosts join as agents, and renews their certificates. See `docs/reference/join-tokens.md`.
 //!
 //! - `tokens.rs`: the operator's routes
 //! - `hosts.rs`: the routes for hosts, which take a token or a key instead of credentials

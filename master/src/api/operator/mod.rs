@@ -1,5 +1,5 @@
 //! The Mesos v1 operator API, `POST /api/v1`. This file checks leadership, method and body in
-//! Mesos' order, then dispatches by call type. See docs/reference/operator-api.md.
+//! Mesos' order, then dispatches by call type. See docs/mesos/operator-api.md.
 //!
 //! - `agent_commands.rs`: drain, deactivate, reactivate and mark gone
 //! - `quota.rs`, `weights.rs`, `maintenance.rs`: cluster-wide rules

@@ -20,7 +20,7 @@ pub(crate) fn frame<M: Message + Name>(media: Media, message: &M) -> Bytes {
 }
 
 /// Builds a streaming response. Each record is one body frame, which hyper sends as one HTTP/1.1
-/// chunk; some Mesos clients depend on that (see `docs/compatibility.md`).
+/// chunk; some Mesos clients depend on that (see `docs/mesos/compatibility.md`).
 pub(crate) fn respond(records: impl Stream<Item = Bytes> + Send + 'static) -> Response {
     Response::new(Body::from_stream(records.map(Ok::<_, Infallible>)))
 }

@@ -1,5 +1,5 @@
 //! The options of a mutating call: when to respond, the idempotency key, the version precondition
-//! and dry run. See docs/http-api.md.
+//! and dry run. See docs/api/http-api.md.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! The Mesos v1 scheduler API, `POST /api/v1/scheduler`. It runs the checks that need no session,
 //! in Mesos' order, and passes the call to the leader, which runs the rest. See
-//! docs/reference/scheduler-api.md.
+//! docs/mesos/scheduler-api.md.
 //!
 //! - `decode.rs`: decodes and validates a call
 //! - `framework.rs`, `patterns.rs`: validate `FrameworkInfo` and offer constraints

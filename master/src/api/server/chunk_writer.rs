@@ -1,9 +1,9 @@
 //! Writes event streams directly to the socket, bypassing hyper's body encoder.
 //!
-//! Mesos clients need each record in its own HTTP chunk (see docs/compatibility.md). hyper makes
-//! one chunk per body frame and writes at most 16 per system call, which makes the p99 delay of
-//! `holdfast bench events` about 20 times longer. Events are therefore chunked in advance, once for
-//! all subscribers. hyper still writes the response head and the final chunk.
+//! Mesos clients need each record in its own HTTP chunk (see docs/mesos/compatibility.md). hyper
+//! makes one chunk per body frame and writes at most 16 per system call, which makes the p99 delay
+//! of `holdfast bench events` about 20 times longer. Events are therefore chunked in advance, once
+//! for all subscribers. hyper still writes the response head and the final chunk.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;

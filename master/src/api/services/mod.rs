@@ -1,4 +1,4 @@
-//! The endpoints of services and drains. See docs/services.md.
+//! The endpoints of services and drains. See docs/services/services.md.
 //!
 //! - `read.rs`, `write.rs`, `definitions.rs`: `/api/v1/services`
 //! - `warnings.rs`: the warnings in their responses

@@ -49,7 +49,7 @@ fn missing_ports(state: &State, definition: &Definition) -> Option<String> {
     };
     let missing = definition.fixed_ports.values().filter(|it| !is_offered(it));
     let missing = listed(missing.map(ToString::to_string))?;
-    Some(format!("no agent offers the port {missing}; see \"Ports\" in docs/names.md"))
+    Some(format!("no agent offers the port {missing}; see \"Ports\" in docs/services/names.md"))
 }
 
 /// Names an amount of one instance that no agent has, even when it is empty.

@@ -1,4 +1,4 @@
-//! Mesos' unversioned HTTP endpoints. See docs/reference/operator-api.md.
+//! Mesos' unversioned HTTP endpoints. See docs/mesos/operator-api.md.
 //!
 //! - `forms.rs`: `/reserve`, `/unreserve`, `/create-volumes` and `/destroy-volumes`
 //! - `read/`: `/state`, `/slaves`, metrics and the other reads

@@ -1,5 +1,5 @@
 //! Authorizes and audits exports and imports of volumes. The data flows between the caller and the
-//! agent, which redeems the caller's ticket here first. See `docs/volumes.md`.
+//! agent, which redeems the caller's ticket here first. See `docs/volumes/volumes.md`.
 
 use std::time::{Duration, Instant};
 

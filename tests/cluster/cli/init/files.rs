@@ -268,7 +268,7 @@ fn a_framework_follows_renewals_and_new_masters() {
 
 #[test]
 fn the_compatibility_page_lists_each_setting_that_changes_an_agent() {
-    const PAGE: &str = include_str!("../../../../docs/compatibility.md");
+    const PAGE: &str = include_str!("../../../../docs/mesos/compatibility.md");
     let work = Workspace::new();
     work.run(INIT);
     let (_, section) = PAGE.split_once("### Agents from init\n").unwrap();

@@ -1,4 +1,4 @@
-//! Replays the sections of `docs/operations.md` that change a running cluster. Its hosts become
+//! Replays the sections of `docs/operate/deploy.md` that change a running cluster. Its hosts become
 //! loopback addresses, and child processes stand in for systemd.
 
 use std::fs;
@@ -10,7 +10,10 @@ use super::running::Secured;
 use crate::support::harness::DEADLINE;
 use crate::support::wait;
 
-const GUIDE: &str = include_str!("../../../../docs/operations.md");
+const GUIDE: &str = concat!(
+    include_str!("../../../../docs/operate/deploy.md"),
+    include_str!("../../../../docs/operate/hosts.md")
+);
 
 /// Returns the lines of the code blocks below a heading, without comments.
 fn commands(heading: &str) -> Vec<String> {

@@ -6,7 +6,7 @@
 //! - `pair.rs`: the backup and restore commands of a service
 //! - `mistakes.rs`: backups that lack the expected data
 //! - `rounds.rs`: the backups of several instances, and their password
-//! - `runbook.rs`: the runbook of `docs/backups.md`
+//! - `runbook.rs`: the runbook of `docs/backups/backups.md`
 //! - `targets.rs`: targets that fail in each way, and the restore that follows
 //! - `unfinished.rs`: volumes that a job has not filled
 
@@ -33,7 +33,7 @@ use super::cli::stdout;
 use crate::support::harness::{DEADLINE, DevCluster, command, stderr_of};
 use crate::support::wait;
 
-const PAGE: &str = include_str!("../../../../docs/backups.md");
+const PAGE: &str = include_str!("../../../../docs/backups/backups.md");
 /// Each start appends the contents of its volumes to a file outside them.
 const SERVICE: &str = "\
 name: db

@@ -53,7 +53,7 @@ pub struct SchedulerCall {
     pub request: SchedulerRequest,
 }
 
-/// The body of a scheduler call. See docs/reference/scheduler-api.md.
+/// The body of a scheduler call. See docs/mesos/scheduler-api.md.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SchedulerRequest {
     /// Remove the framework.

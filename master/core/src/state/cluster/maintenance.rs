@@ -1,6 +1,6 @@
 //! The maintenance schedule and machines that are down. A scheduled machine that is still up is
 //! draining: its offers carry the unavailability. When it goes down, its tasks are killed, but its
-//! reservations and volumes stay recorded. See docs/reference/operator-api.md.
+//! reservations and volumes stay recorded. See docs/mesos/operator-api.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! Role quotas, quota consumption, and the checks on a quota update. Outstanding offers do not
-//! count as consumption here. See docs/reference/operator-api.md.
+//! count as consumption here. See docs/mesos/operator-api.md.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,5 @@
 //! Messages to frameworks other than offers: status updates, failures and errors. See
-//! docs/reference/scheduler-api.md.
+//! docs/mesos/scheduler-api.md.
 
 use std::fmt;
 

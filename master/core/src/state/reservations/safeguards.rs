@@ -1,6 +1,6 @@
-//! Volume protection and the trash (see docs/volumes.md). A protected volume cannot be destroyed.
-//! A trashed volume cannot be used, but keeps its data and can be restored until its deadline, when
-//! the leader proposes `EmptyTrash`.
+//! Volume protection and the trash (see docs/volumes/volumes.md). A protected volume cannot be
+//! destroyed. A trashed volume cannot be used, but keeps its data and can be restored until its
+//! deadline, when the leader proposes `EmptyTrash`.
 
 use resources::operation::Operation;
 use resources::resource::Resource;

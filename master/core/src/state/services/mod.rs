@@ -1,5 +1,6 @@
-//! Services: replicated definitions, and the requests that change them (see docs/services.md). The
-//! scheduler in `master::services` makes the cluster follow them, with one framework per service.
+//! Services: replicated definitions, and the requests that change them (see
+//! docs/services/services.md). The scheduler in `master::services` makes the cluster follow them,
+//! with one framework per service.
 //!
 //! - `record.rs`: the record of a service
 //! - `holdings.rs`: finds the reservations and volumes of instances by their labels

@@ -1,4 +1,4 @@
-//! Encrypted secrets, and the rules for who uses and receives them (see docs/secrets.md).
+//! Encrypted secrets, and the rules for who uses and receives them (see docs/services/secrets.md).
 //!
 //! A new value starts a new revision of each service whose tasks use it. The earlier revisions are
 //! pinned to the version that they had, so an instance that crashes before its turn, or while the

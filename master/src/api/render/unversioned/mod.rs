@@ -1,4 +1,4 @@
-//! The JSON objects of the unversioned endpoints. See docs/reference/operator-api.md.
+//! The JSON objects of the unversioned endpoints. See docs/mesos/operator-api.md.
 //!
 //! - `slave.rs`, `framework.rs`, `executor.rs`: one object type each
 //! - `task.rs`: task counts by state

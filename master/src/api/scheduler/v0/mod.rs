@@ -1,5 +1,5 @@
 //! Serves libmesos' scheduler driver by translating its messages to v1 calls. This file checks the
-//! sender of each message and queues it for that driver's session. See docs/libmesos.md.
+//! sender of each message and queues it for that driver's session. See docs/mesos/libmesos.md.
 //!
 //! A driver ignores HTTP responses, and an error message aborts it for good. It therefore gets an
 //! error only when repeating the message cannot help. After authentication its pid is its only

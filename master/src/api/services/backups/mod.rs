@@ -1,5 +1,5 @@
 //! The endpoints of backups and their jobs. The state machine checks a job; these files add the
-//! ACLs and the leader's knowledge of its agents. See docs/backups.md.
+//! ACLs and the leader's knowledge of its agents. See docs/backups/backups.md.
 //!
 //! - `read.rs`: backups, jobs and their health
 //! - `warnings.rs`: the doubts that a job's description shows

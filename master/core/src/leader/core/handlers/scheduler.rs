@@ -1,5 +1,5 @@
 //! Handles all scheduler calls except SUBSCRIBE and ACCEPT, with checks in the order given in
-//! docs/reference/scheduler-api.md. A call that must survive a failover is answered once it is
+//! docs/mesos/scheduler-api.md. A call that must survive a failover is answered once it is
 //! applied.
 
 use std::collections::BTreeSet;

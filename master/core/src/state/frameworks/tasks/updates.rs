@@ -1,5 +1,5 @@
 //! Task status updates from agents, and acknowledgements and kills from frameworks. See
-//! docs/reference/scheduler-api.md.
+//! docs/mesos/scheduler-api.md.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

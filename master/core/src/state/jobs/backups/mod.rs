@@ -1,4 +1,4 @@
-//! The replicated jobs that write and read backups (see docs/backups.md).
+//! The replicated jobs that write and read backups (see docs/backups/backups.md).
 //!
 //! ```text
 //! backup                        Preparing ──► Running ──► Checking ──► Pruning ──► Finished

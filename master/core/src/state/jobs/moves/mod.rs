@@ -1,5 +1,5 @@
 //! Moves take a volume, a labelled reservation or a service's instance to another agent (see
-//! docs/moving-volumes.md). The source fills the new copy, at last with its tasks stopped.
+//! docs/volumes/moving-volumes.md). The source fills the new copy, at last with its tasks stopped.
 //!
 //! ```text
 //! Preparing ──► Copying ──► Stopping ──► Syncing ──► Finished
