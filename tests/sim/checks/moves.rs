@@ -190,13 +190,8 @@ fn reservation_is_whole(state: &State) -> Result<(), Violation> {
     };
     let usable = state.agents().map(|agent| {
         let mut own = agent.total.reserved(&job.role);
-        let locked = agent.withheld_by_moves();
-        own.subtract_all(&locked);
-        // A lock does not cover the disk of a volume that the target has failed to create. That
-        // disk may be offered until the move has failed.
-        for missing in locked.volumes().filter(|it| !agent.total.contains_one(it)) {
-            own.subtract(&missing.to_plain_disk());
-        }
+        own.subtract_all(&agent.withheld_by_moves());
+        own.subtract_all(&agent.disk_of_uncreated_copies());
         own.iter().map(|it| it.value.quantity().milli() / 1000).sum::<i64>()
     });
     let usable = Vec::from_iter(usable.filter(|amount| *amount > 0));

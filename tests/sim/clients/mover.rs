@@ -148,7 +148,7 @@ fn whole_reservation(agent_id: &str) -> Value {
     let amounts = [labelled("mem", 32), labelled("disk", 20)];
     transaction(vec![
         (agent_id, ("RESERVE", json!({"resources": amounts}))),
-        // A CREATE that fails halfway would leave a directory without a volume.
+        // Unlike a real agent, an emulated one does not roll back a CREATE that fails halfway.
         (agent_id, ("CREATE", json!({"volumes": [first]}))),
         (agent_id, ("CREATE", json!({"volumes": [second]}))),
     ])

@@ -88,6 +88,17 @@ impl Agent {
         locks.flat_map(Lock::resources).collect()
     }
 
+    /// Returns the disk of the volumes that a move's target has failed to create. The lock still
+    /// names the volumes, so the leader must also keep this disk out of offers until its release.
+    #[must_use]
+    pub fn disk_of_uncreated_copies(&self) -> Resources {
+        let locks = self.ownership.locks.values();
+        let targets = locks.filter(|lock| lock.is_inactive() && !lock.keeps_volumes());
+        let volumes = targets.flat_map(Lock::volumes);
+        let missing = volumes.filter(|volume| self.volume_named_like(volume).is_none());
+        missing.map(Resource::to_plain_disk).filter(|disk| self.total.contains_one(disk)).collect()
+    }
+
     /// Checks that no move is copying from or to these volumes.
     ///
     /// # Errors

@@ -179,7 +179,8 @@ fn profile(agent: &Agent) -> AgentProfile {
 
 fn resources(agent: &Agent) -> AgentResources {
     let mut unconfirmed = agent.unconfirmed();
-    let withheld = agent.withheld();
+    let mut withheld = agent.withheld();
+    withheld.add_all(&agent.disk_of_uncreated_copies());
     unconfirmed.subtract_all(&withheld);
     unconfirmed.add_all(&withheld);
     for volume in &agent.unavailable {
