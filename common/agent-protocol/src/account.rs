@@ -41,6 +41,8 @@ pub enum Rights {
     ReadOnly(Role),
     /// Nothing. The account stays, so that a request in flight does not fall back to the ACLs.
     Deleted,
+    /// Runs live drills, with canaries in this role. Agents never get this variant.
+    Drill(Role),
 }
 
 impl Rights {
@@ -48,7 +50,7 @@ impl Rights {
     #[must_use]
     pub const fn role(&self) -> Option<&Role> {
         match self {
-            Self::Team(role) | Self::ReadOnly(role) => Some(role),
+            Self::Team(role) | Self::ReadOnly(role) | Self::Drill(role) => Some(role),
             Self::Admin | Self::Deleted => None,
         }
     }
@@ -61,6 +63,7 @@ impl fmt::Display for Rights {
             Self::Team(role) => write!(f, "for role {role}"),
             Self::ReadOnly(role) => write!(f, "for role {role}, read-only"),
             Self::Deleted => f.write_str("without rights"),
+            Self::Drill(_) => f.write_str("for live drills"),
         }
     }
 }
@@ -141,6 +144,16 @@ impl Accounts {
     #[must_use]
     pub fn is_suspended(&self, account: &Account) -> bool {
         self.is_restore_open && account.is_restored && account.rights != Rights::Admin
+    }
+
+    /// Returns the copy for agents. A drill needs no rights there, and an agent of 0.4.0 could not
+    /// decode them. The digest stays, so that an agent can still report a lost revocation.
+    #[must_use]
+    pub fn for_agents(&self) -> Self {
+        let mut copy = self.clone();
+        let drills = copy.by_name.values_mut().filter(|it| matches!(it.rights, Rights::Drill(_)));
+        drills.for_each(|it| it.rights = Rights::Deleted);
+        copy
     }
 
     /// Revokes a secret, and returns the principal that had it.

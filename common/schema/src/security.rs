@@ -133,7 +133,7 @@ string_enum! {
         Team = "team",
         ReadOnly = "read-only",
         Acls = "acls",
-    }
+    } else Acls
 }
 
 string_enum! {
@@ -145,43 +145,55 @@ string_enum! {
         File = "file",
         Suspended = "suspended",
         Revoked = "revoked",
+    } else File
+}
+
+versioned! {
+    mod released_principals {}
+
+    /// A principal, without its secret.
+    #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    pub struct PrincipalStatus {
+        /// Its name.
+        pub name: String,
+        /// Its rights.
+        pub access: PrincipalAccess,
+        /// The role of a team, or several with commas between them.
+        pub role: Option<String>,
+        /// Whether its secret is accepted.
+        pub state: PrincipalState,
+        /// The Unix time at which its secret last changed.
+        pub updated_at: Option<f64>,
+        /// The services that it owns.
+        pub services: Vec<String>,
+    } + {
+        /// Whether it may only run live drills. Its `access` is then `team`.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub drill: bool,
     }
-}
 
-/// A principal, without its secret.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct PrincipalStatus {
-    /// Its name.
-    pub name: String,
-    /// Its rights.
-    pub access: PrincipalAccess,
-    /// The role of a team, or several with commas between them.
-    pub role: Option<String>,
-    /// Whether its secret is accepted.
-    pub state: PrincipalState,
-    /// The Unix time at which its secret last changed.
-    pub updated_at: Option<f64>,
-    /// The services that it owns.
-    pub services: Vec<String>,
-}
-
-/// A new principal, with either `role` or `admin`. The client generates the secret, so that a retry
-/// cannot lose it.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct CreatePrincipal {
-    /// Its name.
-    pub name: String,
-    /// The role of a team, or several with commas between them.
-    pub role: Option<String>,
-    /// Whether it may only view that role.
-    #[serde(default)]
-    pub read_only: bool,
-    /// Whether it may do everything.
-    #[serde(default)]
-    pub admin: bool,
-    /// The SHA-256, in hexadecimal, of a secret with at least 128 random bits.
-    pub secret_sha256: String,
+    /// A new principal, with one of `role`, `admin` and `drill`. The client generates the secret,
+    /// so that a retry cannot lose it.
+    #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(deny_unknown_fields)]
+    pub struct CreatePrincipal {
+        /// Its name.
+        pub name: String,
+        /// The role of a team, or several with commas between them.
+        pub role: Option<String>,
+        /// Whether it may only view that role.
+        #[serde(default)]
+        pub read_only: bool,
+        /// Whether it may do everything.
+        #[serde(default)]
+        pub admin: bool,
+        /// The SHA-256, in hexadecimal, of a secret with at least 128 random bits.
+        pub secret_sha256: String,
+    } + {
+        /// Whether it may only run live drills.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub drill: bool,
+    }
 }
 
 /// The new secret of a principal.

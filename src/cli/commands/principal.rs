@@ -1,5 +1,6 @@
 //! `holdfast principal create|list|rotate|delete`.
 
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use durable::Draft;
 use edge::auth::secret_digest;
 use rand::distr::{Alphanumeric, SampleString as _};
 use reqwest::{Method, StatusCode};
-use schema::{CreatePrincipal, DryRun, PrincipalStatus, RotatePrincipal, SetTeam, routes};
+use schema::{CreatePrincipal, DryRun, PrincipalStatus, RotatePrincipal, SetTeam, build, routes};
 use serde_json::json;
 use tokio::task::JoinSet;
 
@@ -37,7 +38,7 @@ pub(crate) enum Command {
         #[arg(value_parser = name)]
         name: String,
         /// The roles whose services, volumes, secrets and backups it manages, never as root
-        #[arg(long, value_name = "ROLE,...", required_unless_present = "admin")]
+        #[arg(long, value_name = "ROLE,...", required_unless_present_any = ["admin", "drill"])]
         role: Option<String>,
         /// Confine the role's team to this Unix user, and to those that it has; may be repeated
         #[arg(long, value_name = "NAME", value_delimiter = ',')]
@@ -48,6 +49,9 @@ pub(crate) enum Command {
         /// Let it do everything, on masters and agents
         #[arg(long, conflicts_with_all = ["role", "user", "read_only"])]
         admin: bool,
+        /// Let it only run `holdfast drill live`
+        #[arg(long, conflicts_with_all = ["role", "user", "read_only", "admin"])]
+        drill: bool,
         /// Write the context to this private file, which a failed command leaves as it is
         #[arg(short, long, value_name = "FILE")]
         file: Option<PathBuf>,
@@ -89,9 +93,10 @@ pub(crate) async fn run(
     let secret = Alphanumeric.sample_string(&mut rand::rng(), SECRET_LENGTH);
     let secret_sha256 = secret_digest(&secret);
     let (request, principal, draft) = match command {
-        Command::Create { name, role, user, read_only, admin, file } => {
+        Command::Create { name, role, user, read_only, admin, drill, file } => {
             let draft = file.as_deref().map(prepare_file).transpose()?;
-            let body = CreatePrincipal { name, role, read_only, admin, secret_sha256 };
+            let body =
+                build!(CreatePrincipal { name, role, read_only, admin, drill, secret_sha256 });
             if !user.is_empty() {
                 add_users(client, &body, user).await?;
             }
@@ -114,7 +119,7 @@ pub(crate) async fn run(
             return print_result(output, &result, &format!("principal {name} deleted"));
         }
     };
-    // Built first, because a failure after the change would lose the secret.
+    // Built and written first, because a failure after the change would lose the secret.
     let masters = client.lasting_masters().await;
     let mut context = json!({"master": masters, "principal": principal, SECRET: secret});
     if let Some(certificates) = authority(matches)? {
@@ -122,9 +127,13 @@ pub(crate) async fn run(
     }
     let text = toml::to_string(&json!({CONTEXTS: {principal.as_str(): context}}));
     let text = text.map_err(|error| Failure::Refused(error.to_string()))?;
-    send(client, request.into()).await?;
     let text = format!("# For `holdfast context import`. The secret is not shown again.\n{text}");
-    let written = draft.map(|draft| draft.commit_with(&text));
+    if let Some(mut file) = draft.as_ref().map(Draft::file) {
+        let written = file.write_all(text.as_bytes());
+        written.map_err(|error| Failure::Refused(format!("--file: {error}")))?;
+    }
+    send(client, request.into()).await?;
+    let written = draft.map(Draft::commit);
     wait_for_followers(client, Credential { principal: principal.clone(), secret }).await;
     match written {
         Some(Ok(())) => {
@@ -209,7 +218,8 @@ async fn wait_for_followers(client: &Client, credential: Credential) {
 fn list(principals: &[PrincipalStatus]) -> Listing {
     let rows = principals.iter().map(|it| {
         let updated = cell(&it.updated_at.map(time::date));
-        row![it.name, it.access, cell(&it.role), it.state, updated, it.services.join(",")]
+        let access = if it.drill { "drill" } else { it.access.as_str() };
+        row![it.name, access, cell(&it.role), it.state, updated, it.services.join(",")]
     });
     Listing::new("NAME, ACCESS, ROLE, STATE, UPDATED, SERVICES", rows, json!(principals))
 }

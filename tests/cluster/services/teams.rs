@@ -9,7 +9,7 @@ use super::cli::stdout;
 use crate::support::harness::{DEADLINE, DevCluster, command, stderr_of};
 use crate::support::wait;
 
-/// A cluster that authenticates and has no ACLs, with a context for `ops`, `ann`, `bob` and `eve`.
+/// A cluster that authenticates and has no ACLs, with a context for each of its principals.
 struct Teams {
     dev: DevCluster,
     home: tempfile::TempDir,
@@ -35,7 +35,9 @@ impl Teams {
             format!("[context.ops]\nmaster='127.0.0.1:{}'\nprincipal='ops'\nsecret='s'", dev.port);
         let teams = Self { dev, home };
         teams.with_file("context import file", &ops);
-        for rest in ["ann --role ads", "bob --role shop", "eve --role ads --read-only"] {
+        for rest in
+            ["ann --role ads", "bob --role shop", "eve --role ads --read-only", "drill --drill"]
+        {
             let context = teams.ok(&format!("--context=ops principal create {rest}"));
             teams.with_file("context import file", &context);
         }
@@ -90,6 +92,8 @@ async fn teams_that_share_a_user_are_separate_and_a_revocation_ends_their_stream
         ("eve", "task exec db-0 -- true", "Not authorized"),
         ("ann", "service apply -f file", "as root"),
         ("ann", "principal create joe --admin", "manage_acls"),
+        ("drill", "service inspect db", "does not exist"),
+        ("drill", "principal create joe --admin", "manage_acls"),
         ("ann", "volume destroy db-0-data --yes", "used by tasks"),
         ("ops", "principal delete ops", "last administrator"),
         ("ops", "principal delete ann", "--new-owner"),
@@ -121,7 +125,9 @@ async fn a_team_is_confined_to_its_users_quota_and_share() {
     let create = "--context=ops principal create joe --role shop --user games --file";
     teams.refuses(&format!("{create} absent/joe.toml"), "--file absent/joe.toml");
     teams.ok(&format!("{create} joe.toml"));
+    let written = fs::read(teams.home.path().join("joe.toml")).unwrap();
     teams.refuses(&format!("{create} joe.toml"), "already exists");
+    assert_eq!(fs::read(teams.home.path().join("joe.toml")).unwrap(), written);
     teams.ok("context import joe.toml");
     // The exit code also depends on the speed of the disk.
     let report = format!("{:?}", teams.command("--context=ops doctor").output().unwrap());

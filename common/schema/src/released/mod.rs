@@ -17,6 +17,8 @@ pub use crate::agents::released_restore::RestoreStatus;
 pub use crate::diagnostics::released_diagnostics::Diagnostics;
 pub use crate::jobs::released_backups::{Backup, BackupHealth, StartBackupJob};
 pub use crate::jobs::released_jobs::{MoveStatus, StartDrain, StartMove};
+pub use crate::security::released_principals::{CreatePrincipal, PrincipalStatus};
+pub use crate::servers::released_servers::Election;
 pub use crate::services::released_definition::{
     BackupKeep, HealthCheck, HttpProbe, MemberCommands, Placement, PrimaryCheck, ReadyCheck,
     SecretReference, ServiceBackup, ServiceDefinition, ServiceFile, ServiceProcess, ServiceProgram,

@@ -2,9 +2,10 @@
 
 pub use super::basic;
 use super::{
-    Backup, BackupHealth, Diagnostics, DrainPreview, DrainStatus, MovePreview, MoveStatus,
-    RestoreDecision, RestoreStatus, ServiceDefinition, ServiceList, ServiceResponse, ServiceStatus,
-    StartBackupJob, StartDrain, StartMove, StartedBackupJobs,
+    Backup, BackupHealth, CreatePrincipal, Diagnostics, DrainPreview, DrainStatus, DryRun,
+    Election, Empty, MovePreview, MoveStatus, PrincipalStatus, RestoreDecision, RestoreStatus,
+    ServiceDefinition, ServiceList, ServiceResponse, ServiceStatus, StartBackupJob, StartDrain,
+    StartMove, StartedBackupJobs,
 };
 pub use crate::routes::*;
 
@@ -22,6 +23,7 @@ requests! {
     GetRestore: get_restore() -> RestoreStatus;
     DecideRestore: decide_restore(json: &RestoreDecision) -> RestoreStatus, RestoreStatus;
     GetDiagnostics: get_diagnostics() -> Diagnostics;
+    ListElections: list_elections() -> Vec<Election>;
     ListMoves: list_moves() -> Vec<MoveStatus>;
     StartMove: start_move(json: &StartMove) -> MoveStatus, MovePreview;
     GetMove: get_move(id: u64) -> MoveStatus;
@@ -30,6 +32,8 @@ requests! {
     ListBackups: list_backups() -> Vec<Backup>;
     ListBackupHealth: list_backup_health() -> Vec<BackupHealth>;
     StartBackupJob: start_backup_job(json: &StartBackupJob) -> StartedBackupJobs, StartedBackupJobs;
+    ListPrincipals: list_principals() -> Vec<PrincipalStatus>;
+    CreatePrincipal: create_principal(json: &CreatePrincipal) -> Empty, DryRun;
     ListServices: list_services() -> ServiceList;
     ApplyService: apply_service(json: &ServiceDefinition) -> ServiceResponse, ServiceResponse;
     GetService: get_service(id: &str) -> ServiceStatus;

@@ -72,7 +72,7 @@ impl Follower {
             let current = (accounts.version, acls.map(Acls::run_rules).unwrap_or_default());
             if current != self.sent {
                 self.sent = current;
-                let accounts = serde_json::to_string(&*accounts).ok()?;
+                let accounts = serde_json::to_string(&accounts.for_agents()).ok()?;
                 return Some(PrincipalsUpdate { accounts, run_rules: self.sent.1.clone() });
             }
             tokio::select! {

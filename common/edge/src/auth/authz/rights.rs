@@ -35,6 +35,15 @@ const WRITE: &[Action] = &[
     Action::RestoreService,
 ];
 
+/// The actions of a live drill on its canaries. The masters remove those themselves.
+const CANARIES: &[Action] = &[
+    Action::ViewRole,
+    Action::RegisterFramework,
+    Action::ReserveResources,
+    Action::UnreserveResources,
+    Action::CreateVolume,
+];
+
 /// The actions that start or control a process of a user.
 pub(super) const RUN_AS: &[Action] = &[
     Action::RunTask,
@@ -59,6 +68,9 @@ pub(super) fn allow(
     let names_role = action.object_kind() == ObjectKind::Roles;
     let role = if names_role { object } else { role.map(Role::as_str) };
     let is_own = |own: &&Role| role == Some(own.as_str());
+    if let Rights::Drill(own) = &account.rights {
+        return action == Action::RunDrill || is_own(&own) && CANARIES.contains(&action);
+    }
     let Some(own) = account.roles().find(is_own) else { return account.rights == Rights::Admin };
     let may_run_as =
         |user| UserSpec::parse(user).is_ok_and(|it| !it.is_root()) && teams.allows_user(own, user);
@@ -90,6 +102,7 @@ mod tests {
             ("admin", Rights::Admin),
             ("gone", Rights::Deleted),
             ("ops", Rights::Admin),
+            ("drill", Rights::Drill(role("canaries"))),
             ("both", Rights::Team(role("shop"))),
         ];
         let by_name = all.map(|(name, rights)| {
@@ -149,6 +162,24 @@ mod tests {
             assert!(!viewer.is_unlimited() && !viewer.can_view_all_tasks());
             assert!(!viewer.can_view_role("shop") && !authorizer.may_replace(Some(&team)));
         }
+    }
+
+    #[test]
+    fn a_drill_has_only_its_canaries_and_nothing_on_agents() {
+        let (authorizer, drill) = (authorizer(None), Principal::new("drill"));
+        let allowed = |name: &str| {
+            let may =
+                |it: &&Action| authorizer.may_in(Some(&drill), **it, Some(name), Some(&role(name)));
+            Vec::from_iter(Action::ALL.iter().filter(may).map(|it| it.key())).join(" ")
+        };
+        assert_eq!(allowed("ads"), "run_drills");
+        assert_eq!(
+            allowed("canaries"),
+            "register_frameworks reserve_resources unreserve_resources create_volumes view_roles \
+             run_drills"
+        );
+        authorizer.principals.replace(&Arc::new(authorizer.principals.accounts().for_agents()));
+        assert_eq!(authorizer.rights(Some(&drill)), Some(Rights::Deleted));
     }
 
     #[test]

@@ -113,3 +113,7 @@ pub const KEY_DETAILS: u32 = FAILED_DISKS;
 pub const REFUSALS: u32 = FAILED_DISKS;
 /// The desired state of volumes and reservations.
 pub const DESIRED_STATE: u32 = FAILED_DISKS;
+/// The results and the schedule of live drills, and the causes of elections.
+pub const DRILL_RESULTS: u32 = FAILED_DISKS;
+/// Principals that may only run live drills.
+pub const DRILL_PRINCIPALS: u32 = FAILED_DISKS;

@@ -66,8 +66,9 @@ use self::service::ServiceCommand;
 use self::service::secret::SecretCommand;
 pub use super::values::{IdempotencyKey, KeyDetails};
 use crate::state::values::{
-    Away, ChangeId, Choice, Declaration, DiskState, DrillCommand, Member, Outcome, PurgeId, Rule,
-    SafeguardAction, Scope, TokenCommand, TransactionId, VolumeName,
+    Away, ChangeId, Choice, Declaration, DiskState, DrillCommand, DrillLogCommand, ElectionCause,
+    Member, Outcome, PurgeId, Rule, SafeguardAction, Scope, TokenCommand, TransactionId,
+    VolumeName,
 };
 
 /// The origin of a command: the caller's `address:port`, or the name of an internal component.
@@ -437,6 +438,15 @@ pub enum CommandKind {
         /// Description of the problem.
         text: String,
     },
+    /// Record the result of a live drill, or set the schedule.
+    DrillLog(DrillLogCommand),
+    /// Announce that the leader is about to give up its term.
+    PlanElection {
+        /// The leader's term.
+        term: Term,
+        /// The reason. `Unplanned` withdraws an earlier plan.
+        cause: ElectionCause,
+    },
 }
 
 impl CommandKind {
@@ -468,6 +478,7 @@ impl CommandKind {
             Self::Declare { .. } => level::DESIRED_STATE,
             Self::Secret(_) => level::SECRETS,
             Self::Drill(_) => level::LIVE_DRILLS,
+            Self::DrillLog(_) | Self::PlanElection { .. } => level::DRILL_RESULTS,
             Self::Restore(_) => level::RESTORE_HOLDS,
             Self::Token(_) => level::JOIN_TOKENS,
             Self::BindAgent { .. } | Self::SetAgentPrincipal { .. } => level::HARDENING,
@@ -482,6 +493,7 @@ impl Rule {
     pub fn required_level(&self) -> u32 {
         match self {
             Self::Quota(_) | Self::Weights(_) | Self::Maintenance(_) => level::FIRST,
+            Self::Principal(update) if update.is_for_drills() => level::DRILL_PRINCIPALS,
             Self::Principal(update) if update.more_roles.is_empty() => level::PRINCIPALS,
             Self::Principal(_) | Self::Team(_) => level::TEAMS,
             Self::Acls(_) => level::SECURITY,

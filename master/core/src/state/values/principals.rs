@@ -27,6 +27,10 @@ impl PrincipalUpdate {
     pub const fn new(name: Principal, action: PrincipalAction) -> Self {
         Self { name, action, more_roles: BTreeSet::new() }
     }
+
+    pub(crate) const fn is_for_drills(&self) -> bool {
+        matches!(self.action, PrincipalAction::Create(Rights::Drill(_), _))
+    }
 }
 
 /// The kinds of change. Secrets appear only as digests.

@@ -7,7 +7,10 @@ use agent_protocol::account::{Account, Rights, check_name};
 use axum::response::Response;
 use resources::types::id::Principal;
 use resources::types::role::Role;
-use schema::{CreatePrincipal, PrincipalAccess, PrincipalState, PrincipalStatus, RotatePrincipal};
+use schema::{
+    CreatePrincipal, DRILL_ROLE, PrincipalAccess, PrincipalState, PrincipalStatus, RotatePrincipal,
+    build,
+};
 use serde::de::DeserializeOwned;
 
 use crate::api::app::App;
@@ -28,25 +31,28 @@ const ROLES_MAX: usize = 16;
 pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Response, ApiError> {
     authorize(app, request)?;
     let accounts = view.state.accounts();
-    let status = |name: &Principal, account: Option<&Account>| PrincipalStatus {
-        name: name.to_string(),
-        access: match account.map(|it| &it.rights) {
-            Some(Rights::Team(_)) => PrincipalAccess::Team,
-            Some(Rights::ReadOnly(_)) => PrincipalAccess::ReadOnly,
-            _ if app.config.authorizer.may_replace(Some(name)) => PrincipalAccess::Admin,
-            _ => PrincipalAccess::Acls,
-        },
-        role: account
-            .filter(|it| it.rights.role().is_some())
-            .map(|it| Vec::from_iter(it.roles().map(Role::as_str)).join(",")),
-        state: match account {
-            None => PrincipalState::File,
-            Some(it) if it.digest.is_none() => PrincipalState::Revoked,
-            Some(it) if accounts.is_suspended(it) => PrincipalState::Suspended,
-            Some(_) => PrincipalState::Active,
-        },
-        updated_at: account.map(|it| unversioned::seconds(it.updated_at)),
-        services: view.state.services_of(name).map(|it| it.name().to_owned()).collect(),
+    let status = |name: &Principal, account: Option<&Account>| {
+        build!(PrincipalStatus {
+            name: name.to_string(),
+            access: match account.map(|it| &it.rights) {
+                Some(Rights::Team(_) | Rights::Drill(_)) => PrincipalAccess::Team,
+                Some(Rights::ReadOnly(_)) => PrincipalAccess::ReadOnly,
+                _ if app.config.authorizer.may_replace(Some(name)) => PrincipalAccess::Admin,
+                _ => PrincipalAccess::Acls,
+            },
+            role: account
+                .filter(|it| it.rights.role().is_some())
+                .map(|it| Vec::from_iter(it.roles().map(Role::as_str)).join(",")),
+            state: match account {
+                None => PrincipalState::File,
+                Some(it) if it.digest.is_none() => PrincipalState::Revoked,
+                Some(it) if accounts.is_suspended(it) => PrincipalState::Suspended,
+                Some(_) => PrincipalState::Active,
+            },
+            updated_at: account.map(|it| unversioned::seconds(it.updated_at)),
+            services: view.state.services_of(name).map(|it| it.name().to_owned()).collect(),
+            drill: account.is_some_and(|it| matches!(it.rights, Rights::Drill(_))),
+        })
     };
     let created = accounts.current().map(|(name, account)| status(name, Some(account)));
     let all: Vec<_> = created.chain(file(app).names().map(|name| status(name, None))).collect();
@@ -55,7 +61,8 @@ pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Respo
 
 pub(crate) async fn create(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
     authorize(app, request)?;
-    let CreatePrincipal { name, role, read_only, admin, secret_sha256 } = body(request).await?;
+    let CreatePrincipal { name, role, read_only, admin, drill, secret_sha256, .. } =
+        body(request).await?;
     check_name(&name).map_err(|rule| ApiError::invalid("name", rule))?;
     let roles = role.iter().flat_map(|it| it.split(',')).map(rules::owner_role);
     let mut more_roles = roles.collect::<Result<BTreeSet<_>, _>>()?;
@@ -63,12 +70,13 @@ pub(crate) async fn create(app: &App, request: &mut ApiRequest) -> Result<Respon
         return Err(ApiError::invalid("role", format!("expected at most {ROLES_MAX} roles")));
     }
     rules::check_allowed(app, &more_roles)?;
-    let rights = match (more_roles.pop_first(), read_only, admin) {
-        (Some(role), false, false) => Rights::Team(role),
-        (Some(role), true, false) => Rights::ReadOnly(role),
-        (None, false, true) => Rights::Admin,
+    let rights = match (more_roles.pop_first(), read_only, admin, drill) {
+        (Some(role), false, false, false) => Rights::Team(role),
+        (Some(role), true, false, false) => Rights::ReadOnly(role),
+        (None, false, true, false) => Rights::Admin,
+        (None, false, false, true) => Rights::Drill(rules::owner_role(DRILL_ROLE)?),
         _ => {
-            let text = "Expecting either 'admin', or 'role' with or without 'read_only'";
+            let text = "Expecting either 'admin', 'drill', or 'role' with or without 'read_only'";
             return Err(ApiError::bad_request(text));
         }
     };
