@@ -243,7 +243,7 @@ pub(crate) fn unauthorized(acls: &Authorizer, service: &Service) -> Option<Unaut
 }
 
 /// The scheduler forgets failures once a task has run for ten seconds. This finds slower loops too.
-fn crashing_instances(state: &State, service: &Service) -> Vec<String> {
+pub(crate) fn crashing_instances(state: &State, service: &Service) -> Vec<String> {
     let mut runs: BTreeMap<u32, Vec<Run>> = BTreeMap::new();
     let framework = state.framework(&service.framework_id);
     for task in framework.into_iter().flat_map(|it| it.completed_tasks.values()) {

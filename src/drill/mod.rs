@@ -31,6 +31,8 @@ Usage: holdfast drill list
        holdfast drill run <DRILL>...|all [--minutes M] [--seed S] [--report FILE.html]
        holdfast drill <DRILL> [FLAGS]
        holdfast drill live [--rounds N] [--report FILE] [--yes]
+       holdfast drill results
+       holdfast drill schedule <DURATION>|off
 
 Example: holdfast drill run all --minutes 20 --report drills.html
 
@@ -58,10 +60,12 @@ pub(crate) fn command() -> Command {
         .subcommands(Drill::ALL.into_iter().filter_map(single::command))
 }
 
-/// Returns whether `argv` is that of `drill live`, an operator command. Its connection flags may
+/// Returns whether `argv` is that of an operator command for live drills. Its connection flags may
 /// come first.
 pub(crate) fn is_live(argv: &[String]) -> bool {
-    argv.iter().position(|it| it == "live").is_some_and(|at| at == 0 || argv[0].starts_with('-'))
+    argv.iter()
+        .position(|it| ["live", "results", "schedule"].contains(&it.as_str()))
+        .is_some_and(|at| at == 0 || argv[0].starts_with('-'))
 }
 
 /// Runs the drill that `argv` names.

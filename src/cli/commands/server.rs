@@ -1,12 +1,13 @@
-//! `holdfast server list|status|add|promote|remove|replace|transfer-leader`: manages the masters'
-//! membership and leadership.
+//! `holdfast server list|status|elections|add|promote|remove|replace|transfer-leader`: manages the
+//! masters' membership and leadership.
 
 use std::time::Duration;
 
 use clap::Subcommand;
 use client::Request;
 use schema::{
-    AddMember, Fitness, FitnessState, Member, MemberId, ReplaceMember, TransferLeader, routes,
+    AddMember, Election, Fitness, FitnessState, Member, MemberId, ReplaceMember, TransferLeader,
+    routes,
 };
 use serde_json::{Value, json};
 
@@ -14,7 +15,7 @@ use super::status;
 use crate::cli::client::{Client, decode};
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{Mutation, show_dry_run};
-use crate::cli::output::{Output, cell, escape, row};
+use crate::cli::output::{Output, cell, escape, row, time};
 use crate::exit::Failure;
 use crate::progress::Progress;
 
@@ -32,6 +33,9 @@ pub(crate) enum Command {
     /// Show each master's own view of its role, term and digest
     #[command(after_help = "Example: holdfast server status")]
     Status(ListFlags),
+    /// List the recent elections with their causes, newest first
+    #[command(after_help = "Example: holdfast server elections")]
+    Elections(ListFlags),
     /// Add a running master as a learner; starting it with --join does this automatically
     #[command(after_help = "Example: holdfast server add 4 10.0.0.4:6050")]
     Add {
@@ -106,6 +110,7 @@ pub(crate) async fn run(
             let fetch = async |client: &mut Client| Ok(status::list(&status::all(client).await));
             return view.show(client, output, fetch).await;
         }
+        Command::Elections(view) => return elections(client, output, &view).await,
         Command::Add { id, peer, mutation } => {
             ("add", routes::add_server(&AddMember { id, peer }), mutation)
         }
@@ -150,6 +155,18 @@ async fn members(client: &mut Client, output: Output, view: &ListFlags) -> Resul
     let fetch = async |client: &mut Client| {
         let all = client.get(routes::list_servers()).await?;
         Ok(with_fitness(&all, all.json(), &status::fitness(client).await))
+    };
+    view.show(client, output, fetch).await
+}
+
+async fn elections(client: &mut Client, output: Output, view: &ListFlags) -> Result<(), Failure> {
+    let cells = |it: &Election| {
+        let gap = cell(&it.gap_seconds.map(time::millis));
+        row![it.term, it.leader, time::date(it.time), cell(&it.cause), gap]
+    };
+    let fetch = async |client: &mut Client| {
+        let all = client.get(routes::list_elections()).await?;
+        Ok(Listing::new("TERM, LEADER, TIME, CAUSE, GAP", all.iter().map(cells), all.json()))
     };
     view.show(client, output, fetch).await
 }

@@ -1,11 +1,13 @@
-//! `holdfast status`: every master, how many the cluster can lose, and a summary of the agents.
+//! `holdfast status`: every master, how many the cluster can lose, a summary of the agents, and the
+//! last drill.
 
 use std::collections::BTreeSet;
 
 use schema::mesos::{Raw, Slave};
-use schema::{Fitness, FitnessState, Server, routes};
+use schema::{DrillResults, Fitness, FitnessState, Server, routes};
 use serde_json::json;
 
+use super::drill::results;
 use crate::cli::client::Client;
 use crate::cli::listing::Listing;
 use crate::cli::output::human::count;
@@ -28,10 +30,13 @@ pub(crate) async fn run(client: &mut Client, output: Output, watch: &Watch) -> R
             agent::all(client).await
         };
         match agents {
-            Ok(agents) => text(output, &servers, Some(&agents), &fitness(client).await),
+            Ok(agents) => {
+                let drills = results::read(client).await.ok().map(|it| it.value);
+                text(output, &servers, Some(&agents), &fitness(client).await, drills.as_ref())
+            }
             // Print the masters before the error, since their state explains it.
             Err(failure) => {
-                print(&text(output, &servers, None, &Fitness::default())?).and(Err(failure))
+                print(&text(output, &servers, None, &Fitness::default(), None)?).and(Err(failure))
             }
         }
     };
@@ -67,6 +72,7 @@ fn text(
     servers: &[ServerStatus],
     agents: Option<&[Raw<Slave>]>,
     fitness: &Fitness,
+    drills: Option<&DrillResults>,
 ) -> Result<String, Failure> {
     let all = agents.unwrap_or_default();
     let (total, active) = (all.len(), all.iter().filter(|it| it.active).count());
@@ -75,9 +81,12 @@ fn text(
     let volumes = resource::count_volumes(reserved.flat_map(|(_, resources)| resources));
     if output.is_data() {
         let counts = json!({"total": total, "active": active, "roles": roles, "volumes": volumes});
+        let drills = drills.map(|it| {
+            json!({"last_passed": it.last_passed, "failing": it.failing, "overdue": it.overdue})
+        });
         return output
             .data(&json!({"servers": list(servers).json, "agents": agents.map(|_| counts),
-            "failures_tolerated": fitness.failures_tolerated}));
+            "failures_tolerated": fitness.failures_tolerated, "drills": drills}));
     }
     let masters = list(servers).text(output, Screen::of_output())?;
     let counts = format!(
@@ -86,7 +95,8 @@ fn text(
         count(roles, "role"),
         count(volumes, "volume")
     );
-    Ok(if agents.is_some() { masters + &counts + &tolerance(fitness) } else { masters })
+    let drills = drills.map(results::summary).unwrap_or_default();
+    Ok(if agents.is_some() { masters + &counts + &tolerance(fitness) + &drills } else { masters })
 }
 
 /// The masters alone: `holdfast server status`.

@@ -25,6 +25,11 @@ pub(crate) fn duration(nanos: i64) -> String {
     format!("{:#}", SignedDuration::from_nanos(nanos))
 }
 
+/// Formats seconds as `444ms`.
+pub(crate) fn millis(seconds: f64) -> String {
+    format!("{:.0}ms", seconds * 1000.0)
+}
+
 /// Returns this machine's clock, in Unix time.
 pub(crate) fn now() -> f64 {
     Timestamp::now().as_duration().as_secs_f64()

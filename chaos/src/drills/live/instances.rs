@@ -1,10 +1,9 @@
 //! Compares the instances of all services before and after a fault.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use client::schema::{
-    FullInstanceStatus, FullServiceStatus, InstanceState, MoveStatus, ServiceState,
-};
+use client::latest::{DrillInstance, InstanceState, routes};
+use client::{Client, Error};
 
 #[derive(Debug, Default)]
 pub(super) struct Comparison {
@@ -24,7 +23,7 @@ pub(super) struct Excluded {
 }
 
 impl Excluded {
-    fn reason(&self, instance: &FullInstanceStatus) -> Option<&'static str> {
+    fn reason(&self, instance: &DrillInstance) -> Option<&'static str> {
         if self.crashing.contains(&instance.name) {
             return Some("it was crashing before the drill");
         }
@@ -32,85 +31,84 @@ impl Excluded {
     }
 }
 
+pub(super) async fn read(client: &Client) -> Result<Vec<DrillInstance>, Error> {
+    match client.call(routes::list_drill_instances()).send().await {
+        // Masters up to 0.4.0 lack the route.
+        Err(Error::Refused(it)) if matches!(it.status.as_u16(), 404 | 405) => {}
+        result => return result,
+    }
+    let services = client.call(routes::list_services()).send().await?.services;
+    let moves = client.moves(&[]).await?.into_iter().filter(|it| it.ended_at.is_none());
+    let moving: Vec<String> = moves.filter_map(|it| it.instance).collect();
+    let crashing = client.diagnostics().await?.crashing_instances;
+    Ok(services.iter().flat_map(|it| DrillInstance::all(it, &moving, &crashing)).collect())
+}
+
 pub(super) fn compare(
-    before: &[FullServiceStatus],
-    after: &[FullServiceStatus],
-    moves: &[MoveStatus],
+    before: &[DrillInstance],
+    after: &[DrillInstance],
     excluded: &Excluded,
 ) -> Comparison {
+    let after: BTreeMap<&String, &DrillInstance> = after.iter().map(|it| (&it.name, it)).collect();
     let mut found = Comparison::default();
-    for service in before {
-        let is_steady = |it: &FullServiceStatus| {
-            !matches!(it.state, ServiceState::Updating | ServiceState::Deleting)
-        };
-        let now = after.iter().find(|it| it.name == service.name);
-        let is_updated = !is_steady(service)
-            || now.is_none_or(|it| !is_steady(it) || it.revision != service.revision);
-        for old in &service.instances {
-            let name = &old.name;
-            let reason = excluded.reason(old);
-            found.skipped.extend(reason.map(|reason| format!("{name}: {reason}")));
-            if reason.is_some() || old.state != InstanceState::Running {
-                continue;
+    for old in before {
+        let name = &old.name;
+        let reason = excluded.reason(old);
+        found.skipped.extend(reason.map(|reason| format!("{name}: {reason}")));
+        if reason.is_some() || old.state != InstanceState::Running {
+            continue;
+        }
+        match after.get(name).and_then(|new| has_restarted(old, new)) {
+            Some(has_restarted) => {
+                found.checked += 1;
+                found.restarts.extend(has_restarted.then(|| format!("{name} was restarted")));
             }
-            let new = now.filter(|it| old.index < it.desired);
-            let new = new.and_then(|it| it.instances.iter().find(|it| it.name == *name));
-            let is_moving =
-                moves.iter().any(|it| it.ended_at.is_none() && it.instance.as_ref() == Some(name));
-            match has_restarted(old, new, is_updated || is_moving) {
-                Some(has_restarted) => {
-                    found.checked += 1;
-                    found.restarts.extend(has_restarted.then(|| format!("{name} was restarted")));
-                }
-                None => found.skipped.push(format!("{name}: an operator changed it meanwhile")),
-            }
+            None => found.skipped.push(format!("{name}: an operator changed it meanwhile")),
         }
     }
     found
 }
 
 /// Returns `None` if an operator has ended the instance's process.
-fn has_restarted(
-    old: &FullInstanceStatus,
-    new: Option<&FullInstanceStatus>,
-    is_changed: bool,
-) -> Option<bool> {
-    let new = new?;
+fn has_restarted(old: &DrillInstance, new: &DrillInstance) -> Option<bool> {
     // An agent without a leader restarts an instance as the same task.
-    let new_exit = new.last_exit.as_ref().filter(|_| new.last_exit != old.last_exit);
-    let is_same = new.task_id == old.task_id
-        && new_exit.is_none_or(|it| Some(&it.task_id) != old.task_id.as_ref())
-        && new.state != InstanceState::Stopping;
+    let has_failed = new.failed_task_id == old.task_id
+        && (new.failed_task_id != old.failed_task_id || new.failures > old.failures);
+    let is_same = new.task_id == old.task_id && !has_failed && new.state != InstanceState::Stopping;
     // Only an operator takes an instance to another agent.
-    let is_ordered = is_changed || new.stopped || new.agent_id != old.agent_id;
+    let is_ordered = old.changing
+        || new.changing
+        || new.revision != old.revision
+        || new.agent_id != old.agent_id;
     (is_same || !is_ordered).then_some(!is_same)
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use client::latest::build;
 
     use super::*;
 
     #[test]
     fn only_restarts_that_nobody_ordered_count() {
-        let instance = |task: &str, agent: &str, crashed: &str| -> FullInstanceStatus {
-            let status = json!({
-                "name": "db-0", "index": 0, "state": "running", "healthy": true, "up_to_date": true,
-                "agent_id": agent, "ports": {}, "task_id": task, "volumes": [], "failures": 0,
-                "last_exit": {"task_id": crashed, "agent_id": agent, "state": "", "message": ""},
-            });
-            serde_json::from_value(status).unwrap()
+        let instance = |task: &str, agent: &str, crashed: &str, changing: bool| {
+            build!(DrillInstance {
+                state: InstanceState::Running,
+                agent_id: Some(agent.to_owned()),
+                task_id: Some(task.to_owned()),
+                failed_task_id: Some(crashed.to_owned()),
+                changing,
+            })
         };
-        let old = instance("t1", "S0", "t0");
-        for (new, is_changed, expected) in [
-            (instance("t1", "S0", "t0"), true, Some(false)),
-            (instance("t1", "S0", "t1"), false, Some(true)),
-            (instance("t2", "S0", "t0"), false, Some(true)),
-            (instance("t2", "S0", "t0"), true, None),
-            (instance("t2", "S1", "t0"), false, None),
+        let old = instance("t1", "S0", "t0", false);
+        for (new, expected) in [
+            (instance("t1", "S0", "t0", true), Some(false)),
+            (instance("t1", "S0", "t1", false), Some(true)),
+            (instance("t2", "S0", "t0", false), Some(true)),
+            (instance("t2", "S0", "t0", true), None),
+            (instance("t2", "S1", "t0", false), None),
         ] {
-            assert_eq!(has_restarted(&old, Some(&new), is_changed), expected, "{new:?}");
+            assert_eq!(has_restarted(&old, &new), expected, "{new:?}");
         }
     }
 }

@@ -16,7 +16,8 @@ const FITNESS_WAIT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Lease {
     pub(super) client: Client,
-    pub(super) id: u32,
+    /// The number that the drill has chosen for itself.
+    pub id: u32,
     /// The length of an isolation.
     pub(super) isolation: Duration,
 }

@@ -18,10 +18,10 @@ mod lease;
 mod report;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, ensure};
-use client::schema::{DrillAction, FullServiceStatus, routes};
+use client::latest::{DRILL_ROLE as ROLE, DrillAction};
 use futures::future::join_all;
 use tokio::time::timeout;
 
@@ -37,8 +37,6 @@ use crate::report::record::Record;
 use crate::report::record::invariant::Invariant;
 use crate::wait;
 
-/// The role of the canaries.
-const ROLE: &str = "holdfast-drill";
 /// The limit of each call.
 const DEADLINE: Duration = Duration::from_secs(90);
 /// The pause between the reads of a wait. Some of them list all agents.
@@ -66,7 +64,7 @@ pub async fn run(lease: &Lease, options: Options<'_>, record: &Record) -> anyhow
         lease,
         options,
         record,
-        report: Report { max_gap_ms, ..Report::default() },
+        report: Report { max_gap_ms, id: lease.id, started_at: unix_time(), ..Report::default() },
         agents: BTreeMap::new(),
         excluded: Excluded::default(),
         canaries: Vec::new(),
@@ -84,7 +82,13 @@ pub async fn run(lease: &Lease, options: Options<'_>, record: &Record) -> anyhow
     let errors = [result?.err(), cleaned.err()].into_iter().flatten();
     drill.report.violations.extend(errors.map(|error| format!("{error:#}")));
     drill.report.interrupted = !record.is_running() && drill.report.rounds < drill.options.rounds;
+    drill.report.ended_at = unix_time();
+    drill.report.outcome = drill.report.result().outcome;
     Ok(drill.report)
+}
+
+fn unix_time() -> f64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64()
 }
 
 struct Drill<'a> {
@@ -117,9 +121,7 @@ impl Drill<'_> {
             Ok(framework) => self.framework = Some(framework),
             Err(error) => _ = self.report.skipped.insert(format!("frameworks: {error:#}")),
         }
-        let diagnostics = client.diagnostics().await?;
-        self.excluded.crashing.extend(diagnostics.crashing_instances);
-        let hidden = diagnostics.services_hidden;
+        let hidden = client.diagnostics().await?.services_hidden;
         if hidden > 0 {
             self.report.skipped.insert(format!("{hidden} services that you may not view"));
         }
@@ -137,14 +139,10 @@ impl Drill<'_> {
         Ok(())
     }
 
-    async fn services(&self) -> anyhow::Result<Vec<FullServiceStatus>> {
-        Ok(self.lease.client.call(routes::list_services()).send().await?.services)
-    }
-
     async fn run_rounds(&mut self) -> anyhow::Result<()> {
-        let mut services = self.services().await?;
-        let failing = services.iter().flat_map(|it| &it.instances).filter(|it| it.failures > 0);
-        self.excluded.crashing.extend(failing.map(|it| it.name.clone()));
+        let mut current = instances::read(&self.lease.client).await?;
+        let crashing = current.iter().filter(|it| it.crashing);
+        self.excluded.crashing.extend(crashing.map(|it| it.name.clone()));
         for round in 1..=self.options.rounds {
             for fault in [DrillAction::Transfer, DrillAction::Isolate] {
                 if !self.record.is_running() || !self.report.violations.is_empty() {
@@ -157,9 +155,9 @@ impl Drill<'_> {
                 let failover = Box::pin(self.fail_over(round, fault)).await;
                 failover.with_context(|| format!("round {round}, {fault}"))?;
                 self.check_canaries().await?;
-                let before = std::mem::replace(&mut services, self.services().await?);
-                let moves = self.lease.client.moves(&[]).await?;
-                let found = instances::compare(&before, &services, &moves, &self.excluded);
+                let after = instances::read(&self.lease.client).await?;
+                let found = instances::compare(&current, &after, &self.excluded);
+                current = after;
                 self.report.instances = self.report.instances.max(found.checked);
                 self.report.instances_restarted += found.restarts.len();
                 self.report.skipped.extend(found.skipped);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
-use client::schema::DrillAction;
+use client::latest::{DrillAction, DrillOutcome, RecordDrill, build};
 use serde::Serialize;
 
 use crate::report::html::{DrillRun, Headline, Run};
@@ -18,6 +18,11 @@ const NAMES_MAX: usize = 5;
 pub struct Report {
     pub(super) cluster: Cluster,
     pub(super) worst: Gaps,
+    pub(super) id: u32,
+    pub(super) outcome: DrillOutcome,
+    /// Unix time.
+    pub(super) started_at: f64,
+    pub(super) ended_at: f64,
     pub(super) max_gap_ms: Option<u64>,
     pub(super) violations: Vec<String>,
     /// Whether a signal ended the drill before its last round.
@@ -143,6 +148,30 @@ impl Report {
             frameworks: self.worst.frameworks.max(gaps.frameworks),
         };
         self.failovers.push(failover);
+    }
+
+    /// Returns the result for the cluster to keep. A drill without violations passes only if writes
+    /// resumed during an isolation.
+    #[must_use]
+    pub fn result(&self) -> RecordDrill {
+        let shows_failover = |it: &Failover| {
+            it.fault == DrillAction::Isolate
+                && it.gaps.writes.is_some()
+                && !it.ended_with_isolation.contains(&"writes")
+        };
+        let (outcome, reason) = if !self.violations.is_empty() {
+            (DrillOutcome::Failed, Some(self.violations.join("; ")))
+        } else if self.interrupted {
+            (DrillOutcome::Skipped, Some("the drill was interrupted".to_owned()))
+        } else if self.failovers.iter().any(shows_failover) {
+            (DrillOutcome::Passed, None)
+        } else {
+            let reason = "no write was seen to succeed while the leader was isolated";
+            (DrillOutcome::Skipped, Some(reason.to_owned()))
+        };
+        let gap = self.worst.writes.filter(|_| !self.has_unmeasured_fault);
+        let failover_seconds = gap.map(|it| Duration::from_millis(it).as_secs_f64());
+        build!(RecordDrill { id: self.id, outcome, reason, failover_seconds })
     }
 
     /// Returns a master's id with its address.
@@ -322,6 +351,22 @@ mod tests {
         let last = limited.failovers.pop().unwrap();
         limited.add(Failover { gaps: Gaps { writes: None, ..last.gaps }, ..last });
         assert!(limited.violations[0].contains("--max-gap cannot be checked"));
+    }
+
+    #[test]
+    fn only_a_complete_drill_whose_writes_resumed_passes() {
+        let mut stalled = report(450, None);
+        stalled.failovers.iter_mut().for_each(|it| it.ended_with_isolation.push("writes"));
+        for (report, expected) in [
+            (report(450, None), DrillOutcome::Passed),
+            (Report { interrupted: true, ..report(501, Some(500)) }, DrillOutcome::Failed),
+            (Report { interrupted: true, ..report(450, None) }, DrillOutcome::Skipped),
+            (stalled, DrillOutcome::Skipped),
+        ] {
+            let result = report.result();
+            assert_eq!((result.outcome, result.failover_seconds), (expected, Some(0.4)));
+            assert_eq!(result.reason.is_none(), expected == DrillOutcome::Passed);
+        }
     }
 
     #[test]

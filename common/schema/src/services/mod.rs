@@ -3,10 +3,12 @@
 //! - `definition.rs`: the keys of a definition
 //! - `history.rs`: earlier definitions, and files with several services
 //! - `activity.rs`: usage, events and targets for Prometheus
+//! - `drill.rs`: the instances as a live drill sees them
 //! - `secrets.rs`: secrets and their keys
 
 mod activity;
 mod definition;
+mod drill;
 mod history;
 mod secrets;
 
@@ -18,6 +20,7 @@ use utoipa::ToSchema;
 
 pub use self::activity::*;
 pub use self::definition::*;
+pub use self::drill::*;
 pub use self::history::*;
 pub use self::secrets::*;
 

@@ -1,18 +1,19 @@
-//! `GET /api/v1/services` and `GET /api/v1/services/{name}`.
+//! `GET /api/v1/services`, `GET /api/v1/services/{name}` and `GET /api/v1/drill/instances`.
 
+use agent_protocol::account::Rights;
 use axum::response::Response;
 use resources::types::truncate;
-use schema::{ServiceList, ServiceStatus};
+use schema::{DrillInstance, ServiceList, ServiceStatus};
 
 use crate::api::advice::{Adviser, is_leader, with_context};
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::request::error::ApiError;
 use crate::api::request::{ApiRequest, staleness};
-use crate::diagnostics::is_visible;
+use crate::diagnostics::{crashing_instances, is_visible};
 use crate::leader::View;
 use crate::services::status::status;
-use crate::state::services::Service;
+use crate::state::services::{Lifecycle, Service};
 
 pub(crate) async fn call(
     app: &App,
@@ -42,6 +43,29 @@ pub(crate) async fn call(
     };
     staleness::add_headers(&app.handle, consistency, view.applied, &mut response);
     Ok(response)
+}
+
+/// Lists the visible instances. A drill's own principal may view no service, and gets all of them.
+pub(crate) fn for_drill(
+    app: &App,
+    view: &View,
+    request: &ApiRequest,
+) -> Result<Response, ApiError> {
+    let viewer = app.viewer(request);
+    let sees_all =
+        matches!(app.config.authorizer.rights(viewer.principal()), Some(Rights::Drill(_)));
+    let moves = view.state.moves().filter(|it| it.ended_at.is_none());
+    let moving: Vec<String> = moves.filter_map(|it| it.instance().map(str::to_owned)).collect();
+    let mut instances = Vec::new();
+    for service in view.state.services().filter(|it| it.lifecycle != Lifecycle::Deleted) {
+        if sees_all || is_visible(&viewer, service) {
+            let described =
+                with_context(app, view, service, |context, memory| status(context, memory, &[]).0);
+            let crashing = crashing_instances(&view.state, service);
+            instances.extend(DrillInstance::all(&described, &moving, &crashing));
+        }
+    }
+    respond::json(request, &instances)
 }
 
 async fn describe(app: &App, view: &View, service: &Service) -> ServiceStatus {
