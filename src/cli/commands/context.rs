@@ -81,7 +81,11 @@ pub(crate) fn run(output: Output, command: Command, matches: &ArgMatches) -> Res
             let masters = masters.map(|(_, masters)| format!(": {}", masters.join(",")));
             print_line(&format!("the current context is {name}{}", masters.unwrap_or_default()))
         }
-        Command::Set { name } => save(&file, vec![(name, flags_table(matches)?)]),
+        Command::Set { name } => {
+            let context = flags_table(matches)?;
+            learned::forget(&name);
+            save(&file, vec![(name, context)])
+        }
         Command::Import { path } => save(&file, read_contexts(&path, &file)?),
         Command::Remove { name } => {
             file.context(&name, "context remove").map_err(usage)?;
@@ -115,7 +119,6 @@ fn save(file: &File, new: Vec<(String, Table)>) -> Result<(), Failure> {
     let mut names = Vec::new();
     for (name, context) in new {
         contexts[name.as_str()] = Item::Table(context);
-        learned::forget(&name);
         names.push(name);
     }
     write(&file.path, &document)?;
@@ -141,6 +144,15 @@ fn read_contexts(path: &Path, config: &File) -> Result<Vec<(String, Table)>, Fai
     }
     if contexts.is_empty() {
         return Err(invalid("expected a table such as [context.production]"));
+    }
+    // The same secret means the same cluster, whose masters in the file may all be gone by now.
+    let is_stored = |credential: &PathBuf| {
+        fs::read_to_string(credential).is_ok_and(|it| embedded.contains(&(credential.clone(), it)))
+    };
+    for (name, _) in &contexts {
+        if !embedded_paths(config, name).is_ok_and(|[credential, _]| is_stored(&credential)) {
+            learned::forget(name);
+        }
     }
     for (path, content) in embedded {
         let written = store(&path, &content, 0o600);

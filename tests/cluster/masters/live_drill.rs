@@ -1,7 +1,8 @@
 //! `holdfast drill live`. `tests/workloads/live_drill.py` also kills it halfway.
 
 use std::io::{BufRead as _, BufReader};
-use std::process::{Child, Stdio};
+use std::path::Path;
+use std::process::{Child, Output, Stdio};
 
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
@@ -101,31 +102,76 @@ async fn a_crashing_instance_and_a_dead_agent_are_skipped() {
     assert!(report["failovers"][3]["writes_gap_ms"].is_u64(), "{report}");
 }
 
+/// Runs a command in `home`, which also has its contexts.
+fn run_in(home: &Path, context: &str, line: &str) -> Output {
+    let mut command = command(&line.split_whitespace().collect::<Vec<_>>());
+    command.env("XDG_CONFIG_HOME", home).env("HOLDFAST_CONTEXT", context);
+    command.current_dir(home).output().unwrap()
+}
+
+/// Runs the commands of the packaged service with further flags, and returns the drill's JSON.
+fn run_unit(home: &Path, flags: &str) -> Value {
+    let unit = include_str!("../../../packaging/systemd/holdfast-drill.service");
+    let value = |name: &str| {
+        unit.lines().find_map(|it| it.strip_prefix(&format!("Environment={name}="))).unwrap()
+    };
+    let unit = unit
+        .replace("${CREDENTIALS_DIRECTORY}", ".")
+        .replace("${DRILL_INTERVAL}", value("DRILL_INTERVAL"))
+        .replace("$DRILL_FLAGS", &format!("{} -o=json {flags}", value("DRILL_FLAGS")));
+    let mut last = Vec::new();
+    for line in unit.lines().filter_map(|it| it.strip_prefix("ExecStart=/usr/local/bin/holdfast")) {
+        let output = run_in(home, value("HOLDFAST_CONTEXT"), line);
+        assert!(output.status.success(), "{line}: {output:?}");
+        last = output.stdout;
+    }
+    serde_json::from_slice(&last).unwrap()
+}
+
 #[tokio::test]
 #[ignore = "system: needs the CPUs to itself"]
-async fn fails_over_twice_and_then_refuses_a_degraded_cluster() {
-    let dev = DevCluster::start(3, 1);
-    let (master, page) = (dev.leader_address().await, dev.dir().join("drill.html"));
-    let flag = format!("--report={}", page.display());
-    let drill = || holdfast(&["drill", "live", "--master", &master, "--yes", "-o=json", &flag]);
-    let output = drill();
-    assert!(output.status.success(), "{output:?}");
-    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+async fn the_timer_fails_over_twice_and_the_cluster_keeps_each_result() {
+    let folder = tempfile::tempdir().unwrap();
+    let home = folder.path();
+    let write = |name: &str, text: &str| std::fs::write(home.join(name), text).unwrap();
+    write("users", r#"{"credentials": [{"principal": "ops", "secret": "s"}]}"#);
+    let users = format!("--master-flag=credentials={}/users", home.display());
+    let dev = DevCluster::start_with(3, 1, &[&users, "--master-flag=authenticate-http"]);
+    let master = &dev.cluster.masters()[0];
+    write("ops", &format!("context.ops = {{master='{master}', principal='ops', secret='s'}}"));
+    write("db", "{name: db, role: db, command: exec sleep 600, resources: {cpus: 0.1}}");
+    let ops = |line: &str| {
+        let output = run_in(home, "ops", line);
+        assert_success(&output);
+        String::from_utf8(output.stdout).unwrap()
+    };
+    ops("context import ops");
+    ops("service apply -f db --wait");
+    ops("principal create drill --drill --file drill.toml");
+
+    let report = run_unit(home, "--report=drill.html");
     assert_eq!(report["failovers"][0]["fault"], "transfer");
     assert_eq!(report["failovers"][1]["fault"], "isolate");
-    assert_eq!(report["skipped"], json!([]));
-    assert!(std::fs::read_to_string(page).unwrap().contains("FRAMEWORKS MS"));
-    assert_eq!(dev.read("/api/v1/reservations").await, json!([]));
-    assert_eq!(dev.read("/frameworks").await["frameworks"], json!([]));
+    assert_eq!((&report["skipped"], &report["instances"]), (&json!([]), &json!(1)));
+    assert!(report["started_at"].as_f64() < report["ended_at"].as_f64(), "{report}");
+    assert!(std::fs::read_to_string(home.join("drill.html")).unwrap().contains("FRAMEWORKS MS"));
+    for list in ["reservation list", "framework list"] {
+        assert!(!ops(list).contains("holdfast-drill"), "{list}");
+    }
+    assert!(ops("status").contains("failover was last shown to work"));
+    assert!(ops("server elections").contains(" drill"));
+    assert_eq!(run_unit(home, "")["outcome"], "skipped", "the timer of a second host");
 
-    let output = holdfast(&["drill", "live", "--master", &master, "--yes", "--max-gap=1ms"]);
-    assert_eq!(output.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&output.stdout).contains("; --max-gap is 1 ms"), "{output:?}");
-
-    let other = dev.cluster.masters().iter().position(|it| *it != master).unwrap();
-    dev.cluster.stop_members(&[Member::Master(other)]).await.unwrap();
-    dev.leader().await;
-    let refusal = stderr_of(&drill());
-    assert!(refusal.contains("cannot spare a master: it is degraded"), "{refusal}");
-    assert!(refusal.contains("(409)"), "{refusal}");
+    let drill = || run_in(home, "drill", "drill live --yes --max-gap=1ms");
+    assert_eq!(drill().status.code(), Some(1));
+    dev.cluster.stop_members(&[Member::Master(1)]).await.unwrap();
+    let refusal = drill();
+    assert_eq!(refusal.status.code(), Some(5), "{}", stderr_of(&refusal));
+    let results: Vec<Value> = serde_json::from_str(&ops("drill results -o=json")).unwrap();
+    let outcomes: Vec<&Value> = results.iter().map(|it| &it["outcome"]).collect();
+    assert_eq!(outcomes, ["skipped", "failed", "passed"]);
+    assert_eq!(results[0]["elections"], 0);
+    for (result, reason) in results.iter().zip(["it is degraded", "; --max-gap is 1 ms"]) {
+        assert!(result["reason"].as_str().unwrap().contains(reason), "{result}");
+    }
 }

@@ -294,7 +294,11 @@ async fn join_passes_a_dead_master_and_a_context_follows_the_members() {
         assert_success(&output);
         String::from_utf8(output.stdout).unwrap()
     };
-    run(&format!("context set c --master {old}"));
+    let file = dev.dir().join("c.toml");
+    std::fs::write(&file, format!("context.c = {{master='{old}', principal='p', secret='s'}}"))
+        .unwrap();
+    let import = format!("context import {}", file.display());
+    run(&import);
     let cluster = format!("{dead},{old}");
     let _new = start(&dev, "m2", &["master", "--id=2", "--listen", &new, "--join", &cluster]);
     retry_until_success(&dev, &["promote", "2"]).await;
@@ -308,5 +312,7 @@ async fn join_passes_a_dead_master_and_a_context_follows_the_members() {
     .unwrap();
     retry_until_success(&dev, &["remove", "1", "--yes"]).await;
     dev.cluster.stop_members(&[Member::Master(0)]).await.unwrap();
+    // The drill's timer imports the same file before each run.
+    run(&import);
     assert!(run("--context c server list").contains(&new));
 }
