@@ -92,8 +92,8 @@ pub enum RunError {
     /// A file in the work directory is damaged.
     #[error(
         "{0}. Nothing was deleted. If a newer version wrote the file, run that version. Otherwise, \
-         while a majority of the masters is intact, start one with a new --id, an empty \
-         --work-dir and --join, and run 'holdfast server replace'. Without a majority use \
+         while a majority of the masters is intact, replace this one with 'holdfast init \
+         replace' (see docs/operate/hosts.md). Without a majority use \
          'holdfast recover' (with --cut-journal for a damaged journal) or 'holdfast snapshot \
          restore'"
     )]
@@ -184,6 +184,7 @@ async fn serve(mut config: Config, ui: Option<api::WebUi>) -> Result<(), RunErro
     let signal = signals.recv().await;
     joining.inspect(tokio::task::JoinHandle::abort);
     tracing::info!(signal, "master is shutting down");
+    handle.plan_election(state::values::ElectionCause::Stop).await;
     if transfer_leadership(&node).await {
         server.begin_drain().await;
     }

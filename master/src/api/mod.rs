@@ -15,7 +15,7 @@
 //! - `repeat.rs`: the first result of a call that is repeated with its key
 //! - `diagnostics/`: faults and their remedies, for `holdfast doctor`
 //! - `join/`: join tokens, and the certificates of joined agents
-//! - `drills.rs`: the lease and the faults of a live drill
+//! - `drills/`: the lease and the faults of a live drill
 //! - `grpc/`: agent sessions and the operator stream
 //! - `zk/`: leader detection over the ZooKeeper protocol
 //!
@@ -206,6 +206,7 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
     match route {
         Route::CheckReady => read::ready(app),
         Route::GetMetrics => read::metrics(app, request).await,
+        Route::GetHostTargets => read::host_targets(app, request).await,
         Route::GetOpenApi => Ok(respond::openapi()),
         Route::GetOverview => reader.state(&|it| overview::read(app, it, request)).await,
         Route::Search => Box::pin(search::call(app, request, id)).await,
@@ -225,8 +226,9 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
             let stalls = app.handle.stalls().await;
             reader.state(&|it| diagnostics::read(app, it, request, &stalls)).await
         }
-        Route::ListElections => respond::json(request, &app.elections.list()),
+        Route::ListElections => respond::json(request, &app.elections.list(&app.handle)),
         Route::GetFitness => servers::fitness(app, request).await,
+        Route::GetSettings => extension::settings::show(app, request),
         Route::ListServers => servers::list(app, request),
         Route::AddServer => servers::change(app, request, MemberCall::Add).await,
         Route::PromoteServer => servers::change(app, request, MemberCall::Promote).await,
@@ -235,6 +237,14 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::TransferLeader => servers::change(app, request, MemberCall::TransferLeader).await,
         Route::GetDrill => reader.state(&|it| drills::show(app, it.view, request)).await,
         Route::StepDrill => Box::pin(drills::step(app, request)).await,
+        Route::ListDrillInstances => {
+            reader.state(&|it| services::read::for_drill(app, it.view, request)).await
+        }
+        Route::ListDrillResults => {
+            reader.state(&|it| drills::results::list(app, it.view, request)).await
+        }
+        Route::RecordDrill => Box::pin(drills::results::record(app, request)).await,
+        Route::SetDrillSchedule => Box::pin(drills::results::schedule(app, request)).await,
         Route::ListAgents => reader.state(&|it| agents::agents(app, it.view, request)).await,
         Route::GetAgent => agents::agent(app, request, request.consistency()?, id).await,
         Route::ReconcileAgent => reconcile::call(app, request, id).await,
@@ -248,6 +258,7 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         Route::GetAuthorities => join::hosts::authorities(app, request).await,
         Route::JoinAgent => Box::pin(join::hosts::join(app, request)).await,
         Route::RenewCertificate => Box::pin(join::hosts::renew(app, request)).await,
+        Route::GetAgentSettings => Box::pin(join::hosts::settings(app, request)).await,
         Route::ListReservations => {
             inventory::reservations(app, request, request.consistency()?).await
         }

@@ -1,10 +1,12 @@
 //! Invariants that must hold at all times, under any fault. They are checked after each simulation
 //! step; those on the replicated state only when the applied index has changed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 use std::time::Duration;
 
+use master::state::cluster::elections::ELECTIONS_MAX;
+use master::state::values::ElectionCause;
 use master::state::{OperationRecord, OperationState, State};
 use raft::{Leadership, Status};
 use resources::types::id::{LogIndex, OperationId};
@@ -21,6 +23,8 @@ use crate::observations::Observations;
 pub(crate) struct InvariantChecker {
     terms: BTreeMap<u64, u64>,
     leaders: BTreeMap<u64, u64>,
+    /// The masters that have announced a stop.
+    pub(crate) stopped: BTreeSet<u64>,
     digests: BTreeMap<LogIndex, [u8; 32]>,
     last_checked: BTreeMap<u64, LogIndex>,
     terminal_states: BTreeMap<OperationId, OperationState>,
@@ -90,6 +94,7 @@ impl InvariantChecker {
             withheld_lookups_match_the_list(state)?;
             orders_have_no_gaps(state)?;
             self.no_alarm_is_raised(state)?;
+            self.elections_are_explained(state)?;
             state.operations().try_for_each(|record| self.terminal_state_is_final(record))
         })
     }
@@ -114,6 +119,30 @@ impl InvariantChecker {
         let leader = *self.leaders.entry(term.0).or_insert(id);
         if leader != id {
             return Err(format!("masters {leader} and {id} both led term {term}"));
+        }
+        Ok(())
+    }
+
+    /// Checks that the recorded elections took place, and that no fault counts as planned.
+    fn elections_are_explained(&self, state: &State) -> Result<(), Violation> {
+        let log = state.elections();
+        for (new, old) in log.recent().zip(log.recent().skip(1)) {
+            let mut removed = state.member_operations().filter_map(|it| it.change.removed_member());
+            let is_explained = match new.cause {
+                Some(ElectionCause::Unplanned) => true,
+                Some(ElectionCause::Stop) => self.stopped.contains(&old.leader.0),
+                Some(ElectionCause::Membership) => removed.any(|id| id == old.leader),
+                _ => false,
+            };
+            let has_led = self.leaders.get(&new.term.0).is_none_or(|id| *id == new.leader.0);
+            if !is_explained || !has_led || new.term <= old.term {
+                return Err(format!("{new:?} cannot follow {old:?}"));
+            }
+        }
+        let listed = log.recent().filter(|it| it.cause == Some(ElectionCause::Unplanned)).count();
+        let is_complete = !self.masters_are_restored && log.recent().count() < ELECTIONS_MAX;
+        if is_complete && log.unplanned() != listed as u64 {
+            return Err(format!("{} unplanned elections, but {listed} listed", log.unplanned()));
         }
         Ok(())
     }

@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use ::master::state::values::ElectionCause;
 use raft::Leadership;
 use rand::RngExt;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
@@ -195,11 +196,14 @@ impl World {
         self.partition(&outsider, &[one, two], Direction::Both, until);
     }
 
-    fn transfer_leadership(&self) {
+    /// Hands over as a master does before it shuts down.
+    fn transfer_leadership(&mut self) {
         let Some(leader) = self.leader() else { return };
         let RunningMaster { master, runtime } = self.running.lock()[&leader].clone();
+        self.checker.stopped.insert(leader);
         // The transfer may fail under other faults, so its result is ignored.
         runtime.spawn(async move {
+            master.handle().plan_election(ElectionCause::Stop).await;
             let _result = master.node().transfer_leadership(None).await;
         });
     }

@@ -32,6 +32,10 @@ routes! {
         /// Read metrics
         GetMetrics: GET "/metrics", ReadOnly, AnyMaster, get_metrics() -> Raw
             .file("text/plain", "Prometheus' text format.");
+        /// List masters and agents for Prometheus' service discovery
+        GetHostTargets: GET "/api/v1/host-targets", ReadOnly, AnyMaster,
+            get_host_targets() -> TargetGroups
+            .query::<String>("kind", "Only `master` or only `agent`.");
         /// Read the OpenAPI document
         GetOpenApi: GET "/api/v1/openapi.json", Open, AnyMaster, get_openapi() -> Raw
             .file("application/json", "This document.");
@@ -74,11 +78,13 @@ routes! {
             get_diagnostics() -> Diagnostics
             .query::<bool>("guarded", "Gives commands that are safe to run late or twice.")
             .query::<String>("framework_id", "Reports only the faults of this framework.");
-        /// List the last 100 elections that this master saw, newest first
+        /// List the last 100 elections and their causes, newest first
         ListElections: GET "/api/v1/elections", ReadOnly, AnyMaster,
             list_elections() -> Vec<Election>;
         /// Read which masters could lead, as this master sees it
         GetFitness: GET "/api/v1/fitness", ReadOnly, AnyMaster, get_fitness() -> Fitness;
+        /// Read the settings of this master that all masters should share
+        GetSettings: GET "/api/v1/settings", ReadWrite, AnyMaster, get_settings() -> MasterSettings;
         /// List the masters
         ListServers: GET "/api/v1/servers", ReadOnly, LeaderOrStale, list_servers() -> Vec<Member>;
         /// Add a learner
@@ -102,6 +108,20 @@ routes! {
         StepDrill: POST "/api/v1/drill", ReadWrite, Leader,
             step_drill(body: DrillRequest) -> Empty | DryRun
             .describe("Keys are ignored. A repeated fault is refused because its term is over.");
+        /// List the instances that a live drill watches for restarts
+        ListDrillInstances: GET "/api/v1/drill/instances", ReadWrite, LeaderOrStale,
+            list_drill_instances() -> Vec<DrillInstance>;
+        /// List the results of recent live drills
+        ListDrillResults: GET "/api/v1/drill/results", ReadOnly, LeaderOrStale,
+            list_drill_results() -> DrillResults;
+        /// Record the result of a live drill
+        RecordDrill: POST "/api/v1/drill/results", ReadWrite, Leader,
+            record_drill(body: RecordDrill) -> Empty | DryRun
+            .describe("Keys are ignored. A repeat changes nothing.");
+        /// Set or remove the interval at which a live drill should pass
+        SetDrillSchedule: POST "/api/v1/drill/schedule", ReadWrite, Leader,
+            set_drill_schedule(body: DrillSchedule) -> Empty | DryRun
+            .describe("Keys are ignored. A repeat changes nothing.");
     }
     "agents" {
         /// List agents
@@ -146,6 +166,9 @@ routes! {
         /// Renew a joined agent's certificate
         RenewCertificate: POST "/api/v1/join/renew", Open, Leader,
             renew_certificate(body: RenewCertificate) -> CertificateChain.errors(&[409]);
+        /// Read the shared settings, as a joined agent
+        GetAgentSettings: POST "/api/v1/join/settings", Open, Leader,
+            get_agent_settings(body: RenewCertificate) -> AgentSettings.errors(&[409]);
     }
     "inventory" {
         /// List reservations
@@ -282,6 +305,7 @@ routes! {
         ApplyService: POST "/api/v1/services", ReadWrite, Leader,
             apply_service(body: ServiceDefinition) with "complete"
             -> ServiceResponse | ServiceResponse
+            .query::<bool>("plan", "Adds resources and agents to the dry run of a new service.")
             .describe("A file of several services gets their results as the list `services`.")
             .query::<bool>("complete", "Confirms that the client has dropped no unknown key.")
             .query::<bool>("basic", "Refuses to update a service that has keys newer than 0.2.0.")

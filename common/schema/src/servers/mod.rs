@@ -1,12 +1,15 @@
 //! The masters and changes of their membership.
 //!
+//! - `drills.rs`: live drills
 //! - `fitness.rs`: whether each master could lead
 
+mod drills;
 mod fitness;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+pub use self::drills::*;
 pub use self::fitness::*;
 
 /// One master's own status.
@@ -101,17 +104,38 @@ pub struct Digest {
     pub sha256: String,
 }
 
-/// The start of a leader's term, as one master saw it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct Election {
-    /// The Raft term.
-    pub term: u64,
-    /// The id of the elected master.
-    pub leader: u64,
-    /// Unix time at which this master learned of the leader.
-    pub time: f64,
-    /// The time since its last contact with the previous leader. Null if it was not measured.
-    pub gap_seconds: Option<f64>,
+versioned! {
+    mod released_servers {}
+
+    /// The start of a leader's term, as one master saw it.
+    #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    pub struct Election {
+        /// The Raft term.
+        pub term: u64,
+        /// The id of the elected master.
+        pub leader: u64,
+        /// Unix time at which this master learned of the leader, or else that of the election.
+        pub time: f64,
+        /// The time since its last contact with the previous leader. Null if it was not measured.
+        pub gap_seconds: Option<f64>,
+    } + {
+        /// Null if the masters have not recorded the cause, as during an upgrade.
+        pub cause: Option<ElectionCause>,
+    }
+}
+
+string_enum! {
+    /// The reason why the previous term ended. `stop` is a graceful shutdown, and `membership` the
+    /// leader's removal. `unplanned` includes a handover because of a fault.
+    ElectionCause {
+        First = "first",
+        Transfer = "transfer",
+        Stop = "stop",
+        Membership = "membership",
+        Drill = "drill",
+        Unplanned = "unplanned",
+        Unknown = "unknown",
+    } else Unknown
 }
 
 /// A member of the Raft group.
@@ -186,53 +210,4 @@ pub struct TransferLeader {
     /// The next leader. By default the current one chooses.
     #[schema(minimum = 1)]
     pub to: Option<u64>,
-}
-
-/// One step of a live drill.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct DrillRequest {
-    /// A number that the caller chooses for the whole drill.
-    pub id: u32,
-    /// The step.
-    pub action: DrillAction,
-    /// For `transfer` and `isolate` only, the leader's term.
-    pub term: Option<u64>,
-}
-
-string_enum! {
-    /// `end` purges the reservations with the label `holdfast.drill`. The others restart the lease.
-    DrillAction {
-        Start = "start",
-        Renew = "renew",
-        Transfer = "transfer",
-        Isolate = "isolate",
-        End = "end",
-    }
-}
-
-/// The state of live drills.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct DrillStatus {
-    /// The drill that holds the lease, if any.
-    pub running: Option<RunningDrill>,
-    /// The leader's id.
-    pub leader: u64,
-    /// The leader's term.
-    pub term: u64,
-    /// The time for which this master would isolate itself.
-    pub isolation_seconds: f64,
-}
-
-/// A drill that holds the lease.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct RunningDrill {
-    /// The number that it chose.
-    pub id: u32,
-    /// The principal that started it.
-    pub principal: Option<String>,
-    /// The number of its steps so far.
-    pub steps: u64,
-    /// The seconds until it ends, unless it takes another step.
-    pub expires_in: f64,
 }

@@ -14,7 +14,7 @@
 //! - `operations/`: resource operations, transactions, dry runs and idempotency keys
 //! - `reservations/`: volume safeguards, the role guard, leases and purges
 //! - `frameworks/`: subscriptions, ACCEPT and tasks
-//! - `cluster/`: quota, weights, maintenance, ACLs and membership changes
+//! - `cluster/`: quota, weights, maintenance, ACLs, membership changes, drills and elections
 //! - `services/`: definitions of services
 //! - `jobs/`: jobs that move volumes between agents, and to and from backups
 //! - `restore/`: what waits after a restore or recovery of the masters
@@ -71,7 +71,9 @@ pub use self::agents::gone::GoneAgent;
 pub use self::agents::presence::{Away, Presence};
 use self::agents::tokens::Token;
 pub use self::agents::{Agent, AgentStatus};
+use self::cluster::drill_log::DrillLog;
 use self::cluster::drills::Drill;
+use self::cluster::elections::ElectionLog;
 pub use self::cluster::maintenance::Maintenance;
 use self::cluster::members::{ChangeId, MemberOperation};
 pub use self::cluster::rules::Rule;
@@ -173,6 +175,8 @@ pub struct State {
     member_operations: PersistentMap<ChangeId, MemberOperation>,
     member_change_count: u64,
     drill: Option<Drill>,
+    drill_log: Arc<DrillLog>,
+    elections: Arc<ElectionLog>,
     /// The number of declarations that have changed anything.
     declarations: u64,
 }
@@ -256,6 +260,8 @@ impl Default for State {
             member_operations: PersistentMap::default(),
             member_change_count: 0,
             drill: None,
+            drill_log: Arc::default(),
+            elections: Arc::default(),
             declarations: 0,
         }
     }
@@ -356,6 +362,15 @@ impl State {
                 Ok(self.start_purge(now, command.principal.as_ref(), scope))
             }
             CommandKind::Drill(step) => self.apply_drill(now, command.principal.as_ref(), *step),
+            CommandKind::DrillLog(change) => {
+                self.change_drill_log(now.wall, command.principal.as_ref(), change)
+                    .map_err(|refusal| Rejection::Drill { refusal })?;
+                Ok((Response::Done, Vec::new()))
+            }
+            CommandKind::PlanElection { term, cause } => {
+                self.plan_election(*term, *cause);
+                Ok((Response::Done, Vec::new()))
+            }
             CommandKind::CancelPurge { purge_id } => Ok(self.cancel_purge(*purge_id)),
             CommandKind::Reclaim { agent_id, name } => Ok(self.reclaim(now, agent_id, name)),
             CommandKind::Move(change) => self.apply_move(now, command.principal.as_ref(), change),
@@ -380,7 +395,9 @@ impl State {
             }
             CommandKind::Restore(decision) => self.decide_restore(now, decision),
             CommandKind::RaiseLevel { level } => {
-                self.level = self.level.max(*level);
+                let old_level = self.level;
+                self.level = old_level.max(*level);
+                self.start_election_log(old_level);
                 Ok((Response::Done, Vec::new()))
             }
             CommandKind::Subscribe { framework_id, subscription } => {
@@ -487,6 +504,7 @@ impl State {
         let (advertise, elected_at) = (advertise.to_owned(), now.wall);
         self.masters.insert(master_id, advertise.clone());
         self.leader = Some(LeaderRecord { master_id, advertise, term, elected_at });
+        self.record_election();
         (Response::Done, vec![Effect::Change(Change::LeaderAnnounced(master_id, term))])
     }
 

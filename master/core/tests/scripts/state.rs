@@ -114,6 +114,20 @@ fn a_copy_that_a_move_left_is_restored_with_its_protection() {
 }
 
 #[test]
+fn restored_masters_blame_neither_their_election_nor_the_drill_of_the_backup() {
+    let mut runner = Runner::default();
+    for line in ["form c", "raise 16", "lead 1 a:1 1", "lead 2 b:1 2", "drill 7 start"] {
+        runner.line(line);
+    }
+    runner.state.mark_restored();
+    for line in ["lead 1 a:1 2", "pass 20", "drill 7 expire"] {
+        runner.line(line);
+    }
+    assert_eq!(runner.line("elections"), ["1 kept, 1 unplanned", "term 2: Some(First)"]);
+    assert_eq!((runner.state.drill(), runner.state.drill_log().failing()), (None, None));
+}
+
+#[test]
 fn removed_frameworks_stay_removed_without_growing_the_state() {
     let [early, late] = rows_after_framework_churn(10);
     assert_eq!(late, early);
@@ -183,6 +197,8 @@ impl Runner {
                 );
             }
             "servers" => return super::lines::members::list_changes(&self.state),
+            "drills" => return super::lines::drills::list_drills(&self.state),
+            "elections" => return super::lines::drills::list_elections(&self.state),
             "help" => return self.help(),
             "frameworks" => return self.frameworks(),
             "tasks" => return self.tasks(&framework_id(line.words[1])),

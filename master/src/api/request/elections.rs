@@ -1,23 +1,39 @@
-//! The elections that this process has seen, for `GET /api/v1/elections`.
+//! `GET /api/v1/elections`. The causes are replicated, and each process measures its own gaps.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use schema::Election;
+use schema::{Election, build};
 
 use crate::leader::{Handle, Leadership};
+use crate::state::cluster::elections::ELECTIONS_MAX;
+use crate::state::values::ElectionCause;
 
-/// The number of elections that are kept.
-const ELECTIONS_MAX: usize = 100;
-
-/// Recent elections, newest first.
+/// The elections that this process has seen, newest first.
 #[derive(Default)]
 pub(crate) struct Elections(Mutex<VecDeque<Election>>);
 
 impl Elections {
-    pub(crate) fn list(&self) -> VecDeque<Election> {
-        self.0.lock().clone()
+    /// Merges them with the replicated ones. This needs no leader.
+    pub(crate) fn list(&self, handle: &Handle) -> Vec<Election> {
+        let mut all: BTreeMap<_, _> =
+            self.0.lock().iter().map(|it| (it.term, it.clone())).collect();
+        let log = handle.node().read(|replica| replica.state().elections().clone());
+        for record in log.recent() {
+            let (term, leader) = (record.term.0, record.leader.0);
+            let time = Duration::from_nanos(record.at.as_nanos()).as_secs_f64();
+            let election = all.entry(term).or_insert(build!(Election { term, leader, time }));
+            election.cause = record.cause.map(|cause| match cause {
+                ElectionCause::First => schema::ElectionCause::First,
+                ElectionCause::Transfer => schema::ElectionCause::Transfer,
+                ElectionCause::Stop => schema::ElectionCause::Stop,
+                ElectionCause::Membership => schema::ElectionCause::Membership,
+                ElectionCause::Drill => schema::ElectionCause::Drill,
+                ElectionCause::Unplanned => schema::ElectionCause::Unplanned,
+            });
+        }
+        all.into_values().rev().take(ELECTIONS_MAX).collect()
     }
 
     /// Records elections until the master stops.
@@ -54,8 +70,8 @@ impl Elections {
         let mut elections = self.0.lock();
         if elections.front().is_none_or(|last| last.term < term) {
             let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            let gap_seconds = gap.map(|gap| gap.as_secs_f64());
-            elections.push_front(Election { term, leader, time: time.as_secs_f64(), gap_seconds });
+            let (time, gap_seconds) = (time.as_secs_f64(), gap.map(|gap| gap.as_secs_f64()));
+            elections.push_front(build!(Election { term, leader, time, gap_seconds }));
             elections.truncate(ELECTIONS_MAX);
         }
     }

@@ -2,15 +2,23 @@
 //! validates membership changes.
 
 use std::io;
+use std::time::Duration;
 
 use agent_protocol::account::Accounts;
 use raft::{AuditRange, EncodedAuditEntry, Member, MemberChange, MembershipError, ProposeError};
-use resources::types::id::{AgentId, CheckpointId, LogIndex, Principal};
+use resources::types::id::{AgentId, CheckpointId, LogIndex, MasterId, Principal};
 use resources::types::shared_str::SharedStr;
 use tokio::sync::watch;
 
 use super::Handle;
+use crate::leader::types::request::Request;
+use crate::leader::types::view::Leadership;
 use crate::machine::Replica;
+use crate::state::command::CommandKind;
+use crate::state::values::ElectionCause;
+
+/// A handover waits at most this long for its cause to be committed.
+const PLAN_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Handle {
     /// Returns the members known to this master.
@@ -32,6 +40,31 @@ impl Handle {
             Err(error) => tracing::info!(%change, %error, "membership change failed"),
         }
         changed
+    }
+
+    /// Logs why this master is about to give up the lead, if it leads. It serves calls meanwhile.
+    /// If the entry is lost, the election counts as unplanned.
+    pub async fn plan_election(&self, cause: ElectionCause) {
+        let Leadership::Leading { term } = self.leadership() else { return };
+        let kind = CommandKind::PlanElection { term, cause };
+        if self.level() >= kind.required_level() {
+            let logged = Box::pin(self.execute(Request::internal(kind)));
+            if !matches!(tokio::time::timeout(PLAN_TIMEOUT, logged).await, Ok(Ok(_))) {
+                tracing::debug!(?cause, "did not record the cause of the next election");
+            }
+        }
+    }
+
+    /// Transfers leadership for a cause that is in the log, and withdraws the cause on failure.
+    pub(crate) async fn transfer_as_planned(
+        &self,
+        to: Option<MasterId>,
+    ) -> Result<(), MembershipError> {
+        let result = self.change_members(&MemberChange::TransferLeader { to }).await;
+        if result.is_err() {
+            self.plan_election(ElectionCause::Unplanned).await;
+        }
+        result
     }
 
     /// Validates a membership change without executing it.

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::Handle;
 use crate::leader::types::view::{Consistency, Leadership};
 use crate::machine::Replica;
+use crate::state::values::ElectionCause;
 
 /// An isolation lasts this many election timeouts, within the two bounds.
 const ISOLATION_TIMEOUTS: u32 = 10;
@@ -112,8 +113,9 @@ impl Handle {
                     missing = missing.len(), %first, to = predecessor.0,
                     "agents have not registered after a drill's failover; giving the lead back"
                 );
+                self.plan_election(ElectionCause::Drill).await;
                 // A failure is logged, and retried after another wait.
-                if self.change_members(&change).await.is_ok() {
+                if self.transfer_as_planned(Some(predecessor)).await.is_ok() {
                     absent.extend(missing.iter().cloned());
                 }
                 wait.since = Instant::now();

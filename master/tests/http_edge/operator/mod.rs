@@ -5,11 +5,13 @@
 //! - `agents.rs`, `frameworks.rs`, `maintenance.rs`: managing agents, frameworks and machines
 //! - `rules.rs`: quota and weights
 //! - `leases.rs`, `safeguards.rs`: TTLs, purges, volume protection and the trash
+//! - `drills.rs`: the results of drills, and the causes of elections
 //! - `explain.rs`: EXPLAIN
 //! - `process.rs`: the master's log and log level
 
 mod agents;
 mod bulk;
+mod drills;
 pub(crate) mod events;
 mod explain;
 mod frameworks;

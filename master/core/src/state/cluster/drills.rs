@@ -2,6 +2,7 @@
 //! failovers of the first. Its end purges the canaries, because the expiry of a reservation's own
 //! lease never destroys a volume.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use resources::resource::Label;
@@ -10,8 +11,10 @@ use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::state::command::rejection::Rejection;
-use crate::state::command::{Effect, Response};
-use crate::state::values::{DrillCommand, DrillRefusal, DrillStep, Scope};
+use crate::state::command::{Effect, Response, level};
+use crate::state::values::{
+    DrillCommand, DrillOutcome, DrillRefusal, DrillStep, ElectionCause, Scope,
+};
 use crate::state::{Moment, State};
 
 /// A drill ends after this much cluster time without a step.
@@ -78,11 +81,22 @@ impl State {
         let is_due = self.drill().is_some_and(|it| it.id == id && it.until <= now.clock);
         let until = match command.step {
             DrillStep::Expire if !is_due => return Ok((Response::Done, Vec::new())),
-            DrillStep::End | DrillStep::Expire => return Ok(self.end_drill(now, principal, id)),
+            DrillStep::Expire => {
+                return Ok(self.end_drill(now, principal, id, DrillOutcome::Expired));
+            }
+            DrillStep::End => {
+                return Ok(self.end_drill(now, principal, id, DrillOutcome::Unreported));
+            }
             DrillStep::Start | DrillStep::Renew | DrillStep::Transfer(_) => now.clock + LEASE,
             // The drill may be unable to renew until the isolation is over.
             DrillStep::Isolate(_, time) => now.clock + time + LEASE,
         };
+        if let DrillStep::Transfer(term) | DrillStep::Isolate(term, _) = command.step {
+            self.plan_election(term, ElectionCause::Drill);
+        }
+        if self.drill.is_none() && self.level >= level::DRILL_RESULTS {
+            Arc::make_mut(&mut self.drill_log).start(id, principal, now.wall);
+        }
         let new = Drill { id, principal: principal.cloned(), until, steps: 0 };
         let drill = self.drill.get_or_insert(new);
         drill.until = drill.until.max(until);
@@ -95,8 +109,13 @@ impl State {
         now: Moment,
         principal: Option<&Principal>,
         id: u32,
+        outcome: DrillOutcome,
     ) -> (Response, Vec<Effect>) {
-        let starter = self.drill.take_if(|it| it.id == id).and_then(|it| it.principal);
+        let ended = self.drill.take_if(|it| it.id == id);
+        if ended.is_some() {
+            Arc::make_mut(&mut self.drill_log).end(outcome, now.wall);
+        }
+        let starter = ended.and_then(|it| it.principal);
         // Unless another drill runs, this includes canaries that restored masters have adopted.
         let value = self.drill.is_some().then(|| id.to_string().into());
         let scope = Scope::Labels(vec![Label { key: CANARY_LABEL.into(), value }]);

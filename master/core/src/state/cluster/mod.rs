@@ -10,11 +10,14 @@
 //! - `principals.rs`: the principals that are created at run time
 //! - `members.rs`: the queue and history of Raft membership changes
 //! - `drills.rs`: the lease of the live drill
+//! - `drill_log.rs`, `elections.rs`: the results of drills, and the causes of elections
 //! - `audit_diff.rs`: the values before and after a command, for the audit log
 
 pub mod acls;
 mod audit_diff;
+pub mod drill_log;
 pub mod drills;
+pub mod elections;
 pub mod maintenance;
 pub mod members;
 pub mod principals;

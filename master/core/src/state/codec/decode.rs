@@ -266,6 +266,8 @@ impl Reader {
             level: head.level,
             restore: head.restore,
             drill: head.drill,
+            drill_log: head.drill_log,
+            elections: head.elections,
             cluster_id: head.cluster_id,
             incarnation: head.incarnation,
             is_restored: head.is_restored,

@@ -9,7 +9,7 @@
 //! Rows appear in this order, under their serialized names:
 //!
 //! ```text
-//! Head (version, level, cluster, clock, counters)
+//! Head (version, level, cluster, clock, counters, drills, elections)
 //! per agent, by id:  Agent · Confirmed (resource, count)* · Pending (record)* · Executor*
 //!     · Tenure* · Stopping*
 //! Settled (number, record)*, oldest first
@@ -59,7 +59,9 @@ use super::agents::presence::Presence;
 use super::agents::reconcile::DiskState;
 use super::agents::tokens::Token;
 use super::agents::{Agent, AgentStatus};
+use super::cluster::drill_log::DrillLog;
 use super::cluster::drills::Drill;
+use super::cluster::elections::ElectionLog;
 use super::cluster::maintenance::Maintenance;
 use super::cluster::members::MemberOperation;
 use super::events::EventLog;
@@ -238,6 +240,10 @@ struct Head {
     member_changes_made: u64,
     #[serde(default, skip_serializing_if = "is_zero")]
     declarations: u64,
+    #[serde(default, skip_serializing_if = "DrillLog::is_empty")]
+    drill_log: Arc<DrillLog>,
+    #[serde(default, skip_serializing_if = "ElectionLog::is_empty")]
+    elections: Arc<ElectionLog>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
@@ -353,6 +359,8 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         frameworks_made: state.next_framework_number,
         member_changes_made: state.member_change_count,
         declarations: state.declarations,
+        drill_log: Arc::clone(&state.drill_log),
+        elections: Arc::clone(&state.elections),
     };
     let settled = state.settled.iter().filter_map(|(number, id)| {
         let record = Arc::clone(state.operations.get(id)?);

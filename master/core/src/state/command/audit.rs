@@ -117,6 +117,7 @@ impl CommandKind {
             | Self::Purge { .. }
             | Self::CancelPurge { .. }
             | Self::ChangeMembers(_)
+            | Self::DrillLog(_)
             | Self::Transact { .. }
             | Self::Declare { .. }
             | Self::Reconcile { .. }
@@ -137,6 +138,7 @@ impl CommandKind {
             | Self::RecordRequests { .. } => true,
             Self::FormCluster { .. }
             | Self::AnnounceLeader { .. }
+            | Self::PlanElection { .. }
             | Self::Confirm { .. }
             | Self::RecordDivergence { .. }
             | Self::NewIncarnation { .. }

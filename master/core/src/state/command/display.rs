@@ -46,6 +46,8 @@ impl fmt::Display for CommandKind {
                 write!(f, "end-member-change {change_id}: {error}")
             }
             Self::Drill(command) => command.fmt(f),
+            Self::DrillLog(command) => command.fmt(f),
+            Self::PlanElection { term, cause } => write!(f, "plan-election {term} {cause:?}"),
             Self::CancelPurge { purge_id } => write!(f, "cancel-purge {purge_id}"),
             Self::Reclaim { agent_id, name } => write!(f, "reclaim {agent_id} {name}"),
             Self::Move(command) => command.fmt(f),

@@ -325,6 +325,8 @@ fn body_digest(command: &Command) -> [u8; 32] {
         | CommandKind::Renew { .. }
         | CommandKind::Purge { .. }
         | CommandKind::Drill(_)
+        | CommandKind::DrillLog(_)
+        | CommandKind::PlanElection { .. }
         | CommandKind::CancelPurge { .. }
         | CommandKind::Restore(_)
         | CommandKind::ChangeMembers(_)

@@ -85,6 +85,8 @@ impl State {
         self.is_restored = true;
         // These membership changes concerned the masters of the old cluster.
         self.member_operations = PersistentMap::default();
+        self.elections = Arc::new(self.elections.restored());
+        Arc::make_mut(&mut self.drill_log).mark_restored();
         // The holds must apply from the first entry on, whichever release wrote the backup. The
         // level also keeps a release that would ignore them from opening this state.
         self.level = self.level.max(level::RESTORE_HOLDS);

@@ -1,4 +1,4 @@
-//! The commands of live drills, and the reasons to refuse them.
+//! The commands of live drills, the reasons to refuse them, and the causes of elections.
 
 use std::fmt;
 use std::time::Duration;
@@ -47,7 +47,80 @@ impl fmt::Display for DrillCommand {
     }
 }
 
-/// The reason why a drill may not start or go on.
+/// A change to the history of drills.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DrillLogCommand {
+    /// Record a runner's result.
+    Report {
+        /// The drill's number.
+        id: u32,
+        /// `Passed`, `Failed` or `Skipped`.
+        outcome: DrillOutcome,
+        /// The longest pause of writes.
+        failover: Option<Duration>,
+    },
+    /// Expect a pass at this interval, or no longer.
+    Schedule(Option<Duration>),
+}
+
+impl fmt::Display for DrillLogCommand {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Report { id, outcome, .. } => write!(f, "drill {id} {outcome}"),
+            Self::Schedule(Some(interval)) => write!(f, "drill schedule every={interval:?}"),
+            Self::Schedule(None) => f.write_str("drill schedule off"),
+        }
+    }
+}
+
+/// The outcome of a drill. The masters set the first three, and its runner reports the others.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DrillOutcome {
+    /// It holds the lease.
+    Running,
+    /// It has given up the lease.
+    Unreported,
+    /// Its lease has run out, which counts as a failure.
+    Expired,
+    /// It has shown that failover works.
+    Passed,
+    /// It failed for this reason.
+    Failed(String),
+    /// It has shown nothing, for this reason.
+    Skipped(String),
+}
+
+impl fmt::Display for DrillOutcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Running => "running",
+            Self::Unreported => "unreported",
+            Self::Expired => "expired",
+            Self::Passed => "passed",
+            Self::Failed(_) => "failed",
+            Self::Skipped(_) => "skipped",
+        })
+    }
+}
+
+/// The reason why the previous leader's term ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ElectionCause {
+    /// The cluster is new, or its masters were restored.
+    First,
+    /// An operator transferred leadership.
+    Transfer,
+    /// The leader was shut down.
+    Stop,
+    /// The leader was removed, replaced or moved.
+    Membership,
+    /// A live drill injected a fault, or the successor gave the lead back.
+    Drill,
+    /// Anything else, including a handover by a leader that is unfit or has a bad disk.
+    Unplanned,
+}
+
+/// The reason why a drill may not start, go on or record a result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Error)]
 #[expect(missing_docs, reason = "the error messages document the variants")]
 pub enum DrillRefusal {
@@ -67,13 +140,17 @@ pub enum DrillRefusal {
     /// Only the leader can know this, so the sentence is never replicated.
     #[error("the cluster cannot spare a master: {0}")]
     Degraded(String),
+    #[error("drill {0} already has another result, or its lease has expired")]
+    OtherResult(u32),
+    #[error("drill {0} cannot have passed: the masters have recorded no election that it caused")]
+    NoElection(u32),
 }
 
 impl DrillRefusal {
     pub(crate) const fn hint(&self) -> &'static str {
         match self {
             Self::Running { .. } => "Wait until it has ended",
-            Self::NotRunning(_) => "Start a new drill",
+            Self::NotRunning(_) | Self::OtherResult(_) | Self::NoElection(_) => "Start a new drill",
             Self::OtherTerm(_) => "Read the drill's status for the current term",
             Self::MembersChange | Self::RestoreOpen | Self::Degraded(_) => {
                 "A drill needs a healthy cluster; see `holdfast doctor`"

@@ -4,7 +4,7 @@
 //! - `agents.rs`: presence, activation and reconciliation
 //! - `operations.rs`: operations, transactions, membership changes and tasks
 //! - `desired.rs`: planned changes to a desired state
-//! - `drills.rs`: the steps of live drills
+//! - `drills.rs`: the steps and results of live drills, and the causes of elections
 //! - `keys.rs`: idempotency keys
 //! - `principals.rs`: changes to principals
 //! - `reservations.rs`: safeguards, leases and purges

@@ -28,10 +28,12 @@
 //! - `agents.rs`: agent lifecycle commands
 //! - `schedulers.rs`: framework and task commands
 //! - `ownership.rs`: lease and purge commands
+//! - `drills.rs`: drills and elections
 //! - `moves.rs`: moves
 //! - `members.rs`: membership changes
 
 mod agents;
+pub(crate) mod drills;
 pub(crate) mod members;
 mod moves;
 pub(crate) mod notation;
@@ -120,6 +122,7 @@ pub(crate) fn command(text: &str) -> Command {
             _ => agents::kind(&line)
                 .or_else(|| schedulers::kind(&line))
                 .or_else(|| ownership::kind(&line))
+                .or_else(|| drills::kind(&line))
                 .or_else(|| moves::kind(&line))
                 .or_else(|| members::kind(&line))
                 .unwrap_or_else(|| kind(&line)),

@@ -3,19 +3,15 @@
 //! ```text
 //! renew AGENT LIST · reclaim AGENT NAME
 //! purge role ROLE · purge framework FRAMEWORK · purge label KEY[:VALUE] … · cancel NUMBER
-//! drill NUMBER start|renew|end|expire · drill NUMBER isolate TERM
 //! terms AGENT                lists owners, leases and claims, and whether a step is due
 //! ```
 
-use std::time::Duration;
-
 use resources::resource::Label;
-use resources::types::id::{AgentId, OperationId, Term};
+use resources::types::id::{AgentId, OperationId};
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
 use master_core::state::reservations::ownership::purges::{PurgeId, Scope};
-use master_core::state::values::{DrillCommand, DrillStep};
 use master_core::state::{Agent, CommandKind};
 
 use super::Line;
@@ -38,19 +34,6 @@ pub(crate) fn kind(line: &Line<'_>) -> Option<CommandKind> {
             purge(Scope::Labels(labels.iter().copied().map(label).collect()))
         }
         ["cancel", id] => CommandKind::CancelPurge { purge_id: PurgeId(id.parse().unwrap()) },
-        ["drill", id, ref step @ ..] => {
-            let step = match step {
-                ["start"] => DrillStep::Start,
-                ["renew"] => DrillStep::Renew,
-                ["end"] => DrillStep::End,
-                ["expire"] => DrillStep::Expire,
-                ["isolate", term] => {
-                    DrillStep::Isolate(Term(term.parse().unwrap()), Duration::from_secs(5))
-                }
-                _ => return None,
-            };
-            CommandKind::Drill(DrillCommand { id: id.parse().unwrap(), step })
-        }
         _ => return None,
     })
 }

@@ -1,13 +1,18 @@
 //! `/api/v1/drill`: the lease of a live drill, and the faults that the leader injects for it.
+//!
+//! - `results.rs`: the results of drills, and their schedule
+
+pub(super) mod results;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::response::Response;
 use edge::media::Media;
-use raft::{MemberChange, MembershipError, Role};
+use raft::{MembershipError, Role};
 use resources::types::id::Term;
 use schema::{DrillAction, DrillRequest, DrillStatus, RunningDrill};
+use serde::de::DeserializeOwned;
 
 use crate::api::app::App;
 use crate::api::render::respond;
@@ -40,33 +45,54 @@ pub(crate) fn show(app: &App, view: &View, request: &ApiRequest) -> Result<Respo
 
 /// Executes one step of a drill, or checks it in a dry run.
 pub(crate) async fn step(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
-    if matches!(negotiate::request_media(request.headers())?, Media::Protobuf) {
-        return Err(ApiError::UnsupportedMediaType);
-    }
-    let options = Options::for_cluster(request)?;
+    let run_mode = options(request)?.run_mode;
     let command = decode(&request.bytes().await?, app.handle.isolation_time())?;
     let kind = CommandKind::Drill(command);
-    request.set_command(&kind);
-    authorize(app, request)?;
-    app.check_level(kind.required_level())?;
-    let refusal = find_refusal(app, request, command).await?.map(|refusal| {
-        let rejection = Rejection::Drill { refusal };
-        ApiError::Rejected(Box::new(RejectionError::new(rejection, &app.viewer(request))))
-    });
-    if options.run_mode == RunMode::DryRun {
-        return dry_run::verdict(request, refusal.as_ref());
-    }
-    refusal.map_or(Ok(()), Err)?;
-    // Each step can be repeated without a key, and a stored response would bypass the checks.
-    admin::propose(app, request, None, BTreeMap::new(), kind).await?;
+    admit(app, request, &kind)?;
+    let refusal = find_refusal(app, request, command).await?;
+    let response = propose(app, request, run_mode, kind, refusal).await?;
     match command.step {
+        _ if run_mode == RunMode::DryRun => {}
         DrillStep::Transfer(_) => {
-            let change = MemberChange::TransferLeader { to: None };
-            app.handle.change_members(&change).await.map_err(ApiError::Membership)?;
+            app.handle.transfer_as_planned(None).await.map_err(ApiError::Membership)?;
         }
         DrillStep::Isolate(_, time) => drop(tokio::spawn(isolate(command.id, time))),
         DrillStep::Start | DrillStep::Renew | DrillStep::End | DrillStep::Expire => {}
     }
+    Ok(response)
+}
+
+fn options(request: &ApiRequest) -> Result<Options, ApiError> {
+    match negotiate::request_media(request.headers())? {
+        Media::Json => Options::for_cluster(request),
+        Media::Protobuf => Err(ApiError::UnsupportedMediaType),
+    }
+}
+
+fn admit(app: &App, request: &ApiRequest, kind: &CommandKind) -> Result<(), ApiError> {
+    request.set_command(kind);
+    authorize(app, request)?;
+    app.check_level(kind.required_level())
+}
+
+/// Proposes a command, unless it is refused or this is a dry run.
+async fn propose(
+    app: &App,
+    request: &ApiRequest,
+    run_mode: RunMode,
+    kind: CommandKind,
+    refusal: Option<DrillRefusal>,
+) -> Result<Response, ApiError> {
+    let refusal = refusal.map(|refusal| {
+        let rejection = Rejection::Drill { refusal };
+        ApiError::Rejected(Box::new(RejectionError::new(rejection, &app.viewer(request))))
+    });
+    if run_mode == RunMode::DryRun {
+        return dry_run::verdict(request, refusal.as_ref());
+    }
+    refusal.map_or(Ok(()), Err)?;
+    // Each command can be repeated without a key, and a stored response would bypass the checks.
+    admin::propose(app, request, None, BTreeMap::new(), kind).await?;
     respond::json(request, &schema::Empty {})
 }
 
@@ -78,10 +104,13 @@ fn authorize(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
     Err(ApiError::Forbidden(text.to_owned()))
 }
 
+fn parse<T: DeserializeOwned>(body: &[u8], example: &str) -> Result<T, ApiError> {
+    negotiate::json_object(body)
+        .map_err(|error| ApiError::bad_request(format!("Expecting {example}: {error}")))
+}
+
 fn decode(body: &[u8], isolation: Duration) -> Result<DrillCommand, ApiError> {
-    let DrillRequest { id, action, term } = negotiate::json_object(body).map_err(|error| {
-        ApiError::bad_request(format!(r#"Expecting {{"id":7,"action":"start"}}: {error}"#))
-    })?;
+    let DrillRequest { id, action, term } = parse(body, r#"{"id":7,"action":"start"}"#)?;
     let step = match (action, term.map(Term)) {
         (DrillAction::Start, None) => DrillStep::Start,
         (DrillAction::Renew, None) => DrillStep::Renew,
