@@ -239,3 +239,50 @@ fn a_repeated_acl_key_is_a_warning() {
     let config = config(&["--acls", r#"{"run_tasks":[],"run_tasks":[]}"#]).unwrap();
     assert!(config.warnings.concat().contains("duplicate key 'run_tasks'"));
 }
+
+#[test]
+fn shared_settings_differ_only_if_their_effect_does() {
+    let dir = tempfile::tempdir().unwrap();
+    let login = |principal: &str, secret: &str| {
+        let entry = serde_json::json!({"principal": principal, "secret": secret});
+        let path = dir.path().join(secret);
+        std::fs::write(&path, format!(r#"{{"credentials":[{entry}]}}"#)).unwrap();
+        format!("--credentials={}", path.display())
+    };
+    let acls = |more: &str, users: &str| {
+        let rule = format!(r#"{{"principals":{{"type":"ANY"}},"users":{{"values":[{users}]}}}}"#);
+        format!(r#"--acls={{{more}"run_tasks":[{rule}]}}"#)
+    };
+    let check = |one: &str, other: &str, expected: &[&str]| {
+        let [one, other] = [one, other].map(|it| config(&[it]).unwrap().shared_settings());
+        let names = one.keys().filter(|it| other.get(*it).is_some_and(|value| *value != one[*it]));
+        assert_eq!(Vec::from_iter(names.map(String::as_str)), expected);
+    };
+    check("--offer-timeout=60secs", "--offer-timeout=1mins", &[]);
+    check("--roles=a,b", "--roles=b,*,a", &[]);
+    check("--min-allocatable-resources=mem:32.0|cpus:0.010", "--whitelist=*", &[]);
+    check("--listen=127.0.0.2:5", "--hostname=other", &[]);
+    check("--snapshot-dir=a", "--snapshot-dir=b", &[]);
+    check("--snapshot-dir=a", "--root-submissions=false", &["root-submissions", "snapshot-dir"]);
+    check(&login("ann", "one"), &login("ann", "two"), &[]);
+    check(&login("ann", "one"), &login("bob", "two"), &["credentials"]);
+    let both = acls("", r#""a","b""#);
+    check(&both, &acls(r#""permissive": true, "view_roles": [],"#, r#""b","a""#), &[]);
+    check(&both, &acls("", r#""a""#), &["acls"]);
+    check(&both, &acls(r#""permissive":false,"#, r#""a","b""#), &["acls"]);
+}
+
+#[test]
+fn every_flag_is_shared_or_known_not_to_be() {
+    let own = "id listen advertise peer-listen peers join replaces work-dir hostname weights \
+               external-log-file secrets-key tls-key issuer-dir peer-tls-key peer-tls-ca";
+    let shorthands = ["authenticate-http", "authenticate-frameworks"];
+    let command = <CommandLine as clap::CommandFactory>::command();
+    let mut flags: Vec<_> = command.get_arguments().collect();
+    flags.retain(|it| !it.get_help().unwrap().to_string().starts_with("Ignored"));
+    let mut flags: Vec<_> = flags.iter().filter_map(|it| it.get_long()).collect();
+    flags.retain(|flag| own.split(' ').chain(shorthands).all(|it| it != *flag));
+    flags.sort_unstable();
+    let shared = config(&["--snapshot-dir=d"]).unwrap().shared_settings();
+    assert_eq!(Vec::from_iter(shared.into_keys()), flags);
+}

@@ -1,6 +1,6 @@
 //! The results of the checks. Their serialized form is the output of `holdfast doctor -o json`.
 
-use schema::Steps;
+use schema::{Step, Steps};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -110,6 +110,12 @@ pub enum Kind {
     ReservationSplit,
     /// The only copy of a volume is one that a move has left in the trash.
     LastCopyTrashed,
+    /// The masters have different settings or ACLs.
+    SettingsDiffer,
+    /// A live drill failed, and none has passed since.
+    DrillFailed,
+    /// No live drill has passed within its schedule.
+    DrillOverdue,
 }
 
 /// The part of the cluster that a finding is about.
@@ -155,7 +161,9 @@ impl Finding {
         message: String,
         steps: impl Into<Steps>,
     ) -> Self {
-        Self { severity, kind, subject, message, steps: steps.into() }
+        let steps: Steps = steps.into();
+        let steps = steps.iter().cloned().map(Step::with_both_streams).collect();
+        Self { severity, kind, subject, message, steps }
     }
 
     /// Returns the JSON form. Scripts rely on `weight` having only two values.

@@ -8,13 +8,16 @@ use schema::mesos::Raw;
 use schema::routes::{self, Endpoint};
 use schema::{
     AgentPresence, AgentRow, BackupHealth, BackupJob, Certificate, Diagnostics, DrainStatus,
-    Fitness, Found, Leader, Member, MoveStatus, Remedy, RemedyTopic, Row, SecretKeys, Server,
-    ServiceStatus, Steps, VolumeRow,
+    DrillResults, Fitness, Found, Leader, MasterSettings, Member, MoveStatus, Remedy, RemedyTopic,
+    Row, SecretKeys, Server, ServiceStatus, Steps, VolumeRow,
 };
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::finding::Subject;
+
+/// The feature level of the first release that reports settings and the results of drills.
+const SETTINGS_AND_DRILLS: u32 = 16;
 
 /// The public API of a cluster, with the caller's credentials.
 pub trait Source: Sync {
@@ -97,6 +100,9 @@ pub struct Survey {
     pub(crate) secret_keys: Vec<(String, SecretKeys)>,
     /// Each master's view of the fitness of all, by its id.
     pub(crate) fitness: BTreeMap<u64, Fitness>,
+    /// The settings of the members that report them, by id.
+    pub(crate) settings: BTreeMap<u64, MasterSettings>,
+    pub(crate) drills: DrillResults,
     pub(crate) diagnostics: Diagnostics,
     /// `None` if they could not be read.
     pub(crate) services: Option<Vec<ServiceStatus>>,
@@ -133,9 +139,11 @@ impl Survey {
     pub async fn complete(&mut self, source: &impl Source) {
         // These need no leader, and an expired certificate may be the reason why there is none.
         self.read_masters(source).await;
+        Box::pin(self.read_settings(source)).await;
         if self.leader().is_some() {
             Box::pin(self.read_cluster(source)).await;
             Box::pin(self.read_backups(source)).await;
+            Box::pin(self.read_drills(source)).await;
         }
     }
 
@@ -170,6 +178,39 @@ impl Survey {
             let what = format!("whether master {id} could lead");
             let found = self.take(Subject::Masters, &what, answer);
             self.fitness.extend(found.map(|it| (id, it)));
+        }
+    }
+
+    async fn read_settings(&mut self, source: &impl Source) {
+        let mut masters = BTreeMap::new();
+        for master in &self.masters {
+            // A replaced master may still run. One of an earlier release might forward the read.
+            if let Ok(server) = &master.response
+                && server.level_known >= SETTINGS_AND_DRILLS
+                && (self.members.is_empty() || self.members.iter().any(|it| it.id == server.id))
+            {
+                masters.insert(server.id, master.address.clone());
+            }
+        }
+        if masters.len() < 2 {
+            return;
+        }
+        let reads: Vec<_> =
+            masters.values().map(|it| get(source, Some(it), routes::get_settings())).collect();
+        for (answer, id) in join_all(reads).await.into_iter().zip(masters.keys()) {
+            // A team may not view flags, and could never end a finding about that.
+            if !matches!(answer, Err(ReadError::Denied | ReadError::Unsupported)) {
+                let what = format!("the settings of master {id}");
+                let found = self.take(Subject::Masters, &what, answer);
+                self.settings.extend(found.map(|it| (*id, it)));
+            }
+        }
+    }
+
+    async fn read_drills(&mut self, source: &impl Source) {
+        if self.servers().any(|it| it.level >= SETTINGS_AND_DRILLS) {
+            let read = get(source, None, routes::list_drill_results()).await;
+            self.drills = self.take(Subject::Masters, "the drills", read).unwrap_or_default();
         }
     }
 

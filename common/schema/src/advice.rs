@@ -320,6 +320,18 @@ impl Step {
         Self { command: command_line(&self.argv), agent, backup, ..self }
     }
 
+    /// Makes a log command print standard error too. The masters do not add the flag, because the
+    /// command line of 0.4.0 prints their steps and lacks it.
+    #[must_use]
+    pub fn with_both_streams(mut self) -> Self {
+        if matches!(self.action, Action::TaskLogs { .. }) {
+            self.argv.retain(|it| it != "--both");
+            self.argv.push("--both".to_owned());
+            self.command = command_line(&self.argv);
+        }
+        self
+    }
+
     /// Replaces the action's default with what is known, such as that a copy is outdated.
     #[must_use]
     pub fn giving_up_data(self, gives_up_data: bool) -> Self {

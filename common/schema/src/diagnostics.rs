@@ -7,6 +7,15 @@ use utoipa::ToSchema;
 
 use crate::advice::{Step, Steps};
 
+/// The settings of one master that all masters should share.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct MasterSettings {
+    /// The effective value of each flag, for comparison with other masters. A path or an address is
+    /// `set` or `unset`. ACLs, hosts and the names of principals are digests. Secrets are left out.
+    pub values: BTreeMap<String, String>,
+}
+
 /// The certificate that a process presents.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Certificate {

@@ -8,6 +8,7 @@
 //! - `ignored.rs`: Mesos flags that have no effect
 //! - `members.rs`, `offers.rs`: validation of membership and allocator flags
 //! - `join.rs`: the value of `--join`
+//! - `shared.rs`: the settings that all masters should share
 //! - `exposure.rs`: warnings about unprotected listeners
 
 mod agent_gc;
@@ -20,6 +21,7 @@ mod join;
 mod members;
 mod observability;
 mod offers;
+mod shared;
 mod snapshots;
 mod tls;
 

@@ -239,7 +239,7 @@ mod tests {
 
     #[test]
     fn every_advised_command_parses() {
-        let steps = all_actions().into_iter().map(|action| action.step(""));
+        let steps = all_actions().into_iter().map(|action| action.step("").with_both_streams());
         let steps: Vec<_> = steps.filter(|step| step.command.is_some()).collect();
         assert!(steps.len() > 40, "{steps:?}");
         let mut parser = crate::cli::definition().no_binary_name(true);

@@ -167,12 +167,17 @@ fn a_closed_standard_error_does_not_change_the_exit_code() {
 #[tokio::test]
 async fn a_crash_loop_is_in_the_findings_the_overview_and_the_metrics() {
     let dev = DevCluster::start(1, 1);
-    let service = json!({"name": "db", "role": "ads", "command": "exit 3",
+    let service = json!({"name": "db", "role": "ads", "command": "echo out; echo why >&2; exit 3",
         "resources": {"cpus": 0.1}, "health": {"command": "false"}});
     dev.post("/api/v1/services", &[], &service).await.expect("apply", 200, "created");
     expect_finding(&dev, "", "crash_loop", "db-0").await;
     expect_finding(&dev, "", "service_down", "db is down (0 of 1 healthy)").await;
-    assert_eq!(run(&dev, "doctor").status.code(), Some(1));
+    let report = run(&dev, "doctor");
+    assert_eq!(report.status.code(), Some(1));
+    let report = String::from_utf8(report.stdout).unwrap();
+    let advised = report.lines().find(|it| it.contains("holdfast task logs")).unwrap();
+    let log = run(&dev, &advised.replacen("holdfast", "", 1));
+    assert!(log.stdout == b"out\n" && stderr_of(&log).contains("why\n"), "{log:?}");
     for (path, part) in [
         ("/ui/", "Service db is down"),
         ("/ui/", "href=\"/ui/services/db\""),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use schema::{Action, Member, MemberRole};
+use schema::{Action, Member, MemberRole, Step};
 
 use super::manual;
 use crate::finding::{Finding, Kind, Severity, Subject};
@@ -53,9 +53,7 @@ fn check_master(master: &Master, cluster: &Survey) -> Vec<Finding> {
                  TLS files",
             )];
             // Without a leader, no member can be replaced.
-            steps.extend(cluster.leader().map(|_| {
-                manual("if it is lost, start a new master and use `holdfast server replace`")
-            }));
+            steps.extend(cluster.leader().map(|_| replacement(&master.address)));
             let (kind, subject) = (Kind::Master, Subject::Masters);
             return vec![Finding::new(Severity::Problem, kind, subject, message, steps)];
         }
@@ -73,6 +71,15 @@ fn check_master(master: &Master, cluster: &Survey) -> Vec<Finding> {
         findings.push(problem(message, advice));
     }
     findings
+}
+
+/// Only the operator knows the new host and the directory, so the step has no command for scripts.
+fn replacement(address: &str) -> Step {
+    let host = address.rsplit_once(':').map_or(address, |it| it.0).trim_matches(['[', ']']);
+    manual(format!(
+        "if it is lost, run `holdfast init replace {host} NEW_HOST --out DIR` and follow its \
+         steps; see \"Replace a master\" in docs/operate/hosts.md"
+    ))
 }
 
 /// Returns whether all members' addresses are known and `address` is not one of them.
@@ -150,7 +157,7 @@ fn voters(members: &[Member]) -> Option<Finding> {
         }
         _ => return None,
     };
-    Some(note(message, "add a master: holdfast master --join"))
+    Some(note(message, "add a master: holdfast init add --masters HOST --out DIR"))
 }
 
 fn clocks(masters: &[Master]) -> Option<Finding> {
@@ -265,7 +272,7 @@ mod tests {
         let mut cluster = healthy();
         cluster.masters[0].response = Err("refused".to_owned());
         let advised = |cluster: &Survey| {
-            ["server replace", "holdfast recover"]
+            ["init replace m1 NEW_HOST", "holdfast recover"]
                 .map(|command| all(cluster).iter().any(|it| it.steps.to_string().contains(command)))
         };
         assert_eq!(advised(&cluster), [true, false]);

@@ -4,6 +4,8 @@
 //! - `fitness.rs`: whether each master could lead
 //! - `certificates.rs`: the certificates of masters and agents
 //! - `secrets.rs`: the masters' keys for secrets
+//! - `settings.rs`: settings that differ between masters
+//! - `drills.rs`: failed and overdue drills
 //! - `agents.rs`: agents, their disks and their drains
 //! - `volumes.rs`: volumes, their resizes and their moves
 //! - `services.rs`: services and their instances
@@ -14,11 +16,13 @@
 mod agents;
 pub(crate) mod backups;
 mod certificates;
+mod drills;
 mod fitness;
 pub(crate) mod frameworks;
 mod masters;
 mod secrets;
 mod services;
+mod settings;
 mod teams;
 mod volumes;
 
@@ -37,6 +41,8 @@ pub fn examine(survey: &Survey, now: f64) -> Vec<Finding> {
     findings.extend(certificates::all(survey, now));
     findings.extend(fitness::all(survey));
     findings.extend(secrets::all(survey));
+    findings.extend(settings::all(survey));
+    findings.extend(drills::all(survey));
     findings.extend(agents::all(survey));
     findings.extend(volumes::all(survey));
     findings.extend(services::all(survey));

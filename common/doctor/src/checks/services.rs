@@ -106,7 +106,8 @@ fn failing_sidecar(survey: &Survey, service: &ServiceStatus) -> Option<Finding> 
     let (first, names) = (all.first()?, listed(all.iter().map(|it| &it.name))?);
     let reason = first.reason.as_ref().map(|it| format!(" ({it})")).unwrap_or_default();
     let message = format!("instances with a sidecar that keeps failing: {names}{reason}");
-    let advice = format!("read its output with `holdfast task logs {} --sidecar NAME`", first.name);
+    let advice =
+        format!("read its output with `holdfast task logs {} --sidecar NAME --both`", first.name);
     let subject = Subject::Service(service.name.clone());
     Some(Finding::new(Severity::Warning, Kind::CrashLoop, subject, message, manual(&advice)))
 }

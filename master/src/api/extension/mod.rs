@@ -2,6 +2,7 @@
 //! docs/api/http-api.md.
 //!
 //! - `agents.rs`: this master's status, and agents with their sequence numbers
+//! - `settings.rs`: the settings that all masters should share
 //! - `overview.rs`: a fixed-size cluster summary
 //! - `inventory.rs`: reservations and volumes
 //! - `operations.rs`, `transaction.rs`: operation status and atomic transactions
@@ -26,6 +27,7 @@ pub(super) mod purges;
 pub(super) mod reconcile;
 pub(super) mod safeguard;
 pub(super) mod servers;
+pub(super) mod settings;
 pub(super) mod snapshot;
 pub(super) mod tasks;
 pub(super) mod transaction;

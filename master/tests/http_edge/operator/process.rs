@@ -83,3 +83,14 @@ async fn log_access_is_authorized() {
     }
     assert_eq!(get(&leader, "/files/debug").await.unwrap(), (200, "{}".to_owned()));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn settings_need_the_right_to_view_flags() {
+    for (kind, status) in [("ANY", 200), ("NONE", 403)] {
+        let acls =
+            json!({"view_flags": [{"principals": {"type": "ANY"}, "flags": {"type": kind}}]});
+        let cluster = Cluster::start(1, 1, &[&format!("--acls={acls}")]).await;
+        let (found, text) = get(&cluster.leader().await, "/api/v1/settings").await.unwrap();
+        assert_eq!((found, text.contains(r#""acls":"rules "#)), (status, status == 200), "{text}");
+    }
+}

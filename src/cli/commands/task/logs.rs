@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use clap::Args;
 use client::query;
+use futures::{StreamExt as _, stream};
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use schema::mesos::Task;
 
@@ -30,6 +31,9 @@ pub(crate) struct Logs {
     task: Locator,
     #[command(flatten)]
     flags: LogFlags,
+    /// Print standard output and standard error, each to the same stream of this command
+    #[arg(long, conflicts_with = "stderr")]
+    both: bool,
 }
 
 /// The flags that `task logs` and `service logs` share.
@@ -181,7 +185,15 @@ fn position(response: &Response) -> Option<Position> {
 /// Runs `task logs`.
 pub(super) async fn run(client: &mut Client, logs: Logs) -> Result<(), Failure> {
     let (task, agent) = logs.task.locate(client, logs.flags.previous).await.0?;
-    logs.flags.query().print(&agent, &task, Stream::Stdout).await.map(drop)
+    let query = logs.flags.query();
+    let errors =
+        logs.both.then_some((LogQuery { stream: Stream::Stderr, ..query }, Stream::Stderr));
+    let all = [(query, Stream::Stdout)].into_iter().chain(errors);
+    let all = all.map(|(query, to)| query.print(&agent, &task, to));
+    // Without --follow, standard error comes last, where a long output cannot push it out of sight.
+    let mut all = stream::iter(all).buffer_unordered(if query.follow { 2 } else { 1 });
+    while all.next().await.transpose()? == Some(Pipe::Open) {}
+    Ok(())
 }
 
 /// Returns the last lines of a task's output, unescaped.

@@ -1,5 +1,5 @@
 //! Parses Mesos' ACL JSON into typed rules and matches a subject and object against them. The
-//! `authz` module decides which permissions a request needs.
+//! `authz` module decides which permissions a request needs. `normal.rs` makes ACLs comparable.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -7,6 +7,8 @@
     clippy::wildcard_enum_match_arm,
     clippy::match_wildcard_for_single_variants
 )]
+
+mod normal;
 
 use std::collections::{BTreeMap, BTreeSet};
 

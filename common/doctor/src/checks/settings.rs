@@ -1,0 +1,103 @@
+//! Compares the masters' settings. If they differ, a failover changes how the cluster behaves.
+
+use std::collections::BTreeMap;
+
+use super::manual;
+use crate::finding::{Finding, Kind, Severity, Subject};
+use crate::survey::Survey;
+
+/// The settings whose value stands for the contents of a file.
+const FILES: [&str; 3] = ["acls", "credentials", "whitelist"];
+const RESTART: &str = "restart the changed masters one at a time";
+
+/// The masters that have each value of a setting.
+type Holders<'a> = BTreeMap<&'a str, Vec<String>>;
+
+pub(super) fn all(survey: &Survey) -> Vec<Finding> {
+    // A master leaves out the settings that have no effect on it, or that its release lacks.
+    let mut settings = BTreeMap::<&str, Holders<'_>>::new();
+    for (id, own) in &survey.settings {
+        for (name, value) in &own.values {
+            settings.entry(name).or_default().entry(value).or_default().push(id.to_string());
+        }
+    }
+    settings.retain(|_, holders| holders.len() > 1);
+    let (files, flags): (Vec<_>, Vec<_>) =
+        settings.into_iter().partition(|(name, _)| FILES.contains(name));
+    let edit = format!(
+        "give each setting the same value in every master's master.toml or flags, and {RESTART}; \
+         `holdfast init set --master-flag NAME=VALUE --out DIR` keeps a value for new masters"
+    );
+    let copy = format!(
+        "copy the file that the setting names from a master that has the right one, and {RESTART}"
+    );
+    [finding(&flags, edit), finding(&files, copy)].into_iter().flatten().collect()
+}
+
+fn finding(settings: &[(&str, Holders<'_>)], advice: String) -> Option<Finding> {
+    settings.first()?;
+    let described = settings.iter().map(|(name, holders)| {
+        let values = holders.iter().map(|(value, ids)| {
+            format!("{value} on master{} {}", if ids.len() > 1 { "s" } else { "" }, ids.join(", "))
+        });
+        format!("{name} ({})", Vec::from_iter(values).join("; "))
+    });
+    let message = format!("the masters' settings differ: {}", Vec::from_iter(described).join(", "));
+    let (kind, subject) = (Kind::SettingsDiffer, Subject::Masters);
+    Some(Finding::new(Severity::Warning, kind, subject, message, manual(advice)))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+    use crate::{Master, ReadError, Source};
+
+    /// Masters 1 and 2 agree. Master 3 answers with these values, or with this status.
+    struct Third(Value);
+
+    impl Source for Third {
+        async fn read(&self, address: Option<&str>, path: &str) -> Result<Value, ReadError> {
+            match (address, self.0.as_u64()) {
+                _ if path != "/api/v1/settings" => Err(ReadError::Unsupported),
+                (Some("3"), Some(403)) => Err(ReadError::Denied),
+                (Some("3"), Some(_)) => Err(ReadError::Failed("busy".to_owned())),
+                (Some("3"), None) => Ok(json!({"values": self.0})),
+                _ => Ok(json!({"values": {"root-submissions": "false", "acls": "rules 1"}})),
+            }
+        }
+    }
+
+    fn findings(third: Value, level: u32, members: u64) -> String {
+        let master = |id: u64| {
+            let mut server = json!(crate::tests::server(id));
+            server["level_known"] = json!(if id == 3 { level } else { 16 });
+            let response = Ok(from_value(server).unwrap());
+            Master { address: id.to_string(), response, round_trip: None, clock_ahead: None }
+        };
+        let member = |id| json!({"id": id, "role": "voter", "leader": false, "peer": ""});
+        let members = (1..=members).map(|id| from_value(member(id)).unwrap()).collect();
+        let mut survey =
+            Survey { masters: [1, 2, 3].map(master).into(), members, ..Survey::default() };
+        futures::executor::block_on(survey.complete(&Third(third)));
+        let all = crate::examine(&survey, 0.0).into_iter().map(|it| it.message);
+        all.filter(|it| it.contains("settings")).collect()
+    }
+
+    #[test]
+    fn only_members_that_report_another_value_differ() {
+        let other = || json!({"root-submissions": "true"});
+        assert_eq!(
+            findings(other(), 16, 3),
+            "the masters' settings differ: root-submissions (false on masters 1, 2; true on \
+             master 3)"
+        );
+        assert!(findings(json!({"acls": "unset"}), 16, 3).contains("acls (rules 1 on masters"));
+        assert!(findings(json!(500), 16, 3).starts_with("could not check"));
+        assert_eq!(findings(json!({"root-submissions": "false", "new": "1"}), 17, 3), "");
+        assert_eq!(findings(other(), 16, 2), "", "a replaced master that still runs");
+        assert_eq!(findings(json!(503), 15, 3), "", "an earlier release");
+        assert_eq!(findings(json!(403), 16, 3), "");
+    }
+}
