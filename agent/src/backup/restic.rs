@@ -237,7 +237,7 @@ impl<'a> Restic<'a> {
             if process::usage(child.id()).is_some_and(|(_, it)| it.resident_bytes > config.memory) {
                 let limit = config.memory / MEGABYTE;
                 return fail(format!(
-                    "restic needs more than {limit} MB; raise the agent's --backup-memory"
+                    "restic needs more than {limit} MiB; raise the agent's --backup-memory"
                 ));
             }
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -117,8 +117,8 @@ fn check_fits(volume: &Volume, bytes: u64) -> io::Result<()> {
         return Ok(());
     }
     fail(format!(
-        "the backup is larger than volume '{}': it needs at least {} MB, and the volume has {} MB; \
-         raise its size in the service file",
+        "the backup is larger than volume '{}': it needs at least {} MiB, and the volume has \
+         {} MiB; raise its size in the service file",
         volume.name,
         bytes.div_ceil(MEGABYTE),
         size / MEGABYTE

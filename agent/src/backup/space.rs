@@ -142,7 +142,7 @@ impl Disk {
             return Ok(());
         }
         fail(format!(
-            "not enough space for the backup: the disk of {} has {} MB free, and {} MB must stay \
+            "not enough space for the backup: the disk of {} has {} MiB free, and {} MiB must stay \
              free for its volumes; free some space, or set backup.command, which makes no copy",
             self.root.display(),
             free / MEGABYTE,

@@ -63,7 +63,7 @@ fn ignore_drift(
         let is_drift = old != new && (old - new).abs() <= old / DRIFT_DIVISOR;
         if is_drift && (new < old || policy == ReconfigurationPolicy::Equal) {
             info!(
-                detected = %resource.human(), counts_as = %before.human(),
+                detected = %resource.human().mib(), counts_as = %before.human().mib(),
                 "ignoring a small resource drift"
             );
             resource.value = before.value.clone();

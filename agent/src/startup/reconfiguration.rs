@@ -122,9 +122,13 @@ fn difference(
     })
 }
 
-/// Lists resources for an operator, such as `cpus 4; disk 512 MB (role ads, static)`.
+/// Lists resources for an operator, such as `cpus 4; disk 512 MiB (role ads, static)`.
 pub(crate) fn describe(resources: &Resources) -> String {
-    resources.iter().map(|resource| resource.human().to_string()).collect::<Vec<_>>().join("; ")
+    resources
+        .iter()
+        .map(|resource| resource.human().mib().to_string())
+        .collect::<Vec<_>>()
+        .join("; ")
 }
 
 /// Explains a mismatch to an operator. Its `Display` text is in the Mesos notation and must stay
@@ -132,12 +136,12 @@ pub(crate) fn describe(resources: &Resources) -> String {
 pub(crate) fn describe_mismatch(mismatch: &CheckpointMismatch) -> String {
     match mismatch {
         CheckpointMismatch::NotCheckpointable { resource } => {
-            format!("unexpected checkpointed resource {}", resource.human())
+            format!("unexpected checkpointed resource {}", resource.human().mib())
         }
         CheckpointMismatch::Missing { resource, stripped } => format!(
             "incompatible agent resources: the checkpointed {} needs {}, which is missing",
-            resource.human(),
-            stripped.human()
+            resource.human().mib(),
+            stripped.human().mib()
         ),
     }
 }

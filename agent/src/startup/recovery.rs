@@ -244,7 +244,7 @@ pub(crate) fn drop_stale_intents(
         return Ok(());
     };
     warn!(
-        volume = %volume.human(), %begun,
+        volume = %volume.human().mib(), %begun,
         "a newer volume exists; skipping replay until a master resends"
     );
     durable.intents.clear();
@@ -375,7 +375,7 @@ pub(crate) fn find_unavailable(
         if let Some(volume) = volume
             && let Err(reason) = check(volume, record)
         {
-            error!(volume = %volume.human(), reason, "the volume is unavailable");
+            error!(volume = %volume.human().mib(), reason, "the volume is unavailable");
             unavailable.insert(key.clone(), UnavailableVolume { volume: volume.clone(), reason });
         }
         progress.step();

@@ -14,7 +14,7 @@ use resources::types::id::{AgentId, Seq};
 
 use super::harness::{Agent, DiskKind, Fixture, Mounted, config, snapshot_tree};
 
-/// An agent `S0` with 200 MB reserved, and the volume `v1` with a file in it.
+/// An agent `S0` with 200 MiB reserved, and the volume `v1` with a file in it.
 pub(crate) fn with_volume(kind: DiskKind) -> Fixture {
     let mut fixture = Fixture::new(kind);
     let mb = if matches!(fixture.kind, DiskKind::Mount(_)) { 64 } else { 200 };
@@ -189,7 +189,7 @@ fn a08_changed_flags_are_taken_or_explained() {
     let before = snapshot_tree(fixture.work_dir());
     for less in ["cpus:4;mem:64;disk:900", "cpus:4;mem:63;disk:1000", "cpus:4;mem:64;disk:20"] {
         let text = super::harness::one_line(&start(less).unwrap_err());
-        assert!(text.contains("resources was 'cpus 4; disk 1000 MB; mem 64 MB; "), "{text}");
+        assert!(text.contains("resources was 'cpus 4; disk 1000 MiB; mem 64 MiB; "), "{text}");
         assert_eq!(snapshot_tree(fixture.work_dir()), before, "{text}");
     }
     for more in

@@ -118,7 +118,7 @@ fn earlier_move<'a>(state: &'a State, wanted: &MoveRequest) -> Option<&'a Move> 
 fn describe_rest(source: &Agent, volume: &Resource, target: &AgentId) -> Option<String> {
     let rest = Some(source.reserved_with(volume)).filter(|rest| !rest.is_empty())?;
     let more = if rest.len() > NAMED_MAX { ", …" } else { "" };
-    let names = rest.iter().take(NAMED_MAX).map(|it| it.to_unreserved().human().to_string());
+    let names = rest.iter().take(NAMED_MAX).map(|it| it.to_unreserved().human().mib().to_string());
     let (names, id) = (Vec::from_iter(names), reservation_id(&source.id, &volume.reservations));
     Some(format!(
         "the rest of the reservation of volume {} stays on agent {} ({}{more}), and a framework \

@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 
 use crate::cli::client::Client;
 use crate::cli::commands::service::{CRASH_LOOP_FAILURES, service_of};
+use crate::cli::output::human::translate;
 use crate::exit::Failure;
 use crate::progress::Progress;
 
@@ -51,6 +52,7 @@ pub(super) async fn follow<J: Status>(
 /// Fails unless the job is in the wanted state.
 pub(super) fn check<J: Status>(job: &Raw<J>, wanted: J::State) -> Result<(), Failure> {
     let ((name, command), reason) = (job.names(), job.reason().unwrap_or("running"));
+    let reason = translate(reason);
     match job.state() {
         state if state == wanted => Ok(()),
         state if state == J::CANCELLED => Err(Failure::Refused(format!("{name} was cancelled"))),

@@ -100,13 +100,7 @@ pub(crate) fn amount(name: &str, amount: &str) -> String {
 
 /// Formats a resource, such as `disk 192 MiB (role ads, volume v1)`.
 pub(crate) fn describe(resource: &Resource) -> String {
-    // `Resource::human` keeps Mesos' name of the unit, because masters replicate its text.
-    let amount = format!("{} {}", resource.name, resource.value);
-    let text = resource.human().to_string();
-    match text.strip_prefix(&format!("{amount} MB")) {
-        Some(details) => format!("{amount} MiB{details}"),
-        None => text,
-    }
+    resource.human().mib().to_string()
 }
 
 /// Formats a size in the largest unit that fits, such as `1.5 GiB`.

@@ -34,11 +34,11 @@ async fn hogs_die_with_the_reason_while_a_neighbour_runs_on() {
     agent.run(task("stays", &format!("{MEMORY_HOG}; sleep 1000"), 32.0)).await;
     agent.run(with_resource(task("sandbox", &disk_hog("f"), 64.0), &unreserved("disk", 8.0))).await;
     agent.run(with_resource(task("volume", &disk_hog("data/f"), 64.0), &small)).await;
-    assert_exceeded(&agent.ended("memory").await, "mem", "of 48 MB");
-    assert_exceeded(&agent.ended("exits-0").await, "mem", "of 32 MB");
-    assert_exceeded(&agent.ended("stays").await, "mem", "of 32 MB");
+    assert_exceeded(&agent.ended("memory").await, "mem", "of 48 MiB");
+    assert_exceeded(&agent.ended("exits-0").await, "mem", "of 32 MiB");
+    assert_exceeded(&agent.ended("stays").await, "mem", "of 32 MiB");
     assert_exceeded(&agent.ended("sandbox").await, "disk", "the sandbox holds");
-    assert_exceeded(&agent.ended("volume").await, "disk", "of 8 MB");
+    assert_exceeded(&agent.ended("volume").await, "disk", "of 8 MiB");
     assert!(agent.volume_path("small").join("f").exists(), "the kill keeps the data");
 
     fs::write(agent.sandbox("neighbour").join("go"), "").unwrap();
@@ -101,14 +101,14 @@ async fn a_group_shares_its_memory_unless_a_task_has_its_own_cgroup() {
     let mut alone = task("alone", MEMORY_HOG, 32.0);
     alone["container"] = json!({"type": "MESOS", "linux_info": {"share_cgroups": false}});
     agent.run_group(default_executor("e"), vec![alone, task("sibling", "sleep 1000", 32.0)]).await;
-    assert_exceeded(&agent.ended("alone").await, "mem", "of 32 MB");
+    assert_exceeded(&agent.ended("alone").await, "mem", "of 32 MiB");
     assert_eq!(agent.ended("sibling").await["state"], "TASK_KILLED");
     assert!(is_alive(pid_of(&agent.running("large").await)), "another group runs on");
 
     // The executor's 32 MB of disk are for all of its tasks together.
     let tasks = vec![task("a", &disk_hog("f"), 64.0), task("b", &disk_hog("f"), 64.0)];
     agent.run_group(default_executor("e"), tasks).await;
-    assert_exceeded(&agent.ended("a").await, "disk", "of 32 MB");
+    assert_exceeded(&agent.ended("a").await, "disk", "of 32 MiB");
 }
 
 #[tokio::test]
@@ -144,7 +144,7 @@ async fn a_custom_executor_gets_the_limits_and_volumes_of_its_tasks() {
     let update = call(json!({"type": "UPDATE", "update": {"status": status}})).await.unwrap();
     assert_eq!(update.status(), 202);
     read_when_written(&agent.sandbox("e").join("gone")).await;
-    assert_exceeded(&agent.ended("second").await, "mem", "of 96 MB");
+    assert_exceeded(&agent.ended("second").await, "mem", "of 96 MiB");
 }
 
 #[tokio::test]

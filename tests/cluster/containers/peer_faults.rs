@@ -76,9 +76,9 @@ async fn a_breach_is_noticed_while_the_agent_is_down_and_after_its_restart() {
     let has_ended = async || if is_alive(pid) { Err("it runs".to_owned()) } else { Ok(()) };
     wait::until("the end of the task", DEADLINE, has_ended).await.unwrap();
     assert_success(&agent.dev.resume());
-    assert_exceeded(&agent.ended("during").await, "mem", "of 32 MB");
+    assert_exceeded(&agent.ended("during").await, "mem", "of 32 MiB");
     fs::write(agent.sandbox("after").join("go"), "").unwrap();
-    assert_exceeded(&agent.ended("after").await, "mem", "of 32 MB");
+    assert_exceeded(&agent.ended("after").await, "mem", "of 32 MiB");
 }
 
 /// MESOS-1758.

@@ -124,7 +124,7 @@ async fn the_logs_of_a_pod_count_against_the_disk_of_its_executor_and_tasks() {
     let mut agent = Isolated::start(&flags).await;
     let logger = |id: &str| task(id, "head -c 5M /dev/zero; sleep 1000", 32.0);
     let larger = with_resource(logger("b"), &unreserved("disk", 2.0));
-    for (pod, task, limit) in [("a", logger("a"), "of 1 MB"), ("b", larger, "of 3 MB")] {
+    for (pod, task, limit) in [("a", logger("a"), "of 1 MiB"), ("b", larger, "of 3 MiB")] {
         let mut executor = default_executor(pod);
         executor["resources"][2] = unreserved("disk", 1.0);
         agent.run_group(executor, vec![task]).await;

@@ -65,10 +65,10 @@ async fn a_container_has_its_image_its_volumes_and_its_limits() {
     agent.run(with_image(task("code", "exit 7", 32.0), &image)).await;
     assert_eq!(agent.ended("code").await["message"], "Command exited with status 7");
     agent.run(with_image(task("memory", MEMORY_HOG, 48.0), &image)).await;
-    assert_exceeded(&agent.ended("memory").await, "mem", "of 48 MB");
+    assert_exceeded(&agent.ended("memory").await, "mem", "of 48 MiB");
     let hog = task("disk", "dd if=/dev/zero of=/f bs=1M count=20; sleep 1000", 64.0);
     agent.run(with_resource(with_image(hog, &image), &unreserved("disk", 8.0))).await;
-    assert_exceeded(&agent.ended("disk").await, "disk", "of 8 MB");
+    assert_exceeded(&agent.ended("disk").await, "disk", "of 8 MiB");
     agent.assert_nothing_is_left();
 }
 

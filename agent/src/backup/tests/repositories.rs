@@ -74,7 +74,7 @@ fn a_restore_refuses_volumes_that_are_too_small_unknown_or_in_use() {
     let rig = Rig::new(DiskKind::Root, &[]);
     rig.shell("head -c 5M /dev/zero >wal/log");
     let snapshot = rig.back_up();
-    rig.fails(restore(&snapshot), "'wal': it needs at least 5 MB, and the volume has 4 MB");
+    rig.fails(restore(&snapshot), "'wal': it needs at least 5 MiB, and the volume has 4 MiB");
     let into =
         |volumes| WorkKind::Restore { snapshot: snapshot.id.clone(), volumes, command: None };
     rig.fails(into([("other".into(), "new-wal".parse().unwrap())].into()), "no volume 'other'");

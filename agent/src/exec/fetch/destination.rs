@@ -150,7 +150,7 @@ impl Destination {
         if self.entries > ENTRIES_MAX || self.path_bytes > PATH_BYTES_MAX {
             let megabytes = PATH_BYTES_MAX >> 20;
             return Err(io::Error::other(format!(
-                "the archive exceeds the limit of {ENTRIES_MAX} entries or {megabytes}MB of paths"
+                "the archive exceeds the limit of {ENTRIES_MAX} entries or {megabytes} MiB of paths"
             )));
         }
         Ok(())

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// The value of a cap that does not limit anything. Sums saturate at it.
 pub(crate) const UNLIMITED: u64 = u64::MAX;
-/// Bytes in one MB of a resource.
+/// Bytes in one MiB of a resource.
 pub(crate) const MEGABYTE: u64 = 1 << 20;
 
 /// CPU in thousandths and memory in bytes. A cap is the task's `limits` entry, or else its request.
@@ -105,11 +105,11 @@ impl Limitation {
     }
 }
 
-/// Formats bytes as MB with at most one decimal, rounded up.
+/// Formats bytes as MiB with at most one decimal, rounded up.
 pub(crate) fn megabytes(bytes: u64) -> String {
     let tenths = bytes.saturating_mul(10).div_ceil(MEGABYTE);
     match (tenths / 10, tenths % 10) {
-        (whole, 0) => format!("{whole} MB"),
-        (whole, tenth) => format!("{whole}.{tenth} MB"),
+        (whole, 0) => format!("{whole} MiB"),
+        (whole, tenth) => format!("{whole}.{tenth} MiB"),
     }
 }

@@ -133,7 +133,7 @@ impl Builder {
             return Ok(());
         }
         let message = format!(
-            "the data needs at least {} MB, but the volume has {} MB; grow the volume first",
+            "the data needs at least {} MiB, but the volume has {} MiB; grow the volume first",
             bytes.div_ceil(1 << 20),
             self.limits.bytes_max >> 20
         );

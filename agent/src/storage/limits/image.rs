@@ -343,7 +343,7 @@ impl Image {
                 return reason;
             }
             format!(
-                "its {} MB of data and the file system's metadata do not fit into {} MB; delete \
+                "its {} MiB of data and the file system's metadata do not fit into {} MiB; delete \
                  some data, or shrink it by less: {reason}",
                 space.bytes.div_ceil(MEGABYTE),
                 to / MEGABYTE
@@ -374,7 +374,7 @@ impl Image {
             return Ok(());
         }
         Err(format!(
-            "{purpose} needs {} MB, and the disk has {} MB free; free space on it",
+            "{purpose} needs {} MiB, and the disk has {} MiB free; free space on it",
             needed.saturating_add(MARGIN_BYTES).div_ceil(MEGABYTE),
             free / MEGABYTE
         ))
@@ -383,7 +383,7 @@ impl Image {
 
 fn whole_blocks(size: u64) -> Result<u64, String> {
     if size < BYTES_MIN {
-        return Err(format!("an image must have at least {} MB", BYTES_MIN / MEGABYTE));
+        return Err(format!("an image must have at least {} MiB", BYTES_MIN / MEGABYTE));
     }
     Ok(size - size % BLOCK_BYTES)
 }

@@ -59,8 +59,8 @@ impl Space {
             return Ok(());
         }
         Err(format!(
-            "it holds {} MB, which do not fit into {} MB; delete some of its data, or shrink it by \
-             less",
+            "it holds {} MiB, which do not fit into {} MiB; delete some of its data, or shrink \
+             it by less",
             self.bytes.div_ceil(MEGABYTE),
             size / MEGABYTE
         ))

@@ -32,7 +32,7 @@ impl Images {
         Self(fixture)
     }
 
-    /// Creates the volume `v1` with a file of `mb` MB.
+    /// Creates the volume `v1` with a file of `mb` MiB.
     fn with_volume(size: i64, mb: usize) -> Self {
         let mut images = Self::new();
         let create = images.0.create(&[("v1", size)]);
@@ -97,13 +97,13 @@ impl Images {
         }
     }
 
-    /// Asserts that `v1` is an image of `size` MB that holds its file of `mb` MB.
+    /// Asserts that `v1` is an image of `size` MiB that holds its file of `mb` MiB.
     fn assert_intact(&self, agent: &Agent, size: u64, mb: usize) {
         assert_eq!(agent.unavailable(), [] as [String; 0]);
         let data = data(agent, "v1").unwrap();
         assert!(fs::read(data.join("file")).unwrap() == contents(mb));
         let capacity = image::space(&data).unwrap().capacity / MEGABYTE;
-        assert!((size / 2..size).contains(&capacity), "{capacity} of {size} MB");
+        assert!((size / 2..size).contains(&capacity), "{capacity} of {size} MiB");
         let directory = self.0.directory("v1");
         let file = fs::metadata(directory.join(IMAGE)).unwrap();
         assert_eq!(file.len(), size * MEGABYTE);
@@ -198,9 +198,9 @@ fn a_shrink_that_does_not_fit_fails_with_the_orders_that_depend_on_it() {
     agent.serve(&[orders]);
     let failures = agent.failures();
     assert_eq!(failures.len(), 4, "{failures:?}");
-    assert!(failures[0].contains("holds 15 MB, which do not fit into 12 MB"), "{failures:?}");
-    assert!(failures[2].contains("metadata do not fit into 16 MB"), "{failures:?}");
-    assert!(failures[3].contains("at least 8 MB"), "{failures:?}");
+    assert!(failures[0].contains("holds 15 MiB, which do not fit into 12 MiB"), "{failures:?}");
+    assert!(failures[2].contains("metadata do not fit into 16 MiB"), "{failures:?}");
+    assert!(failures[3].contains("at least 8 MiB"), "{failures:?}");
     images.assert_intact(&agent, 32, 14);
 }
 
@@ -322,7 +322,7 @@ fn a_failed_create_leaves_nothing_and_spares_the_files_of_an_operator() {
     let mut agent = images.0.start();
     agent.serve(&[orders]);
     let failures = agent.failures();
-    assert!(failures[0].contains("at least 8 MB"), "{failures:?}");
+    assert!(failures[0].contains("at least 8 MiB"), "{failures:?}");
     assert!(failures[1].contains("holds files"), "{failures:?}");
     assert_eq!(fs::read_dir(filled.parent().unwrap()).unwrap().count(), 1);
     assert_eq!(fs::read_dir(images.0.work_dir().join("volumes/stamps/ads")).unwrap().count(), 0);

@@ -38,7 +38,9 @@ impl Volumes {
             {
                 let removed = self.destroy_one(*seq, 0, volume, Some(record));
                 match &removed {
-                    Ok(()) => info!(volume = %volume.human(), "removed a destroyed volume's files"),
+                    Ok(()) => {
+                        info!(volume = %volume.human().mib(), "removed a destroyed volume's files")
+                    }
                     Err(failure) => debug!(%failure, "a destroyed volume still cannot be removed"),
                 }
                 removed.is_ok()

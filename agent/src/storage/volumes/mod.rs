@@ -185,7 +185,7 @@ impl Volumes {
         let location = match self.locate(volume) {
             Ok(location) => location,
             Err(reason) => {
-                warn!(volume = %volume.human(), reason, "destroyed volume has no directory");
+                warn!(volume = %volume.human().mib(), reason, "destroyed volume has no directory");
                 return Ok(());
             }
         };
@@ -195,7 +195,7 @@ impl Volumes {
         };
         if location.open().and_then(|directory| verdict(&directory)) == Ok(Verdict::Later) {
             info!(
-                volume = %volume.human(),
+                volume = %volume.human().mib(),
                 "not removed: a later order has created a volume at this path"
             );
             return Ok(());

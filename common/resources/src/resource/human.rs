@@ -11,26 +11,34 @@ impl Resource {
     /// are present: reservations (bottom first), disk source, volume and flags.
     #[must_use]
     pub const fn human(&self) -> Human<'_> {
-        Human(self)
+        Human(self, "MB")
     }
 }
 
 /// Displays a resource for people. Returned by [`Resource::human`].
 #[derive(Debug, Clone, Copy)]
-pub struct Human<'a>(&'a Resource);
+pub struct Human<'a>(&'a Resource, &'static str);
+
+impl Human<'_> {
+    /// Names the unit of sizes MiB instead of Mesos' MB, for any text that is not replicated.
+    #[must_use]
+    pub const fn mib(self) -> Self {
+        Self(self.0, "MiB")
+    }
+}
 
 impl fmt::Display for Human<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.0.name, amount(self.0))?;
+        write!(f, "{} {}", self.0.name, amount(self.0, self.1))?;
         let details = details(self.0);
         if details.is_empty() { Ok(()) } else { write!(f, " ({})", details.join(", ")) }
     }
 }
 
-fn amount(resource: &Resource) -> String {
+fn amount(resource: &Resource, unit: &str) -> String {
     match &resource.value {
         Value::Scalar(amount) if matches!(&*resource.name, "mem" | "disk") => {
-            format!("{amount} MB")
+            format!("{amount} {unit}")
         }
         Value::Scalar(amount) => amount.to_string(),
         Value::Ranges(ranges) => {

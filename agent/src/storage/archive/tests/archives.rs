@@ -306,9 +306,11 @@ fn an_allowed_external_link_is_never_followed() {
 fn data_and_entries_count_towards_the_size_but_holes_do_not() {
     let fixture = Fixture::new();
     let many = vec![(EntryType::Directory, ".", ""); 8_193];
-    assert!(fixture.refusal(&crafted(&many)).contains("the volume has 2 MB"));
+    assert!(fixture.refusal(&crafted(&many)).contains("the volume has 2 MiB"));
     fs::write(fixture.source.join("file"), noise(3 << 20)).unwrap();
-    assert!(fixture.refusal(&fixture.export()).contains("at least 4 MB, but the volume has 2 MB"));
+    assert!(
+        fixture.refusal(&fixture.export()).contains("at least 4 MiB, but the volume has 2 MiB")
+    );
     File::create(fixture.source.join("file")).unwrap().set_len(1 << 40).unwrap();
     assert_eq!(fixture.import(&fixture.export()).unwrap().bytes, 0);
     assert_eq!(fs::metadata(fixture.target.join("file")).unwrap().len(), 1 << 40);
