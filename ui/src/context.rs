@@ -34,7 +34,7 @@ impl Context {
         self.params.url(&self.path, changes)
     }
 
-    /// Rewrites the resources that audit entries or findings quote in Mesos' notation.
+    /// Rewrites the resources and sizes that messages quote in Mesos' notation.
     pub(crate) fn translate<'a>(&self, texts: impl Iterator<Item = &'a mut String>) {
         texts.for_each(|text| *text = (self.shared.translate)(text));
     }

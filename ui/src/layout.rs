@@ -55,13 +55,15 @@ pub(crate) fn secure(mut response: Response) -> Response {
 }
 
 pub(crate) async fn respond(context: &Context, reply: Result<Reply, Error>) -> Response {
-    let (page, challenge) = match reply {
+    let (mut page, challenge) = match reply {
         Ok(Reply::Raw(response)) => return response,
         Ok(Reply::Page(page)) => (page, None),
         Err(error) => (error_page(&error), error.challenge),
     };
     let mut notices = Vec::from_iter(leadership(context).await);
     notices.extend(actions::outcome(context).await);
+    context.translate(notices.iter_mut().flat_map(Notice::messages));
+    context.translate(page.sections.iter_mut().flat_map(|it| it.body.messages()));
     let server = context.server.as_ref();
     let others = server.iter().flat_map(|own| own.members.iter().filter(|it| it.id != own.id));
     let others = others.filter_map(|it| it.advertise.as_ref()).filter(|it| url::is_address(it));

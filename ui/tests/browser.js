@@ -107,6 +107,7 @@ test("a wrong value keeps the form and shows the reason", async () => {
 test("reserving shows the dry run first, and repeated submissions act once", async () => {
   await preview({ CPUs: "1", Disk: "200" });
   await see("#preview .added", /cpus 1 .*role ads/);
+  await see("#preview .added", "disk 200 MiB");
   assert.deepEqual(await reservations("ads"), []);
   const redirected = await page.locator("#action").evaluate((form) => {
     const body = new URLSearchParams([...new FormData(form), ["step", "confirm"]]);
@@ -142,7 +143,7 @@ test("a volume is created, resized, protected, destroyed, restored and moved", a
   await preview({});
   await page.getByLabel("to confirm").fill("v2");
   await click("Destroy volume");
-  await see("[role=alert]", "Nothing was destroyed");
+  await see("[role=alert]", "Nothing was changed");
   assert.equal((await cli("volume", "inspect", "v1")).restorable_for, null);
   await page.getByLabel("to confirm").fill("v1");
   await click("Destroy volume");
@@ -316,7 +317,7 @@ test("a team reverts its service, restores a backup, and sees usage, events and 
   const reader = await openAsTeam("bob", "--read-only");
   await reader.goto("/ui/services/cart");
   assert.equal((await column("Backup", reader)).length, 1);
-  assert.ok(await control("Edit", reader).isDisabled());
+  for (const action of ["Edit", "Delete"]) assert.ok(await control(action, reader).isDisabled());
   assert.equal(await reader.locator('a[href^="/ui/actions/"]').count(), 0);
   await reader.close();
 });
@@ -339,16 +340,38 @@ test("a team creates a service, is led to a wrong line, and sees why it crashes"
   await see("#preview .warn", "the largest agent has", tab);
   await click("Edit", tab);
   await preview({ Definition: text.replace(/command: .*/, "command: echo 'no \u202e such' table >&2; exit 3") }, tab);
+  await see("#preview", /cpus 0.1, mem 64 MiB, volume data 64 MiB.*with room.*\(S0\).*\(S1\)/s, tab);
   await click("Create service", tab);
   await seeOnReload(".notice.bad pre", "no \\u202e such table", tab);
   await see(".title .badge", "down", tab);
   await see('[data-key="Definition"]', "no \\u202", tab);
   assert.match(await control("Logs", tab).getAttribute("href"), /counter-0.*stream=stderr/);
   await tab.goto("/ui/");
-  await seeOnReload(".notice", "holdfast task logs", tab);
+  await seeOnReload(".notice", /holdfast task logs \S+ --both/, tab);
   assert.equal(await tab.locator("#content .notice.bad").count(), 1);
   await tab.close();
-  await cli("service", "delete", "counter", "--delete-volumes", "--wait");
+});
+
+test("a deletion needs the service's name, and keeps volumes by default or if protected", async () => {
+  await cli("volume", "protect", "counter-0-data");
+  await page.goto("/ui/services/counter");
+  await click("Delete");
+  await preview({});
+  await see("#preview", "volumes are kept");
+  await click("Edit");
+  await page.getByLabel("Volumes", { exact: true }).selectOption("trash");
+  await preview({});
+  await see("#action [role=alert]", "protected");
+  await cli("volume", "unprotect", "counter-0-data");
+  await preview({});
+  await see("#preview", "counter-0-data goes to the trash");
+  for (const [name, result] of [["cart", "Nothing was changed"], ["counter", "Deletion started"]]) {
+    await page.getByLabel("to confirm").fill(name);
+    await click("Delete service");
+    await see(".notice", result);
+  }
+  await until("it is deleted", async () => !(await cli("service", "list")).some((it) => it.name === "counter"));
+  assert.ok((await cli("volume", "inspect", "counter-0-data")).restorable_for);
 });
 
 test("running tasks come before newer ones that have ended", async () => {
@@ -409,6 +432,7 @@ test("every kind of link leads to a page that fits a phone", async () => {
     assert.equal(response.status(), 200, href);
     if (!isNew) continue;
     shown.add(path);
+    assert.doesNotMatch(await page.locator("main").innerText(), /\d\s[MG]B\b/, href);
     assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360, href);
     for (const link of await page.evaluate(() => [...document.links].map((it) => it.href))) {
       const url = new URL(link);
@@ -538,6 +562,21 @@ test("an agent is drained and reactivated, also under a host name", async () => 
   await act("Reactivate", null, "Agent reactivated");
 });
 
+test("a failed drill is a warning until one passes, and elections have their cause", async () => {
+  const data = { id: 1, outcome: "failed", reason: MARKUP };
+  const url = `http://${(await leader()).http}/api/v1/drill/results`;
+  assert.ok((await page.request.post(url, { data })).ok());
+  await page.goto("/ui/");
+  await see(".notice.warn", `none has passed since: ${MARKUP}`);
+  await see('[data-key="Failover"]', /Never.*failed/s);
+  await cli("drill", "live", "--yes");
+  await seeOnReload('[data-key="Failover"]', /ago.*pause of writes.*\d m?s/s);
+  assert.doesNotMatch(await page.locator("main").innerText(), /drill failed/);
+  await page.goto("/ui/masters");
+  await see('[data-key="Recent drills"]', /passed.*failed/s);
+  await see('td[data-label="Cause"]', "drill");
+});
+
 test("pages continue when the leader is killed, and turn stale without a quorum", async () => {
   const killed = await leader();
   const [survivor, third] = masters.filter((master) => master !== killed);
@@ -567,6 +606,7 @@ test("pages continue when the leader is killed, and turn stale without a quorum"
   await see(".notice", `does not reach master ${killed.id}`, onLeader);
   await click("View masters", onLeader);
   await see('td[data-label="Time without a leader"]', /\d m?s/, onLeader);
+  await see('td[data-label="Cause"]', "unplanned", onLeader);
   await onLeader.goto(`http://${survivor.http}/ui/actions/reserve`);
 
   process.kill(third.pid, "SIGKILL");

@@ -38,6 +38,7 @@ function acls() {
   }
   rules.view_roles.unshift({ principals, roles: { values: ["ads"] } });
   rules.manage_acls = [{ principals: { values: ["ops"] }, acls: { type: "ANY" } }];
+  rules.run_drills = [{ principals: { values: ["ops"] }, servers: { type: "ANY" } }];
   return rules;
 }
 

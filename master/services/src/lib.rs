@@ -30,6 +30,7 @@
 //! - `offers.rs`: places and starts instances on offers
 //! - `template/`: renders the templates of a definition
 //! - `plan.rs`: one pass: updates, kills, releases and the demand for offers
+//! - `preview.rs`: the resources and agents of a new service, for its dry run
 //! - `status.rs`: the state of a service and its instances, for users
 //! - `strays.rs`: reservations without a service, and second copies
 //! - `events.rs`: the sentences of events
@@ -61,6 +62,7 @@ pub mod names;
 pub mod offers;
 mod order;
 pub mod plan;
+pub mod preview;
 pub mod reason;
 mod room;
 pub mod status;

@@ -29,6 +29,9 @@ pub(super) fn request(action: Action, params: &Params, body: &Value) -> Result<R
         Action::Stop => routes::stop_service(params.get("service"), &decode(body)?).into(),
         Action::Start => routes::start_service(params.get("service"), &decode(body)?).into(),
         Action::Restart => routes::restart_service(params.get("service"), &decode(body)?).into(),
+        Action::Delete => routes::delete_service(params.get("service"))
+            .flag("delete_volumes", body["delete_volumes"] == true)
+            .into(),
         Action::Move => routes::start_move(&decode(body)?).into(),
         Action::BackUp | Action::Verify | Action::RestoreBackup => {
             routes::start_backup_job(&decode(body)?).into()
@@ -123,6 +126,7 @@ pub(super) async fn body(cx: &Context, action: Action, form: &mut Params) -> Res
         Action::Restart => {
             json!(RestartService { instance: given(form, "instance").map(Into::into) })
         }
+        Action::Delete => json!({"delete_volumes": form.get("volumes") == "trash"}),
         Action::Drain if given(form, "grace").is_none() => call(form, "DRAIN_AGENT", json!({})),
         Action::Drain => {
             let grace = grace(form)?;

@@ -22,6 +22,7 @@ pub(crate) enum Action {
     Stop,
     Start,
     Restart,
+    Delete,
     BackUp,
     Verify,
     RestoreBackup,
@@ -76,6 +77,10 @@ const GRACE: Field = Field {
         ("none", "At once"),
     ],
     ..text("grace", "Delete the data", "")
+};
+const VOLUMES: Field = Field {
+    choices: &[("keep", "Keep them"), ("trash", "Delete them after a day in the trash")],
+    ..text("volumes", "Volumes", "")
 };
 
 static SPECS: &[Spec] = &[
@@ -257,6 +262,16 @@ static SPECS: &[Spec] = &[
         fields: &[text("instance", "Instance", "Leave empty for all instances.")],
     },
     Spec {
+        action: Action::Delete,
+        name: "delete-service",
+        label: "Delete",
+        title: "Delete service",
+        about: "Stops all instances, and releases their resources apart from the kept volumes.",
+        done: "Deletion started",
+        acl: "manage_services",
+        fields: &[VOLUMES],
+    },
+    Spec {
         action: Action::BackUp,
         name: "back-up",
         label: "Back up",
@@ -346,10 +361,22 @@ impl Action {
     }
 
     pub(super) fn class(self) -> &'static str {
-        if matches!(self, Self::Destroy | Self::Unreserve | Self::Drain | Self::RestoreBackup) {
+        if matches!(
+            self,
+            Self::Destroy | Self::Delete | Self::Unreserve | Self::Drain | Self::RestoreBackup
+        ) {
             "danger"
         } else {
             ""
+        }
+    }
+
+    /// Returns the name that the viewer must type to confirm, or an empty one.
+    pub(super) fn challenge(self, params: &Params) -> &str {
+        match self {
+            Self::Destroy => params.get("id"),
+            Self::Delete => params.get("service"),
+            _ => "",
         }
     }
 
@@ -366,6 +393,7 @@ impl Action {
             | Self::Stop
             | Self::Start
             | Self::Restart
+            | Self::Delete
             | Self::BackUp
             | Self::Verify
             | Self::RestoreBackup => ("Services", &["service"]),

@@ -150,6 +150,7 @@ async fn preview(cx: &Context, action: Action, params: &mut Params) -> Result<()
         Action::CancelDrain => routes::get_drain(params.get("agent")).into(),
         _ => calls::request(action, params, &body)?.query([("dry_run", "true")]).read_only(),
     };
+    let request = request.query((action == Action::New).then_some(("plan", "true")));
     let answer: Value = cx.api.json(request).await.map_err(refused)?;
     if let Some(failure) = decode::<DryRun>(&answer).into_iter().flat_map(|it| it.failing).next() {
         let status = failure.status.try_into().unwrap_or(StatusCode::CONFLICT);
@@ -227,6 +228,12 @@ fn confirmation(action: Action, params: &Params) -> Form {
     let note = match (action, params.get("grace")) {
         (Action::Destroy, "none") => "The data is deleted at once and cannot be restored.".into(),
         (Action::Destroy, grace) => format!("The volume can be restored for {grace}."),
+        (Action::Delete, _) if params.get("volumes") == "trash" => {
+            "All instances stop. Their volumes can be restored for a day.".into()
+        }
+        (Action::Delete, _) => {
+            "All instances stop. Their volumes are kept for a service of the same name.".into()
+        }
         (Action::Drain, _) => format!("Tasks that will be stopped: {}", dry_run.tasks.text()),
         (Action::Evacuate, _) => "Tasks that belong to no service will be stopped.".into(),
         (Action::Move, _) => decode(&answer).map_or(String::new(), |it: MovePreview| {
@@ -246,7 +253,7 @@ fn confirmation(action: Action, params: &Params) -> Form {
         changes,
         hidden: ["key", "call", "dry_run"].map(|name| (name, params.get(name).to_owned())).into(),
         confirm: Some((action.spec().title, action.class())),
-        challenge: if action == Action::Destroy { params.get("id") } else { "" }.to_owned(),
+        challenge: action.challenge(params).to_owned(),
         ..Form::default()
     }
 }
@@ -257,8 +264,9 @@ async fn execute(cx: &Context, action: Action) -> Result<String, Error> {
     let (call, key, id) = (params.get("call"), params.get("key"), params.get("id"));
     let body = serde_json::from_str(call).ok().filter(|_| !key.is_empty());
     let body: Value = body.ok_or_else(|| Error::invalid("Preview the action first."))?;
-    if action == Action::Destroy && params.get("confirmation") != id {
-        let text = format!("Nothing was destroyed. Type the volume's id, {id}, to confirm.");
+    let challenge = action.challenge(params);
+    if params.get("confirmation") != challenge {
+        let text = format!("Nothing was changed. Type {challenge} to confirm.");
         return Err(Error::invalid(text).at("confirmation"));
     }
     let response = cx.api.send(calls::request(action, params, &body)?.key(key)).await?;
@@ -278,6 +286,7 @@ async fn execute(cx: &Context, action: Action) -> Result<String, Error> {
             let answer: Value = serde_json::from_str(params.get("dry_run")).unwrap_or_default();
             url::page(&["services", answer["name"].as_str().unwrap_or_default()])
         }
+        Action::Delete => url::page(&["services"]),
         Action::Create => url::page(&["volumes", agent, role, id]),
         Action::Destroy if params.get("grace") == "none" => url::page(&["volumes"]),
         _ => action.subject(params).1.unwrap_or_default().href,

@@ -105,7 +105,10 @@ pub(super) async fn operation(cx: &Context, id: &str) -> Result<Page, Error> {
         ("Ended", cell::time(operation.settled_at)),
     ];
     let resources: Vec<_> = operation.resources.iter().map(format::resource).collect();
-    let page =
-        with_text(page.section("", Body::facts(facts)), "Message", &operation.message.text());
+    let page = with_text(
+        page.section("", Body::facts(facts)),
+        "Message",
+        &(cx.shared.translate)(&operation.message.text()),
+    );
     Ok(with_text(page, "Resulting resources", &resources.join("\n")))
 }

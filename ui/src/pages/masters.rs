@@ -1,4 +1,4 @@
-//! The masters, and the elections that any of them has seen.
+//! The masters, their drills, and the elections that any of them has seen.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +6,7 @@ use futures::future::join_all;
 use schema::{Election, MasterFitness, Member, Server, routes};
 
 use super::doctor::ask;
+use super::drills;
 use super::list::List;
 use crate::api::Error;
 use crate::context::Context;
@@ -41,6 +42,7 @@ static ELECTIONS: List<(Election, f64)> = List {
         ("Time", "", |(it, _)| cell::age(it.time).class("event").note(format::utc(it.time))),
         ("Term", "", |(it, _)| field(&it.term)),
         ("Elected", "", |(it, _)| cell::text(format!("Master {}", it.leader))),
+        ("Cause", "", |(it, _)| cell::state(it.cause.map_or("unknown", |cause| cause.as_str()))),
         ("Time without a leader", "", |(it, longest)| match it.gap_seconds {
             Some(gap) => cell::duration(it.gap_seconds).bar("fill", gap, *longest),
             None => Cell::default().note("not measured"),
@@ -52,7 +54,8 @@ static ELECTIONS: List<(Election, f64)> = List {
 
 pub(super) async fn page(cx: &Context) -> Result<Page, Error> {
     let members = cx.api.get(routes::list_servers()).await?;
-    let (fitness, statuses, histories) = futures::join!(
+    let (drills, fitness, statuses, histories) = futures::join!(
+        drills::read(cx),
         cx.api.get(routes::get_fitness()),
         join_all(members.iter().map(|member| ask(cx, member, routes::get_server()))),
         join_all(members.iter().map(|member| ask(cx, member, routes::list_elections()))),
@@ -78,6 +81,8 @@ pub(super) async fn page(cx: &Context) -> Result<Page, Error> {
         .subtitle("The replicas of the cluster's state.")
         .section("", Body::Tiles(tiles))
         .section("Members", MEMBERS.plain(&members))
+        .with(drills.as_ref().map(drills::summary))
+        .with(drills.as_ref().map(drills::recent))
         .section("Elections", ELECTIONS.plain(&elections)))
 }
 
@@ -86,7 +91,13 @@ pub(super) async fn page(cx: &Context) -> Result<Page, Error> {
 fn timeline(mut seen: Vec<Election>) -> Vec<(Election, f64)> {
     seen.sort_by(|one, other| one.time.total_cmp(&other.time));
     seen.sort_by_key(|election| election.gap_seconds.is_none());
-    let by_term: BTreeMap<_, _> = seen.into_iter().rev().map(|it| (it.term, it)).collect();
+    let mut by_term = BTreeMap::new();
+    for election in seen {
+        // A master learns the cause only with the log, which may be after it learns the leader.
+        let cause = election.cause;
+        let first = by_term.entry(election.term).or_insert(election);
+        first.cause = first.cause.or(cause);
+    }
     let shown = by_term.values().rev().take(ELECTIONS_MAX);
     let longest = shown.clone().filter_map(|it| it.gap_seconds).fold(1.0, f64::max);
     shown.map(|election| (election.clone(), longest)).collect()

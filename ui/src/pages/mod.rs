@@ -5,6 +5,7 @@
 mod agents;
 mod doctor;
 mod drains;
+mod drills;
 mod frameworks;
 mod history;
 mod list;

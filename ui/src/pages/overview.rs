@@ -1,10 +1,10 @@
-//! The start page: services, findings, capacity, the largest roles and recent operations.
+//! The start page: services, findings, capacity, failover, the largest roles and recent operations.
 
 use schema::{AgentRow, Found, RoleRow, SearchKind, TaskRow, routes};
 
 use super::list::List;
 use super::lists::OPERATIONS;
-use super::{doctor, services};
+use super::{doctor, drills, services};
 use crate::actions::Action;
 use crate::api::Error;
 use crate::context::Context;
@@ -29,13 +29,14 @@ static SHARES: List<(RoleRow, AgentRow)> = List {
 
 pub(super) async fn page(cx: &Context) -> Result<Page, Error> {
     let sums = routes::search(SearchKind::Agents).query([("sum", SUMS), ("limit", "0")]);
-    let (agents, tasks, roles, operations, mut findings, services) = futures::try_join!(
+    let (agents, tasks, roles, operations, mut findings, services, drills) = futures::try_join!(
         cx.api.get(sums.returning::<Found<AgentRow, AgentRow>>()),
         cx.search::<TaskRow>(&[("ended", "false"), ("limit", "0")]),
         cx.search::<RoleRow>(&[("sort", "-consumed_mem"), ("limit", "8")]),
         OPERATIONS.related(cx, &[]),
         doctor::findings(cx),
         async { Ok(services::summary(cx).await) },
+        async { Ok(drills::read(cx).await) },
     )?;
     let sums = &agents.sums.unwrap_or_default();
     let count = cell::link(format::number(agents.total.unwrap_or(0) as f64), "/ui/agents");
@@ -56,6 +57,7 @@ pub(super) async fn page(cx: &Context) -> Result<Page, Error> {
         .with(services)
         .section(attention, Body::Notices(findings))
         .section("Capacity", Body::Tiles(tiles))
+        .with(drills.as_ref().map(drills::summary))
         .with(shares)
         .with(Section { title: "Recent operations".to_owned(), ..operations });
     page.buttons.push(Action::New.button(cx, &[], "").await);

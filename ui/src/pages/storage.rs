@@ -49,7 +49,7 @@ pub(super) async fn reservation(cx: &Context, agent: &str, id: &str) -> Result<P
         ("Lease expires in", cell::duration(entry.expires_in)),
         (
             "Resources outside volumes",
-            cell::tags(resources.map(|it| it.to_unreserved().human().to_string())),
+            cell::tags(resources.map(|it| it.to_unreserved().human().mib().to_string())),
         ),
     ];
     Ok(page.section("", Body::Tiles(tiles.into())).section("", Body::facts(facts)).with(volumes))

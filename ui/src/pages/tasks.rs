@@ -160,7 +160,7 @@ pub(super) async fn detail(cx: &Context, framework: &str, id: &str) -> Result<Pa
         ("Volumes", cell::pages(&["volumes", &task.agent_id, &task.role], &task.volumes)),
         ("Launched", cell::time(task.launched_at)),
         ("Passed its last health check", field(&healthy)),
-        ("Last status", field(&task.message)),
+        ("Last status", cell::message(&task.message)),
         ("Labels", cell::labels(&sandbox.task.labels)),
     ];
     Ok(page.section("", Body::facts(facts)).with(log))

@@ -18,6 +18,8 @@ pub(crate) struct Cell {
     pub(crate) bars: Vec<(&'static str, f64)>,
     /// The reserved and the used amount, as the key to the bars.
     pub(crate) legend: Option<(String, String)>,
+    /// Whether the parts are a message of the masters or of an agent.
+    pub(crate) is_message: bool,
     /// The level in a tree.
     pub(crate) depth: usize,
 }
@@ -25,6 +27,11 @@ pub(crate) struct Cell {
 impl Cell {
     pub(crate) fn is_empty(&self) -> bool {
         self.parts.is_empty() && self.bars.is_empty() && self.note.is_empty()
+    }
+
+    pub(crate) fn messages(&mut self) -> impl Iterator<Item = &mut String> {
+        let parts = self.is_message.then_some(&mut self.parts).into_iter().flatten();
+        parts.map(|it| &mut it.text).chain([&mut self.note])
     }
 
     pub(crate) fn class(self, class: &'static str) -> Self {
@@ -78,6 +85,10 @@ pub(crate) fn field(value: &impl Text) -> Cell {
     text(value.text())
 }
 
+pub(crate) fn message(value: &impl Text) -> Cell {
+    Cell { is_message: true, ..field(value) }
+}
+
 pub(crate) fn tags(texts: impl IntoIterator<Item = impl ToString>) -> Cell {
     texts.into_iter().map(|text| Link::new(text, "")).collect::<Cell>().class("tag")
 }
@@ -93,11 +104,11 @@ pub(crate) fn state(name: &str) -> Cell {
     let name = format::words(name);
     let class = match name.as_str() {
         "active" | "ready" | "running" | "finished" | "connected" | "accepted" | "leader"
-        | "fit" => "badge good",
+        | "fit" | "passed" => "badge good",
         "failed" | "error" | "lost" | "dropped" | "unreachable" | "unavailable" | "refused"
         | "inconsistent" | "halted" | "degraded" | "down" | "backoff" | "unfit" => "badge bad",
         "pending" | "disconnected" | "draining" | "trash" | "waiting" | "candidate" | "killing"
-        | "deleting" | "superseded" => "badge warn",
+        | "deleting" | "superseded" | "skipped" | "overdue" | "unplanned" => "badge warn",
         "protected" | "moving" | "incoming" | "deploying" | "updating" | "staging" | "starting"
         | "copying" => "badge info",
         _ => "badge",

@@ -111,7 +111,7 @@ pub(crate) fn parse_resource(sent: &schema::Resource) -> Option<Resource> {
 
 /// Formats a resource as the command line does.
 pub(crate) fn resource(sent: &schema::Resource) -> String {
-    parse_resource(sent).map_or_else(|| json!(sent).to_string(), |it| it.human().to_string())
+    parse_resource(sent).map_or_else(|| json!(sent).to_string(), |it| it.human().mib().to_string())
 }
 
 #[cfg(test)]

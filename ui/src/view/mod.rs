@@ -97,6 +97,22 @@ impl Body {
         Self::Facts(facts)
     }
 
+    /// Returns the texts that may quote messages of the masters. Names, labels, definitions and
+    /// logs are the user's own, and are not among them.
+    pub(crate) fn messages(&mut self) -> Vec<&mut String> {
+        match self {
+            Self::Tiles(cells) | Self::Facts(cells) => {
+                cells.iter_mut().flat_map(|it| it.1.messages()).collect()
+            }
+            Self::Table(table) => {
+                table.rows.iter_mut().flatten().flat_map(|it| it.1.messages()).collect()
+            }
+            Self::Notices(notices) => notices.iter_mut().flat_map(Notice::messages).collect(),
+            Self::Form(form) => form.errors.iter_mut().flat_map(Notice::messages).collect(),
+            Self::Text(_) | Self::Log(_) => Vec::new(),
+        }
+    }
+
     pub(crate) fn error(error: &Error) -> Self {
         Self::Notices(vec![error.into()])
     }
@@ -145,6 +161,10 @@ impl Notice {
         let title = format::escape_direction(&format::shorten(title, MESSAGE_CHARS_MAX));
         let (lines, log, steps, links) = Default::default();
         Self { tone, title, lines, log, steps, links }
+    }
+
+    pub(crate) fn messages(&mut self) -> impl Iterator<Item = &mut String> {
+        self.lines.iter_mut().chain([&mut self.title])
     }
 
     pub(crate) fn line(mut self, text: impl AsRef<str>) -> Self {

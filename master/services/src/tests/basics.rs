@@ -220,3 +220,22 @@ fn failures_of_an_earlier_revision_do_not_halt_an_update() {
     assert_eq!(world.status()["state"], "updating");
     assert_eq!(world.each("failures"), json!([0, 0]));
 }
+
+#[test]
+fn the_preview_names_resources_and_the_agents_with_room() {
+    let preview = |world: &mut World, changes: Value| {
+        world.define(&changes, false).unwrap();
+        world.read(|context, _| crate::preview::preview(context))
+    };
+    let mut world = World::new(&["rack:a", "rack:b", "rack:a"]);
+    world.disconnected.insert(agent(2));
+    let lines = preview(&mut world, json!({"placement": {"attributes": {"rack": "a"}}}));
+    assert_eq!(lines[1], "each instance reserves: cpus 1, port main, volume data 64 MiB");
+    assert!(lines[2].ends_with("(S0)"), "{lines:?}");
+    world.settle();
+    world.request(ServiceAction::Delete { deletes_volumes: false }).unwrap();
+    world.settle();
+    let lines = preview(&mut world, json!({"instances": 3, "resources": {"cpus": 5}}));
+    assert!(lines[2].ends_with("kept volumes: db-0 on c-S0, db-1 on c-S0"), "{lines:?}");
+    assert!(lines[3].starts_with("warning: no active agent"), "{lines:?}");
+}

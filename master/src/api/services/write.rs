@@ -13,8 +13,8 @@ use serde::de::DeserializeOwned;
 use super::definitions::try_templates;
 use super::draft::try_on;
 use super::warnings;
-use crate::api::advice::Adviser;
 use crate::api::advice::guard::check_advised;
+use crate::api::advice::{Adviser, with_context};
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::request::error::{ApiError, RejectionError};
@@ -25,6 +25,8 @@ use crate::auth::{Action, Viewer};
 use crate::diagnostics::hidden_dependencies;
 use crate::leader::{Consistency, View};
 use crate::services::file;
+use crate::services::instance::Context;
+use crate::services::preview::preview;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::service::{
     Disruption, ServiceAction, ServiceChange, ServiceCommand, ServiceOutcome, ServiceRefusal,
@@ -161,14 +163,23 @@ pub(super) fn simulate(
 ) -> Result<ServiceResponse, ApiError> {
     let kind = CommandKind::Service(Box::new(command.clone()));
     app.check_level(kind.required_level())?;
-    describe(
+    let mut result = describe(
         app,
         request,
         (&view.state, &command),
         try_on(state, view, request, kind.clone()),
         true,
     )
-    .inspect_err(|_| request.set_command(&kind))
+    .inspect_err(|_| request.set_command(&kind))?;
+    let state = &*state;
+    if request.flag("plan")?
+        && result.change == schema::ServiceChange::Created
+        && let Some(service) = state.service(&command.name)
+    {
+        let lines = with_context(app, view, service, |it, _| preview(&Context { state, ..*it }));
+        result.differences.extend(lines);
+    }
+    Ok(result)
 }
 
 fn describe(

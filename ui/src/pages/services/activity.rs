@@ -21,7 +21,7 @@ static EVENTS: List<ServiceEvent> = List {
             field(&it.kind).class(if it.warning { "badge bad" } else { "badge" })
         }),
         ("Instance", "instance", |it| field(&it.instance).class("nowrap")),
-        ("Details", "message", |it| field(&it.message).class("line")),
+        ("Details", "message", |it| cell::message(&it.message).class("line")),
         ("Principal", "principal", |it| field(&it.principal)),
     ],
     sort: "-number",

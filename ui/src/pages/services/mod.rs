@@ -161,6 +161,7 @@ pub(super) async fn detail(cx: &Context, name: &str) -> Result<Page, Error> {
         (Action::Start, service.stopped || service.instances.iter().any(|it| it.stopped)),
         (Action::BackUp, has_policy),
         (Action::RestoreBackup, has_policy),
+        (Action::Delete, true),
     ] {
         if applies {
             page.buttons.push(action.button(cx, &[("service", name)], &service.role).await);
