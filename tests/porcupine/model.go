@@ -21,7 +21,7 @@ type operation struct {
 	Size, Amount int64
 }
 
-// A call is one line of a history; see docs/operate/drills.md.
+// A call is one line of a history; see docs/reference/drill-details.md.
 type call struct {
 	Account    string
 	Start      int64 `json:"start_ns"`

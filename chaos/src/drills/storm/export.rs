@@ -1,5 +1,5 @@
 //! Writes the calls on accounts as JSON lines, for an independent checker such as the one in
-//! `tests/porcupine/`. `docs/operate/drills.md` describes the format.
+//! `tests/porcupine/`. `docs/reference/drill-details.md` describes the format.
 
 use std::fs::File;
 use std::io::Write as _;
