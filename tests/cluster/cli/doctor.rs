@@ -28,8 +28,8 @@ fn doctor(masters: &str) -> (Option<i32>, Vec<String>) {
 }
 
 #[tokio::test]
-async fn doctor_reports_a_dead_master() {
-    let dev = DevCluster::start(3, 1);
+async fn doctor_reports_a_dead_master_and_its_other_settings() {
+    let mut dev = DevCluster::start(3, 1);
     let leader = dev.leader().await;
     let follower = (leader + 1) % 3;
     // Doctor discovers the other masters from the given one. The feature level is raised shortly
@@ -48,6 +48,11 @@ async fn doctor_reports_a_dead_master() {
     let no_response = format!("{} does not answer", dev.cluster.masters()[follower]);
     assert!(findings.iter().any(|message| message.starts_with(&no_response)), "{findings:#?}");
     assert_eq!(code, Some(1));
+
+    dev.cluster.set_flag(member, "root-submissions", "false");
+    dev.cluster.start(member).unwrap();
+    let text = format!("differ: root-submissions (false on master {}; true on", follower + 1);
+    expect_finding(&dev, "", "settings_differ", &text).await;
 }
 
 fn run(dev: &DevCluster, line: &str) -> Output {
