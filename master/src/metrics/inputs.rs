@@ -24,6 +24,7 @@ pub(crate) struct MetricInputs {
     pub(crate) id: u64,
     pub(crate) uptime: Duration,
     pub(crate) is_leader: bool,
+    pub(crate) has_leader: bool,
     /// Number of agents with a session. `agents_active` counts those that are not deactivated.
     pub(crate) agents_connected: usize,
     pub(crate) agents_active: usize,

@@ -10,9 +10,12 @@
 //! - `usage.rs`: the usage of each volume and of each instance of a service
 //! - `services.rs`: services, their instances and their backups
 //! - `diagnostics.rs`: fitness, certificates, the agents' disks, crash loops and lost permissions
+//! - `cluster.rs`: members, elections and drills
+//! - `owners.rs`: the role and service of each fault and volume
 
 mod agents;
 mod amounts;
+pub(crate) mod cluster;
 mod consensus;
 mod counters;
 mod diagnostics;
@@ -20,6 +23,7 @@ mod event_loop;
 mod frameworks;
 mod inputs;
 mod operations;
+pub(crate) mod owners;
 mod process;
 mod quota;
 mod roles;

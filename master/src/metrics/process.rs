@@ -16,6 +16,7 @@ pub(super) fn samples(inputs: &MetricInputs) -> Vec<Sample> {
             .mesos("master/uptime_secs"),
         Sample::gauge("master_elected", "Whether this master leads.", flag(inputs.is_leader))
             .mesos("master/elected"),
+        Sample::gauge("master_has_leader", "Whether a leader is known.", flag(inputs.has_leader)),
         Sample::gauge("master_alarms", "Number of stored alarms.", number(inputs.state.alarms)),
     ];
     samples

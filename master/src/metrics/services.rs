@@ -48,17 +48,16 @@ pub(super) fn samples(counts: &ServiceCounts) -> Vec<Sample> {
     services.chain(instances).chain([healthy, failures, down]).collect()
 }
 
+pub(super) fn has_failed(it: &BackupHealth) -> bool {
+    it.error.is_some() || it.target_error.is_some() || it.unreadable || !it.unverifiable.is_empty()
+}
+
 pub(super) fn backups(instances: &[BackupHealth]) -> Vec<Sample> {
     let count = |family, help, counts: fn(&BackupHealth) -> bool| {
         Sample::gauge(family, help, number(instances.iter().filter(|it| counts(it)).count()))
     };
     let help = "Instances whose last backup, a verification or the probe of their target failed.";
-    let failed = count("master_backups_failed", help, |it| {
-        it.error.is_some()
-            || it.target_error.is_some()
-            || it.unreadable
-            || !it.unverifiable.is_empty()
-    });
+    let failed = count("master_backups_failed", help, has_failed);
     let help = "Instances whose scheduled backup is overdue.";
     let overdue = count("master_backups_overdue", help, |it| it.overdue);
     let help = "The capture time of the newest backup, for the instance where that is earliest.";

@@ -27,9 +27,16 @@ async fn usage_events_and_targets_show_only_the_visible_roles() {
         {"principals": {"type": "ANY"}, "roles": {"type": "NONE"}}]});
     let dev = DevCluster::start_with(1, 1, &[&format!("--master-flag=acls={acls}")]);
     let hidden = IDLE.replace("role: db", "role: other");
-    dev.request(Method::POST, "/api/v1/services", &[], &hidden)
-        .await
-        .expect("idle", 200, "created");
+    let too_large = |name: &str, role: &str| {
+        format!(
+            "name: {name}\nrole: {role}\ncommand: sleep 9\nresources: {{cpus: 999, mem: 32MiB}}"
+        )
+    };
+    for file in [hidden, too_large("large", "other")] {
+        dev.request(Method::POST, "/api/v1/services", &[], &file)
+            .await
+            .expect(&file, 200, "created");
+    }
     stdout(apply(&dev, BUSY, &[]));
     wait::until("the measurements", DEADLINE, async || {
         let all = dev.read("/api/v1/service-usage").await["instances"].take();
@@ -51,7 +58,21 @@ async fn usage_events_and_targets_show_only_the_visible_roles() {
     assert_eq!((&targets[0]["targets"], &targets[1]), (&json!([address]), &json!(null)));
     assert_eq!(targets[0]["labels"]["service_address"], address);
     let series = r#"restarts_total{role="db",service="busy",service_instance="busy-0"} 1"#;
+    let response =
+        dev.request(Method::POST, "/api/v1/services", &[], &too_large("huge", "db")).await;
+    response.expect("huge", 200, "created");
+    wait::until("one named and one hidden fault", DEADLINE, async || {
+        let text = dev.request(Method::GET, "/metrics", &[], "").await.text;
+        let faults = [r#"{fault="down",role="db",service="huge"} 1"#, r#"{fault="down"} 1"#];
+        if faults.iter().all(|it| text.contains(it)) { Ok(()) } else { Err(text) }
+    })
+    .await
+    .unwrap();
     for (path, status, part) in [
+        ("/metrics", 200, r#"role="db",service="busy",volume="busy-0-data"} 1"#),
+        ("/api/v1/host-targets?kind=master", 200, r#""__meta_holdfast_master":"1""#),
+        ("/api/v1/host-targets?kind=agent", 200, instance["agent_id"].as_str().unwrap()),
+        ("/api/v1/host-targets?kind=agents", 400, "'kind=agents'"),
         ("/metrics", 200, series),
         ("/api/v1/services/idle/events", 404, "does not exist"),
         ("/api/v1/service-targets?prot=main", 400, "'prot'"),

@@ -1,11 +1,12 @@
 //! The unversioned read endpoints. This file has health, version, flags, roles and metrics.
 //! `slaves.rs`, `frameworks.rs`, `tasks.rs`, `summary.rs` and `state.rs` serve the endpoints that
-//! grow with the cluster.
+//! grow with the cluster. `targets.rs` lists the hosts that have metrics.
 
 pub(crate) mod frameworks;
 mod slaves;
 mod state;
 mod summary;
+mod targets;
 mod tasks;
 
 use resources::resource::Resource;
@@ -30,11 +31,12 @@ use crate::api::request::redirect::LeaderLocation;
 use crate::auth::Action;
 use crate::diagnostics;
 use crate::leader::Consistency;
-use crate::metrics::{self, MetricInputs, RaftStats, Sample, StateTotals, usage};
+use crate::metrics::{self, MetricInputs, RaftStats, Sample, StateTotals, cluster, owners, usage};
 
 pub(crate) use self::frameworks::frameworks;
 pub(crate) use self::state::state;
 pub(crate) use self::summary::state_summary;
+pub(crate) use self::targets::host_targets;
 pub(crate) use self::tasks::tasks;
 
 /// Returns 200 while the process is running.
@@ -93,11 +95,16 @@ pub(crate) fn roles(
 }
 
 /// Samples this master's metrics.
-pub(crate) async fn samples(app: &App, request: &ApiRequest) -> Vec<Sample> {
+async fn samples(app: &App, request: &ApiRequest) -> Vec<Sample> {
+    metrics::samples(&metric_inputs(app, request).await, &app.counters)
+}
+
+async fn metric_inputs(app: &App, request: &ApiRequest) -> MetricInputs {
     let status = app.handle.status();
     let mut inputs = MetricInputs {
         uptime: app.started.elapsed(),
         is_leader: matches!(app.leader_watch.leader_location(), LeaderLocation::Local(_)),
+        has_leader: app.leader_watch.leader_location() != LeaderLocation::Unknown,
         raft: RaftStats::from_status(&status),
         counts: app.handle.counts(),
         certificates: app.certificates(),
@@ -130,7 +137,7 @@ pub(crate) async fn samples(app: &App, request: &ApiRequest) -> Vec<Sample> {
             inputs.state = StateTotals::for_follower(&view.state);
         }
     }
-    metrics::samples(&inputs, &app.counters)
+    inputs
 }
 
 /// Samples the metrics for GET_METRICS, which anyone may call. Per-role and per-framework metrics
@@ -155,13 +162,20 @@ fn authorize_metrics(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
 pub(crate) async fn metrics(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
     const TEXT: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
     authorize_metrics(app, request)?;
-    let mut samples = samples(app, request).await;
-    let is_leader = matches!(app.leader_watch.leader_location(), LeaderLocation::Local(_));
-    if is_leader && let Ok(view) = app.handle.view(Consistency::Stale).await {
-        let viewer = app.viewer(request);
-        let visible =
-            usage::for_metrics(&view, |it| viewer.can_view_role(it.definition.role.as_str()));
-        samples.extend(usage::instance_samples(&visible));
+    let inputs = metric_inputs(app, request).await;
+    let mut samples = metrics::samples(&inputs, &app.counters);
+    if let Ok(view) = app.handle.view(Consistency::Stale).await {
+        samples.extend(cluster::samples(&view.state, targets::members(app, &view.state)));
+        if inputs.is_leader {
+            let viewer = app.viewer(request);
+            let visible =
+                usage::for_metrics(&view, |it| viewer.can_view_role(it.definition.role.as_str()));
+            samples.extend(usage::instance_samples(&visible));
+            // The copy keeps the scheduler from waiting for a scrape.
+            let memories = app.services.memories.lock().clone();
+            samples.extend(owners::service_faults(&view, &viewer, &inputs, &memories));
+            samples.extend(owners::volumes(&view, &viewer, &inputs));
+        }
     }
     let mut response = Response::new(Body::from(metrics::prometheus(&samples)));
     response.headers_mut().insert(CONTENT_TYPE, TEXT);

@@ -1,0 +1,54 @@
+//! The members, elections and drills of the cluster. Every master exports them from its own state,
+//! so that their alerts do not depend on a leader.
+
+use resources::types::time::Timestamp;
+
+use super::{Sample, flag};
+use crate::state::State;
+use crate::state::command::level;
+
+/// `members` has the id and public address of each master.
+pub(crate) fn samples(state: &State, members: Vec<(u64, String)>) -> Vec<Sample> {
+    let members = members.into_iter().map(|(id, address)| {
+        Sample::gauge("master_member_info", "A member of the cluster.", 1.0)
+            .label("address", address)
+            .label("id", id.to_string())
+    });
+    let mut samples: Vec<Sample> = members.collect();
+    // Earlier levels record no causes. Without the counter, the alert on elections counts terms.
+    if state.level() >= level::DRILL_RESULTS {
+        let help = "Elections that no drill, command or orderly stop caused.";
+        let unplanned = state.elections().unplanned();
+        samples.push(Sample::counter("master_unplanned_elections_total", help, unplanned));
+        samples.extend(drills(state));
+    }
+    samples
+}
+
+fn drills(state: &State) -> Vec<Sample> {
+    let log = state.drill_log();
+    let seconds = |at: Timestamp| at.since(Timestamp::default()).as_secs_f64();
+    let gauges = [
+        (
+            "master_drill_failed",
+            "Whether a drill has failed since the last one that passed.",
+            Some(flag(log.failing().is_some())),
+        ),
+        (
+            "master_drill_passed_timestamp_seconds",
+            "When a drill last passed.",
+            log.last_passed().map(|it| seconds(it.at)),
+        ),
+        (
+            "master_drill_failover_seconds",
+            "The longest pause of writes in the last drill that passed.",
+            log.last_passed().and_then(|it| it.failover).map(|it| it.as_secs_f64()),
+        ),
+        (
+            "master_drill_overdue_timestamp_seconds",
+            "The time by which the next scheduled drill must pass.",
+            log.overdue_at().map(seconds),
+        ),
+    ];
+    gauges.into_iter().filter_map(|(name, help, it)| Some(Sample::gauge(name, help, it?))).collect()
+}
