@@ -3,7 +3,7 @@
 rule_files:
   - alerts.yml
 
-evaluation_interval: 1m
+evaluation_interval: 5m
 
 tests:
   - interval: 1m
@@ -18,6 +18,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: The cluster has no leader and accepts no changes. Tasks keep running.
+              runbook: docs/operate/alerts.md#holdfastnoleader
       - {eval_time: 290m, alertname: HoldfastNoLeader}
   - interval: 1m
     input_series:
@@ -31,6 +32,7 @@ tests:
           - exp_labels: {severity: critical, instance: "m1:5050", job: "holdfast-master"}
             exp_annotations:
               summary: Master m1:5050 is unreachable.
+              runbook: docs/operate/alerts.md#holdfastmasterdown
       - {eval_time: 290m, alertname: HoldfastMasterDown}
   - interval: 1m
     input_series:
@@ -44,6 +46,7 @@ tests:
           - exp_labels: {severity: critical, instance: "m1:5050", state: unfit}
             exp_annotations:
               summary: Master m1:5050 could not lead, so a failover may fail.
+              runbook: docs/operate/alerts.md#holdfastmasterunfit
       - {eval_time: 290m, alertname: HoldfastMasterUnfit}
   - interval: 1m
     input_series:
@@ -59,6 +62,7 @@ tests:
           - exp_labels: {severity: warning, instance: "m1:5050", job: "holdfast-master"}
             exp_annotations:
               summary: Master m1:5050 is 25000 log entries behind.
+              runbook: docs/operate/alerts.md#holdfastmasterbehind
       - {eval_time: 290m, alertname: HoldfastMasterBehind}
   - interval: 1m
     input_series:
@@ -71,7 +75,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: 6 new Raft terms in the last hour.
+              summary: 6 unplanned elections in the last hour.
+              runbook: docs/operate/alerts.md#holdfastelections
       - {eval_time: 290m, alertname: HoldfastElections}
   - interval: 1m
     input_series:
@@ -85,6 +90,7 @@ tests:
           - exp_labels: {severity: critical, instance: "m1:5050", job: "holdfast-master"}
             exp_annotations:
               summary: A disk write on master m1:5050 is stalled.
+              runbook: docs/operate/alerts.md#holdfastdiskstalled
       - {eval_time: 290m, alertname: HoldfastDiskStalled}
   - interval: 1m
     input_series:
@@ -100,6 +106,7 @@ tests:
           - exp_labels: {severity: warning, instance: "m1:5050", job: "holdfast-master"}
             exp_annotations:
               summary: The p99 fsync latency of master m1:5050 is 0.2 s.
+              runbook: docs/operate/alerts.md#holdfastdiskslow
       - {eval_time: 290m, alertname: HoldfastDiskSlow}
   - interval: 1m
     input_series:
@@ -113,6 +120,7 @@ tests:
           - exp_labels: {severity: critical, instance: "m1:5050", job: "holdfast-master"}
             exp_annotations:
               summary: The disk of master m1:5050 is full.
+              runbook: docs/operate/alerts.md#holdfastdiskfull
       - {eval_time: 290m, alertname: HoldfastDiskFull}
   - interval: 1m
     input_series:
@@ -126,6 +134,7 @@ tests:
           - exp_labels: {severity: critical, instance: "m1:5050", job: "holdfast-master"}
             exp_annotations:
               summary: The state of master m1:5050 diverged from the majority.
+              runbook: docs/operate/alerts.md#holdfaststatediffers
       - {eval_time: 290m, alertname: HoldfastStateDiffers}
   - interval: 1m
     input_series:
@@ -139,6 +148,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: The masters raised a new alarm.
+              runbook: docs/operate/alerts.md#holdfastalarm
       - {eval_time: 290m, alertname: HoldfastAlarm}
   - interval: 1m
     input_series:
@@ -154,6 +164,7 @@ tests:
           - exp_labels: {severity: warning, instance: "m1:5050", job: "holdfast-master"}
             exp_annotations:
               summary: Master m1:5050 is using over 80% of its file descriptors.
+              runbook: docs/operate/alerts.md#holdfastopenfiles
       - {eval_time: 290m, alertname: HoldfastOpenFiles}
   - interval: 1m
     input_series:
@@ -167,6 +178,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: 2 agents are disconnected or unreachable.
+              runbook: docs/operate/alerts.md#holdfastagentsaway
       - {eval_time: 290m, alertname: HoldfastAgentsAway}
   - interval: 1m
     input_series:
@@ -180,6 +192,7 @@ tests:
           - exp_labels: {severity: warning, instance: "m1:5050", job: "holdfast-master"}
             exp_annotations:
               summary: An agent has not confirmed an operation for 3000 s.
+              runbook: docs/operate/alerts.md#holdfastoperationspending
       - {eval_time: 290m, alertname: HoldfastOperationsPending}
   - interval: 1m
     input_series:
@@ -192,7 +205,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: "a1:5051", job: "holdfast-agent"}
             exp_annotations:
-              summary: Agent a1:5051 cannot use 1 of its volumes.
+              summary: Agent a1:5051 cannot use some volumes.
+              runbook: docs/operate/alerts.md#holdfastvolumesunavailable
       - {eval_time: 290m, alertname: HoldfastVolumesUnavailable}
   - interval: 1m
     input_series:
@@ -205,7 +219,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: "a1:5051", job: "holdfast-agent"}
             exp_annotations:
-              summary: Agent a1:5051 has 3 volumes that exceed their size.
+              summary: Agent a1:5051 has too much data in some volumes.
+              runbook: docs/operate/alerts.md#holdfastvolumesoversize
       - {eval_time: 290m, alertname: HoldfastVolumesOverSize}
   - interval: 1m
     input_series:
@@ -219,6 +234,7 @@ tests:
           - exp_labels: {severity: warning, agent: c-S0, role: ads, volume: v1}
             exp_annotations:
               summary: Volume v1 is 95% full.
+              runbook: docs/operate/alerts.md#holdfastvolumenearlyfull
       - {eval_time: 290m, alertname: HoldfastVolumeNearlyFull}
   - interval: 1m
     input_series:
@@ -231,7 +247,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: The cluster has 2 degraded or halted services.
+              summary: An instance of a service is failing, or its update is halted.
+              runbook: docs/operate/alerts.md#holdfastservicesfailing
       - {eval_time: 290m, alertname: HoldfastServicesFailing}
   - interval: 1m
     input_series:
@@ -245,6 +262,7 @@ tests:
           - exp_labels: {severity: warning, instance: "a1:5051", job: "holdfast-agent"}
             exp_annotations:
               summary: Agent a1:5051 keeps the data of 2 earlier volumes.
+              runbook: docs/operate/alerts.md#holdfastvolumeleftovers
       - {eval_time: 290m, alertname: HoldfastVolumeLeftovers}
   - interval: 1m
     input_series:
@@ -258,6 +276,7 @@ tests:
           - exp_labels: {severity: critical, instance: "a1:5051", job: "holdfast-agent"}
             exp_annotations:
               summary: The disk of the work directory of agent a1:5051 is full.
+              runbook: docs/operate/alerts.md#holdfastagentdiskfull
       - {eval_time: 290m, alertname: HoldfastAgentDiskFull}
   - interval: 1m
     input_series:
@@ -271,6 +290,7 @@ tests:
           - exp_labels: {severity: critical, agent: c-S0, path: /ssd}
             exp_annotations:
               summary: The disk of /ssd on agent c-S0 completes no writes.
+              runbook: docs/operate/alerts.md#holdfastagentdiskhung
       - {eval_time: 290m, alertname: HoldfastAgentDiskHung}
   - interval: 1m
     input_series:
@@ -284,6 +304,7 @@ tests:
           - exp_labels: {severity: critical, agent: c-S0, path: /ssd}
             exp_annotations:
               summary: Writes to the disk of /ssd on agent c-S0 fail.
+              runbook: docs/operate/alerts.md#holdfastagentdiskfailed
       - {eval_time: 290m, alertname: HoldfastAgentDiskFailed}
   - interval: 1m
     input_series:
@@ -296,7 +317,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: The cluster has 2 services without a healthy instance.
+              summary: No instance of a service is healthy.
+              runbook: docs/operate/alerts.md#holdfastservicesdown
       - {eval_time: 290m, alertname: HoldfastServicesDown}
   - interval: 1m
     input_series:
@@ -309,7 +331,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: The cluster has 2 instances that keep exiting.
+              summary: An instance of a service keeps exiting.
+              runbook: docs/operate/alerts.md#holdfastcrashloop
       - {eval_time: 290m, alertname: HoldfastCrashLoop}
   - interval: 1m
     input_series:
@@ -323,6 +346,7 @@ tests:
           - exp_labels: {severity: warning, instance: "m1:5050"}
             exp_annotations:
               summary: Master m1:5050 cannot save its scheduled backup.
+              runbook: docs/operate/alerts.md#holdfastsnapshotfailing
       - {eval_time: 290m, alertname: HoldfastSnapshotFailing}
   - interval: 1m
     input_series:
@@ -335,7 +359,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: The ACLs keep 2 services from restarting their instances.
+              summary: The ACLs keep a service from restarting its instances.
+              runbook: docs/operate/alerts.md#holdfastservicesunauthorized
       - {eval_time: 290m, alertname: HoldfastServicesUnauthorized}
   - interval: 1m
     input_series:
@@ -349,6 +374,7 @@ tests:
           - exp_labels: {severity: warning, service_instance: db-0}
             exp_annotations:
               summary: db-0 has no backup that another agent has read.
+              runbook: docs/operate/alerts.md#holdfastnoprovenbackup
       - {eval_time: 190m, alertname: HoldfastNoProvenBackup}
       - {eval_time: 50h, alertname: HoldfastProvenBackupOld}
       - eval_time: 52h
@@ -357,6 +383,7 @@ tests:
           - exp_labels: {severity: warning, service_instance: db-0}
             exp_annotations:
               summary: The newest proven backup of db-0 is 2d 1h 0m 0s old.
+              runbook: docs/operate/alerts.md#holdfastprovenbackupold
   - interval: 1m
     input_series:
       - series: 'master_backups_overdue{instance="m1:5050"}'
@@ -368,7 +395,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: 2 instances have an overdue backup.
+              summary: A backup of a service is overdue.
+              runbook: docs/operate/alerts.md#holdfastbackupoverdue
       - {eval_time: 55m, alertname: HoldfastBackupOverdue}
   - interval: 1m
     input_series:
@@ -381,7 +409,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: 2 instances have a failed or damaged backup.
+              summary: A backup of a service has failed or is damaged.
+              runbook: docs/operate/alerts.md#holdfastbackupfailed
       - {eval_time: 55m, alertname: HoldfastBackupFailed}
   - interval: 1m
     input_series:
@@ -395,6 +424,7 @@ tests:
           - exp_labels: {severity: warning, agent: "c-S0", path: "/ssd"}
             exp_annotations:
               summary: The disk of /ssd on agent c-S0 is nearly full.
+              runbook: docs/operate/alerts.md#holdfastagentdisknearlyfull
       - {eval_time: 290m, alertname: HoldfastAgentDiskNearlyFull}
   - interval: 1m
     input_series:
@@ -408,6 +438,7 @@ tests:
           - exp_labels: {severity: critical, instance: "m1:5050", listener: "peer"}
             exp_annotations:
               summary: A certificate of m1:5050 has less than 14 days left.
+              runbook: docs/operate/alerts.md#holdfastcertificateexpires
       - {eval_time: 290m, alertname: HoldfastCertificateExpires}
   - interval: 1m
     input_series:
@@ -421,4 +452,5 @@ tests:
           - exp_labels: {severity: critical, instance: "m1:5050", agent: "c-S0"}
             exp_annotations:
               summary: A certificate of c-S0 does not name its host.
+              runbook: docs/operate/alerts.md#holdfastcertificatewronghost
       - {eval_time: 290m, alertname: HoldfastCertificateWrongHost}

@@ -1,40 +1,83 @@
-# Each alert has a runbook section with the same name in docs/operate/alerts.md.
+# The rules for one cluster. The package installs each `runbook` below /usr/share/doc/holdfast.
 groups:
   - name: holdfast
     rules:
+      # The leader, or else a master of the newest term. Other masters may have an old state.
+      - record: holdfast:reference_master
+        expr: topk(1, 2 * master_raft_term + master_elected)
+
+      - record: holdfast:members
+        expr: |
+          label_replace(
+            max by (address) (master_member_info and on (instance) holdfast:reference_master),
+            "instance", "$1", "address", "(.*)")
+
+      # Prometheus keeps the last targets of a discovery URL that no longer answers. The last line
+      # leaves this empty if targets have other names than the masters advertise.
+      - record: holdfast:removed_masters
+        expr: |
+          (up{job="holdfast-master"} unless on (instance) holdfast:members)
+          and on () (holdfast:members and on (instance) holdfast:reference_master)
+
+      # In these two, `instance` is the volume's agent, as in that agent's own metrics.
+      - record: holdfast:volumes_unavailable
+        expr: |
+          max without (address) (label_replace(
+            max without (instance, job) (master_volume_unavailable),
+            "instance", "$1", "address", "(.*)"))
+
+      - record: holdfast:volumes_over_size
+        expr: |
+          max without (address) (label_replace(
+            max without (instance, job) (master_volume_info)
+              and on (agent, role, volume) (master_volume_used_bytes > master_volume_size_bytes),
+            "instance", "$1", "address", "(.*)"))
+
       - alert: HoldfastNoLeader
-        expr: absent(master_elected == 1)
+        expr: |
+          absent(master_elected == 1)
+          unless on () (master_has_leader == 1 and on (instance) holdfast:reference_master)
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: The cluster has no leader and accepts no changes. Tasks keep running.
+          runbook: docs/operate/alerts.md#holdfastnoleader
 
       - alert: HoldfastMasterDown
-        expr: up{job="holdfast-master"} == 0
+        expr: up{job="holdfast-master"} == 0 unless on (instance) holdfast:removed_masters
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: Master {{ $labels.instance }} is unreachable.
+          runbook: docs/operate/alerts.md#holdfastmasterdown
 
       - alert: HoldfastMasterUnfit
-        expr: master_fitness{state="unfit"} == 1
+        expr: master_fitness{state="unfit"} == 1 unless on (instance) holdfast:removed_masters
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: Master {{ $labels.instance }} could not lead, so a failover may fail.
+          runbook: docs/operate/alerts.md#holdfastmasterunfit
 
       - alert: HoldfastMasterBehind
-        expr: scalar(max(master_raft_committed_index)) - master_raft_applied_index > 10000
+        expr: |
+          scalar(max(master_raft_committed_index)) - master_raft_applied_index > 10000
+          unless on (instance) holdfast:removed_masters
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: Master {{ $labels.instance }} is {{ $value }} log entries behind.
+          runbook: docs/operate/alerts.md#holdfastmasterbehind
 
+      # Below feature level 16, elections have no recorded cause, so every term counts.
       - alert: HoldfastElections
-        expr: max(master_raft_term) - max(master_raft_term offset 1h) > 3
+        expr: |
+          max(master_unplanned_elections_total) - max(master_unplanned_elections_total offset 1h) > 3
+          or (max(master_raft_term) - max(master_raft_term offset 1h) > 3 unless on () master_unplanned_elections_total)
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} new Raft terms in the last hour."
+          summary: "{{ $value }} unplanned elections in the last hour."
+          runbook: docs/operate/alerts.md#holdfastelections
 
       - alert: HoldfastDiskStalled
         expr: master_raft_disk_stalled_seconds > 0
@@ -42,6 +85,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A disk write on master {{ $labels.instance }} is stalled.
+          runbook: docs/operate/alerts.md#holdfastdiskstalled
 
       - alert: HoldfastDiskSlow
         expr: master_raft_fsync_p99_seconds > master_raft_election_timeout_seconds / 4
@@ -49,24 +93,28 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The p99 fsync latency of master {{ $labels.instance }} is {{ $value }} s.
+          runbook: docs/operate/alerts.md#holdfastdiskslow
 
       - alert: HoldfastDiskFull
         expr: master_raft_disk_full == 1
         labels: {severity: critical}
         annotations:
           summary: The disk of master {{ $labels.instance }} is full.
+          runbook: docs/operate/alerts.md#holdfastdiskfull
 
       - alert: HoldfastStateDiffers
         expr: master_raft_quarantined == 1 or increase(master_raft_divergences_total[1h]) > 0
         labels: {severity: critical}
         annotations:
           summary: The state of master {{ $labels.instance }} diverged from the majority.
+          runbook: docs/operate/alerts.md#holdfaststatediffers
 
       - alert: HoldfastAlarm
         expr: max(master_alarms) > max(master_alarms offset 1h)
         labels: {severity: critical}
         annotations:
           summary: The masters raised a new alarm.
+          runbook: docs/operate/alerts.md#holdfastalarm
 
       - alert: HoldfastOpenFiles
         expr: process_open_fds{job="holdfast-master"} / process_max_fds > 0.8
@@ -74,6 +122,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Master {{ $labels.instance }} is using over 80% of its file descriptors.
+          runbook: docs/operate/alerts.md#holdfastopenfiles
 
       - alert: HoldfastAgentsAway
         expr: sum(master_agents{state=~"disconnected|unreachable"}) > 0
@@ -81,6 +130,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} agents are disconnected or unreachable."
+          runbook: docs/operate/alerts.md#holdfastagentsaway
 
       - alert: HoldfastOperationsPending
         expr: time() - master_operations_oldest_pending_timestamp_seconds > 300
@@ -88,34 +138,50 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: An agent has not confirmed an operation for {{ $value }} s.
+          runbook: docs/operate/alerts.md#holdfastoperationspending
 
+      # The agent's own count covers the volumes that no leader names.
       - alert: HoldfastVolumesUnavailable
-        expr: agent_volumes_unavailable > 0
+        expr: |
+          holdfast:volumes_unavailable or (agent_volumes_unavailable > 0
+            unless agent_volumes_unavailable <= on (instance) group_left count by (instance) (holdfast:volumes_unavailable))
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: Agent {{ $labels.instance }} cannot use {{ $value }} of its volumes.
+          summary: Agent {{ $labels.instance }} cannot use {{ or $labels.volume "some volumes" }}.
+          runbook: docs/operate/alerts.md#holdfastvolumesunavailable
 
       - alert: HoldfastVolumesOverSize
-        expr: agent_volumes_over_size > 0
+        expr: |
+          holdfast:volumes_over_size or (agent_volumes_over_size > 0
+            unless agent_volumes_over_size <= on (instance) group_left count by (instance) (holdfast:volumes_over_size))
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: Agent {{ $labels.instance }} has {{ $value }} volumes that exceed their size.
+          summary: Agent {{ $labels.instance }} has too much data in {{ or $labels.volume "some volumes" }}.
+          runbook: docs/operate/alerts.md#holdfastvolumesoversize
 
       - alert: HoldfastVolumeNearlyFull
-        expr: max by (agent, role, volume) (master_volume_used_ratio) >= 0.9
+        expr: |
+          max by (agent, role, service, volume) (
+            master_volume_used_ratio * ignoring (address, service) group_left (service) master_volume_info
+            or ignoring (service) master_volume_used_ratio) >= 0.9
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: Volume {{ $labels.volume }} is {{ $value | humanizePercentage }} full.
+          runbook: docs/operate/alerts.md#holdfastvolumenearlyfull
 
+      # Here and below, the total is for a leader of release 0.4.0, which names no services.
       - alert: HoldfastServicesFailing
-        expr: sum(master_services{state=~"degraded|halted"}) > 0
+        expr: |
+          max by (role, service) (master_service_faults{fault="failing"}) > 0
+          or (sum(master_services{state=~"degraded|halted"}) > 0 unless on () master_service_faults)
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The cluster has {{ $value }} degraded or halted services.
+          summary: An instance of {{ or $labels.service "a service" }} is failing, or its update is halted.
+          runbook: docs/operate/alerts.md#holdfastservicesfailing
 
       - alert: HoldfastVolumeLeftovers
         expr: agent_volume_leftovers > 0
@@ -123,12 +189,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Agent {{ $labels.instance }} keeps the data of {{ $value }} earlier volumes.
+          runbook: docs/operate/alerts.md#holdfastvolumeleftovers
 
       - alert: HoldfastAgentDiskFull
         expr: agent_disk_full == 1
         labels: {severity: critical}
         annotations:
           summary: The disk of the work directory of agent {{ $labels.instance }} is full.
+          runbook: docs/operate/alerts.md#holdfastagentdiskfull
 
       - alert: HoldfastAgentDiskHung
         expr: max by (agent, path) (master_agent_disk_hung) == 1
@@ -136,6 +204,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The disk of {{ $labels.path }} on agent {{ $labels.agent }} completes no writes.
+          runbook: docs/operate/alerts.md#holdfastagentdiskhung
 
       - alert: HoldfastAgentDiskFailed
         expr: max by (agent, path) (master_agent_disk_failed) == 1
@@ -143,13 +212,17 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Writes to the disk of {{ $labels.path }} on agent {{ $labels.agent }} fail.
+          runbook: docs/operate/alerts.md#holdfastagentdiskfailed
 
       - alert: HoldfastServicesDown
-        expr: sum(master_services_down) > 0
+        expr: |
+          max by (role, service) (master_service_faults{fault="down"}) > 0
+          or (sum(master_services_down) > 0 unless on () master_service_faults)
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: The cluster has {{ $value }} services without a healthy instance.
+          summary: No instance of {{ or $labels.service "a service" }} is healthy.
+          runbook: docs/operate/alerts.md#holdfastservicesdown
 
       - alert: HoldfastSnapshotFailing
         expr: master_scheduled_snapshot_failing == 1
@@ -157,48 +230,70 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Master {{ $labels.instance }} cannot save its scheduled backup.
+          runbook: docs/operate/alerts.md#holdfastsnapshotfailing
 
       - alert: HoldfastCrashLoop
-        expr: sum(master_service_instances_crashing) > 0
+        expr: |
+          max by (role, service) (master_service_faults{fault="crashing"}) > 0
+          or (sum(master_service_instances_crashing) > 0 unless on () master_service_faults)
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The cluster has {{ $value }} instances that keep exiting.
+          summary: An instance of {{ or $labels.service "a service" }} keeps exiting.
+          runbook: docs/operate/alerts.md#holdfastcrashloop
 
       - alert: HoldfastServicesUnauthorized
-        expr: sum(master_services_unauthorized) > 0
+        expr: |
+          max by (role, service) (master_service_faults{fault="unauthorized"}) > 0
+          or (sum(master_services_unauthorized) > 0 unless on () master_service_faults)
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: The ACLs keep {{ $value }} services from restarting their instances.
+          summary: The ACLs keep {{ or $labels.service "a service" }} from restarting its instances.
+          runbook: docs/operate/alerts.md#holdfastservicesunauthorized
 
       - alert: HoldfastBackupFailed
-        expr: sum(master_backups_failed) > 0
+        expr: |
+          max by (role, service) (master_service_faults{fault="backup_failed"}) > 0
+          or (sum(master_backups_failed) > 0 unless on () master_service_faults)
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} instances have a failed or damaged backup."
+          summary: A backup of {{ or $labels.service "a service" }} has failed or is damaged.
+          runbook: docs/operate/alerts.md#holdfastbackupfailed
 
       - alert: HoldfastBackupOverdue
-        expr: sum(master_backups_overdue) > 0
+        expr: |
+          max by (role, service) (master_service_faults{fault="backup_overdue"}) > 0
+          or (sum(master_backups_overdue) > 0 unless on () master_service_faults)
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} instances have an overdue backup."
+          summary: A backup of {{ or $labels.service "a service" }} is overdue.
+          runbook: docs/operate/alerts.md#holdfastbackupoverdue
+
+      # Adds the role, if the principal may view it.
+      - record: holdfast:proven_backup_timestamp_seconds
+        expr: |
+          max by (role, service, service_instance) (
+            master_instance_proven_backup_timestamp_seconds + ignoring (role) group_left (role) 0 * master_instance_healthy
+            or ignoring (role) master_instance_proven_backup_timestamp_seconds)
 
       - alert: HoldfastNoProvenBackup
-        expr: max by (service_instance) (master_instance_proven_backup_timestamp_seconds) == 0
+        expr: holdfast:proven_backup_timestamp_seconds == 0
         for: 2h
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.service_instance }} has no backup that another agent has read."
+          runbook: docs/operate/alerts.md#holdfastnoprovenbackup
 
       - alert: HoldfastProvenBackupOld
-        expr: time() - max by (service_instance) (master_instance_proven_backup_timestamp_seconds > 0) > 2 * 86400
+        expr: time() - (holdfast:proven_backup_timestamp_seconds > 0) > 2 * 86400
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: The newest proven backup of {{ $labels.service_instance }} is {{ $value | humanizeDuration }} old.
+          runbook: docs/operate/alerts.md#holdfastprovenbackupold
 
       - alert: HoldfastAgentDiskNearlyFull
         expr: max by (agent, path) (master_agent_disk_used_ratio) >= 0.9
@@ -206,6 +301,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The disk of {{ $labels.path }} on agent {{ $labels.agent }} is nearly full.
+          runbook: docs/operate/alerts.md#holdfastagentdisknearlyfull
 
       - alert: HoldfastCertificateExpires
         expr: master_certificate_expiry_timestamp_seconds - time() < 14 * 86400
@@ -213,6 +309,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A certificate of {{ or $labels.agent $labels.instance }} has less than 14 days left.
+          runbook: docs/operate/alerts.md#holdfastcertificateexpires
 
       - alert: HoldfastCertificateWrongHost
         expr: master_certificate_wrong_host == 1
@@ -220,3 +317,45 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A certificate of {{ or $labels.agent $labels.instance }} does not name its host.
+          runbook: docs/operate/alerts.md#holdfastcertificatewronghost
+
+      - alert: HoldfastDrillFailed
+        expr: max(master_drill_failed and on (instance) holdfast:reference_master) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: A failover drill has failed, and none has passed since.
+          runbook: docs/operate/alerts.md#holdfastdrillfailed
+
+      - alert: HoldfastDrillOverdue
+        expr: time() - max(master_drill_overdue_timestamp_seconds and on (instance) holdfast:reference_master) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A scheduled failover drill is {{ $value | humanizeDuration }} overdue.
+          runbook: docs/operate/alerts.md#holdfastdrilloverdue
+
+      - alert: HoldfastHostsNotScraped
+        expr: |
+          label_replace(
+            max(master_raft_masters and on (instance) holdfast:reference_master)
+              - count(up{job="holdfast-master"} unless on (instance) holdfast:removed_masters) > 0,
+            "kind", "master", "", "")
+          or label_replace(
+            max(master_agents{state="connected"}) - (count(agent_registered) or vector(0)) > 0,
+            "kind", "agent", "", "")
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Prometheus has no metrics from {{ $value }} of the {{ $labels.kind }}s.
+          runbook: docs/operate/alerts.md#holdfasthostsnotscraped
+
+      - alert: HoldfastDiscoveryLost
+        expr: |
+          max(up{job="holdfast-discovery"}) == 0
+          unless on () (master_has_leader == 0 and on (instance) holdfast:reference_master)
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: None of the masters in Prometheus' configuration is ready, so its targets are no longer updated.
+          runbook: docs/operate/alerts.md#holdfastdiscoverylost

@@ -1,4 +1,4 @@
-# Scrapes masters, agents and instances, and evaluates the alert rules in alerts.yml.
+# An example for a cluster without TLS. `holdfast init` writes the file for its own clusters.
 rule_files:
   - alerts.yml
 
@@ -7,10 +7,16 @@ scrape_configs:
     scrape_interval: 15s
     static_configs:
       - targets: ["10.0.0.1:5050", "10.0.0.2:5050", "10.0.0.3:5050"]
+    http_sd_configs:
+      - url: http://10.0.0.1:5050/api/v1/host-targets?kind=master
+      - url: http://10.0.0.2:5050/api/v1/host-targets?kind=master
+      - url: http://10.0.0.3:5050/api/v1/host-targets?kind=master
   - job_name: holdfast-agent
     scrape_interval: 15s
-    static_configs:
-      - targets: ["10.0.0.1:5051", "10.0.0.2:5051", "10.0.0.3:5051"]
+    http_sd_configs:
+      - url: http://10.0.0.1:5050/api/v1/host-targets?kind=agent
+      - url: http://10.0.0.2:5050/api/v1/host-targets?kind=agent
+      - url: http://10.0.0.3:5050/api/v1/host-targets?kind=agent
   # The instances of all services that have a port named "metrics".
   - job_name: holdfast-instances
     scrape_interval: 15s
@@ -18,3 +24,8 @@ scrape_configs:
       - url: http://10.0.0.1:5050/api/v1/service-targets?port=metrics&consistency=stale
       - url: http://10.0.0.2:5050/api/v1/service-targets?port=metrics&consistency=stale
       - url: http://10.0.0.3:5050/api/v1/service-targets?port=metrics&consistency=stale
+  # Checks the addresses in the URLs above, for the alert HoldfastDiscoveryLost.
+  - job_name: holdfast-discovery
+    metrics_path: /ready
+    static_configs:
+      - targets: ["10.0.0.1:5050", "10.0.0.2:5050", "10.0.0.3:5050"]

@@ -19,7 +19,8 @@ const RELEASED_FLAGS: &str = concat!(
 );
 const GUIDE: &str = "docs/operate/alerts.md";
 const RULES: &str = "packaging/prometheus/alerts.yml";
-const CASES: &str = "packaging/prometheus/alerts.test.yml";
+const CASES: [&str; 2] =
+    ["packaging/prometheus/alerts.test.yml", "packaging/prometheus/situations.test.yml"];
 const DASHBOARD: &str = "packaging/grafana/holdfast.json";
 
 /// Flags of one command, and whether each takes a value.
@@ -286,8 +287,9 @@ fn expressions() -> Vec<(&'static str, String)> {
         }
     }
     let rules = fs::read_to_string(root().join(RULES)).unwrap();
-    let rules = rules.lines().filter_map(|line| line.trim().strip_prefix("expr: "));
-    let mut found: Vec<_> = rules.map(|text| (RULES, text.to_owned())).collect();
+    let expression = Regex::new(r"expr: .*(\n {10}.*)*").unwrap();
+    let mut found: Vec<_> =
+        expression.find_iter(&rules).map(|it| (RULES, it.as_str().to_owned())).collect();
     let dashboard = fs::read_to_string(root().join(DASHBOARD)).unwrap();
     collect(&serde_json::from_str(&dashboard).unwrap(), &mut found);
     assert!(found.len() > 20, "found too few expressions");
@@ -322,15 +324,18 @@ fn metrics_of_alerts_and_dashboard_are_published() {
 
 #[test]
 fn every_alert_has_a_docs_section_and_a_test_case() {
-    let [rules, guide, cases] =
-        [RULES, GUIDE, CASES].map(|path| fs::read_to_string(root().join(path)).unwrap());
+    let read = |path: &str| fs::read_to_string(root().join(path)).unwrap();
     let named = |text: &str, prefix: &str| -> BTreeSet<String> {
-        let names = text.lines().filter_map(|line| line.trim().strip_prefix(prefix));
-        names.map(str::to_owned).collect()
+        let name = Regex::new(&format!(r"{prefix}(?i)(holdfast\w+)")).unwrap();
+        name.captures_iter(text).map(|it| it[1].to_lowercase()).collect()
     };
-    let alerts = named(&rules, "- alert: ");
+    let alerts = named(&read(RULES), "- alert: ");
     assert!(!alerts.is_empty(), "found no alerts");
-    for (place, there) in [(GUIDE, named(&guide, "## ")), (CASES, named(&cases, "alertname: "))] {
+    for (place, there) in [
+        (GUIDE, named(&read(GUIDE), "## ")),
+        ("its annotations", named(&read(RULES), &format!("runbook: {GUIDE}#"))),
+        ("its tests", named(&CASES.map(read).concat(), "(?:  alertname: |alertname=\")")),
+    ] {
         let apart: Vec<String> = alerts.symmetric_difference(&there).cloned().collect();
         assert_none(&format!("alerts in {RULES} or {place} alone"), &apart);
     }
@@ -340,7 +345,8 @@ fn every_alert_has_a_docs_section_and_a_test_case() {
 #[test]
 #[ignore = "system: needs promtool"]
 fn alerts_fire_and_end() {
-    let output = Command::new("promtool").args(["test", "rules"]).arg(root().join(CASES)).output();
+    let output =
+        Command::new("promtool").args(["test", "rules"]).args(CASES).current_dir(root()).output();
     let output = output.expect("this test needs promtool");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
