@@ -142,7 +142,7 @@ fn agent(argv: &[String]) -> Result<(), Failure> {
     huge_pages::restart_with_small_pages(PageSize::Small);
     // Tasks of all users pass through the agent's directories. Private files get explicit modes.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
-    let (flags, origins, notes) = AGENT.parse_with_notes::<agent::config::Flags>(argv)?;
+    let (flags, origins, notes) = agent_flags(argv)?;
     let mut config = flags.into_config().map_err(|error| usage("agent", &origins, error))?;
     let filter = start_logging(&notes)?;
     config.flags.extend(notes.values);
@@ -155,6 +155,26 @@ fn agent(argv: &[String]) -> Result<(), Failure> {
         let text = format!("agent: {}", exit::error_chain(error));
         if is_permanent { Failure::Usage(text) } else { Failure::Refused(text) }
     })
+}
+
+/// Parses an agent's flags. A joined agent first updates the shared settings in its config file.
+fn agent_flags(argv: &[String]) -> Result<(agent::Flags, Origins, Notes), Failure> {
+    let (flags, origins, mut notes) = AGENT.parse_with_notes(argv)?;
+    if let Some(path) = &notes.config {
+        let runtime = runtime(&mut Builder::new_current_thread())?;
+        let updated = runtime.block_on(cli::update_shared_settings(path, &flags));
+        // A lookup of a master's name may still be blocked.
+        runtime.shutdown_background();
+        match updated {
+            Ok(true) => return AGENT.parse_with_notes(argv),
+            Ok(false) => {}
+            Err(reason) => notes.warnings.push(format!(
+                "cannot update the shared settings, so those in {path} apply until the next \
+                 start: {reason}"
+            )),
+        }
+    }
+    Ok((flags, origins, notes))
 }
 
 /// Stops the tasks of the agent with these flags. The unit `holdfast-tasks` runs it at shutdown.

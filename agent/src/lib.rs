@@ -71,6 +71,7 @@ use crate::exec::program::SupervisorCommand;
 pub use crate::exec::runner::survivors::stop_tasks;
 pub use crate::exec::supervisor::supervise;
 use crate::session::Stop;
+pub use crate::session::renewal::fetch_shared_settings;
 pub use crate::session::{ConnectionPool, Transport};
 pub use crate::startup::disks::Conflict;
 use crate::startup::progress::Progress;

@@ -35,6 +35,7 @@ pub(crate) use listing::Listing;
 pub(crate) use output::human::translate;
 pub(crate) use output::{Output, print};
 
+pub(crate) use self::commands::init::join::update_shared_settings;
 use self::commands::{
     agent, apply, audit, auth, backup, completion, context, debug, doctor, events, explain,
     framework, help, import, init, maintenance, manual, operation, principal, purge, quota,

@@ -4,9 +4,11 @@
 //! value.
 //!
 //! - `sources.rs`: reads and merges the sources
+//! - `managed.rs`: the shared settings in a config file, which yield to all of these
 //! - `value.rs`: quotes, booleans, lists and `file://` values
 //! - `mesos/`: the flags of Mesos
 
+mod managed;
 mod mesos;
 mod sources;
 mod value;
@@ -16,8 +18,10 @@ use std::collections::BTreeMap;
 use clap::error::ErrorKind;
 use clap::{Arg, Args, Command};
 
+pub(crate) use self::managed::ConfigFile;
 use self::mesos::Daemon;
 use self::sources::{Environment, Setting, Settings};
+pub(crate) use self::value::is_switch;
 use crate::exit::Failure;
 
 const CONFIG_FLAG: &str = "config";
@@ -57,6 +61,8 @@ pub(crate) struct Notes {
     pub(crate) values: Vec<(String, String)>,
     /// The log filter that `--logging-level` asks for.
     pub(crate) log_filter: &'static str,
+    /// The path of `--config`.
+    pub(crate) config: Option<String>,
 }
 
 /// A command that takes its flags from all sources.
@@ -117,6 +123,31 @@ impl Process {
         let variables = std::env::vars_os();
         let named = variables.filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
         self.parse_with(argv, &named.collect())
+    }
+
+    /// Parses flags for another process, without this one's environment. Also returns the warnings.
+    pub(crate) fn parse_alone<F: Args>(self, argv: &[String]) -> Result<(F, Vec<String>), String> {
+        let parsed = self.parse_with(argv, &Environment::new());
+        parsed.map(|(flags, _, notes)| (flags, notes.warnings)).map_err(|it| it.text().to_owned())
+    }
+
+    /// Returns the current name of a flag in any of its spellings. The flag need not exist.
+    pub(crate) fn canonical(self, written: &str) -> String {
+        let name = written.trim().trim_start_matches("--").to_ascii_lowercase().replace('_', "-");
+        self.daemon().and_then(|daemon| daemon.current_name(&name)).unwrap_or(name)
+    }
+
+    /// Checks the keys of a config file, and converts those that name no file to arguments.
+    pub(crate) fn portable_arguments(
+        self,
+        command: &Command,
+        table: toml::Table,
+    ) -> Result<Vec<String>, String> {
+        let mut settings = Settings::read(command, self.daemon(), &[], &Environment::new())?;
+        settings.read_table(self.name, table)?;
+        let all = settings.all.iter();
+        let all = all.filter(|it| !value::names_file(settings.argument(&it.name), &it.value));
+        Ok(all.map(|it| format!("--{}={}", it.name, it.value)).collect())
     }
 
     fn parse_with<F: Args>(

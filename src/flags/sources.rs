@@ -6,9 +6,9 @@ use std::ffi::OsString;
 use clap::{Arg, Command};
 use edge::input;
 
+use super::managed::ConfigFile;
 use super::mesos::Daemon;
 use super::{CONFIG_FLAG, to_arg_values, value};
-use crate::document;
 
 const OWN_PREFIX: &str = "HOLDFAST_";
 const MESOS_PREFIX: &str = "MESOS_";
@@ -55,13 +55,22 @@ impl<'a> Settings<'a> {
             Self { command, daemon, all: Vec::new(), rest: Vec::new(), warnings: Vec::new() };
         settings.read_arguments(argv)?;
         settings.read_environment(OWN_PREFIX, environment)?;
-        if let Some(path) = settings.value(CONFIG_FLAG).map(str::to_owned) {
-            settings.read_file(edge::flag_value::path(input::unquote(&path)))?;
-        }
+        let path = settings.config_path();
+        let text = path.as_ref().map(input::read_file).transpose();
+        let path = path.unwrap_or_default();
+        let text = text.map_err(|error| format!("--config {path}: {error}"))?.unwrap_or_default();
+        let file = ConfigFile::parse(&text).map_err(|it| format!("--config {path}: {it}"))?;
+        settings.read_table(&path, file.own)?;
         if daemon.is_some() {
             settings.read_environment(MESOS_PREFIX, environment)?;
         }
+        settings.read_table(&path, file.shared)?;
+        settings.read_table(&path, file.inherited)?;
         Ok(settings)
+    }
+
+    pub(super) fn config_path(&self) -> Option<String> {
+        self.value(CONFIG_FLAG).map(|it| edge::flag_value::path(input::unquote(it)).to_owned())
     }
 
     /// Returns the definition of a flag, unless only Mesos has it.
@@ -157,15 +166,16 @@ impl<'a> Settings<'a> {
         self.merge(found)
     }
 
-    fn read_file(&mut self, path: &str) -> Result<(), String> {
-        let text = input::read_file(path).map_err(|error| error.to_string());
-        let table = text.and_then(|text| document::toml(&text));
+    pub(super) fn read_table(&mut self, path: &str, table: toml::Table) -> Result<(), String> {
         let mut found = Vec::new();
-        for (key, given) in table.map_err(|reason| format!("--config {path}: {reason}"))? {
+        for (key, given) in table {
             let Some(name) = self.resolve(&key).filter(|name| name != CONFIG_FLAG) else {
                 let advice = match self.closest(&key).filter(|name| *name != CONFIG_FLAG) {
                     Some(meant) => format!("did you mean '{meant}'?"),
-                    None => "expected the name of a flag, outside any [section]".to_owned(),
+                    None if given.is_table() => {
+                        "expected the name of a flag, outside any [section]".to_owned()
+                    }
+                    None => "expected the name of a flag".to_owned(),
                 };
                 return Err(format!("{path}: unknown key '{key}'; {advice}"));
             };

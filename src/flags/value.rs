@@ -10,13 +10,21 @@ const KEYWORD_FLAGS: [&str; 5] =
     ["containerizers", "isolation", "reconfiguration-policy", "recover", "volume-enforcement"];
 
 /// Returns whether a flag is a boolean.
-pub(super) fn is_switch(argument: &Arg) -> bool {
+pub(crate) fn is_switch(argument: &Arg) -> bool {
     argument.is_require_equals_set() || !argument.get_action().takes_values()
 }
 
 /// Returns the placeholder that `--help` shows, such as `FILE` or `ROLE,…`.
 fn placeholder(argument: &Arg) -> &str {
     argument.get_value_names().and_then(<[_]>::first).map_or("", |name| name.as_str())
+}
+
+/// Returns whether a value is the absolute path of a file that the process reads.
+pub(super) fn names_file(argument: Option<&Arg>, written: &str) -> bool {
+    let (text, placeholder) = (input::unquote(written), argument.map(placeholder));
+    placeholder.is_some_and(|it| {
+        text.starts_with("file:///") || (it.contains("FILE") && text.starts_with('/'))
+    })
 }
 
 /// Converts a TOML list to the values of a flag. Returns `None` if the flag takes no list.

@@ -414,6 +414,11 @@ impl Flags {
         })
     }
 
+    /// Returns the masters and the certificates, if those flags are valid.
+    pub(crate) fn connection(&self) -> Option<(Vec<Address>, TlsIdentity)> {
+        Some((masters::parse(self.master.as_deref()?).ok()?.0, self.tls.identity().ok()??))
+    }
+
     fn executors(&self) -> Result<ExecutorConfig, ConfigError> {
         let duration = |flag, text: &str| {
             parse::duration(text)

@@ -7,7 +7,7 @@
 //! - `master_client.rs`: single HTTP requests to the leader
 //! - `pool.rs`: connections
 //! - `record.rs`: fetches the masters' record of an agent that has lost its checkpoint
-//! - `renewal.rs`: renews the certificate of a joined agent
+//! - `renewal.rs`: renews the certificate of a joined agent, and fetches its shared settings
 //! - `zk.rs`: leader lookup at a `zk://` URL
 //!
 //! A lasting outage logs one warning, and its end one info line. Messages are limited to 16 MiB,

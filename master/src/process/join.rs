@@ -65,14 +65,14 @@ pub(crate) async fn join_cluster(node: Node<Replica>, join: Join, config: &Confi
 /// Takes the place of a member. Each step is safe to repeat.
 async fn replace(client: &Client, change: ReplaceMember) -> Result<(), client::Error> {
     let members = client.call(routes::list_servers()).send().await?;
-    if let Some(old) = members.iter().find(|it| it.id == change.old) {
-        // Two members cannot have one address, so on the same host the old one leaves first.
-        let call = if old.peer == change.peer {
-            routes::remove_server(&MemberId { id: old.id })
-        } else {
-            routes::replace_server(&change)
-        };
-        client.call(call).send().await?;
+    // Two members cannot have one address, so on the same host the old one leaves first. It has an
+    // even earlier id if the master to replace was configured but never started.
+    let is_older = |id: u64| id == change.old || id < change.old.min(change.new);
+    if let Some(old) = members.iter().find(|it| it.peer == change.peer && is_older(it.id)) {
+        client.call(routes::remove_server(&MemberId { id: old.id })).send().await?;
+    }
+    if members.iter().any(|it| it.id == change.old && it.peer != change.peer) {
+        client.call(routes::replace_server(&change)).send().await?;
     }
     let ReplaceMember { new: id, peer, .. } = change;
     client.call(routes::add_server(&AddMember { id, peer })).send().await?;

@@ -88,7 +88,8 @@ impl Daemon {
         let given = TRANSLATED.iter().filter_map(|(name, ..)| settings.get(name));
         let mut values = vec![("logging_level".to_owned(), level)];
         values.extend(given.map(|it| (it.name.replace('-', "_"), it.value.clone())));
-        Ok(Notes { warnings: std::mem::take(&mut settings.warnings), values, log_filter })
+        let config = settings.config_path();
+        Ok(Notes { warnings: std::mem::take(&mut settings.warnings), values, log_filter, config })
     }
 
     /// Returns the value to parse, or `None` if the flag needs no parsing. Messages quote no

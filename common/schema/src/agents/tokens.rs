@@ -79,7 +79,7 @@ pub struct JoinResponse {
     pub acls: String,
 }
 
-/// A joined agent's request for a new certificate.
+/// A joined agent's request for a new certificate, or for the shared settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RenewCertificate {
@@ -87,4 +87,12 @@ pub struct RenewCertificate {
     pub certificate: String,
     /// A request as for joining, signed with the certificate's key.
     pub signing_request: String,
+}
+
+/// The flags that all agents share.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct AgentSettings {
+    /// The masters' `agent-settings.toml`. If they have none, an agent keeps its settings.
+    pub toml: Option<String>,
 }

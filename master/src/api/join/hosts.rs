@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use axum::response::Response;
 use http::header::AUTHORIZATION;
 use resources::types::id::Principal;
-use schema::{CertificateChain, JoinRequest, JoinResponse, RenewCertificate};
+use schema::{AgentSettings, CertificateChain, JoinRequest, JoinResponse, RenewCertificate};
 use tls::join::{Issued, JoinToken, SigningRequest};
 
 use super::issuer::{self, IssuerFiles};
@@ -114,8 +114,28 @@ fn check_source(claimed: IpAddr, source: &str) -> Result<(), TokenRefusal> {
 
 /// Renews a certificate, also after its expiry, because the signing request proves the key.
 pub(crate) async fn renew(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
-    let body: RenewCertificate = body(request).await?;
+    let (token, signing) = authenticate(app, request).await?;
     let refuse = |refusal| refused(app, request, refusal);
+    token.host.iter().try_for_each(|host| check_not_master(app, host)).map_err(refuse)?;
+    let files = IssuerFiles::load(&app.config.identities).await.map_err(refuse)?;
+    let pem = issue(&files, &token, &signing).map_err(refuse)?;
+    respond::json(request, &CertificateChain { pem })
+}
+
+/// Returns the agents' shared settings. They may hold secrets, so only a joined agent gets them.
+pub(crate) async fn settings(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
+    authenticate(app, request).await?;
+    let toml = issuer::agent_settings(&app.config.identities).await;
+    let toml = toml.map_err(|refusal| refused(app, request, refusal))?;
+    respond::json(request, &schema::build!(AgentSettings { toml }))
+}
+
+/// Returns the token of the joined agent whose key has signed the request.
+async fn authenticate(
+    app: &App,
+    request: &mut ApiRequest,
+) -> Result<(Token, SigningRequest), ApiError> {
+    let body: RenewCertificate = body(request).await?;
     let issued = Issued::from_pem(&body.certificate)
         .ok_or_else(|| ApiError::invalid("certificate", "expected that of a joined agent"))?;
     let signing = signing_request(&body.signing_request, &issued.grant.token_id)?;
@@ -126,12 +146,9 @@ pub(crate) async fn renew(app: &App, request: &mut ApiRequest) -> Result<Respons
     app.view(request, Consistency::Linearizable).await?;
     let token = identify(app, request, &issued).await?;
     if token.is_revoked {
-        return Err(refuse(TokenRefusal::Revoked));
+        return Err(refused(app, request, TokenRefusal::Revoked));
     }
-    token.host.iter().try_for_each(|host| check_not_master(app, host)).map_err(refuse)?;
-    let files = IssuerFiles::load(&app.config.identities).await.map_err(refuse)?;
-    let pem = issue(&files, &token, &signing).map_err(refuse)?;
-    respond::json(request, &CertificateChain { pem })
+    Ok((token, signing))
 }
 
 async fn identify(app: &App, request: &ApiRequest, issued: &Issued) -> Result<Token, ApiError> {

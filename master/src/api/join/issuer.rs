@@ -51,6 +51,18 @@ pub(super) async fn authorities(identities: &Identities) -> Result<Authorities, 
     off_thread(move || read().ok_or_else(|| "they have no usable --tls-ca".to_owned())).await
 }
 
+/// Reads the agents' shared settings, which are optional.
+pub(super) async fn agent_settings(
+    identities: &Identities,
+) -> Result<Option<String>, TokenRefusal> {
+    let path = identities.issuer_dir.join("agent-settings.toml");
+    off_thread(move || match edge::input::read_file(&path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        other => other.map(Some).map_err(|error| format!("{}: {error}", path.display())),
+    })
+    .await
+}
+
 async fn off_thread<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, TokenRefusal> {

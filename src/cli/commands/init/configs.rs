@@ -7,7 +7,9 @@ use edge::address::Address;
 use toml_edit::{Array, DocumentMut, Key, value};
 
 use super::access::{Credential, OPERATOR};
+use super::directory::Directory;
 use super::inventory::{Host, Inventory, Kind, PEER_PORT_OFFSET, toml_error};
+use crate::flags::ConfigFile;
 
 /// A master's key file for secrets.
 pub(super) const SECRETS_KEY: &str = "secrets.key";
@@ -21,22 +23,55 @@ pub(super) struct Paths {
     pub(super) work_dir: String,
 }
 
-/// Returns a master's configuration. A master that is added later needs `join`.
-pub(super) fn master(
+/// The way into the cluster for a master that is added later.
+pub(super) struct Joining<'a> {
+    pub(super) credential: Credential,
+    /// The host and the id of the master whose place it takes.
+    pub(super) replaces: Option<(&'a Host, u32)>,
+}
+
+/// Returns the configuration of a process, without shared settings.
+pub(super) fn generated(
+    dir: &Directory,
+    inventory: &Inventory,
+    kind: Kind,
+    host: &Host,
+    join: Option<Joining<'_>>,
+) -> String {
+    let (files, work_dir) = if inventory.in_place {
+        (dir.path(&kind.folder(host)), dir.path(&format!("data/{host}/{kind}")))
+    } else {
+        (format!("/etc/holdfast/{kind}"), format!("/var/lib/holdfast/{kind}"))
+    };
+    let paths = Paths { files, work_dir };
+    match kind {
+        Kind::Master => {
+            let has_key = dir.latest(host, &format!("master/{SECRETS_KEY}")).is_some();
+            master(inventory, host, &paths, join, has_key)
+        }
+        Kind::Agent => agent(inventory, host, &paths),
+    }
+}
+
+fn master(
     inventory: &Inventory,
     host: &Host,
     paths: &Paths,
-    join: Option<Credential>,
+    join: Option<Joining<'_>>,
     has_secrets_key: bool,
 ) -> String {
     let mut config = DocumentMut::new();
     config["id"] = value(i64::from(inventory.masters[host]));
-    if let Some(Credential { principal, secret }) = join {
+    if let Some(Joining { credential: Credential { principal, secret }, replaces }) = join {
         let mut masters = inventory.master_addresses();
-        if masters.len() > 1 {
-            masters.retain(|it| *it != host.address(inventory.port));
+        masters.retain(|it| *it != host.address(inventory.port));
+        if masters.is_empty() {
+            masters.push(replaces.map_or(host, |(old, _)| old).address(inventory.port));
         }
         config["join"] = value(format!("https://{principal}:{secret}@{}", masters.join(",")));
+        if let Some((_, id)) = replaces {
+            config["replaces"] = value(i64::from(id));
+        }
     } else {
         let port = inventory.port + PEER_PORT_OFFSET;
         let peers = inventory.initial_masters.iter().zip(1..);
@@ -71,17 +106,22 @@ pub(super) fn agent(inventory: &Inventory, host: &Host, paths: &Paths) -> String
         config["isolation"] = value("auto");
     }
     config["default-ports"] =
-        value(fixable_ports([0, 1, PEER_PORT_OFFSET].map(|it| inventory.port + it)));
+        value(fixable_ports([0, 1, PEER_PORT_OFFSET].map(|it| inventory.port.saturating_add(it))));
     config["allowed-host-paths"] = value("none");
     let files = [("credential", "credential.json"), ("http-credentials", "credentials.json")];
     secure(&mut config, paths, &files, &["http-readonly", "http-readwrite", "http-executors"]);
     with_header(Kind::Agent, host, config)
 }
 
+/// Parses a configuration, without the shared lines that the host overrides.
+pub(super) fn editable(kind: Kind, text: &str) -> Result<DocumentMut, String> {
+    let text = ConfigFile::parse(text)?.render(kind.process(), "");
+    text.parse::<DocumentMut>().map_err(|it| toml_error(&text, it.span(), it.message()))
+}
+
 /// Updates the masters in an agent's configuration, and keeps the rest of it.
 pub(super) fn with_masters(text: &str, inventory: &Inventory) -> Result<String, String> {
-    let config = text.parse::<DocumentMut>();
-    let mut config = config.map_err(|error| toml_error(text, error.span(), error.message()))?;
+    let mut config = editable(Kind::Agent, text)?;
     let masters = inventory.master_addresses().join(",");
     if config.get("master").and_then(|old| old.as_str()) == Some(masters.as_str()) {
         return Ok(text.to_owned());
@@ -90,12 +130,9 @@ pub(super) fn with_masters(text: &str, inventory: &Inventory) -> Result<String, 
     Ok(config.to_string())
 }
 
-/// Makes a new master take the place of the one with this id.
-pub(super) fn with_replaces(text: &str, id: u32) -> Result<String, String> {
-    let config = text.parse::<DocumentMut>();
-    let mut config = config.map_err(|error| toml_error(text, error.span(), error.message()))?;
-    config["replaces"] = value(i64::from(id));
-    Ok(config.to_string())
+/// Returns the `zk-listen` that a master gets for drivers, unless its port would be too high.
+pub(super) fn zk_listen(inventory: &Inventory, host: &Host) -> Option<String> {
+    Some(listen_address(inventory, host, inventory.port.checked_add(ZK_PORT_OFFSET)?))
 }
 
 /// Adds `zk-listen` to a master's configuration unless it has its own. Also returns the port.
@@ -104,16 +141,16 @@ pub(super) fn with_zk_listen(
     inventory: &Inventory,
     host: &Host,
 ) -> Result<(String, u16), String> {
-    let config = text.parse::<DocumentMut>();
-    let mut config = config.map_err(|error| toml_error(text, error.span(), error.message()))?;
+    let mut config = editable(Kind::Master, text)?;
     if let Some(own) = config.get("zk-listen").or_else(|| config.get("zk_listen")) {
         let address = own.as_str().unwrap_or_default().parse::<Address>();
         return Ok((text.to_owned(), address.map_err(|error| format!("zk-listen: {error}"))?.port));
     }
-    let port = inventory.port.checked_add(ZK_PORT_OFFSET);
-    let port = port.ok_or("the default port of zk-listen would exceed 65535; set zk-listen")?;
-    config["zk-listen"] = value(listen_address(inventory, host, port));
-    Ok((config.to_string(), port))
+    let address = zk_listen(inventory, host);
+    let address =
+        address.ok_or("the default port of zk-listen would exceed 65535; set zk-listen")?;
+    config["zk-listen"] = value(address);
+    Ok((config.to_string(), inventory.port + ZK_PORT_OFFSET))
 }
 
 /// Returns the environment of a scheduler on libmesos, which both systemd and a shell can read.

@@ -56,23 +56,24 @@ impl Directory {
         !fs::symlink_metadata(self.path(file)).is_err_and(|it| it.kind() == io::ErrorKind::NotFound)
     }
 
-    pub(super) fn is_empty(&self) -> Result<bool, Failure> {
+    pub(super) fn is_empty_except(&self, file: &str) -> Result<bool, Failure> {
         let mut entries = fs::read_dir(&self.root).map_err(|error| self.failure("", error))?;
-        Ok(entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == PARTIAL)))
+        Ok(entries
+            .all(|entry| entry.is_ok_and(|it| it.file_name() == PARTIAL || it.file_name() == file)))
     }
 
     pub(super) fn read(&self, file: &str) -> Result<String, Failure> {
-        fs::read_to_string(self.path(file)).map_err(|error| self.failure(file, error))
+        edge::input::read_file(self.path(file)).map_err(|error| self.failure(file, error))
     }
 
-    /// Reads and parses a file, without any byte order mark.
+    /// Reads and parses a file.
     pub(super) fn parse<T, E: Display>(
         &self,
         file: &str,
         parse: impl FnOnce(&str) -> Result<T, E>,
     ) -> Result<T, Failure> {
         let text = self.read(file)?;
-        parse(text.trim_start_matches('\u{feff}')).map_err(|error| self.failure(file, error))
+        parse(&text).map_err(|error| self.failure(file, error))
     }
 
     /// Writes a file only if it does not exist.
@@ -133,6 +134,14 @@ impl Directory {
         // Fails, as intended, if the host still has another process.
         let _ = fs::remove_dir(self.path(&format!("hosts/{host}")));
         Ok(())
+    }
+
+    /// Returns the path of a host's file: the current one, or else the one archived last.
+    pub(super) fn latest(&self, host: &Host, name: &str) -> Option<String> {
+        let archives = (1..).map(|number: u32| format!("removed/{host}/{number}"));
+        let folders = archives.take_while(|it| Path::new(&self.path(it)).is_dir());
+        let folders = folders.chain([format!("hosts/{host}")]);
+        folders.map(|folder| format!("{folder}/{name}")).filter(|it| self.has(it)).last()
     }
 
     /// Deletes a file if it exists.

@@ -106,7 +106,7 @@ pub(super) fn write_all(
     certificates: Certificates,
 ) -> Result<(), Failure> {
     let mut servers = Vec::new();
-    if inventory.frameworks.values().any(|it| !it.hosts.is_empty()) {
+    if inventory.has_drivers() {
         for ZkConfig { file, text, address } in zk_configs(dir, inventory)? {
             dir.write(&file, &text)?;
             servers.push(address);
@@ -158,7 +158,7 @@ struct ZkConfig {
 fn zk_configs(dir: &Directory, inventory: &Inventory) -> Result<Vec<ZkConfig>, Failure> {
     let mut all = Vec::new();
     for host in inventory.masters.keys() {
-        let file = format!("{}.toml", Kind::Master.folder(host));
+        let file = Kind::Master.config(host);
         let (text, port) = dir.parse(&file, |it| configs::with_zk_listen(it, inventory, host))?;
         all.push(ZkConfig { file, text, address: host.address(port) });
     }

@@ -5,11 +5,14 @@ use tls::join::Authorities;
 
 use super::access::{self, Credential, Credentials, client_file, pretty, read_credential};
 use super::authority::{self, Authority, Certificates};
-use super::configs::{self, Paths};
+use super::configs::{self, Joining};
 use super::directory::Directory;
-use super::framework;
+use super::edits::{self, COMMON_FILES, Edits};
 use super::inventory::{Host, Inventory, Kind};
+use super::settings::Settings;
+use super::{framework, prometheus};
 use crate::exit::Failure;
+use crate::flags::ConfigFile;
 
 /// The operator's context.
 pub(super) const CONTEXT: &str = "clients/context.toml";
@@ -18,16 +21,23 @@ const CLIENT_CA_TITLE: &str = "Holdfast client CA";
 const ISSUER: &str = "authorities/issuer";
 const PEER_CA: &str = "authorities/peer-ca";
 
-/// Writes the hosts' files with a cluster's two authorities.
+/// A master whose place a new one takes.
+pub(super) struct Replaced {
+    pub(super) id: u32,
+    pub(super) edits: Edits,
+}
+
+/// Writes the hosts' files with a cluster's two authorities and its shared settings.
 pub(super) struct Generator {
     clients: Authority,
     peers: Authority,
+    pub(super) settings: Settings,
 }
 
 impl Generator {
     /// Loads the authorities. They and the clients' secrets are created only for a new cluster: if
     /// they are missing later, new ones would lock everybody out.
-    pub(super) fn open(dir: &mut Directory) -> Result<Self, Failure> {
+    pub(super) fn open(dir: &mut Directory, settings: Settings) -> Result<Self, Failure> {
         if !dir.has("hosts") && !dir.has(CONTEXT) {
             Authority::create(dir, CLIENT_CA, CLIENT_CA_TITLE)?;
             Authority::create(dir, PEER_CA, "Holdfast peer CA")?;
@@ -39,6 +49,7 @@ impl Generator {
         Ok(Self {
             clients: Authority::load(dir, CLIENT_CA)?,
             peers: Authority::load(dir, PEER_CA)?,
+            settings,
         })
     }
 
@@ -70,7 +81,7 @@ impl Generator {
                 }
             }
             write_access(dir, inventory, kind, host, &agents)?;
-            write_config(dir, inventory, kind, host)?;
+            self.write_config(dir, inventory, kind, host, None)?;
         }
         framework::write_all(dir, inventory, &self.clients, certificates)?;
         dir.write_once("clients/ca.pem", |_| Ok(self.clients.pem.clone()))?;
@@ -82,8 +93,66 @@ impl Generator {
         if dir.has(&format!("{ISSUER}.pem")) {
             write_issuer(dir, inventory)?;
         }
+        let shared = self.settings.of(Kind::Agent);
+        let shared = format!("# Maintained by `holdfast init`, for agents that join.\n{shared}");
+        for host in inventory.masters.keys() {
+            let folder = format!("{}/issuer", Kind::Master.folder(host));
+            if dir.has(&folder) {
+                dir.write(&format!("{folder}/agent-settings.toml"), &shared)?;
+            }
+        }
+        prometheus::write(dir, inventory)?;
         let context = configs::context(dir.name(), inventory);
         dir.write(CONTEXT, &context)
+    }
+
+    /// Gives a new master the edits and files of the one that it replaces, which is archived.
+    pub(super) fn write_successor(
+        &self,
+        dir: &mut Directory,
+        inventory: &Inventory,
+        host: &Host,
+        old: &Replaced,
+    ) -> Result<(), Failure> {
+        // The other masters' key file comes first, because a lost master misses a rotation.
+        if inventory.masters.keys().any(|it| dir.has(&key_file(it))) {
+            write_secrets_key(dir, inventory)?;
+        }
+        for name in COMMON_FILES {
+            if let Some(source) = dir.latest(&old.edits.host, &format!("master/{name}")) {
+                let file = format!("{}/{name}", Kind::Master.folder(host));
+                dir.write_once(&file, |dir| dir.read(&source))?;
+            }
+        }
+        self.write_config(dir, inventory, Kind::Master, host, Some(old))
+    }
+
+    fn write_config(
+        &self,
+        dir: &mut Directory,
+        inventory: &Inventory,
+        kind: Kind,
+        host: &Host,
+        old: Option<&Replaced>,
+    ) -> Result<(), Failure> {
+        let file = kind.config(host);
+        let (text, inherited) = if dir.has(&file) {
+            (dir.read(&file)?, toml::Table::new())
+        } else {
+            new_config(dir, inventory, kind, host, old)?
+        };
+        let mut defaults = configs::generated(dir, inventory, kind, host, None);
+        if let Some(address) = configs::zk_listen(inventory, host) {
+            defaults.push_str(&format!("zk-listen = \"{address}\"\n"));
+        }
+        let text = ConfigFile::parse(&text).and_then(|mut config| {
+            config.shared.clone_from(self.settings.of(kind));
+            config.inherited.extend(inherited);
+            let text = config.render(kind.process(), &defaults);
+            if kind == Kind::Agent { configs::with_masters(&text, inventory) } else { Ok(text) }
+        });
+        let text = text.map_err(|reason| dir.failure(&file, reason))?;
+        dir.write(&file, &text)
     }
 }
 
@@ -178,36 +247,24 @@ fn write_access(
     Ok(())
 }
 
-fn write_config(
-    dir: &mut Directory,
+/// Returns the configuration of a new host, and the edits that it inherits.
+fn new_config(
+    dir: &Directory,
     inventory: &Inventory,
     kind: Kind,
     host: &Host,
-) -> Result<(), Failure> {
-    let (files, work_dir) = if inventory.in_place {
-        (dir.path(&kind.folder(host)), dir.path(&format!("data/{host}/{kind}")))
-    } else {
-        (format!("/etc/holdfast/{kind}"), format!("/var/lib/holdfast/{kind}"))
-    };
-    let (paths, file) = (Paths { files, work_dir }, format!("{}.toml", kind.folder(host)));
-    match kind {
-        Kind::Master => dir.write_once(&file, |dir| {
-            let joins = inventory.masters[host] as usize > inventory.initial_masters.len();
-            let join = joins.then(|| read_credential(dir, &client_file(access::JOIN)));
-            Ok(configs::master(
-                inventory,
-                host,
-                &paths,
-                join.transpose()?,
-                dir.has(&key_file(host)),
-            ))
-        }),
-        Kind::Agent => {
-            dir.write_once(&file, |_| Ok(configs::agent(inventory, host, &paths)))?;
-            let text = dir.parse(&file, |text| configs::with_masters(text, inventory))?;
-            dir.write(&file, &text)
-        }
+    old: Option<&Replaced>,
+) -> Result<(String, toml::Table), Failure> {
+    let joins =
+        kind == Kind::Master && inventory.masters[host] as usize > inventory.initial_masters.len();
+    let credential = joins.then(|| read_credential(dir, &client_file(access::JOIN))).transpose()?;
+    let replaces = old.map(|it| (&it.edits.host, it.id));
+    let join = credential.map(|credential| Joining { credential, replaces });
+    let mut inherited = edits::common(&Edits::read_all(dir, inventory, kind)?, None);
+    if let Some(old) = old {
+        inherited.extend(edits::common(std::slice::from_ref(&old.edits), Some(host)));
     }
+    Ok((configs::generated(dir, inventory, kind, host, join), inherited))
 }
 
 fn hashed_clients(dir: &Directory, kind: Kind) -> Result<String, Failure> {

@@ -7,6 +7,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::flags::Process;
+
 /// The distance of the Raft port from a master's public port, as in the default `--peer-listen`.
 pub(super) const PEER_PORT_OFFSET: u16 = 1000;
 pub(super) const PORT_MAX: u16 = u16::MAX - PEER_PORT_OFFSET;
@@ -101,9 +103,21 @@ impl Kind {
         masters.chain(agents.into_iter().map(|host| (Self::Agent, host)))
     }
 
-    /// The folder of a process in the output directory. With `.toml`, it names the configuration.
+    /// The folder of a process in the output directory.
     pub(super) fn folder(self, host: &Host) -> String {
         format!("hosts/{host}/{self}")
+    }
+
+    /// The configuration of a process in the output directory.
+    pub(super) fn config(self, host: &Host) -> String {
+        format!("{}.toml", self.folder(host))
+    }
+
+    pub(super) fn process(self) -> Process {
+        match self {
+            Self::Master => crate::MASTER,
+            Self::Agent => crate::AGENT,
+        }
     }
 }
 
@@ -242,6 +256,11 @@ impl Inventory {
 
     pub(super) fn processes(&self) -> impl Iterator<Item = (Kind, &Host)> {
         Kind::label(self.masters.keys(), &self.agents)
+    }
+
+    /// Returns whether a framework uses libmesos, and so needs `zk-listen`.
+    pub(super) fn has_drivers(&self) -> bool {
+        self.frameworks.values().any(|it| !it.hosts.is_empty())
     }
 
     /// The public addresses of the masters, oldest first.

@@ -1,12 +1,14 @@
 //! `holdfast join`: gets a certificate with a token, and writes an agent's files in the layout of
 //! `init`. Nothing is written before the masters have accepted the token.
 
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, value_parser};
+use durable::Draft;
 use edge::address::Address;
 use rustix::fs::Access;
 use schema::{CertificateChain, JoinRequest, JoinResponse, routes};
@@ -17,10 +19,13 @@ use toml_edit::{DocumentMut, Item, value};
 use super::access::Credential;
 use super::configs::{self, Paths};
 use super::directory::Directory;
-use super::inventory::{Host, Inventory, toml_error};
+use super::inventory::{Host, Inventory, Kind};
+use super::settings;
 use crate::cli::client::{Client, decode};
 use crate::cli::output::{Output, print, print_data};
 use crate::exit::Failure;
+use crate::flags::ConfigFile;
+use crate::{AGENT, document};
 
 const SYSTEM_DIR: &str = "/etc/holdfast";
 const MASTER_PORT: u16 = 5050;
@@ -75,9 +80,7 @@ impl Existing {
             })?;
         }
         Ok(Self {
-            config: read(out, CONFIG, |text| {
-                text.parse::<DocumentMut>().map_err(|it| toml_error(text, it.span(), it.message()))
-            })?,
+            config: read(out, CONFIG, |text| configs::editable(Kind::Agent, text))?,
             key: read(out, KEY, |it| SigningRequest::create(it, &token.id()).map(|_| it.into()))?,
             certificate: read(out, CERTIFICATE, |text| Ok(text.to_owned()))?,
             authorities: read(out, AUTHORITIES, Authorities::parse)?,
@@ -151,6 +154,14 @@ pub(crate) async fn run(output: Output, flags: Join) -> Result<(), Failure> {
     dir.write(CONFIG, &configs::with_host_in_header(&config.to_string(), &host))?;
     // Last, because an interrupted command can repeat its token until the certificate is there.
     dir.write(CERTIFICATE, &joined.certificate)?;
+    let path = dir.path(CONFIG);
+    let update = async {
+        let (flags, _) = AGENT.parse_alone(&[format!("--config={path}")])?;
+        update_shared_settings(&path, &flags).await
+    };
+    if let Err(reason) = Box::pin(update).await {
+        tracing::warn!("cannot get the shared settings; the agent tries at its start: {reason}");
+    }
 
     let next = match (flags.out == Path::new(SYSTEM_DIR), existing.certificate) {
         (false, _) => format!("holdfast agent --config {}", dir.path(CONFIG)),
@@ -164,6 +175,40 @@ pub(crate) async fn run(output: Output, flags: Join) -> Result<(), Failure> {
         );
     }
     print(&format!("joined as {host}; wrote {}\n\nNext:\n  {next}\n", dir.path(CONFIG)))
+}
+
+/// Writes the masters' shared settings into the config file of a joined agent, and returns whether
+/// it has changed. Any other agent is left alone.
+pub(crate) async fn update_shared_settings(
+    path: &str,
+    flags: &agent::Flags,
+) -> Result<bool, String> {
+    let Some(shared) = Box::pin(agent::fetch_shared_settings(flags)).await? else {
+        return Ok(false);
+    };
+    let old = edge::input::read_file(path).map_err(|error| format!("{path}: {error}"))?;
+    let mut config = ConfigFile::parse(&old)?;
+    config.shared = settings::check(Kind::Agent, document::toml(&shared)?)?;
+    // Of the generated lines that can be shared, only the ports depend on the host.
+    let port = Address::parse_lenient(&flags.listen).map(|it| it.port.saturating_sub(1));
+    let inventory = Inventory { port: port.unwrap_or(MASTER_PORT), ..Inventory::default() };
+    let paths = Paths { files: String::new(), work_dir: String::new() };
+    let new =
+        config.render(AGENT, &configs::agent(&inventory, &Ipv4Addr::LOCALHOST.into(), &paths));
+    if new == old {
+        return Ok(false);
+    }
+    let write = || -> std::io::Result<()> {
+        let real = std::fs::canonicalize(path)?;
+        // A setting such as `docker-config` may hold a secret.
+        let draft = Draft::create_concurrent(&real, real.metadata()?.permissions().mode() & 0o770)?;
+        draft.file().write_all(new.as_bytes())?;
+        // An agent whose file does not parse could not fetch the correction.
+        let argv = [format!("--config={}", draft.temporary_path().display())];
+        AGENT.parse_alone::<agent::Flags>(&argv).map_err(std::io::Error::other)?;
+        draft.commit()
+    };
+    write().map(|()| true).map_err(|error| format!("{path}: {error}"))
 }
 
 /// Reads the authorities without verifying the master. The request has no secret, and the caller

@@ -4,6 +4,9 @@
 //! outdated, so repeating an interrupted command completes it.
 //!
 //! - `inventory.rs`: the list of hosts, `cluster.toml`
+//! - `settings.rs`: the flags that hosts share, `settings.toml`
+//! - `edits.rs`: the operator's changes to single hosts
+//! - `prometheus.rs`: the files for Prometheus
 //! - `configs.rs`: the configurations of masters, agents, drivers and the operator
 //! - `access.rs`: principals, their secrets and the ACLs
 //! - `framework.rs`: the principals of frameworks, and the files of their drivers
@@ -16,10 +19,13 @@ mod access;
 mod authority;
 mod configs;
 mod directory;
+mod edits;
 mod framework;
 mod generate;
 mod inventory;
 pub(crate) mod join;
+mod prometheus;
+mod settings;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -33,10 +39,13 @@ use serde_json::json;
 
 use self::authority::Certificates;
 use self::directory::Directory;
-use self::generate::{CONTEXT, Generator};
+use self::edits::Edits;
+use self::generate::{CONTEXT, Generator, Replaced};
 use self::inventory::{DAYS_MAX, Framework, FrameworkName, Host, Inventory, Kind, PORT_MAX};
+use self::settings::{Changes, SETTINGS, Settings};
 use crate::cli::output::{Output, print, print_data, table};
 use crate::exit::Failure;
+use crate::flags::ConfigFile;
 
 const INVENTORY: &str = "cluster.toml";
 
@@ -76,10 +85,26 @@ struct Create {
     /// this machine's loopback addresses
     #[arg(long)]
     in_place: bool,
+    /// Flag for all masters, also later ones; may be repeated
+    #[arg(long, value_name = "NAME[=VALUE]")]
+    master_flag: Vec<String>,
+    /// Flag for all agents, also those that join; may be repeated
+    #[arg(long, value_name = "NAME[=VALUE]")]
+    agent_flag: Vec<String>,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Change the flags that all masters or agents share, or apply an edit of settings.toml
+    #[command(after_help = "Example: holdfast init set --agent-flag backup-dirs=/mnt/backups \
+                            --out production")]
+    Set {
+        #[command(flatten)]
+        changes: Changes,
+        /// Output directory of the first `holdfast init`
+        #[arg(long, value_name = "DIR")]
+        out: PathBuf,
+    },
     /// Write the files of more masters or agents
     #[command(after_help = "Example: holdfast init add --agents 10.0.0.6 --out production")]
     Add(Hosts),
@@ -93,6 +118,9 @@ enum Command {
         old: Host,
         /// Host of the new master; the same host needs an empty work directory
         new: Host,
+        /// Id of the master to remove; with it, a repeat on the same host changes nothing
+        #[arg(long, value_name = "ID")]
+        old_id: Option<u32>,
         /// Output directory of the first `holdfast init`
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
@@ -185,13 +213,16 @@ pub(crate) fn run(output: Output, init: Init, matches: &ArgMatches) -> Result<()
     let (dir, mut steps) = match (init.command, init.create) {
         (Some(Command::Add(hosts)), _) => add(&hosts),
         (Some(Command::Remove(hosts)), _) => remove(&hosts),
-        (Some(Command::Replace { old, new, out }), _) => replace(&out, old, new),
+        (Some(Command::Replace { old, new, old_id, out }), _) => replace(&out, &old, &new, old_id),
+        (Some(Command::Set { changes, out }), _) => set(&out, &changes),
         (Some(Command::Renew { out, days, api_name }), _) => renew(&out, days, api_name),
         (Some(Command::Framework(flags)), _) => set_framework(flags),
         (None, Some(flags)) => create(&flags),
         (None, None) => Err(usage("--masters and --out are required")),
     }?;
-    steps.extend(framework::restart_steps(&dir, &read_inventory(&dir)?));
+    let inventory = read_inventory(&dir)?;
+    steps.extend(framework::restart_steps(&dir, &inventory));
+    steps.extend(edits::notes(&dir, &inventory, &read_settings(&dir, &Changes::default())?)?);
     if output.is_data() {
         return print_data(output, &json!({"written": dir.written(), "next": steps}));
     }
@@ -221,7 +252,12 @@ fn create(flags: &Create) -> Result<Outcome, Failure> {
         ..Inventory::default()
     };
     inventory.add(&flags.masters, &flags.agents).map_err(usage)?;
+    let (master_flag, agent_flag) = (flags.master_flag.clone(), flags.agent_flag.clone());
+    let changes = Changes { master_flag, agent_flag, ..Changes::default() };
+    // Checked before the directory is created, and read again under its lock.
+    Settings::read(&flags.out, &changes)?;
     let mut dir = Directory::create(&flags.out)?;
+    let settings = read_settings(&dir, &changes)?;
     if dir.has(INVENTORY) {
         let existing = read_inventory(&dir)?;
         inventory.forward_to_leader = existing.forward_to_leader;
@@ -230,15 +266,32 @@ fn create(flags: &Create) -> Result<Outcome, Failure> {
             let text = "has other hosts or settings; use `holdfast init add`, or another --out";
             return Err(dir.failure(INVENTORY, text));
         }
-    } else if !dir.is_empty()? {
+        check_configs(&dir, &inventory)?;
+        let old = read_settings(&dir, &Changes::default())?;
+        if [Kind::Master, Kind::Agent].iter().any(|it| old.of(*it) != settings.of(*it)) {
+            return Err(dir.failure(SETTINGS, "has other values; use `holdfast init set`"));
+        }
+    } else if !dir.is_empty_except(SETTINGS)? {
         return Err(dir.failure("", "the directory is not empty; choose another --out"));
     }
+    dir.write(SETTINGS, &settings.text)?;
     save_inventory(&mut dir, &inventory)?;
-    Generator::open(&mut dir)?.write(&mut dir, &inventory, Certificates::Keep)?;
+    Generator::open(&mut dir, settings)?.write(&mut dir, &inventory, Certificates::Keep)?;
     let mut steps = copy_steps(&dir, &inventory);
     steps.extend(start_steps(&dir, &inventory, &flags.masters, &flags.agents));
     steps.push(import_step(&dir));
     steps.push(format!("holdfast context use {}", dir.name()));
+    steps.push(prometheus::step(&dir, &inventory));
+    Ok((dir, steps))
+}
+
+fn set(out: &Path, changes: &Changes) -> Result<Outcome, Failure> {
+    let (mut dir, inventory, generator) = open_with(out, changes)?;
+    dir.write(SETTINGS, &generator.settings.text)?;
+    generator.write(&mut dir, &inventory, Certificates::Keep)?;
+    let mut steps = copy_steps(&dir, &inventory);
+    steps.push("If the masters' flags have changed, restart the masters one at a time.".into());
+    steps.push("If the agents' flags have changed, restart the agents, also joined ones.".into());
     Ok((dir, steps))
 }
 
@@ -247,7 +300,11 @@ fn add(hosts: &Hosts) -> Result<Outcome, Failure> {
     inventory.add(&hosts.masters, &hosts.agents).map_err(usage)?;
     save_inventory(&mut dir, &inventory)?;
     generator.write(&mut dir, &inventory, Certificates::Keep)?;
-    let mut steps = update_steps(&dir, &inventory, hosts);
+    let mut steps = Vec::new();
+    for (kind, host) in Kind::label(&hosts.masters, &hosts.agents) {
+        steps.extend(edits::new_host_notes(&dir, &inventory, kind, host, None)?);
+    }
+    steps.extend(update_steps(&dir, &inventory, hosts));
     steps.extend(start_steps(&dir, &inventory, &hosts.masters, &hosts.agents));
     let promote = |host: &Host| format!("holdfast server promote {}", inventory.masters[host]);
     steps.extend(hosts.masters.iter().map(promote));
@@ -256,6 +313,14 @@ fn add(hosts: &Hosts) -> Result<Outcome, Failure> {
 
 fn remove(hosts: &Hosts) -> Result<Outcome, Failure> {
     let (mut dir, mut inventory, generator) = open(&hosts.out)?;
+    // A repeated command finds its hosts in the archive.
+    for host in &hosts.masters {
+        if let Some(id) = master_number(&dir, host, "id")? {
+            inventory.masters.entry(host.clone()).or_insert(id);
+        }
+    }
+    let known = hosts.agents.iter().filter(|it| dir.latest(it, "agent.toml").is_some());
+    inventory.agents.extend(known.cloned());
     let ids = inventory.remove(&hosts.masters, &hosts.agents).map_err(usage)?;
     for (kind, host) in Kind::label(&hosts.masters, &hosts.agents) {
         dir.archive(kind, host)?;
@@ -268,27 +333,64 @@ fn remove(hosts: &Hosts) -> Result<Outcome, Failure> {
     Ok((dir, steps))
 }
 
-fn replace(out: &Path, old: Host, new: Host) -> Result<Outcome, Failure> {
+/// On the same host, a repeat looks like a second replacement unless it has `old_id`. Both get a
+/// new id, and that master removes whichever older member has its address.
+fn replace(out: &Path, old: &Host, new: &Host, old_id: Option<u32>) -> Result<Outcome, Failure> {
     let (mut dir, mut inventory, generator) = open(out)?;
-    if old != new && inventory.masters.contains_key(&new) {
-        return Err(usage(format!("{new} is a master already")));
+    let current = inventory.masters.get(old).copied();
+    let id = old_id.or(current).or(master_number(&dir, old, "id")?);
+    let id = id.ok_or_else(|| usage(format!("{old} is not a master")))?;
+    let (is_listed, hosts) = (inventory.masters.contains_key(new), [new.clone()]);
+    let mut replaced = None;
+    if current == Some(id) {
+        if old != new && is_listed {
+            return Err(usage(format!("{new} is a master already")));
+        }
+        let file = dir.latest(old, "master.toml").unwrap_or_else(|| Kind::Master.config(old));
+        let edits = Edits::read(&dir, &inventory, Kind::Master, old, &file)?;
+        inventory.masters.remove(old);
+        if inventory.masters.is_empty() && old == new {
+            return Err(usage(format!(
+                "{old} is the last master, so a new one there would have no cluster to join; name \
+                 another host, or restore a backup of the masters"
+            )));
+        }
+        inventory.add(&hosts, &[]).map_err(usage)?;
+        dir.archive(Kind::Master, old)?;
+        let replaced = replaced.insert(Replaced { id, edits });
+        generator.write_successor(&mut dir, &inventory, new, replaced)?;
+    } else if !is_listed || master_number(&dir, new, "replaces")? != Some(id) {
+        return Err(usage(match current {
+            Some(current) => format!("the master on {old} has the id {current}, not {id}"),
+            None => format!("{old} is not a master"),
+        }));
     }
-    let (old, new) = ([old], [new]);
-    let id = inventory.remove(&old, &[]).map_err(usage)?[0];
-    inventory.add(&new, &[]).map_err(usage)?;
-    dir.archive(Kind::Master, &old[0])?;
     generator.write(&mut dir, &inventory, Certificates::Keep)?;
-    let folder = Kind::Master.folder(&new[0]);
-    let file = format!("{folder}.toml");
-    let text = dir.parse(&file, |text| configs::with_replaces(text, id))?;
-    dir.write(&file, &text)?;
     // Saved last, because a repeated command must still find the old host.
     save_inventory(&mut dir, &inventory)?;
-    let (files, host) = (dir.path(&folder), &new[0]);
-    let copy = format!("rsync -a --chown=holdfast:holdfast {files}* root@{host}:/etc/holdfast/");
-    let mut steps = Vec::from_iter((!inventory.in_place).then_some(copy));
-    steps.extend(start_steps(&dir, &inventory, &new, &[]));
+    let edits = replaced.as_ref().map(|it| &it.edits);
+    let mut steps = edits::new_host_notes(&dir, &inventory, Kind::Master, new, edits)?;
+    let new_id = inventory.masters[new];
+    if old == new {
+        steps.push(format!(
+            "On {new}, unless master {new_id} has run: stop the master, empty its work directory."
+        ));
+    } else if inventory.masters.len() == 1 {
+        steps.push(format!("Keep the master on {old} running until master {new_id} is a voter."));
+    }
+    let files = dir.path(&Kind::Master.folder(new));
+    let copy = format!("rsync -a --chown=holdfast:holdfast {files}* root@{new}:/etc/holdfast/");
+    steps.extend((!inventory.in_place).then_some(copy));
+    steps.extend(start_steps(&dir, &inventory, &hosts, &[]));
+    steps.push(prometheus::step(&dir, &inventory));
     Ok((dir, steps))
+}
+
+/// Reads an id from the current or last configuration of a host's master.
+fn master_number(dir: &Directory, host: &Host, key: &str) -> Result<Option<u32>, Failure> {
+    let Some(file) = dir.latest(host, "master.toml") else { return Ok(None) };
+    let own = dir.parse(&file, |text| ConfigFile::parse(text).map(|it| it.own))?;
+    Ok(own.get(key).and_then(|it| u32::try_from(it.as_integer()?).ok()))
 }
 
 fn set_framework(flags: FrameworkFlags) -> Result<Outcome, Failure> {
@@ -331,10 +433,34 @@ fn renew(out: &Path, days: Option<u16>, api_names: Vec<Host>) -> Result<Outcome,
 }
 
 fn open(out: &Path) -> Result<(Directory, Inventory, Generator), Failure> {
+    open_with(out, &Changes::default())
+}
+
+fn open_with(out: &Path, changes: &Changes) -> Result<(Directory, Inventory, Generator), Failure> {
     let mut dir = Directory::open(out)?;
     let inventory = read_inventory(&dir)?;
-    let generator = Generator::open(&mut dir)?;
+    check_configs(&dir, &inventory)?;
+    let settings = read_settings(&dir, changes)?;
+    let generator = Generator::open(&mut dir, settings)?;
     Ok((dir, inventory, generator))
+}
+
+/// Refuses broken configurations, and lost shared settings, before anything is written.
+fn check_configs(dir: &Directory, inventory: &Inventory) -> Result<(), Failure> {
+    let files = inventory.processes().map(|(kind, host)| kind.config(host));
+    for file in files.filter(|file| dir.has(file)) {
+        let shared = dir.parse(&file, |text| ConfigFile::parse(text).map(|it| it.shared))?;
+        if !shared.is_empty() && !dir.has(SETTINGS) {
+            let advice = "restore it, or create an empty one to unset them";
+            let text = format!("is missing, but {file} has shared settings; {advice}");
+            return Err(dir.failure(SETTINGS, text));
+        }
+    }
+    Ok(())
+}
+
+fn read_settings(dir: &Directory, changes: &Changes) -> Result<Settings, Failure> {
+    Settings::read(Path::new(&dir.path("")), changes)
 }
 
 fn read_inventory(dir: &Directory) -> Result<Inventory, Failure> {
@@ -363,7 +489,7 @@ fn update_steps(dir: &Directory, inventory: &Inventory, changed: &Hosts) -> Vec<
         steps.push("Restart the masters one at a time, so that they read credentials.json.".into());
     }
     if !changed.masters.is_empty() {
-        steps.push(import_step(dir));
+        steps.extend([import_step(dir), prometheus::step(dir, inventory)]);
     }
     steps
 }

@@ -14,7 +14,7 @@ const FRAMEWORK: &str = "init framework web --roles shop --users www --hosts 192
 const DRIVER: &str = "hosts/192.0.2.9/framework-web";
 
 /// Reads all files below a folder of the output, and checks that they are private.
-fn contents(work: &Workspace, folder: &str) -> BTreeMap<String, String> {
+pub(super) fn contents(work: &Workspace, folder: &str) -> BTreeMap<String, String> {
     let mut files = BTreeMap::new();
     for entry in fs::read_dir(work.path(folder)).unwrap().map(Result::unwrap) {
         let name = format!("{folder}{}", entry.file_name().display());
@@ -29,14 +29,14 @@ fn contents(work: &Workspace, folder: &str) -> BTreeMap<String, String> {
 }
 
 /// Runs a command, and returns the existing files that it changed.
-fn changed_by(work: &Workspace, line: &str) -> Vec<String> {
+pub(super) fn changed_by(work: &Workspace, line: &str) -> Vec<String> {
     let mut before = contents(work, "");
     work.run(line);
     before.retain(|name, text| work.read(name) != *text);
     before.into_keys().collect()
 }
 
-fn edit(work: &Workspace, file: &str, from: &str, to: &str) {
+pub(super) fn edit(work: &Workspace, file: &str, from: &str, to: &str) {
     fs::write(work.path(file), work.read(file).replace(from, to)).unwrap();
 }
 
@@ -101,7 +101,7 @@ fn later_commands_keep_keys_and_edits() {
     );
     assert_eq!(
         changed_by(&work, "init add --masters m2 --agents m2 --out out"),
-        ["clients/context.toml", "cluster.toml", agent, &credentials]
+        ["clients/context.toml", "cluster.toml", agent, &credentials, "prometheus/prometheus.yml"]
     );
     for expected in ["m1.example:5050,m2:5050", "[fd00::1]:5051", "disk/du"] {
         assert!(work.read(agent).contains(expected), "{expected}");
@@ -248,7 +248,7 @@ fn a_framework_is_repeated_changed_and_removed_without_touching_other_entries() 
 fn a_framework_follows_renewals_and_new_masters() {
     let work = Workspace::new();
     work.run(INIT);
-    edit(&work, &format!("{MASTER}.toml"), "id = 1\n", "id = 1\nzk-listen = \"0.0.0.0:2181\"\n");
+    edit(&work, &format!("{MASTER}.toml"), "id = 1\n", "id = 1\nzk-listen = \"m1.example:2181\"\n");
     work.run(FRAMEWORK);
     let environment = || work.read(&format!("{DRIVER}/driver.env"));
     assert!(environment().contains("=zk://m1.example:2181/mesos\n"));

@@ -1,5 +1,5 @@
-//! Replays the sections of `docs/operate/deploy.md` that change a running cluster. Its hosts become
-//! loopback addresses, and child processes stand in for systemd.
+//! Replays the sections of `docs/operate/deploy.md` and `docs/operate/hosts.md` that change a
+//! running cluster. Their hosts become loopback addresses, and child processes replace systemd.
 
 use std::fs;
 use std::time::Duration;
@@ -86,6 +86,18 @@ impl Secured {
         self.work.run(&line);
     }
 
+    /// Master 5 is configured but never starts, so master 6 finds master 3 at its address.
+    async fn check_repeated_replacement(&mut self) {
+        self.stop("master", "127.0.0.3");
+        fs::remove_dir_all(self.work.path("data/127.0.0.3/master")).unwrap();
+        for _ in 0..2 {
+            self.work.run("init replace 127.0.0.3 127.0.0.3 --out out");
+        }
+        self.start("master", "127.0.0.3");
+        self.wait_for_log("master", "127.0.0.3", "has replaced another").await;
+        self.wait_for("server list", " voter ", 3).await;
+    }
+
     fn check_refusals(&self, used: &str, expired: &str) {
         let mut foreign: tls::join::JoinToken = used.parse().unwrap();
         foreign.pin = "0".repeat(64);
@@ -111,7 +123,9 @@ impl Secured {
 async fn hosts_and_teams_change_without_a_restart() {
     let mut cluster = Secured::deploy(&["127.0.0.4"]).await;
     let expired = cluster.work.run("token create --ttl 1s");
+    cluster.work.run("init set --agent-flag allowed-host-paths=/srv --out out");
     let used = cluster.replay("Add an agent", "127.0.0.6", "");
+    assert_eq!(cluster.work.flag("joined/agent", "allowed-host-paths"), "/srv");
     cluster.wait_for("agent list", "127.0.0.6", 1).await;
     cluster.work.run("service move counter-0 --to 127.0.0.6 --wait");
     let agent = cluster.agent_of_instance();
@@ -132,11 +146,13 @@ async fn hosts_and_teams_change_without_a_restart() {
     cluster.wait_for("agent list", "127.0.0.8", 1).await;
     // The agent stays off until its certificate has expired.
     cluster.stop("agent", "joined");
-    cluster.replay("Add a team", "", "");
+    cluster.work.run("principal create alice --role ads --user ads --file alice.toml");
+    cluster.replay("Shared settings", "", "");
     cluster.stop("master", "127.0.0.2");
     cluster.replay("Replace a master", "127.0.0.7", "");
     cluster.wait_for("server list", "127.0.0.2", 0).await;
     cluster.wait_for("server list", " voter ", 3).await;
+    cluster.check_repeated_replacement().await;
     let written =
         cluster.work.path("joined/agent/host.pem").metadata().unwrap().modified().unwrap();
     let has_expired = async || {
@@ -146,6 +162,7 @@ async fn hosts_and_teams_change_without_a_restart() {
     wait::until("the expiry", DEADLINE, has_expired).await.unwrap();
     cluster.start_joined();
     cluster.wait_for_log("agent", "joined", "registered").await;
+    assert_eq!(cluster.work.flag("joined/agent", "gc-delay"), "2days");
     cluster.wait_for("task exec counter-0 -- head -n 2 data/history", "started at", 2).await;
     assert_eq!(cluster.agent_of_instance(), agent);
 

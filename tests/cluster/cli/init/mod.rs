@@ -1,12 +1,14 @@
 //! Tests of `holdfast init`.
 //!
 //! - `files.rs`: the files that it writes, keeps and refuses to write
+//! - `settings.rs`: shared settings, inherited edits and repeated commands
 //! - `running.rs`: a cluster that runs on those files
 //! - `guide.rs`: the operations guide's changes to that cluster
 
 mod files;
 mod guide;
 mod running;
+mod settings;
 
 use std::fs;
 use std::path::PathBuf;
