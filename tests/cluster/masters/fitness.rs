@@ -66,6 +66,19 @@ async fn a_master_without_the_key_is_reported_and_hands_over() {
         assert!(text.contains(part), "{part} is not in {text}");
     }
     expect_handover(&dev, 2, "cannot decrypt secrets").await;
+    expect_election(&dev, "unplanned").await;
+    dev.cluster.stop_members(&[Member::Master(dev.leader().await)]).await.unwrap();
+    expect_election(&dev, "stop").await;
+}
+
+/// Waits until an election with this cause is listed.
+async fn expect_election(dev: &DevCluster, cause: &str) {
+    let probe = async || {
+        let elections = dev.read("/api/v1/elections").await;
+        let is_listed = elections.as_array().unwrap().iter().any(|it| it["cause"] == cause);
+        if is_listed { Ok(()) } else { Err(elections.to_string()) }
+    };
+    wait::until(cause, DEADLINE, probe).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

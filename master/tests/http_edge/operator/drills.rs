@@ -92,7 +92,7 @@ async fn every_master_knows_the_causes_of_elections_and_the_last_pass() {
             until(cause, async || has_cause(address, cause).await).await;
         }
         until("the pass is replicated", async || {
-            let results = json(address, &format!("{RESULTS}?stale=true")).await;
+            let results = json(address, &format!("{RESULTS}?consistency=stale")).await;
             results.is_some_and(|it| it["last_passed"]["failover_seconds"] == 0.25)
         })
         .await;
