@@ -1,4 +1,4 @@
-//! Old knowledge deletes nothing: the holds after a restore or recovery of the masters.
+//! The holds after a restore or recovery of the masters.
 //!
 //! A restored state lacks the end of the cluster's history. Agents report their resources, but not
 //! which volumes were protected, trashed or moved, and an agent that joined later is unknown until
