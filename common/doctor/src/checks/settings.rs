@@ -29,7 +29,8 @@ pub(super) fn all(survey: &Survey) -> Vec<Finding> {
          `holdfast init set --master-flag NAME=VALUE --out DIR` keeps a value for new masters"
     );
     let copy = format!(
-        "copy the file that the setting names from a master that has the right one, and {RESTART}"
+        "give every master the same file for each setting, also in the directory of `holdfast \
+         init`, and {RESTART}"
     );
     [finding(&flags, edit), finding(&files, copy)].into_iter().flatten().collect()
 }
