@@ -98,7 +98,7 @@ async fn run_live(
         interrupts.next().await;
         record.cancel();
         anstream::eprintln!(
-            "stopping after this fault; press Ctrl-C again to let the masters clean up"
+            "stopping after this fault; press Ctrl-C again to quit now, which fails the drill"
         );
         interrupts.next().await;
     };
@@ -109,7 +109,13 @@ async fn run_live(
     };
     // This comes first, because the output may be a closed pipe.
     match &report {
-        Ok(report) => results::record(client, &report.result()).await,
+        Ok(report) => {
+            let result = report.result();
+            if let (DrillOutcome::Skipped, Some(reason)) = (result.outcome, &result.reason) {
+                progress(&format!("this drill counts as skipped: {reason}"));
+            }
+            results::record(client, &result).await;
+        }
         Err(error) => results::record_skipped(client, lease.id, &format!("{error:#}")).await,
     }
     let report = report.map_err(refused)?;
