@@ -1,0 +1,224 @@
+"""Follows the manual: deploys a cluster, joins an agent, backs up there, replaces every master and
+runs the timer's drill. No setting may be lost, Debian's Prometheus must scrape every host, and no
+alert may fire.
+"""
+
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import Any
+
+import hosts
+import installed
+from hosts import Failed, holdfast, output, query, require, until
+from installed import ROOT, run
+
+# The manual's hosts, in the test's network.
+FIRST_MASTERS = ["192.0.2.1", "192.0.2.2", "192.0.2.3"]
+FIRST_AGENTS = ["192.0.2.4", "192.0.2.5"]
+JOINED, PROMETHEUS = "192.0.2.6", "192.0.2.9"
+NEW_MASTERS = ["192.0.2.21", "192.0.2.22", "192.0.2.23"]
+SERVICE = f"""\
+name: db
+role: db
+user: nobody
+command: echo rows 1 > data/metrics; exec busybox httpd -f -h data -p $PORT_METRICS
+resources: {{cpus: 0.1, mem: 32MiB}}
+ports: [metrics]
+volumes: [{{name: data, size: 16MiB}}]
+placement: {{hosts: [{JOINED}]}}
+"""
+
+
+def blocks(section: str) -> list[str]:
+    """Returns the code blocks of `PAGE#Heading`."""
+    page, heading = section.split("#")
+    text = (ROOT / "docs" / page).read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    text = text.replace("\\\n", "").replace("10.0.0.", "192.0.2.")
+    return re.findall(r"```\w+\n(.*?)```", text, re.DOTALL)
+
+
+def ask(expression: str) -> list[dict[str, str]]:
+    """Returns the labels of each series that Prometheus finds."""
+    url = f"http://{PROMETHEUS}:9090/api/v1/query"
+    text = output("curl", "-fsS", "--noproxy", "*", url, "--data-urlencode", f"query={expression}")
+    return [it["metric"] for it in json.loads(text)["data"]["result"]]
+
+
+def expect(expression: str, label: str, values: list[str]) -> None:
+    def probe() -> None:
+        found = ask(expression)
+        require(sorted(it[label] for it in found) == sorted(values), f"{expression}: {found}")
+
+    until(probe)
+
+
+def flags(address: str) -> Any:
+    login = "{principal}:{secret}".format_map(
+        json.loads(Path("production/clients/operator.json").read_text())
+    )
+    access = f"--cacert production/clients/ca.pem --user {login}"
+    return json.loads(run(None, f"curl -fsS --noproxy '*' {access} https://{address}/flags"))[
+        "flags"
+    ]
+
+
+class Deployment:
+    def __init__(self) -> None:
+        installed.prepare()
+        for host in *FIRST_MASTERS, *FIRST_AGENTS, JOINED, PROMETHEUS, *NEW_MASTERS:
+            installed.add(host)
+        self.masters, self.agents = list(FIRST_MASTERS), list(FIRST_AGENTS)
+        self.shared: list[tuple[str, str, str]] = []
+        # Debian starts Prometheus at its installation.
+        run(PROMETHEUS, "touch /etc/prometheus/prometheus.yml")
+        run(PROMETHEUS, "install -d -o prometheus /var/lib/prometheus")
+        self.prometheus = installed.start(
+            PROMETHEUS, Path("/lib/systemd/system/prometheus.service")
+        )
+        until(lambda: ask("up"))
+
+    def follow(self, script: str, host: str = "") -> None:
+        """Runs each line where its comment says. `host` is the one that the text is about."""
+        printed = ""
+        for line in filter(None, script.splitlines()):
+            command, _, place = line.replace("TOKEN", printed.strip()).partition(" # on ")
+            if command.startswith("holdfast doctor"):
+                until(self.require_health)
+            elif place in ("", "your machine") and not command.startswith("systemctl"):
+                printed = run(None, command)
+            else:
+                groups = {"each master": self.masters, "each agent": self.agents}
+                for it in groups.get(place.split(",")[0], [host]):
+                    self.run_on(it, command)
+
+    def run_on(self, host: str, command: str) -> None:
+        match command.split():
+            case ["systemctl", "reload", "prometheus"]:
+                self.prometheus.send_signal(signal.SIGHUP)
+            case ["systemctl", "enable", "--now", "holdfast-drill.timer"]:
+                drill = installed.start(host, ROOT / "packaging/systemd/holdfast-drill.service")
+                require(drill.wait(hosts.DEADLINE) == 0, "the timer's service has failed")
+            case ["systemctl", "enable", "--now", name]:
+                # The agents share one kernel.
+                own = f"--cgroups-root {hosts.cgroups_root(host)}" if "agent" in name else ""
+                installed.start(host, ROOT / f"packaging/systemd/{name}.service", own)
+            case ["systemctl", *_]:
+                raise Failed(f"the test has no stand-in for: {command}")
+            case _:
+                run(host, command)
+
+    def require_health(self) -> None:
+        report = holdfast("doctor")
+        require(f"all is well (masters: 3, agents: {len(self.agents)})" in report, report)
+
+    def update_prometheus(self) -> None:
+        self.follow(blocks("operate/monitoring.md#Set up Prometheus")[0], PROMETHEUS)
+
+    def check(self) -> None:
+        for kind, group, port in ("master", self.masters, 5050), ("agent", self.agents, 5051):
+            addresses = [f"{host}:{port}" for host in group]
+            expect(f'up{{job="holdfast-{kind}"}} == 1', "instance", addresses)
+            wanted = {name.replace("-", "_"): it for of, name, it in self.shared if of == kind}
+            for address in addresses:
+                found = {name: it for name, it in flags(address).items() if name in wanted}
+                require(wanted and found == wanted, f"{address} has {found}, not {wanted}")
+        expect('rows{role="db"}', "service_instance", ["db-0"])
+        expect("holdfast:members", "instance", [f"{host}:5050" for host in self.masters])
+        # An alert that is not even pending in a new evaluation will not fire later either.
+        until(self.require_health)
+        expect(f"timestamp(holdfast:reference_master) > {time.time()}", "job", ["holdfast-master"])
+        expect("ALERTS", "alertname", [])
+        fired = ask('count_over_time(ALERTS{alertstate="firing"}[1d])')
+        require(not fired, f"alerts have fired: {fired}")
+        log = Path(f"{PROMETHEUS}-prometheus.log").read_text()
+        require("Evaluating rule failed" not in log, log)
+
+    def deploy(self) -> None:
+        script = "".join(blocks("operate/deploy.md#Start the cluster"))
+        script = script.replace("init ", "init --master-flag root-submissions=false ", 1)
+        self.shared = re.findall(r"--(master|agent)-flag ([\w-]+)=(\S+)", script)
+        self.follow(script)
+        self.update_prometheus()
+
+    def join_and_back_up(self) -> None:
+        self.follow(blocks("operate/hosts.md#Add an agent")[0], JOINED)
+        self.agents.append(JOINED)
+        until(self.require_health)
+        # The first block is for a cluster that lacks the shared setting.
+        keys, commands = blocks("backups/backups.md#Setting up")[1:3]
+        Path("db.yaml").write_text(SERVICE + keys)
+        Path("backup-key.txt").write_text("password of the backups")
+        self.follow(commands)
+        require(query("service inspect db")["instances"][0]["host"] == JOINED, "db runs elsewhere")
+        expect('holdfast:proven_backup_timestamp_seconds{role="db"} > 0', "service", ["db"])
+
+    def replace(self, index: int) -> None:
+        names = {"192.0.2.2": self.masters[index], "192.0.2.7": NEW_MASTERS[index]}
+        script = blocks("operate/hosts.md#Replace a master")[0]
+        self.follow(re.sub(r"192\.0\.2\.\d+", lambda it: names[it[0]], script), NEW_MASTERS[index])
+        self.masters[index] = NEW_MASTERS[index]
+
+        def probe() -> None:
+            found = {it["advertise"]: it["role"] for it in query("server list")}
+            require(found == {f"{host}:5050": "voter" for host in self.masters}, found)
+
+        until(probe)
+
+    def replace_two_masters(self) -> None:
+        """Leaves Prometheus alone, so it keeps the removed masters as targets."""
+        self.replace(0)
+        self.replace(1)
+        self.check()
+
+    def replace_the_last_master(self) -> None:
+        self.replace(2)
+        expect('ALERTS{alertname="HoldfastDiscoveryLost"}', "alertstate", ["pending"])
+        self.update_prometheus()
+        until(self.require_health)
+        # The new masters need the key of the secrets for this.
+        holdfast("backup create db-0 --wait")
+
+    def drill(self) -> None:
+        script = blocks("operate/deploy.md#Monitoring, backups and drills")[0]
+        self.follow(script.replace(FIRST_MASTERS[0], self.masters[0]), self.masters[0])
+        addresses = [f"{host}:5050" for host in self.masters]
+        expect("master_drill_failover_seconds > 0", "instance", addresses)
+        expect("master_drill_overdue_timestamp_seconds > time() + 7 * 86400", "instance", addresses)
+        self.check()
+        print(holdfast("server elections"), holdfast("drill results"), sep="\n")
+
+
+def main(folder: str) -> None:
+    os.chdir(folder)
+    for name in [it for it in os.environ if it.startswith("HOLDFAST_")]:
+        del os.environ[name]
+    os.environ.update(
+        PATH=f"/usr/local/bin:{os.environ['PATH']}",
+        XDG_CONFIG_HOME=f"{folder}/config",
+        XDG_CACHE_HOME=f"{folder}/cache",
+    )
+    try:
+        it = Deployment()
+        for step in (
+            it.deploy,
+            it.join_and_back_up,
+            it.replace_two_masters,
+            it.replace_the_last_master,
+            it.drill,
+        ):
+            begin = time.monotonic()
+            step()
+            print(f"deployment {step.__name__}: ok in {time.monotonic() - begin:.0f} s")
+    except Failed:
+        subprocess.run("tail -n 15 ./*.log; ./holdfast doctor", shell=True, check=False)
+        raise
+
+
+if __name__ == "__main__":
+    main(sys.argv[1])

@@ -1,0 +1,82 @@
+"""Hosts on which the package seems installed, so that the manual's commands run as written.
+
+Each host has a network namespace, and its own /etc/holdfast, /etc/prometheus and /var/lib. `ssh`
+enters a host, and `start` runs the commands of a systemd unit there. Of a unit's sandbox, only the
+user and the read-only shared storage apply.
+"""
+
+import shlex
+import subprocess
+from collections import defaultdict
+from pathlib import Path
+
+import hosts
+
+ROOT = Path(__file__).resolve().parents[2]
+SSH = """#!/bin/sh -e
+until [ -e "/run/netns/$1" ]; do shift; done
+host=$1; shift
+exec env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin \\
+  nsenter --net="/run/netns/$host" unshare --mount sh -ec "
+    for it in etc/holdfast etc/prometheus var/lib; do mount --bind /run/hosts/$host/\\$it /\\$it; done
+    cd /; $*"
+"""
+
+
+def prepare() -> None:
+    """Installs the programs and the user. The mounts hide all changes from the real system."""
+    Path("bin").mkdir()
+    Path("bin/ssh").write_text(SSH)
+    Path("bin/scp").write_text('#!/bin/sh\nexec /usr/bin/scp -O -S /usr/local/bin/ssh "$@"\n')
+    hosts.shell("""
+        ln holdfast bin; cp "$(command -v restic)" bin; chmod 755 bin/*
+        mount --bind bin /usr/local/bin
+        for it in /run /mnt; do mount -t tmpfs -o mode=755 none $it; done
+        mkdir /run/netns /mnt/backups; cp -a /etc /run/etc; mount --bind /run/etc /etc
+        mkdir -p /etc/holdfast
+        if ! id holdfast; then
+          echo holdfast:x:5050:5050::/var/lib/holdfast:/bin/sh >> /etc/passwd
+          echo holdfast:x:5050: >> /etc/group
+        fi
+        ip link set lo up; ip link add br0 up address 02:00:00:00:00:01 type bridge
+        ip addr add 192.0.2.254/24 dev br0""")
+
+
+def add(host: str) -> None:
+    """Creates a host. Its files are in memory, because a slow or full disk would raise alerts."""
+    hosts.connect(host)
+    for folder in "etc/holdfast", "etc/prometheus", "var/lib":
+        Path("/run/hosts", host, folder).mkdir(parents=True)
+
+
+def run(host: str | None, script: str) -> str:
+    """Runs a script on a host, or on the operator's machine."""
+    return str(hosts.output(*(["/usr/local/bin/ssh", host] if host else ["sh", "-ec"]), script))
+
+
+def start(host: str, unit: Path, flags: str = "") -> subprocess.Popen[bytes]:
+    keys: dict[str, list[str]] = defaultdict(list)
+    for line in unit.read_text().replace("%S", "/var/lib").splitlines():
+        key, _, value = line.partition("=")
+        keys[key].append(value)
+    (user,) = keys["User"] or ["nobody" if keys["DynamicUser"] else "root"]
+    lines = [f"export {it}" for it in keys["Environment"]]
+    lines += [
+        f"install -d -o {user} /var/lib/{it}" for it in " ".join(keys["StateDirectory"]).split()
+    ]
+    for name, source in (it.split(":") for it in keys["LoadCredential"]):
+        lines.append("export CREDENTIALS_DIRECTORY=/var/lib/credentials")
+        lines.append(f"install -D -m 400 -o {user} {source} $CREDENTIALS_DIRECTORY/{name}")
+    if keys["ProtectSystem"] == ["strict"]:
+        paths = [it.lstrip("-") for it in " ".join(keys["ReadWritePaths"]).split()]
+        lines += [f"[ ! -e {it} ] || mount --bind {it} {it}" for it in paths]
+        lines.append("mount -o remount,bind,ro /mnt")
+    *earlier, last = (it.removeprefix("-") for it in keys["ExecStart"])
+    script = shlex.quote("\n".join([*earlier, f"exec {last} {flags}"]))
+    lines.append(
+        f"exec setpriv --reuid {user} --regid $(id -g {user}) --clear-groups sh -ec {script}"
+    )
+    with Path(f"{host}-{unit.stem}.log").open("a") as log:
+        return subprocess.Popen(
+            ["/usr/local/bin/ssh", host, "\n".join(lines)], stdout=log, stderr=log
+        )
