@@ -392,7 +392,7 @@ async fn dispatch(
             Err(Failure::Usage(text.to_owned()))
         }
         Command::Agent { command } => agent::run(client, output, command).await,
-        Command::Init(init) => init::run(output, init, matches),
+        Command::Init(init) => Box::pin(init::run(output, init, matches)).await,
         Command::Token { command } => token::run(client, output, command).await,
         Command::Join(flags) => Box::pin(init::join::run(output, flags)).await,
         Command::Status(watch) => status::run(client, output, &watch).await,

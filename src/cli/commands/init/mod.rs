@@ -1,4 +1,4 @@
-//! `holdfast init`: writes the files of a secured cluster. It contacts no host.
+//! `holdfast init`: writes the files of a secured cluster. It changes nothing on any host.
 //!
 //! Every form of the command updates the list of hosts and writes the files that are missing or
 //! outdated, so repeating an interrupted command completes it.
@@ -30,6 +30,7 @@ mod settings;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Subcommand, value_parser};
@@ -48,6 +49,7 @@ use crate::exit::Failure;
 use crate::flags::ConfigFile;
 
 const INVENTORY: &str = "cluster.toml";
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Flags of `init`.
 #[derive(Debug, Args)]
@@ -206,14 +208,16 @@ fn parse_driver_host(text: &str) -> Result<Ipv4Addr, &'static str> {
 type Outcome = (Directory, Vec<String>);
 
 /// Runs the command.
-pub(crate) fn run(output: Output, init: Init, matches: &ArgMatches) -> Result<(), Failure> {
+pub(crate) async fn run(output: Output, init: Init, matches: &ArgMatches) -> Result<(), Failure> {
     if matches.value_source("master") == Some(ValueSource::CommandLine) {
         return Err(usage("--master does not apply; name the masters' hosts with --masters"));
     }
     let (dir, mut steps) = match (init.command, init.create) {
         (Some(Command::Add(hosts)), _) => add(&hosts),
         (Some(Command::Remove(hosts)), _) => remove(&hosts),
-        (Some(Command::Replace { old, new, old_id, out }), _) => replace(&out, &old, &new, old_id),
+        (Some(Command::Replace { old, new, old_id, out }), _) => {
+            replace(&out, &old, &new, old_id).await
+        }
         (Some(Command::Set { changes, out }), _) => set(&out, &changes),
         (Some(Command::Renew { out, days, api_name }), _) => renew(&out, days, api_name),
         (Some(Command::Framework(flags)), _) => set_framework(flags),
@@ -333,11 +337,29 @@ fn remove(hosts: &Hosts) -> Result<Outcome, Failure> {
     Ok((dir, steps))
 }
 
-/// On the same host, a repeat looks like a second replacement unless it has `old_id`. Both get a
-/// new id, and that master removes whichever older member has its address.
-fn replace(out: &Path, old: &Host, new: &Host, old_id: Option<u32>) -> Result<Outcome, Failure> {
+/// On the same host, the files cannot tell a repeat without `old_id` from a second replacement. It
+/// is a repeat if the new master runs. Otherwise a new id is safe, unlike a reused one: that master
+/// removes whichever older member has its address.
+async fn replace(
+    out: &Path,
+    old: &Host,
+    new: &Host,
+    old_id: Option<u32>,
+) -> Result<Outcome, Failure> {
     let (mut dir, mut inventory, generator) = open(out)?;
     let current = inventory.masters.get(old).copied();
+    let (mut old_id, mut steps) = (old_id, Vec::new());
+    let may_repeat = old == new && old_id.is_none() && dir.has(&format!("removed/{old}"));
+    if let Some(id) = current.filter(|_| may_repeat)
+        && let Some(earlier) = master_number(&dir, old, "replaces")?
+    {
+        if running_member(&dir, old.address(inventory.port)).await == Some(u64::from(id)) {
+            old_id = Some(earlier);
+            steps.push(format!("Master {id} runs and is kept. To replace it, add --old-id {id}."));
+        } else {
+            steps.push(format!("Master {id} does not answer as a member, so it is replaced too."));
+        }
+    }
     let id = old_id.or(current).or(master_number(&dir, old, "id")?);
     let id = id.ok_or_else(|| usage(format!("{old} is not a master")))?;
     let (is_listed, hosts) = (inventory.masters.contains_key(new), [new.clone()]);
@@ -369,13 +391,11 @@ fn replace(out: &Path, old: &Host, new: &Host, old_id: Option<u32>) -> Result<Ou
     // Saved last, because a repeated command must still find the old host.
     save_inventory(&mut dir, &inventory)?;
     let edits = replaced.as_ref().map(|it| &it.edits);
-    let mut steps = edits::new_host_notes(&dir, &inventory, Kind::Master, new, edits)?;
+    steps.extend(edits::new_host_notes(&dir, &inventory, Kind::Master, new, edits)?);
     let new_id = inventory.masters[new];
-    if old == new {
-        steps.push(format!(
-            "On {new}, unless master {new_id} has run: stop the master, empty its work directory."
-        ));
-    } else if inventory.masters.len() == 1 {
+    if old == new && replaced.is_some() {
+        steps.push(format!("On {new}: stop the old master, and empty its work directory."));
+    } else if old != new && inventory.masters.len() == 1 {
         steps.push(format!("Keep the master on {old} running until master {new_id} is a voter."));
     }
     let files = dir.path(&Kind::Master.folder(new));
@@ -384,6 +404,16 @@ fn replace(out: &Path, old: &Host, new: &Host, old_id: Option<u32>) -> Result<Ou
     steps.extend(start_steps(&dir, &inventory, &hosts, &[]));
     steps.push(prometheus::step(&dir, &inventory));
     Ok((dir, steps))
+}
+
+/// Returns the id of the master at an address, if it answers and has joined the cluster.
+async fn running_member(dir: &Directory, address: String) -> Option<u64> {
+    let credential = access::read_credential(dir, &access::client_file(access::JOIN)).ok()?;
+    let tls = dir.parse("clients/ca.pem", tls::join::Authorities::parse).ok()?.client().ok()?;
+    let client = client::Client::new([address], Some(credential), Some(&tls)).ok()?;
+    let client = client.with_deadline(Duration::ZERO);
+    let server = tokio::time::timeout(PROBE_TIMEOUT, Box::pin(client.server())).await.ok()?.ok()?;
+    server.members.iter().any(|it| it.id == server.id).then_some(server.id)
 }
 
 /// Reads an id from the current or last configuration of a host's master.

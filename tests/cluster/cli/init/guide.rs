@@ -96,6 +96,8 @@ impl Secured {
         self.start("master", "127.0.0.3");
         self.wait_for_log("master", "127.0.0.3", "has replaced another").await;
         self.wait_for("server list", " voter ", 3).await;
+        self.work.run("init replace 127.0.0.3 127.0.0.3 --out out");
+        assert_eq!(self.work.flag("hosts/127.0.0.3/master", "id"), "6");
     }
 
     fn check_refusals(&self, used: &str, expired: &str) {

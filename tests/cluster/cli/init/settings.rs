@@ -140,7 +140,7 @@ fn a_repeated_command_changes_nothing() {
     }
     work.assert_fails("init replace a d --out out", "a is not a master");
     work.assert_fails("init replace c c --old-id 2 --out out", "has the id 6");
-    work.run("init replace c c --out out");
+    work.run("init replace c c --old-id 6 --out out");
     let flags = ["id", "replaces", "work-dir"].map(|it| work.flag("hosts/c/master", it));
     assert_eq!(flags, ["7", "6", "/ssd/master"]);
 }
