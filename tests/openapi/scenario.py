@@ -183,6 +183,8 @@ def administration(agent):
     call("watch_events", query={"timeout": "100ms"})
     change("step_drill", {"id": 1, "action": "end"})
     call("get_drill")
+    change("record_drill", {"id": 2, "outcome": "skipped", "reason": "degraded"})
+    change("set_drill_schedule", {"interval_seconds": 604800})
     change("post_acls", None)
     rule = {"principals": {"values": ["ops"]}, "acls": {"type": "ANY"}}
     change("set_acls", {"permissive": True, "manage_acls": [rule]})
@@ -213,6 +215,7 @@ def main():
     backups()
     # These need masters with TLS.
     secured = {"create_token", "revoke_token", "get_authorities", "join_agent", "renew_certificate"}
+    secured.add("get_agent_settings")
     for name, operation in OPERATIONS.items():
         if operation.method.upper() == "GET" and name not in succeeded | secured:
             for path in path_values(operation):
