@@ -69,10 +69,13 @@ groups:
           summary: Master {{ $labels.instance }} is {{ $value }} log entries behind.
           runbook: docs/operate/alerts.md#holdfastmasterbehind
 
+      - record: holdfast:unplanned_elections
+        expr: max(master_unplanned_elections_total)
+
       # Below feature level 16, elections have no recorded cause, so every term counts.
       - alert: HoldfastElections
         expr: |
-          max(master_unplanned_elections_total) - max(master_unplanned_elections_total offset 1h) > 3
+          holdfast:unplanned_elections - min_over_time(holdfast:unplanned_elections[1h]) > 3
           or (max(master_raft_term) - max(master_raft_term offset 1h) > 3 unless on () master_unplanned_elections_total)
         labels: {severity: warning}
         annotations:

@@ -95,15 +95,15 @@ tests:
     input_series:
       - *elected
       - {series: 'master_raft_term{instance="m4"}', values: 1+1x130}
-      - {series: 'master_unplanned_elections_total{instance="m4"}', values: 7+0x70 11+0x70}
+      - {series: 'master_unplanned_elections_total{instance="m4"}', values: 7+0x20 11+0x110}
       - {series: 'master_unplanned_elections_total{instance="new"}', values: 0 7+0x70}
       - {series: 'master_drill_failed{instance="m4"}', values: 0+0x130}
     promql_expr_test:
       - expr: *firing
-        eval_time: 60m
+        eval_time: 100m
         exp_samples: []
       - expr: *firing
-        eval_time: 80m
+        eval_time: 30m
         exp_samples:
           - {labels: '{alertname="HoldfastElections"}', value: 1}
 

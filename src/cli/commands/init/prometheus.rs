@@ -52,7 +52,7 @@ pub(super) fn step(dir: &Directory, inventory: &Inventory) -> String {
         format!("For Prometheus: start or reload it with {folder}/prometheus.yml")
     } else {
         format!(
-            "For Prometheus: rsync -a --chown=prometheus:prometheus {folder}/* \
+            "For Prometheus: rsync -ab --chown=prometheus:prometheus {folder}/* \
              root@HOST:/etc/prometheus/, then reload it"
         )
     }
