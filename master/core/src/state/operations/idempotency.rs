@@ -261,6 +261,7 @@ impl KeyUsage {
 
 /// Hashes the parts of a command that a retry repeats, which excludes leader-generated operation
 /// ids.
+#[expect(clippy::too_many_lines, reason = "a pattern for each command")]
 fn body_digest(command: &Command) -> [u8; 32] {
     let versions = &command.if_versions;
     match &command.kind {
