@@ -43,7 +43,7 @@ impl Edits {
         file: &str,
     ) -> Result<Self, Failure> {
         let generated = configs::generated(dir, inventory, kind, host, None);
-        if !dir.has(file) {
+        if check(dir, file).is_err() {
             return Ok(Self { host: host.clone(), flags: BTreeMap::new() });
         }
         dir.parse(file, |text| {
@@ -69,15 +69,22 @@ impl Edits {
         })
     }
 
-    /// Reads the edits of all processes of a kind that have a configuration.
+    /// Reads the edits of all processes of a kind that have a valid configuration.
     pub(super) fn read_all(
         dir: &Directory,
         inventory: &Inventory,
         kind: Kind,
     ) -> Result<Vec<Self>, Failure> {
-        let hosts = inventory.processes().filter(|it| it.0 == kind && dir.has(&kind.config(it.1)));
+        let hosts = inventory
+            .processes()
+            .filter(|it| it.0 == kind && check(dir, &kind.config(it.1)).is_ok());
         hosts.map(|(_, host)| Self::read(dir, inventory, kind, host, &kind.config(host))).collect()
     }
+}
+
+/// Checks the syntax of a configuration, and returns its shared settings.
+pub(super) fn check(dir: &Directory, file: &str) -> Result<Table, Failure> {
+    dir.parse(file, |text| ConfigFile::parse(text).map(|it| it.shared))
 }
 
 /// Returns the edits that all of `sources` have and that fit `host`, or any host for `None`.
@@ -103,8 +110,9 @@ pub(super) fn new_host_notes(
 ) -> Result<Vec<String>, Failure> {
     let (file, all) = (kind.config(host), Edits::read_all(dir, inventory, kind)?);
     let own = Edits::read(dir, inventory, kind, host, &file)?;
-    let (shared, inherited) =
-        dir.parse(&file, |text| ConfigFile::parse(text).map(|it| (it.shared, it.inherited)))?;
+    let (shared, inherited) = dir
+        .parse(&file, |text| ConfigFile::parse(text).map(|it| (it.shared, it.inherited)))
+        .unwrap_or_default();
     let mut notes = Vec::new();
     if !inherited.is_empty() {
         let names = list(inherited.keys());
@@ -150,7 +158,7 @@ pub(super) fn notes(
     let mut notes = Vec::new();
     for (kind, host) in inventory.processes().filter(|it| dir.has(&it.0.config(it.1))) {
         let file = kind.config(host);
-        let shared = dir.parse(&file, |text| ConfigFile::parse(text).map(|it| it.shared))?;
+        let Ok(shared) = check(dir, &file) else { continue };
         let names = list(settings.of(kind).keys().filter(|it| !shared.contains_key(*it)));
         if !names.is_empty() {
             notes.push(format!("To follow the shared settings, delete from {file}: {names}."));

@@ -137,6 +137,10 @@ impl Generator {
     ) -> Result<(), Failure> {
         let file = kind.config(host);
         let (text, inherited) = if dir.has(&file) {
+            // The command has warned of it.
+            if edits::check(dir, &file).is_err() {
+                return Ok(());
+            }
             (dir.read(&file)?, toml::Table::new())
         } else {
             new_config(dir, inventory, kind, host, old)?

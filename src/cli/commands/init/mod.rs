@@ -319,7 +319,7 @@ fn remove(hosts: &Hosts) -> Result<Outcome, Failure> {
     let (mut dir, mut inventory, generator) = open(&hosts.out)?;
     // A repeated command finds its hosts in the archive.
     for host in &hosts.masters {
-        if let Some(id) = master_number(&dir, host, "id")? {
+        if let Some(id) = master_number(&dir, host, "id") {
             inventory.masters.entry(host.clone()).or_insert(id);
         }
     }
@@ -351,7 +351,7 @@ async fn replace(
     let (mut old_id, mut steps) = (old_id, Vec::new());
     let may_repeat = old == new && old_id.is_none() && dir.has(&format!("removed/{old}"));
     if let Some(id) = current.filter(|_| may_repeat)
-        && let Some(earlier) = master_number(&dir, old, "replaces")?
+        && let Some(earlier) = master_number(&dir, old, "replaces")
     {
         if running_member(&dir, old.address(inventory.port)).await == Some(u64::from(id)) {
             old_id = Some(earlier);
@@ -360,7 +360,7 @@ async fn replace(
             steps.push(format!("Master {id} does not answer as a member, so it is replaced too."));
         }
     }
-    let id = old_id.or(current).or(master_number(&dir, old, "id")?);
+    let id = old_id.or(current).or(master_number(&dir, old, "id"));
     let id = id.ok_or_else(|| usage(format!("{old} is not a master")))?;
     let (is_listed, hosts) = (inventory.masters.contains_key(new), [new.clone()]);
     let mut replaced = None;
@@ -381,7 +381,7 @@ async fn replace(
         dir.archive(Kind::Master, old)?;
         let replaced = replaced.insert(Replaced { id, edits });
         generator.write_successor(&mut dir, &inventory, new, replaced)?;
-    } else if !is_listed || master_number(&dir, new, "replaces")? != Some(id) {
+    } else if !is_listed || master_number(&dir, new, "replaces") != Some(id) {
         return Err(usage(match current {
             Some(current) => format!("the master on {old} has the id {current}, not {id}"),
             None => format!("{old} is not a master"),
@@ -417,10 +417,10 @@ async fn running_member(dir: &Directory, address: String) -> Option<u64> {
 }
 
 /// Reads an id from the current or last configuration of a host's master.
-fn master_number(dir: &Directory, host: &Host, key: &str) -> Result<Option<u32>, Failure> {
-    let Some(file) = dir.latest(host, "master.toml") else { return Ok(None) };
-    let own = dir.parse(&file, |text| ConfigFile::parse(text).map(|it| it.own))?;
-    Ok(own.get(key).and_then(|it| u32::try_from(it.as_integer()?).ok()))
+fn master_number(dir: &Directory, host: &Host, key: &str) -> Option<u32> {
+    let text = dir.read(&dir.latest(host, "master.toml")?).ok()?;
+    let own = ConfigFile::parse(&text).ok()?.own;
+    u32::try_from(own.get(key)?.as_integer()?).ok()
 }
 
 fn set_framework(flags: FrameworkFlags) -> Result<Outcome, Failure> {
@@ -475,11 +475,19 @@ fn open_with(out: &Path, changes: &Changes) -> Result<(Directory, Inventory, Gen
     Ok((dir, inventory, generator))
 }
 
-/// Refuses broken configurations, and lost shared settings, before anything is written.
+/// Refuses lost shared settings and an agent's broken configuration, which must list the masters.
+/// A master's only gets a warning, so that it holds up no renewal or replacement.
 fn check_configs(dir: &Directory, inventory: &Inventory) -> Result<(), Failure> {
-    let files = inventory.processes().map(|(kind, host)| kind.config(host));
-    for file in files.filter(|file| dir.has(file)) {
-        let shared = dir.parse(&file, |text| ConfigFile::parse(text).map(|it| it.shared))?;
+    let files = inventory.processes().map(|(kind, host)| (kind, kind.config(host)));
+    for (kind, file) in files.filter(|(_, file)| dir.has(file)) {
+        let shared = match edits::check(dir, &file) {
+            Err(failure) if kind == Kind::Master => {
+                let effect = "it gets no shared settings, and no host inherits its edits";
+                tracing::warn!("{}; {effect}", failure.text());
+                continue;
+            }
+            other => other?,
+        };
         if !shared.is_empty() && !dir.has(SETTINGS) {
             let advice = "restore it, or create an empty one to unset them";
             let text = format!("is missing, but {file} has shared settings; {advice}");

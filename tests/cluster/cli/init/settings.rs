@@ -144,3 +144,14 @@ fn a_repeated_command_changes_nothing() {
     let flags = ["id", "replaces", "work-dir"].map(|it| work.flag("hosts/c/master", it));
     assert_eq!(flags, ["7", "6", "/ssd/master"]);
 }
+
+#[test]
+fn a_broken_configuration_of_a_master_is_left_alone() {
+    let work = Workspace::new();
+    work.run(INIT);
+    fs::write(work.path("hosts/a/master.toml"), "{{ template }}").unwrap();
+    for words in ["renew", "add --masters d", "replace a e"] {
+        work.run(&format!("init {words} --out out"));
+    }
+    assert_eq!(work.read("removed/a/1/master.toml"), "{{ template }}");
+}
