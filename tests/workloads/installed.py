@@ -1,8 +1,8 @@
 """Hosts on which the package seems installed, so that the manual's commands run as written.
 
-Each host has a network namespace, and its own /etc/holdfast, /etc/prometheus and /var/lib. `ssh`
-enters a host, and `start` runs the commands of a systemd unit there. Of a unit's sandbox, only the
-user and the read-only shared storage apply.
+Each host has a network namespace, and its own /etc/holdfast, /etc/prometheus, /var/lib and /mnt.
+All share /mnt/backups. `ssh` enters a host, and `start` runs the commands of a systemd unit there.
+Of a unit's sandbox, only the user and a read-only /mnt apply.
 """
 
 import shlex
@@ -18,7 +18,10 @@ until [ -e "/run/netns/$1" ]; do shift; done
 host=$1; shift
 exec env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin \\
   nsenter --net="/run/netns/$host" unshare --mount sh -ec "
-    for it in etc/holdfast etc/prometheus var/lib; do mount --bind /run/hosts/$host/\\$it /\\$it; done
+    for it in etc/holdfast etc/prometheus var/lib mnt; do
+      mount --bind /run/hosts/$host/\\$it /\\$it
+    done
+    mount --bind /run/shared /mnt/backups
     cd /; $*"
 """
 
@@ -32,7 +35,7 @@ def prepare() -> None:
         ln holdfast bin; cp "$(command -v restic)" bin; chmod 755 bin/*
         mount --bind bin /usr/local/bin
         for it in /run /mnt; do mount -t tmpfs -o mode=755 none $it; done
-        mkdir /run/netns /mnt/backups; cp -a /etc /run/etc; mount --bind /run/etc /etc
+        mkdir /run/netns /run/shared; cp -a /etc /run/etc; mount --bind /run/etc /etc
         mkdir -p /etc/holdfast
         if ! id holdfast; then
           echo holdfast:x:5050:5050::/var/lib/holdfast:/bin/sh >> /etc/passwd
@@ -45,7 +48,7 @@ def prepare() -> None:
 def add(host: str) -> None:
     """Creates a host. Its files are in memory, because a slow or full disk would raise alerts."""
     hosts.connect(host)
-    for folder in "etc/holdfast", "etc/prometheus", "var/lib":
+    for folder in "etc/holdfast", "etc/prometheus", "var/lib", "mnt/backups":
         Path("/run/hosts", host, folder).mkdir(parents=True)
 
 
