@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use client::{Client, ConfigError, Credential};
 use raft::{Node, Role};
-use schema::{AddMember, MemberId, ReplaceMember, routes};
+use schema::{AddMember, MemberId, MemberRole, ReplaceMember, routes};
 
 use crate::config::{Config, Join};
 use crate::machine::Replica;
@@ -72,7 +72,12 @@ async fn replace(client: &Client, change: ReplaceMember) -> Result<(), client::E
         client.call(routes::remove_server(&MemberId { id: old.id })).send().await?;
     }
     if members.iter().any(|it| it.id == change.old && it.peer != change.peer) {
-        client.call(routes::replace_server(&change)).send().await?;
+        // The only voter stays, because agents and clients learn the new address from it.
+        if members.iter().any(|it| it.id != change.old && it.role == MemberRole::Voter) {
+            client.call(routes::replace_server(&change)).send().await?;
+        } else {
+            tracing::warn!("once this master votes, run `holdfast server remove {}`", change.old);
+        }
     }
     let ReplaceMember { new: id, peer, .. } = change;
     client.call(routes::add_server(&AddMember { id, peer })).send().await?;

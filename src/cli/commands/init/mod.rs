@@ -392,16 +392,17 @@ async fn replace(
     save_inventory(&mut dir, &inventory)?;
     let edits = replaced.as_ref().map(|it| &it.edits);
     steps.extend(edits::new_host_notes(&dir, &inventory, Kind::Master, new, edits)?);
-    let new_id = inventory.masters[new];
     if old == new && replaced.is_some() {
         steps.push(format!("On {new}: stop the old master, and empty its work directory."));
-    } else if old != new && inventory.masters.len() == 1 {
-        steps.push(format!("Keep the master on {old} running until master {new_id} is a voter."));
     }
     let files = dir.path(&Kind::Master.folder(new));
     let copy = format!("rsync -a --chown=holdfast:holdfast {files}* root@{new}:/etc/holdfast/");
     steps.extend((!inventory.in_place).then_some(copy));
     steps.extend(start_steps(&dir, &inventory, &hosts, &[]));
+    if old != new && inventory.masters.len() == 1 {
+        steps.push(format!("Keep {old} running until `holdfast server list` shows two voters."));
+        steps.extend([format!("holdfast server remove {id}"), import_step(&dir)]);
+    }
     steps.push(prometheus::step(&dir, &inventory));
     Ok((dir, steps))
 }

@@ -192,6 +192,23 @@ async fn cluster_runs_a_service_and_refuses_callers_without_credentials() {
 }
 
 #[tokio::test]
+async fn the_only_master_is_replaced() {
+    let (work, port, old) = (Workspace::new(), free_port(), MASTERS[0]);
+    work.run(&format!("init --masters {old} --out out --in-place --port {port}"));
+    work.run("context import out/clients/context.toml");
+    work.run("context use out");
+    let mut cluster = Secured { work, port, processes: BTreeMap::new() };
+    cluster.start("master", old);
+    cluster.wait_for("server list", " leader ", 1).await;
+    let steps = cluster.work.run(&format!("init replace {old} {NEW_HOST} --out out"));
+    assert!(steps.contains("holdfast server remove 1"), "{steps}");
+    cluster.start("master", NEW_HOST);
+    cluster.wait_for("server list", " voter ", 2).await;
+    cluster.work.run("server remove 1");
+    cluster.wait_for("server list", old, 0).await;
+}
+
+#[tokio::test]
 async fn a_refusal_of_plain_http_names_the_unused_context() {
     let cluster = Secured::deploy(&[NEW_HOST]).await;
     let master = format!("{}:{}", MASTERS[0], cluster.port);
