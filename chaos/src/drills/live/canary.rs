@@ -74,7 +74,7 @@ pub(super) async fn create(
             return Ok(canaries);
         }
     }
-    anyhow::bail!("no active agent has {} MB of unreserved disk or memory free", 4.0 * SIZE_MB)
+    anyhow::bail!("no active agent has {} MiB of unreserved disk or memory free", 4.0 * SIZE_MB)
 }
 
 /// Waits until the masters have purged this drill's canaries and the agents have confirmed that.
