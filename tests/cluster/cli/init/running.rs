@@ -204,7 +204,7 @@ async fn the_only_master_is_replaced() {
     assert!(steps.contains("holdfast server remove 1"), "{steps}");
     cluster.start("master", NEW_HOST);
     cluster.wait_for("server list", " voter ", 2).await;
-    cluster.work.run("server remove 1");
+    cluster.work.run("server remove 1 --yes");
     cluster.wait_for("server list", old, 0).await;
 }
 
