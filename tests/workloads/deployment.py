@@ -141,7 +141,9 @@ class Deployment:
 
     def deploy(self) -> None:
         script = "".join(blocks("operate/deploy.md#Start the cluster"))
-        script = script.replace("init ", "init --master-flag root-submissions=false ", 1)
+        # With the default timeout, a busy machine causes unplanned elections, and thus an alert.
+        added = "--master-flag root-submissions=false --master-flag election-timeout=2secs"
+        script = script.replace("init ", f"init {added} ", 1)
         self.shared = re.findall(r"--(master|agent)-flag ([\w-]+)=(\S+)", script)
         self.follow(script)
         self.update_prometheus()
@@ -216,7 +218,7 @@ def main(folder: str) -> None:
             step()
             print(f"deployment {step.__name__}: ok in {time.monotonic() - begin:.0f} s")
     except Failed:
-        subprocess.run("tail -n 15 ./*.log; ./holdfast doctor", shell=True, check=False)
+        subprocess.run("tail -n 8 ./*.log; ./holdfast doctor", shell=True, check=False)
         raise
 
 
