@@ -547,7 +547,12 @@ fn start_steps(
         if inventory.in_place {
             format!("holdfast {kind} --config {}.toml &", dir.path(&kind.folder(host)))
         } else {
-            format!("On {host}: systemctl enable --now holdfast-{kind}")
+            // The unit does not let a master create the directory of its backups.
+            let config = dir.parse(&kind.config(host), crate::document::toml).unwrap_or_default();
+            let backups = config.get("snapshot-dir").and_then(toml::Value::as_str);
+            let prepare = backups.map(|it| format!("install -d -o holdfast '{it}' && "));
+            let prepare = prepare.unwrap_or_default();
+            format!("On {host}: {prepare}systemctl enable --now holdfast-{kind}")
         }
     });
     steps.collect()

@@ -41,6 +41,7 @@ impl Secured {
                 }
                 ["systemctl", .., "holdfast-agent"] => self.start_joined(),
                 ["systemctl", .., "holdfast-master"] => self.start("master", host),
+                ["install", "-d", ..] => {}
                 ["rsync", .., files, _] => assert_eq!(files, format!("out/hosts/{host}/master*")),
                 ["holdfast", ref words @ ..] => drop(self.work.run(&words.join(" "))),
                 _ => panic!("{heading}: cannot replay '{line}'"),
