@@ -348,7 +348,9 @@ test("a team creates a service, is led to a wrong line, and sees why it crashes"
   assert.match(await control("Logs", tab).getAttribute("href"), /counter-0.*stream=stderr/);
   await tab.goto("/ui/");
   await seeOnReload(".notice", /holdfast task logs \S+ --both/, tab);
-  assert.equal(await tab.locator("#content .notice.bad").count(), 1);
+  // A busy machine adds findings about its disk.
+  const problems = await tab.locator("#content .notice.bad", { hasNotText: "fsync" }).allInnerTexts();
+  assert.equal(problems.length, 1, problems.join("\n"));
   await tab.close();
 });
 
