@@ -166,8 +166,12 @@ fn agent_flags(argv: &[String]) -> Result<(agent::Flags, Origins, Notes), Failur
         // A lookup of a master's name may still be blocked.
         runtime.shutdown_background();
         match updated {
-            Ok(true) => return AGENT.parse_with_notes(argv),
-            Ok(false) => {}
+            Ok(Some(changes)) => {
+                let (flags, origins, mut notes) = AGENT.parse_with_notes(argv)?;
+                notes.warnings.push(format!("updated the shared settings in {path}: {changes}"));
+                return Ok((flags, origins, notes));
+            }
+            Ok(None) => {}
             Err(reason) => notes.warnings.push(format!(
                 "cannot update the shared settings, so those in {path} apply until the next \
                  start: {reason}"

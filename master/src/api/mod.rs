@@ -228,7 +228,7 @@ async fn serve(app: &App, request: &mut ApiRequest, route: Route, id: &str) -> O
         }
         Route::ListElections => respond::json(request, &app.elections.list(&app.handle)),
         Route::GetFitness => servers::fitness(app, request).await,
-        Route::GetSettings => extension::settings::show(app, request),
+        Route::GetSettings => Box::pin(extension::settings::show(app, request)).await,
         Route::ListServers => servers::list(app, request),
         Route::AddServer => servers::change(app, request, MemberCall::Add).await,
         Route::PromoteServer => servers::change(app, request, MemberCall::Promote).await,

@@ -22,6 +22,7 @@ pub(super) fn all(survey: &Survey) -> Vec<Finding> {
         }
     }
     settings.retain(|_, holders| holders.len() > 1);
+    let agents = Vec::from_iter(settings.remove_entry("agent-settings"));
     let (files, flags): (Vec<_>, Vec<_>) =
         settings.into_iter().partition(|(name, _)| FILES.contains(name));
     let edit = format!(
@@ -32,7 +33,12 @@ pub(super) fn all(survey: &Survey) -> Vec<Finding> {
         "give every master the same file for each setting, also in the directory of `holdfast \
          init`, and {RESTART}"
     );
-    [finding(&flags, edit), finding(&files, copy)].into_iter().flatten().collect()
+    let share = "copy master/issuer/agent-settings.toml from the directory of `holdfast init` to \
+                 every master, then restart the joined agents";
+    [finding(&flags, edit), finding(&files, copy), finding(&agents, share.to_owned())]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 fn finding(settings: &[(&str, Holders<'_>)], advice: String) -> Option<Finding> {

@@ -52,7 +52,7 @@ pub(super) async fn authorities(identities: &Identities) -> Result<Authorities, 
 }
 
 /// Reads the agents' shared settings, which are optional.
-pub(super) async fn agent_settings(
+pub(crate) async fn agent_settings(
     identities: &Identities,
 ) -> Result<Option<String>, TokenRefusal> {
     let path = identities.issuer_dir.join("agent-settings.toml");

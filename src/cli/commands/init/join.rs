@@ -177,17 +177,18 @@ pub(crate) async fn run(output: Output, flags: Join) -> Result<(), Failure> {
     print(&format!("joined as {host}; wrote {}\n\nNext:\n  {next}\n", dir.path(CONFIG)))
 }
 
-/// Writes the masters' shared settings into the config file of a joined agent, and returns whether
-/// it has changed. Any other agent is left alone.
+/// Writes the masters' shared settings into the config file of a joined agent, and describes any
+/// change. Any other agent is left alone.
 pub(crate) async fn update_shared_settings(
     path: &str,
     flags: &agent::Flags,
-) -> Result<bool, String> {
+) -> Result<Option<String>, String> {
     let Some(shared) = Box::pin(agent::fetch_shared_settings(flags)).await? else {
-        return Ok(false);
+        return Ok(None);
     };
     let old = edge::input::read_file(path).map_err(|error| format!("{path}: {error}"))?;
     let mut config = ConfigFile::parse(&old)?;
+    let before = config.shared.clone();
     config.shared = settings::check(Kind::Agent, document::toml(&shared)?)?;
     // Of the generated lines that can be shared, only the ports depend on the host.
     let port = Address::parse_lenient(&flags.listen).map(|it| it.port.saturating_sub(1));
@@ -196,7 +197,7 @@ pub(crate) async fn update_shared_settings(
     let new =
         config.render(AGENT, &configs::agent(&inventory, &Ipv4Addr::LOCALHOST.into(), &paths));
     if new == old {
-        return Ok(false);
+        return Ok(None);
     }
     let write = || -> std::io::Result<()> {
         let real = std::fs::canonicalize(path)?;
@@ -208,7 +209,8 @@ pub(crate) async fn update_shared_settings(
         AGENT.parse_alone::<agent::Flags>(&argv).map_err(std::io::Error::other)?;
         draft.commit()
     };
-    write().map(|()| true).map_err(|error| format!("{path}: {error}"))
+    let changes = settings::differences(&before, &ConfigFile::parse(&new)?.shared);
+    write().map(|()| Some(changes)).map_err(|error| format!("{path}: {error}"))
 }
 
 /// Reads the authorities without verifying the master. The request has no secret, and the caller

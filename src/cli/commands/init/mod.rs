@@ -291,9 +291,11 @@ fn create(flags: &Create) -> Result<Outcome, Failure> {
 
 fn set(out: &Path, changes: &Changes) -> Result<Outcome, Failure> {
     let (mut dir, inventory, generator) = open_with(out, changes)?;
+    let old = read_settings(&dir, &Changes::default());
     dir.write(SETTINGS, &generator.settings.text)?;
     generator.write(&mut dir, &inventory, Certificates::Keep)?;
-    let mut steps = copy_steps(&dir, &inventory);
+    let mut steps = old.map(|old| generator.settings.notes(&old)).unwrap_or_default();
+    steps.extend(copy_steps(&dir, &inventory));
     steps.push("If the masters' flags have changed, restart the masters one at a time.".into());
     steps.push("If the agents' flags have changed, restart the agents, also joined ones.".into());
     Ok((dir, steps))
@@ -363,6 +365,8 @@ async fn replace(
     let id = old_id.or(current).or(master_number(&dir, old, "id"));
     let id = id.ok_or_else(|| usage(format!("{old} is not a master")))?;
     let (is_listed, hosts) = (inventory.masters.contains_key(new), [new.clone()]);
+    // The old master may never have started, and so never have removed its own predecessor.
+    let earlier = master_number(&dir, old, "replaces");
     let mut replaced = None;
     if current == Some(id) {
         if old != new && is_listed {
@@ -384,7 +388,7 @@ async fn replace(
     } else if !is_listed || master_number(&dir, new, "replaces") != Some(id) {
         return Err(usage(match current {
             Some(current) => format!("the master on {old} has the id {current}, not {id}"),
-            None => format!("{old} is not a master"),
+            None => format!("{old} is not a master in {INVENTORY}. {}", leftover_step(id)),
         }));
     }
     generator.write(&mut dir, &inventory, Certificates::Keep)?;
@@ -403,8 +407,13 @@ async fn replace(
         steps.push(format!("Keep {old} running until `holdfast server list` shows two voters."));
         steps.extend([format!("holdfast server remove {id}"), import_step(&dir)]);
     }
+    steps.extend(earlier.map(leftover_step));
     steps.push(prometheus::step(&dir, &inventory));
     Ok((dir, steps))
+}
+
+fn leftover_step(id: u32) -> String {
+    format!("If master {id} is still listed once its successor votes: holdfast server remove {id}")
 }
 
 /// Returns the id of the master at an address, if it answers and has joined the cluster.

@@ -31,6 +31,8 @@ const LOCATIONS: &str = "listen advertise peer-listen ip port advertise-ip adver
                          issuer-dir credential credentials http-credentials acls secrets-key";
 /// Flags that every host can have only with a wildcard or loopback address.
 const LISTENERS: &str = "zk-listen dns-listen";
+/// Flags that an agent compares with its checkpoint.
+const CHECKPOINTED: &str = "resources attributes default-role default-ports domain";
 
 /// Flags of `init set`.
 #[derive(Debug, Default, Args)]
@@ -88,12 +90,41 @@ impl Settings {
         Ok(new)
     }
 
+    /// Names the changes from `old` that may surprise. It quotes no value, which may be secret.
+    pub(super) fn notes(&self, old: &Self) -> Vec<String> {
+        let mut notes = Vec::new();
+        for kind in [Kind::Master, Kind::Agent] {
+            for (name, value) in old.of(kind) {
+                if self.of(kind).get(name).is_some_and(|new| new != value) {
+                    notes.push(format!(
+                        "The {kind}s' earlier {name} is replaced. To extend a list, give all items."
+                    ));
+                }
+            }
+        }
+        for name in CHECKPOINTED.split(' ').filter(|it| self.agent.get(*it) != old.agent.get(*it)) {
+            notes.push(format!(
+                "Try one agent first: one that has run may refuse to restart after a change of \
+                 {name}; see its --reconfiguration-policy."
+            ));
+        }
+        notes
+    }
+
     pub(super) fn of(&self, kind: Kind) -> &Table {
         match kind {
             Kind::Master => &self.master,
             Kind::Agent => &self.agent,
         }
     }
+}
+
+/// Names the settings that differ, as in `gc-delay set, isolation removed`.
+pub(super) fn differences(old: &Table, new: &Table) -> String {
+    let set = new.keys().filter(|name| old.get(*name) != new.get(*name));
+    let removed = old.keys().filter(|name| !new.contains_key(*name));
+    let all = set.map(|it| format!("{it} set")).chain(removed.map(|it| format!("{it} removed")));
+    all.collect::<Vec<_>>().join(", ")
 }
 
 pub(super) fn is_among(list: &str, name: &str) -> bool {
@@ -204,6 +235,9 @@ pub(super) fn check(kind: Kind, written: Table) -> Result<Table, String> {
 fn check_master(mut argv: Vec<String>) -> Result<(), String> {
     argv.extend(["--id=1", "--peers=1=127.0.0.1:6050", "--work-dir=/"].map(String::from));
     let (flags, warnings) = crate::MASTER.parse_alone::<master::config::Flags>(&argv)?;
+    if let Some(dir) = flags.snapshots.snapshot_dir.as_ref().filter(|it| it.is_relative()) {
+        return Err(format!("master: --snapshot-dir {}: expected an absolute path", dir.display()));
+    }
     // These only need the credentials and certificates that every host has.
     let mut flags = master::config::Flags {
         authenticate_http: false,

@@ -166,6 +166,7 @@ async fn hosts_and_teams_change_without_a_restart() {
     cluster.start_joined();
     cluster.wait_for_log("agent", "joined", "registered").await;
     assert_eq!(cluster.work.flag("joined/agent", "gc-delay"), "2days");
+    cluster.wait_for_log("agent", "joined", "gc-delay set").await;
     cluster.wait_for("task exec counter-0 -- head -n 2 data/history", "started at", 2).await;
     assert_eq!(cluster.agent_of_instance(), agent);
 

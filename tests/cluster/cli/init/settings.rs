@@ -45,6 +45,9 @@ fn settings_reach_every_host_that_has_no_value_of_its_own() {
     assert_eq!(work.flag("hosts/b/master", "offer-timeout"), "9s");
     assert_eq!(work.flag("hosts/e/master", "offer-timeout"), "1m");
     assert_eq!(work.flag("hosts/y/agent", "isolation"), "auto");
+    let notes =
+        work.run("init set --master-flag offer-timeout=2m --agent-flag attributes=a:b --out out");
+    assert!(notes.contains("offer-timeout is replaced") && notes.contains("may refuse"), "{notes}");
 
     fs::remove_file(work.path("settings.toml")).unwrap();
     work.assert_fails("init renew --out out", "settings.toml: is missing");
@@ -68,6 +71,7 @@ fn a_bad_setting_is_refused_before_any_file_is_written() {
         ("--master-flag election-timeout=1ms", "at least twice"),
         ("--master-flag snapshot-keep=3", "--snapshot-dir"),
         ("--master-flag snapshot-dir", "snapshot-dir=VALUE"),
+        ("--master-flag snapshot-dir=here", "absolute"),
         ("--master-flag id=3", "'id' belongs to one host"),
         ("--master-flag zk-listen=192.0.2.1:2181", "0.0.0.0:PORT"),
         ("--agent-flag backup-dirs=relative", "absolute"),
@@ -138,11 +142,12 @@ fn a_repeated_command_changes_nothing() {
         work.run(&line);
         assert_eq!(changed_by(&work, &line), [""; 0], "{line}");
     }
-    work.assert_fails("init replace a d --out out", "a is not a master");
+    work.assert_fails("init replace a d --out out", "holdfast server remove 1");
     work.assert_fails("init replace c c --old-id 2 --out out", "has the id 6");
     work.run("init replace c c --old-id 6 --out out");
     let flags = ["id", "replaces", "work-dir"].map(|it| work.flag("hosts/c/master", it));
     assert_eq!(flags, ["7", "6", "/ssd/master"]);
+    assert!(work.run("init replace e f --out out").contains("holdfast server remove 1"));
 }
 
 #[test]
