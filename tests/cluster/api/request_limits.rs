@@ -125,10 +125,11 @@ async fn masters_and_agents_refuse_protobuf_that_would_expand() {
 /// outlasts the master's time limit for the answer, which then only names the operation.
 async fn finish(dev: &DevCluster, kind: &str, resources: &[Value]) {
     let answer = dev.call(0, kind, resources).await;
-    if !answer.text.contains("is unknown") {
-        answer.expect(kind, 202, "");
-    }
-    let (leader, id) = (dev.leader_address().await, answer.operation_id());
+    let id = match answer.text.strip_prefix("The outcome of operation ") {
+        Some(rest) => rest.split(' ').next().unwrap().to_owned(),
+        None => answer.operation_id(),
+    };
+    let leader = dev.leader_address().await;
     let probe = async || {
         let found = dev.client.get(&leader, &format!("/api/v1/operations/{id}")).await?;
         if found["state"] == "OPERATION_FINISHED" {

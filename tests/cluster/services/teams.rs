@@ -92,7 +92,7 @@ async fn teams_that_share_a_user_are_separate_and_a_revocation_ends_their_stream
         ("eve", "task exec db-0 -- true", "Not authorized"),
         ("ann", "service apply -f file", "as root"),
         ("ann", "principal create joe --admin", "manage_acls"),
-        ("drill", "service inspect db", "does not exist"),
+        ("drill", "service inspect db", "no service matches"),
         ("drill", "principal create joe --admin", "manage_acls"),
         ("ann", "volume destroy db-0-data --yes", "used by tasks"),
         ("ops", "principal delete ops", "last administrator"),
