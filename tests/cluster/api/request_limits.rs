@@ -126,7 +126,7 @@ async fn masters_and_agents_refuse_protobuf_that_would_expand() {
 async fn finish(dev: &DevCluster, kind: &str, resources: &[Value]) {
     let answer = dev.call(0, kind, resources).await;
     let id = match answer.text.strip_prefix("The outcome of operation ") {
-        Some(rest) => rest.split(' ').next().unwrap().to_owned(),
+        Some(rest) => rest.split(' ').next().unwrap(),
         None => answer.operation_id(),
     };
     let leader = dev.leader_address().await;
