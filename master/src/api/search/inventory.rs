@@ -174,7 +174,7 @@ impl Row for OperationRow<'_> {
                     result.into_iter().filter(|it| it.volume_id().is_some()).collect();
                 let shown = if volumes.is_empty() { subject } else { &volumes };
                 let named = shown.iter().take(RESOURCES_MAX);
-                Field::List(named.map(|it| it.to_unreserved().human().to_string()).collect())
+                Field::List(named.map(|it| it.to_unreserved().human().mib().to_string()).collect())
             }
         }
     }
