@@ -4,12 +4,15 @@
 use std::fmt;
 use std::path::Path;
 
+use serde_json::{Value, json};
 use tracing::warn;
 
 use agent_protocol::message::AgentInfo;
 use resources::cluster::attribute::{Attribute, AttributeValue};
+use resources::format::{downgrade, parse};
 use resources::operation::conversion::CheckpointMismatch;
 use resources::set::Resources;
+use resources::types::role::Role;
 
 use crate::RunError;
 use crate::config::{Config, ReconfigurationPolicy};
@@ -116,10 +119,33 @@ fn difference(
     };
     (!fits).then(|| Difference {
         flag: "resources",
-        expected: describe(&before),
-        found: describe(&after),
+        expected: flag_value(&before),
+        found: flag_value(&after),
         is_addition,
     })
+}
+
+/// Returns a value of `--resources` that declares exactly these resources. It names every role and
+/// every detectable resource, so that neither `--default-role` nor the machine changes its meaning.
+pub(crate) fn flag_value(resources: &Resources) -> String {
+    let absent = ["cpus", "mem", "disk", "ports"];
+    let absent = absent.into_iter().filter(|name| resources.iter().all(|it| it.name != *name));
+    let items = resources.iter().map(|it| {
+        format!("{}({}):{}", it.name, it.reservation_role().map_or("*", Role::as_str), it.value)
+    });
+    let zeros =
+        absent.clone().map(|name| format!("{name}:{}", if name == "ports" { "[]" } else { "0" }));
+    let text = Vec::from_iter(items.chain(zeros)).join(";");
+    if parse::resources_text(&text, &Role::star()).is_ok_and(|it| it == *resources) {
+        return text;
+    }
+    // Only JSON can describe the source of a disk.
+    let zeros = absent.map(|name| match name {
+        "ports" => json!({"name": name, "type": "RANGES", "ranges": {"range": []}}),
+        _ => json!({"name": name, "type": "SCALAR", "scalar": {"value": 0}}),
+    });
+    let forms = resources.iter().map(|it| json!(downgrade::resource(it)));
+    forms.chain(zeros).collect::<Value>().to_string()
 }
 
 /// Lists resources for an operator, such as `cpus 4; disk 512 MiB (role ads, static)`.
@@ -183,8 +209,6 @@ pub(super) fn attributes(attributes: &[Attribute]) -> String {
 #[cfg(test)]
 mod tests {
     use agent_protocol::message::Domain;
-    use resources::format::parse;
-    use resources::types::role::Role;
 
     use super::*;
 

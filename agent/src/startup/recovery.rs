@@ -90,8 +90,9 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let info = describe_agent(config, declared);
     let boot_id = detect::boot_id(config);
     let path = checkpoint::path_of(work_dir);
-    let forgets_agent_id = reconfiguration::compare(config, &stored, &info, &boot_id, &path)?;
+    // This comes first, because the other refusal promises a start after a reboot.
     let total = apply_to_declared(&stored, &info, &path)?;
+    let forgets_agent_id = reconfiguration::compare(config, &stored, &info, &boot_id, &path)?;
     let mut isolation = probe_isolation(config, work_dir, &info)?;
 
     // All checks have passed; writes start here.
@@ -404,6 +405,6 @@ pub(crate) fn apply_to_declared(
     applied.map_err(|source| RunError::IncompatibleResources {
         path: path.display().to_string(),
         source,
-        earlier: reconfiguration::describe(&last.iter().collect()),
+        earlier: reconfiguration::flag_value(&last.iter().collect()),
     })
 }

@@ -189,7 +189,7 @@ fn a08_changed_flags_are_taken_or_explained() {
     let before = snapshot_tree(fixture.work_dir());
     for less in ["cpus:4;mem:64;disk:900", "cpus:4;mem:63;disk:1000", "cpus:4;mem:64;disk:20"] {
         let text = super::harness::one_line(&start(less).unwrap_err());
-        assert!(text.contains("resources was 'cpus 4; disk 1000 MiB; mem 64 MiB; "), "{text}");
+        assert!(text.contains("'cpus(*):4;disk(*):1000;mem(*):64;"), "{text}");
         assert_eq!(snapshot_tree(fixture.work_dir()), before, "{text}");
     }
     for more in

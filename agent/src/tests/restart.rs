@@ -1,6 +1,7 @@
 //! Tests restarts with changed flags and after reboots. A refused start must not modify any file.
 
 use resources::types::id::{AgentId, Seq};
+use serde_json::json;
 
 use super::harness::{Agent, DiskKind, Fixture, config, one_line, snapshot_tree};
 
@@ -59,15 +60,41 @@ fn incompatible_flags_are_explained() {
     assert!(text.contains("attributes was 'rack:a' at the last start, now 'rack:a;more:b'"));
     assert!(text.contains("or with --reconfiguration-policy additive"), "{text}");
     let text = restarts.start_error(&["--resources", "cpus:5;mem:64;disk:1000", same[2], same[3]]);
-    assert!(text.contains("cpus 4") && text.contains("now 'cpus 5"), "{text}");
+    assert!(text.contains("cpus(*):4") && text.contains("now 'cpus(*):5"), "{text}");
     assert!(text.contains("or with --reconfiguration-policy additive"), "{text}");
     let less = ["--resources", "cpus:3;mem:64;disk:1000", same[2], same[3]];
     for policy in ["equal", "additive"] {
         let flags = [&less[..], &["--reconfiguration-policy", policy]].concat();
         let text = restarts.start_error(&flags);
-        assert!(text.contains("now 'cpus 3") && !text.contains("or with"), "{text}");
+        assert!(text.contains("now 'cpus(*):3") && !text.contains("or with"), "{text}");
     }
     assert_eq!(id_of(&restarts.start(&same)), Some("S0"));
+}
+
+#[test]
+fn the_advised_resources_start_the_agent() {
+    let disk = tempfile::tempdir().unwrap();
+    let source = json!({"source": {"type": "PATH", "path": {"root": disk.path()}}});
+    let with_path = json!([
+        {"name": "disk", "type": "SCALAR", "scalar": {"value": 9}, "role": "ads", "disk": source},
+        {"name": "mem", "type": "SCALAR", "scalar": {"value": 0}},
+        {"name": "ports", "type": "RANGES", "ranges": {"range": []}},
+    ]);
+    for first in [
+        "cpus:0.25;disk(ads):1234567.125;ports:[1-5,9-9];zones:{a,b}",
+        "mem:0;ports:[]",
+        &with_path.to_string(),
+    ] {
+        let fixture = Fixture::new(DiskKind::Root);
+        let start = |resources: &str, role: &str| {
+            let flags = ["--resources", resources, "--default-role", role];
+            let agent = Agent::try_start(&config(fixture.work_dir(), &flags));
+            agent.map(|it| it.total().clone()).map_err(|error| one_line(&error))
+        };
+        let total = start(first, "*").unwrap();
+        let refusal = start(first, "web").unwrap_err();
+        assert_eq!(start(refusal.split('\'').nth(1).unwrap(), "web"), Ok(total), "{refusal}");
+    }
 }
 
 #[test]
@@ -117,6 +144,7 @@ fn reservations_must_fit_under_any_policy() {
     let restarts = Restarts::new();
     for flags in [
         &["--resources", "cpus:4;mem:64;disk:99", "--boot-id", "b2"][..],
+        &["--resources", "cpus:4;mem:64;disk:99"],
         &["--resources", "disk:50", "--reconfiguration-policy", "additive", "--boot-id", "b2"],
         &["--resources", "cpus:4;mem:64;disk(ads):1000", "--boot-id", "b2"],
     ] {
@@ -124,7 +152,7 @@ fn reservations_must_fit_under_any_policy() {
         assert!(text.contains("incompatible agent resources"), "{text}");
         assert!(text.contains("(role ads, principal ops"), "whose: {text}");
         assert!(
-            text.contains("first start again with the --resources of the last start, 'cpus 4"),
+            text.contains("first start again with the --resources of the last start, 'cpus(*):4"),
             "{text}"
         );
         assert!(text.contains("a destroyed volume loses its data"), "{text}");
