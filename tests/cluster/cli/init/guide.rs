@@ -101,6 +101,21 @@ impl Secured {
         assert_eq!(self.work.flag("hosts/127.0.0.3/master", "id"), "6");
     }
 
+    /// One master has missed the copy of the agents' settings.
+    fn check_outdated_agent_settings(&self) {
+        let file = self.work.path("hosts/127.0.0.2/master/issuer/agent-settings.toml");
+        let current = fs::read_to_string(&file).unwrap();
+        let report = |text: &str| {
+            fs::write(&file, text).unwrap();
+            String::from_utf8(self.work.command("doctor -o json").output().unwrap().stdout).unwrap()
+        };
+        let outdated = report("");
+        assert!(outdated.contains("differ: agent-settings (flags "), "{outdated}");
+        assert!(outdated.contains("on masters 1, 3; unset on master 2)"), "{outdated}");
+        assert!(!outdated.contains("/srv"), "{outdated}");
+        assert!(!report(&format!("# A comment\n{current}")).contains("agent-settings"));
+    }
+
     fn check_refusals(&self, used: &str, expired: &str) {
         let mut foreign: tls::join::JoinToken = used.parse().unwrap();
         foreign.pin = "0".repeat(64);
@@ -136,6 +151,7 @@ async fn hosts_and_teams_change_without_a_restart() {
     cluster.wait_for("token list", &format!("{id}  expired"), 1).await;
     cluster.check_refusals(&used, &expired);
     cluster.check_unfit_issuer();
+    cluster.check_outdated_agent_settings();
 
     // A copy of the machine would send the same request.
     let line = cluster.join_line(
