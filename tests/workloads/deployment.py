@@ -101,7 +101,9 @@ class Deployment:
         match command.split():
             case ["systemctl", "reload", "prometheus"]:
                 self.prometheus.send_signal(signal.SIGHUP)
-            case ["systemctl", "enable", "--now", "holdfast-drill.timer"]:
+            case ["systemctl", "enable", "--now", "holdfast-drill.timer" as name]:
+                require((ROOT / "packaging/systemd" / name).exists(), f"{name} is missing")
+            case ["systemctl", "start", "holdfast-drill.service"]:
                 drill = installed.start(host, ROOT / "packaging/systemd/holdfast-drill.service")
                 require(drill.wait(hosts.DEADLINE) == 0, "the timer's service has failed")
             case ["systemctl", "enable", "--now", name]:
@@ -187,7 +189,7 @@ class Deployment:
         holdfast("backup create db-0 --wait")
 
     def drill(self) -> None:
-        script = blocks("operate/deploy.md#Monitoring, backups and drills")[0]
+        script = blocks("operate/drills.md#Scheduled drills")[0]
         self.follow(script.replace(FIRST_MASTERS[0], self.masters[0]), self.masters[0])
         addresses = [f"{host}:5050" for host in self.masters]
         expect("master_drill_failover_seconds > 0", "instance", addresses)
