@@ -27,6 +27,8 @@ pub(crate) struct ClusterSize {
     /// Whether an operator moves volumes and instances.
     pub(crate) has_moves: bool,
     pub(crate) has_declarers: bool,
+    /// The number of runners of live drills.
+    pub(crate) drillers: usize,
 }
 
 /// A kind of fault. Master faults usually hit the leader.
@@ -188,6 +190,7 @@ impl FaultProfile {
                 has_services: false,
                 has_moves: false,
                 has_declarers: false,
+                drillers: 0,
             },
             duration: Duration::from_secs(6),
             fault_interval_ms: interval_ms..interval_ms * 2,
@@ -223,6 +226,9 @@ impl FaultProfile {
         // The drains of a mover would take their reservations along.
         let wants_declarers = seed % 10 == 3 || std::env::var_os("SIM_DESIRED").is_some();
         profile.size.has_declarers = wants_declarers && !profile.size.has_moves;
+        if seed % 20 == 8 || std::env::var_os("SIM_DRILLS").is_some() {
+            profile.size.drillers = 2;
+        }
         profile
     }
 
@@ -254,6 +260,7 @@ impl FaultProfile {
                 has_services: false,
                 has_moves: false,
                 has_declarers: false,
+                drillers: 0,
             },
             duration: Duration::ZERO,
             fault_interval_ms: 500..7_000,

@@ -102,6 +102,14 @@ fn database() {
     seeds::assert_covered(&runs, &routine::coverage::REQUIRED_OF_DATABASE);
 }
 
+/// Runs a seed in which drills pass, and one loses its runner.
+#[test]
+fn drills() {
+    let runs = seeds::run([48], 1);
+    seeds::assert_passed(&runs);
+    seeds::assert_covered(&runs, &["drills Passed", "drills Expired"]);
+}
+
 /// Checks that a seed produces the same trace in two processes, so that no real clock, hash order,
 /// thread or unseeded random number affects a run.
 #[test]

@@ -56,7 +56,7 @@ impl SeedRun {
 
 /// Returns the command that replays `seed`.
 fn replay_command(seed: u64) -> String {
-    let switches = ["SIM_SERVICES", "SIM_MOVES", "SIM_DESIRED"].into_iter();
+    let switches = ["SIM_SERVICES", "SIM_MOVES", "SIM_DESIRED", "SIM_DRILLS"].into_iter();
     let set = switches.filter(|name| std::env::var_os(name).is_some());
     let set: String = set.flat_map(|name| [name, "=1 "]).collect();
     format!("{set}{SEED_VAR}={seed} cargo test --test sim -- --exact replay --nocapture")

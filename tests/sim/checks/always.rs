@@ -130,6 +130,8 @@ impl InvariantChecker {
             let mut removed = state.member_operations().filter_map(|it| it.change.removed_member());
             let is_explained = match new.cause {
                 Some(ElectionCause::Unplanned) => true,
+                // The final check compares the terms.
+                Some(ElectionCause::Drill) => state.drill_log().recent().next().is_some(),
                 Some(ElectionCause::Stop) => self.stopped.contains(&old.leader.0),
                 Some(ElectionCause::Membership) => removed.any(|id| id == old.leader),
                 _ => false,

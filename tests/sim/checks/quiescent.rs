@@ -72,6 +72,7 @@ pub(crate) fn check_final_state(run: &FinalState<'_>) -> Result<(), Violation> {
     operations_are_terminal(run.state)?;
     checkpoints_match_the_log(run)?;
     volumes_have_their_directories(run)?;
+    run.observations.drills.check(run.state)?;
     if run.observations.routine.is_some() {
         // The other checks need the records of all operations, of which a restore loses some.
         return Ok(());
@@ -195,7 +196,10 @@ fn removals_have_a_destroy(run: &FinalState<'_>) -> Result<(), Violation> {
 /// and a second purge would remove what was created since the first.
 fn purges_are_unique(state: &State) -> Result<(), Violation> {
     let mut scopes = BTreeSet::new();
-    let duplicate = state.purges().find(|purge| !scopes.insert(purge.scope.to_string()));
+    // Every drill ends with a purge of the canaries.
+    let mut requested =
+        state.purges().filter(|it| !it.scope.to_string().contains("holdfast.drill"));
+    let duplicate = requested.find(|purge| !scopes.insert(purge.scope.to_string()));
     duplicate.map_or(Ok(()), |purge| Err(format!("{} was purged twice", purge.scope)))
 }
 

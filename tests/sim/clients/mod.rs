@@ -7,10 +7,12 @@
 //! - `services.rs`: an operator of services
 //! - `mover.rs`: an operator who moves volumes, reservations and instances
 //! - `declarer.rs`: operators who apply the same desired states
+//! - `driller.rs`: runners of live drills
 //! - `leadership_probe.rs`: looks for stale responses from a deposed leader
 //! - `probe.rs`: checks that the cluster serves requests
 
 pub(crate) mod declarer;
+pub(crate) mod driller;
 pub(crate) mod http;
 pub(crate) mod leader;
 pub(crate) mod leadership_probe;

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::{try_join_all, try_join5};
+use futures::future::{try_join, try_join_all, try_join5};
 use parking_lot::Mutex;
 use raft::adapter::runtime::SeedGuard;
 use raft_test_support::disk::SimDisk;
@@ -43,6 +43,7 @@ use self::restored::DiskSwaps;
 use self::triggered_faults::PreviousStep;
 use crate::checks::{self, FinalState, InvariantChecker, Violation};
 use crate::clients::declarer;
+use crate::clients::driller::{self, Driller};
 use crate::clients::mover::Mover;
 use crate::clients::operator::{ClientContext, Operator};
 use crate::clients::scheduler::Scheduler;
@@ -137,7 +138,7 @@ impl World {
                 RoutineOperator::new(random.random(), parameters, shared.clone(), running.clone());
             sim.client(operator::MACHINE, client.run());
         } else {
-            clients(&mut sim, &mut random, size, &shared);
+            clients(&mut sim, &mut random, size, &shared, &running);
         }
         Self {
             sim,
@@ -320,6 +321,7 @@ impl World {
             end.push(format!("covered moves finished: {finished}"));
             end.push(format!("covered moves undone: {undone}"));
         }
+        end.extend(observations.drills.coverage());
         end.push(format!("covered starts of instances: {}", observations.services.starts));
         let restarts = Some(observations.services.restarts).filter(|it| *it > 0);
         end.extend(restarts.map(|it| format!("covered restarts in place: {it}")));
@@ -368,7 +370,13 @@ impl World {
 }
 
 /// Adds the hosts for the operators, the schedulers and the leadership probe.
-fn clients(sim: &mut Sim<'static>, random: &mut StdRng, size: ClusterSize, shared: &ClientContext) {
+fn clients(
+    sim: &mut Sim<'static>,
+    random: &mut StdRng,
+    size: ClusterSize,
+    shared: &ClientContext,
+    masters: &Arc<Mutex<Masters>>,
+) {
     let operators =
         (1..=size.operators).map(|id| Operator::new(id, random.random(), shared.clone()).run());
     let operators = try_join_all(operators);
@@ -380,12 +388,15 @@ fn clients(sim: &mut Sim<'static>, random: &mut StdRng, size: ClusterSize, share
     let names = declarer::NAMES.into_iter().filter(|_| size.has_declarers);
     let declarers = names.map(|name| declarer::run(name, random.random(), shared.clone()));
     let (mover, declarers) = (try_join_all(mover), try_join_all(declarers));
+    let names = driller::NAMES.into_iter().take(size.drillers);
+    let drillers =
+        names.map(|it| Driller::new(it, random.random(), shared.clone(), masters.clone()).run());
     let all = try_join5(
         operators,
         schedulers,
         try_join_all(services.map(ServiceOperator::run)),
         mover,
-        declarers,
+        try_join(declarers, try_join_all(drillers)),
     );
     sim.client(operator::MACHINE, async { all.await.map(drop) });
     let probe_context = shared.clone();

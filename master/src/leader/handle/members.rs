@@ -56,10 +56,10 @@ impl Handle {
     }
 
     /// Transfers leadership for a cause that is in the log, and withdraws the cause on failure.
-    pub(crate) async fn transfer_as_planned(
-        &self,
-        to: Option<MasterId>,
-    ) -> Result<(), MembershipError> {
+    ///
+    /// # Errors
+    /// Fails like [`Self::change_members`].
+    pub async fn transfer_as_planned(&self, to: Option<MasterId>) -> Result<(), MembershipError> {
         let result = self.change_members(&MemberChange::TransferLeader { to }).await;
         if result.is_err() {
             self.plan_election(ElectionCause::Unplanned).await;
