@@ -7,8 +7,10 @@
 //! - `finding.rs`: the results
 //! - `survey.rs`: the input, and the reads that gather it
 //! - `checks/`: pure functions from the input to findings
+//! - `elections.rs`: one history from those of all masters
 
 mod checks;
+mod elections;
 mod finding;
 mod survey;
 #[cfg(test)]
@@ -17,5 +19,6 @@ mod tests;
 pub use crate::checks::backups::{of_instance as examine_backups, summary as proven_backup};
 pub use crate::checks::examine;
 pub use crate::checks::frameworks::finding as examine_framework;
+pub use crate::elections::merge_elections;
 pub use crate::finding::{Finding, Kind, Severity, Subject};
 pub use crate::survey::{Master, ReadError, Source, Survey};

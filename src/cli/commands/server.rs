@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use client::Request;
+use futures::future::join_all;
 use schema::{
     AddMember, Election, Fitness, FitnessState, Member, MemberId, ReplaceMember, TransferLeader,
     routes,
@@ -165,8 +166,14 @@ async fn elections(client: &mut Client, output: Output, view: &ListFlags) -> Res
         row![it.term, it.leader, time::date(it.time), cell(&it.cause), gap]
     };
     let fetch = async |client: &mut Client| {
-        let all = client.get(routes::list_elections()).await?;
-        Ok(Listing::new("TERM, LEADER, TIME, CAUSE, GAP", all.iter().map(cells), all.json()))
+        let mut seen = client.get(routes::list_elections()).await?.to_vec();
+        // A master that does not answer only takes its own measurements away.
+        let masters = status::all(client).await;
+        let running = masters.iter().filter(|(_, status)| status.is_ok());
+        let others = running.map(|(address, _)| client.probe(address, routes::list_elections()));
+        seen.extend(join_all(others).await.iter().flatten().flat_map(|it| it.to_vec()));
+        let all = doctor::merge_elections(seen);
+        Ok(Listing::new("TERM, LEADER, TIME, CAUSE, GAP", all.iter().map(cells), json!(all)))
     };
     view.show(client, output, fetch).await
 }

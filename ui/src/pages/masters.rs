@@ -1,7 +1,5 @@
 //! The masters, their drills, and the elections that any of them has seen.
 
-use std::collections::BTreeMap;
-
 use futures::future::join_all;
 use schema::{Election, MasterFitness, Member, Server, routes};
 
@@ -86,19 +84,9 @@ pub(super) async fn page(cx: &Context) -> Result<Page, Error> {
         .section("Elections", ELECTIONS.plain(&elections)))
 }
 
-/// Merges the masters' histories, newest first. The first to learn of a leader was closest to the
-/// election; a master that was cut off reports a later time and a longer gap.
-fn timeline(mut seen: Vec<Election>) -> Vec<(Election, f64)> {
-    seen.sort_by(|one, other| one.time.total_cmp(&other.time));
-    seen.sort_by_key(|election| election.gap_seconds.is_none());
-    let mut by_term = BTreeMap::new();
-    for election in seen {
-        // A master learns the cause only with the log, which may be after it learns the leader.
-        let cause = election.cause;
-        let first = by_term.entry(election.term).or_insert(election);
-        first.cause = first.cause.or(cause);
-    }
-    let shown = by_term.values().rev().take(ELECTIONS_MAX);
+fn timeline(seen: Vec<Election>) -> Vec<(Election, f64)> {
+    let merged = doctor::merge_elections(seen);
+    let shown = merged.iter().take(ELECTIONS_MAX);
     let longest = shown.clone().filter_map(|it| it.gap_seconds).fold(1.0, f64::max);
     shown.map(|election| (election.clone(), longest)).collect()
 }
