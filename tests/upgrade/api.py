@@ -25,9 +25,15 @@ def until(what: str, look: Callable[[], Any]) -> Any:
     return found
 
 
-def ask(process: Json, path: str, body: Json | None = None, headers: Json | None = None) -> Any:
+def ask(
+    process: Json,
+    path: str,
+    body: Json | None = None,
+    headers: Json | None = None,
+    timeout: float = 5,
+) -> Any:
     """Returns the JSON of a successful response, True if it is empty, and None on failure."""
-    connection = http.client.HTTPConnection(process["http"], timeout=5)
+    connection = http.client.HTTPConnection(process["http"], timeout=timeout)
     try:
         headers = {"Content-Type": "application/json", **(headers or {})}
         method = "GET" if body is None else "PUT" if path.endswith("acls") else "POST"
