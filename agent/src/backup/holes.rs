@@ -42,21 +42,61 @@ pub(super) fn punch(job: &Job, root: &Path) -> io::Result<()> {
 fn punch_file(job: &Job, path: &Path, buffer: &mut [u8]) -> io::Result<()> {
     let file = File::options().read(true).write(true).open(path)?;
     let (before, mut offset) = (file.metadata()?, 0);
-    let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
     while let length @ 1.. = file.read_at(buffer, offset)? {
         job.control.cancellation.check()?;
-        let blocks = buffer[..length].chunks(BLOCK_BYTES).map(|it| it == [0; BLOCK_BYTES]);
-        let mut start = offset;
-        for run in Vec::from_iter(blocks).chunk_by(|a, b| a == b) {
-            let bytes = (run.len() * BLOCK_BYTES) as u64;
-            if run[0] {
-                fallocate(&file, flags, start, bytes)?;
-            }
-            start += bytes;
-        }
+        punch_range(&file, offset, &buffer[..length])?;
         offset += length as u64;
     }
     file.set_times(
         FileTimes::new().set_accessed(before.accessed()?).set_modified(before.modified()?),
     )
+}
+
+/// Punches one hole from the first block of zeros to the last, and writes the data between them
+/// again. Each punch waits for the disk, so one for each page would take many times longer. The
+/// copy counts as incomplete until the restore has synced it.
+fn punch_range(file: &File, offset: u64, contents: &[u8]) -> io::Result<()> {
+    let zeros = Vec::from_iter(contents.chunks(BLOCK_BYTES).map(|it| it == [0; BLOCK_BYTES]));
+    let ends = zeros.iter().position(|it| *it).zip(zeros.iter().rposition(|it| *it));
+    let Some((first, last)) = ends else { return Ok(()) };
+    let (span, mut start) = (&zeros[first..=last], first * BLOCK_BYTES);
+    let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+    // Even a failed punch may have removed some of the data.
+    let punched = fallocate(file, flags, offset + start as u64, (span.len() * BLOCK_BYTES) as u64);
+    for run in span.chunk_by(|a, b| a == b) {
+        let end = start + run.len() * BLOCK_BYTES;
+        if !run[0] {
+            // The caller tolerates some kinds of error, but this one must fail the restore.
+            file.write_all_at(&contents[start..end], offset + start as u64)
+                .map_err(io::Error::other)?;
+        }
+        start = end;
+    }
+    Ok(punched?)
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::fs::{SeekFrom, seek};
+
+    use super::*;
+
+    #[test]
+    fn each_pattern_of_zeros_keeps_its_data_and_frees_the_rest() {
+        for pattern in 0..32_u8 {
+            // One block lies before the range, and a partial block ends it.
+            let values = (0..5).map(|bit| pattern & (1 << bit));
+            let mut contents = vec![7; BLOCK_BYTES];
+            contents.extend(values.flat_map(|value| [value; BLOCK_BYTES]));
+            contents.push(9);
+            let file = tempfile::NamedTempFile::new().unwrap();
+            fs::write(&file, &contents).unwrap();
+            punch_range(file.as_file(), BLOCK_BYTES as u64, &contents[BLOCK_BYTES..]).unwrap();
+            assert!(fs::read(&file).unwrap() == contents, "pattern {pattern:05b}");
+            for bit in (0..5_u64).filter(|bit| pattern & (1 << bit) == 0) {
+                let start = (bit + 1) * BLOCK_BYTES as u64;
+                assert_eq!(seek(&file, SeekFrom::Hole(start)), Ok(start), "pattern {pattern:05b}");
+            }
+        }
+    }
 }
