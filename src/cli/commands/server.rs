@@ -167,7 +167,7 @@ async fn elections(client: &mut Client, output: Output, view: &ListFlags) -> Res
     };
     let fetch = async |client: &mut Client| {
         let mut seen = client.get(routes::list_elections()).await?.to_vec();
-        // A master that does not answer only takes its own measurements away.
+        // Skip masters that do not answer, because the others list the same elections.
         let masters = status::all(client).await;
         let running = masters.iter().filter(|(_, status)| status.is_ok());
         let others = running.map(|(address, _)| client.probe(address, routes::list_elections()));
