@@ -94,6 +94,23 @@ install_test_tools() {
   install_python pyyaml==6.0.3
 }
 
+# Installs buf and oasdiff, for tests/upgrade/guard.
+install_guard_tools() {
+  local version=v1.39.0
+  local prefix=$tools/oasdiff-$version
+  install_packages curl python3-venv
+  install_python buf-bin==1.75.0
+  if [ ! -x $prefix/oasdiff ]; then
+    [[ $(go env GOVERSION 2>/dev/null) > go1.26 ]] || install_conda 'go-nocgo>=1.26' go
+    announce "from its Go module into $tools: oasdiff $version"
+    # Debian and conda-forge have no build of it. It runs once, so optimizing would not pay.
+    CGO_ENABLED=0 GOGC=400 GOBIN=$prefix GOPATH=$tools/go GOCACHE=$tools/go/cache \
+      go install -modcacherw -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w' \
+      github.com/oasdiff/oasdiff@$version
+  fi
+  export PATH=$prefix:$PATH
+}
+
 # Installs what the first run needs, with the oldest supported Rust where every user can run it.
 install_rust() {
   install_packages curl gcc git libc6-dev
