@@ -1,0 +1,7 @@
+//! Programs that were written for a release of this crate must still compile. If one does not,
+//! change the crate; see `docs/develop/compatibility.md`.
+
+#[allow(warnings, clippy::all, clippy::pedantic, reason = "generated, and never called")]
+mod release_ff94c85b {
+    include!("../../../tests/data/release-ff94c85b/scheduler.rs.in");
+}
